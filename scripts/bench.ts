@@ -1,6 +1,7 @@
 /**
- * `npm run bench`: the figures of docs/benchmarks.md. Ours beside Debian's redis-server, etcd and ZooKeeper, measured
- * in interleaved pairs with the same tool, ours synced before every answer (a cluster: by a majority).
+ * `npm run bench` measures the figures of docs/benchmarks.md. It compares Quipu with Debian's redis-server, etcd and
+ * ZooKeeper, in interleaved pairs and with the same tool. Quipu syncs before every reply; a cluster does so on a
+ * majority.
  */
 import { parseArgs } from "node:util";
 import { benchmarkBackup } from "./bench/groups/backup.ts";
@@ -40,7 +41,7 @@ import { startCluster } from "./bench/peers/quipu-cluster.ts";
 import { type Peer, startRedisWithReplicas } from "./bench/peers/services.ts";
 import type { BenchOptions } from "./bench/report.ts";
 
-/** They share a server of each kind, so that a long run starts each once. */
+/** The groups that share one server of each kind, so that a long run starts each only once. */
 const singleGroups: Readonly<Record<string, (servers: SingleServers) => Promise<void>>> = {
   incr: benchmarkIncrements,
   get: benchmarkReads,
@@ -52,7 +53,7 @@ const singleGroups: Readonly<Record<string, (servers: SingleServers) => Promise<
   cpu: benchmarkCpu,
 };
 
-/** They start what they need. */
+/** The groups that start their own servers. */
 const otherGroups: Readonly<Record<string, (options: BenchOptions) => Promise<void> | void>> = {
   sizes: benchmarkSizes,
   start: benchmarkStart,
@@ -152,7 +153,7 @@ function readArguments(): BenchOptions & { readonly groups: ReadonlySet<string> 
 }
 
 const { groups, ...options } = readArguments();
-// Peers end with this process, and this one ends in an orderly way.
+// Exit normally on a signal, so that the servers that this process started end with it.
 for (const signal of ["SIGINT", "SIGTERM"] as const) process.once(signal, () => process.exit(130));
 
 if (Object.keys(singleGroups).some((name) => groups.has(name))) {

@@ -1,6 +1,6 @@
 /**
- * Bundles the nearly 700 modules of the `quipu` command into a few files, after `tsc -b`: finding and reading so many modules
- * takes Node.js longer than the start of the server itself. Names and lines in stack traces stay readable.
+ * Bundles the nearly 700 modules of the `quipu` command into a few files, after `tsc -b`: finding and reading so many
+ * modules takes Node.js longer than the start of the server itself. Names and lines in stack traces stay readable.
  */
 import { copyFileSync, readdirSync, rmSync, utimesSync, writeFileSync } from "node:fs";
 import path from "node:path";
@@ -8,11 +8,14 @@ import { build, type Plugin } from "esbuild";
 import { licensesOf } from "./packages/licenses.ts";
 
 const server = path.resolve(import.meta.dirname, "../packages/server");
-/** As deep as `dist`, so that paths relative to a module stay correct. */
+/** The output is at the same depth as `dist`, so that paths relative to a module stay correct. */
 const output = path.join(server, "bundle");
 const licensesName = "THIRD-PARTY-LICENSES";
 
-/** Errors of zod in fifty languages would be a tenth of what the server reads at its start. It uses English only. */
+/**
+ * Leaves out zod's error messages in fifty languages, which would be a tenth of what the server reads at its start. It
+ * uses only English.
+ */
 const onlyEnglish: Plugin = {
   name: "only English",
   setup: (bundler) => {
@@ -35,10 +38,10 @@ const { metafile } = await build({
   format: "esm",
   platform: "node",
   target: "node20.19",
-  // It has a native part, which it looks for in its own directory.
+  // classic-level has a native part, which it looks for in its own directory.
   external: ["classic-level"],
   plugins: [onlyEnglish],
-  // CommonJS packages use it to load modules of Node.js.
+  // CommonJS packages need this banner to load modules of Node.js.
   banner: {
     js: 'import { createRequire as makeRequire } from "node:module"; const require = makeRequire(import.meta.url);',
   },
@@ -68,7 +71,7 @@ copyFileSync(path.join(page, "index.html"), path.join(output, "page/index.html")
 utimesSync(path.join(output, "main.js"), new Date(), new Date());
 // The names of the files change with their content.
 const written = new Set(Object.keys(metafile.outputs).map((file) => path.basename(file)));
-// Here, so that every build fails if a new dependency has no license notice.
+// Check the licenses here, so that every build fails if a new dependency has no license notice.
 const bundled = [metafile, pageMetafile].flatMap(({ inputs }) => Object.keys(inputs));
 writeFileSync(path.join(output, licensesName), licensesOf(bundled, process.cwd()));
 written.add(licensesName).add("page");

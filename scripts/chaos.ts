@@ -1,7 +1,7 @@
 /**
- * `npm run chaos -- --minutes N` runs a cluster of real processes under load and faults. All counts must be exact and the recorded
- * histories linearizable. The seed chooses the faults, but timing also depends on the machine. Exit codes: 0 success; 1 a
- * problem was found, data and histories are kept; 2 wrong arguments.
+ * `npm run chaos -- --minutes N` runs a cluster of real processes under load and faults. All counts must be exact and
+ * the recorded histories linearizable. The seed chooses the faults, but timing also depends on the machine. Exit codes:
+ * 0 success; 1 a problem was found, data and histories are kept; 2 wrong arguments.
  */
 import path from "node:path";
 import { randomInt } from "node:crypto";
@@ -71,7 +71,7 @@ function report(result: ChaosResult): void {
   console.log(`${result.acknowledged} changes acknowledged, ${result.history.length} operations recorded`);
 }
 
-/** The problem in what clients saw; undefined if there is none. */
+/** Checks the history that clients saw. Returns the problem, or undefined if there is none. */
 function judge(history: readonly HistoryOperation[], directory: string): string | undefined {
   const startMs = performance.now();
   const verdict = checkHistory(history, { initial: null, stepsMax });

@@ -1,7 +1,7 @@
 /**
- * Checks recorded histories for linearizability, in the EDN format of Knossos (a register) or Porcupine (get, put, append).
- * Prints a line for each file, and with --svg draws the wrong ones into that folder. The exit code is 1 if a history is wrong
- * or undecided.
+ * Checks recorded histories for linearizability, in the EDN format of Knossos (a register) or Porcupine (get, put,
+ * append). Prints a line for each file, and with --svg draws the wrong ones into that folder. The exit code is 1 if a
+ * history is wrong or undecided.
  */
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
@@ -55,7 +55,7 @@ function draw(file: string, folder: string, recorded: Recorded, verdict: NotLine
   writeFileSync(path.join(folder, `${title}.svg`), picture);
 }
 
-/** True if it is linearizable. */
+/** True if the history in the file is linearizable. */
 function check(file: string): boolean {
   const recorded = read(file);
   const startedMs = performance.now();

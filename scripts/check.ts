@@ -1,6 +1,6 @@
 /**
- * `npm run check` checks format, layering, types, lint and dead code. It writes only build output; `npm run fix` repairs what
- * the tools can repair. Each step prints one line with its time, and the output of its tool if it fails.
+ * `npm run check` checks format, layering, types, lint and dead code. It writes only build output; `npm run fix`
+ * repairs what the tools can repair. Each step prints one line with its time, and the output of its tool if it fails.
  * `npm run check -- lint types` runs only these steps.
  */
 import { spawnSync } from "node:child_process";

@@ -1,13 +1,14 @@
 /**
- * `npm run demo` counts 200,000 lines of an access log (path, status, client) in a cluster of three processes. Meanwhile it kills the
- * leader and restarts it, and pauses the next leader for some seconds. Then it compares every counter with an independent count.
- * `-- --input FILE` counts your own log. `-- --tour` moves the log between the engines instead: local, raft, multi-paxos, etcd,
- * zookeeper, raft. `-- --bank` moves money between 1,000 accounts on twelve shards, with the same faults, while audits read all accounts;
- * `--commit-protocol 3pc` uses three-phase commit. `-- --sale` sells 500 seats to ten thousand buyers who hold them first, with the same
- * faults. `-- --grow` lets a cluster grow from one process to five and shrink to three, while the load rises and falls.
- * `-- --disaster` kills a cluster that archives its changes, deletes its disks, and restores it from the archive.
- * `-- --paused-owner` shows how a paused owner of a lock writes too late, and how a fence prevents it.
- * Exit codes: 0 all counters are equal; 1 one differs, or an error occurred; 2 wrong arguments.
+ * `npm run demo` counts 200,000 lines of an access log (path, status, client) in a cluster of three processes.
+ * Meanwhile it kills the leader and restarts it, and pauses the next leader for some seconds. Then it compares every
+ * counter with an independent count. `-- --input FILE` counts your own log. `-- --tour` moves the log between the
+ * engines instead: local, raft, multi-paxos, etcd, zookeeper, raft. `-- --bank` moves money between 1,000 accounts on
+ * twelve shards, with the same faults, while audits read all accounts; `--commit-protocol 3pc` uses three-phase commit.
+ * `-- --sale` sells 500 seats to ten thousand buyers who hold them first, with the same faults. `-- --grow` lets a
+ * cluster grow from one process to five and shrink to three, while the load rises and falls. `-- --disaster` kills a
+ * cluster that archives its changes, deletes its disks, and restores it from the archive. `-- --paused-owner` shows how
+ * a paused owner of a lock writes too late, and how a fence prevents it. Exit codes: 0 all counters are equal; 1 one
+ * differs, or an error occurred; 2 wrong arguments.
  */
 import { statSync } from "node:fs";
 import { parseArgs } from "node:util";

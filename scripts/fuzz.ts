@@ -1,6 +1,7 @@
 /**
- * `npm run fuzz`: runs generated commands on nodes in this process, and on redis-server if it is installed (docs/testing.md). It goes on
- * after a failure, and prints the first failure of each kind, shrunk. Then the exit code is 1.
+ * `npm run fuzz`: runs generated commands on nodes in this process, and on redis-server if it is installed
+ * (docs/testing.md). It goes on after a failure, and prints the first failure of each kind, shrunk. Then the exit code
+ * is 1.
  */
 import { randomInt } from "node:crypto";
 import { writeFileSync } from "node:fs";

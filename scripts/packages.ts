@@ -1,7 +1,7 @@
 /**
- * Makes the two npm packages, after a build: `quipudb` (the server, the command `quipu`, and `open()`) and `quipudb-client` (the SDK).
- * Both are bundles, so that users install a handful of files. Writes them to `release/`, or to the directory given, as directories and
- * as tarballs.
+ * Makes the two npm packages, after a build: `quipudb` (the server, the command `quipu`, and `open()`) and
+ * `quipudb-client` (the SDK). Both are bundles, so that users install a handful of files. Writes them to `release/`, or
+ * to the directory given, as directories and as tarballs.
  */
 import { execFileSync } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
@@ -28,7 +28,7 @@ function write(directory: string, name: string, content: string | object): void 
   writeFileSync(file, typeof content === "string" ? content : `${JSON.stringify(content, undefined, 2)}\n`);
 }
 
-/** What both packages have. */
+/** Creates a package's directory with the files that both packages have. */
 function begin(name: string): string {
   const directory = path.join(release, name);
   mkdirSync(directory, { recursive: true });
@@ -58,7 +58,7 @@ function makeServer(): string {
     engines,
     bin: { quipu: "bin/quipu", quipudb: "bin/quipu" },
     exports: { ".": { types: `./types/${types}`, default: "./bundle/library.js" }, "./package.json": "./package.json" },
-    // The only one with a native part.
+    // The only dependency with a native part, which cannot be bundled.
     dependencies: { "classic-level": manifestOf("platform").dependencies["classic-level"] },
   });
   return directory;

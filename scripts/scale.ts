@@ -1,6 +1,6 @@
 /**
- * `npm run scale`: the tables and the plot of docs/scale.md, from a model of a cluster whose costs were measured. It starts no server;
- * `npm run bench -- --only scale` compares the model with real nodes.
+ * `npm run scale`: the tables and the plot of docs/scale.md, from a model of a cluster whose costs were measured. It
+ * starts no server; `npm run bench -- --only scale` compares the model with real nodes.
  */
 import { writeFileSync } from "node:fs";
 import path from "node:path";
@@ -19,7 +19,7 @@ const nodeCounts = [3, 10, 30, 100];
 const shardsPerNode = 10;
 const callersPerNode = 128;
 const goal = 0.9;
-/** Undefined: {@link shardsPerNode}. */
+/** The lines of the plot. `shards: undefined` means {@link shardsPerNode} shards for each node. */
 const series = [
   { shards: undefined, colour: "#000" },
   { shards: 10, colour: "#999" },
@@ -28,14 +28,16 @@ const series = [
   { shards: 10_000, colour: "#c33" },
 ] as const;
 
-/** Undefined: heartbeats take the whole core. */
+/** Runs the model. Returns undefined if heartbeats alone take the whole core. */
 function run(nodes: number, shards: number, asksLeader: boolean): ModelClusterResult | undefined {
   const freeShare = freeShareOf(placeEvenly(nodes, shards, 3), nodes, scaleCosts, backgroundCosts);
   if (freeShare <= 0) return undefined;
-  // Several times as long as the slowest replies take: callers begin together, and come in waves at first.
+  // Both times are several times as long as the slowest replies, because callers start together and come in waves at
+  // first.
   const times = { warmUpMs: 200, measuredMs: 300 };
   const callers = callersPerNode * nodes;
-  // With more than twice as many nodes as replicas, the planner takes the counters out of the shard that every node has.
+  // With more than twice as many nodes as replicas, the planner takes the counters out of the shard that every node
+  // has.
   const usesFirstShard = nodes <= 6;
   return runModelCluster({
     nodes,

@@ -1,6 +1,7 @@
 /**
- * `npm run screenshots` makes the pictures of the README, `docs/images/page*.png`: a cluster of three nodes with a shop's counters, in a real
- * browser (Debian: chromium). `-- --to DIR` writes them elsewhere, and also those of a dark page and of a phone, to see whether they are good.
+ * `npm run screenshots` makes the pictures of the README, `docs/images/page*.png`: a cluster of three nodes with a
+ * shop's counters, in a real browser (Debian: chromium). `-- --to DIR` writes them elsewhere, and also those of a dark
+ * page and of a phone, to see whether they are good.
  */
 import path from "node:path";
 import { mkdirSync } from "node:fs";
@@ -15,9 +16,9 @@ const folder = path.resolve(values.to ?? path.join(import.meta.dirname, "../docs
 
 const articles = ["shirt:blue", "shirt:white", "mug", "poster", "cap", "bag", "book", "pen", "sticker", "scarf"];
 const owners = ["shop", "shop", "app", "box-office"];
-/** Until the charts have some points. There is one every 10 s. */
+/** How long the load runs, so that the charts have some points. They get one every 10 s. */
 const salesMs = 45_000;
-/** Its page is shown. */
+/** The counter whose page is shown. */
 const shown = "stock:shirt:blue";
 const shownEveryMs = 2_000;
 
@@ -48,7 +49,7 @@ async function fill({ respPort }: LocalNode["server"]): Promise<void> {
 }
 
 const desk = { width: 1200, height: 860 };
-/** The narrowest that many people have. */
+/** The narrowest phone screen in common use. */
 const phone = { width: 360, height: 740 };
 
 async function shoot(page: Page, name: string): Promise<void> {

@@ -35,10 +35,10 @@ Exit code 1 if a run failed, or a failpoint survived.`;
 const storedSeedsFile = new URL("../packages/simulator/testdata/cluster-seeds.txt", import.meta.url);
 const failpointSeedsFile = new URL("../packages/simulator/testdata/failpoint-seeds.json", import.meta.url);
 const defaultSwarmMinutes = 1;
-/** Seeds that a failpoint may survive before the simulator counts as blind to it. */
+/** The number of seeds within which the simulator must detect a failpoint. */
 const failpointSeedsMax = 1_000;
 const defaultSeeds = 100;
-/** Of a series without fixed settings: runs of a node that is alone are a fifth as long. */
+/** In a series without fixed settings, one seed in this many runs a single node. Such runs are a fifth as long. */
 const aloneEvery = 4;
 
 interface Totals {
@@ -144,7 +144,7 @@ async function run(
   return result;
 }
 
-/** What does not fit, as a picture. */
+/** Draws the timeline of the operations that failed the check. */
 function draw(seed: number, timeline: string): void {
   const file = `sim-seed-${seed}.svg`;
   writeFileSync(file, timeline);

@@ -1,13 +1,14 @@
 /**
- * Builds, runs tests, and prints `N passed, N failed` at the end (with `, N skipped` if any were), counting single tests.
+ * Builds, runs tests, and prints `N passed, N failed` at the end (with `, N skipped` if any were), counting single
+ * tests.
  *
  * - `npm test` runs the quick tests at a tenth of their effort, and checks their processor time (test/times.ts).
  * - `npm run test:deep` runs the slow tests at a tenth, then the core of the deep tests and one turn of the others at
  *   full effort (test/plan.ts).
  * - `npm run test:all` runs every test at full effort, with all new seeds.
  *
- * Arguments go to vitest and select from all tests: `npm test -- packages/log -t "torn tail"`.
- * The build comes first, because the tests run on it.
+ * Arguments go to vitest and select from all tests: `npm test -- packages/log -t "torn tail"`. The build comes first,
+ * because the tests run on it.
  */
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
@@ -34,11 +35,11 @@ interface Totals {
 }
 
 interface Run {
-  /** For vitest. */
+  /** The arguments for vitest. */
   readonly args: readonly string[];
-  /** It runs at a lower priority, beside another one. */
+  /** True if the run has a lower priority and runs beside another one. */
   readonly isInBackground?: boolean;
-  /** It replaces `TEST_EFFORT`. */
+  /** Replaces `TEST_EFFORT` for this run. */
   readonly effort?: string;
 }
 
@@ -46,7 +47,10 @@ const nothing: Totals = { passed: 0, failed: 0, skipped: [] };
 const root = path.resolve(import.meta.dirname, "..");
 const tool = (name: string): string => path.join(root, "node_modules", ".bin", name);
 
-/** Counts tests. A file that failed without a failed test (because it did not load, or a hook threw) counts as one failure. */
+/**
+ * Counts tests. A file that failed without a failed test (because it did not load, or a hook threw) counts as one
+ * failure.
+ */
 function count(report: Report): Totals {
   const tests = report.testResults.flatMap((file) => file.assertionResults);
   const brokenFiles = report.testResults.filter(
@@ -98,8 +102,8 @@ function chooseTurn(): number {
 }
 
 /**
- * Returns the runs of vitest, in steps whose runs go side by side. Tests of real processes wait half of their time, for elections and
- * timeouts. The other tests use that time, at a lower priority, so they do not slow those processes.
+ * Returns the runs of vitest, in steps whose runs go side by side. Tests of real processes wait half of their time, for
+ * elections and timeouts. The other tests use that time, at a lower priority, so they do not slow those processes.
  */
 function chooseRuns(depth: string, args: readonly string[]): readonly (readonly Run[])[] {
   const quick = ["--project=quick", "--project=isolated"];
@@ -120,7 +124,7 @@ async function main(depth: string, args: readonly string[], directory: string): 
   Object.assign(process.env, { TEST_SEED: runSeed(), TEST_BUILT: "1", TEST_TIMES: timesFile });
   const isBudgeted = depth === "--quick" && args.length === 0 && process.env["TEST_EFFORT"] === undefined;
   if (depth !== "--quick") process.env["TEST_EFFORT"] ??= "1";
-  if (depth === "--all") process.env["TEST_ALL"] = "1"; // The tests with new seeds read it.
+  if (depth === "--all") process.env["TEST_ALL"] = "1"; // The tests with new seeds read this variable.
   const turn = depth === "--deep" && args.length === 0 ? ` TEST_TURN=${chooseTurn()} (of ${turnCount})` : "";
   const repeat = `To repeat this run, set TEST_SEED=${runSeed()}${turn}`;
   console.log(repeat);

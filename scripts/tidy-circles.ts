@@ -1,6 +1,6 @@
 /**
- * Finds files of production code that import each other in a circle, types included, and folders that do. A reader cannot start with any
- * of them, and none can move alone.
+ * Finds files of production code that import each other in a circle, types included, and folders that do. A reader
+ * cannot start with any of them, and none can move alone.
  */
 import { readFileSync } from "node:fs";
 import path from "node:path";
@@ -8,19 +8,19 @@ import { importsOf, layers, typeScriptFiles } from "./tidy-layers.ts";
 
 type Graph = ReadonlyMap<string, readonly string[]>;
 
-/** One line with the files or folders of each circle. */
+/** Returns one line for each circle, with its files or folders. */
 export function checkCircles(root: string): readonly string[] {
   return Object.keys(layers).flatMap((folder) => circlesIn(importGraph(root, folder)));
 }
 
-/** `files`: for each file, the files that it imports. */
+/** Returns the circles of an import graph. `files` maps each file to the files that it imports. */
 export function circlesIn(files: Graph): readonly string[] {
   return [...circlesOf(files), ...circlesOf(folderGraph(files))];
 }
 
 /**
- * Which folders import which others that have the same parent. The loose files of a folder count together, as `folder/*.ts`. The
- * public interface of a package imports all its folders, and is left out.
+ * Returns the imports between sibling folders. The loose files of a folder count together, as `folder/*.ts`. The public
+ * interface of a package imports all its folders, and is left out.
  */
 function folderGraph(files: Graph): Graph {
   const graph = new Map<string, string[]>();
@@ -52,7 +52,9 @@ function importGraph(root: string, folder: string): Graph {
   );
 }
 
-/** Strongly connected components of more than one file (Tarjan, "Depth-first search and linear graph algorithms", 1972). */
+/**
+ * Strongly connected components of more than one file (Tarjan, "Depth-first search and linear graph algorithms", 1972).
+ */
 function circlesOf(graph: Graph): readonly string[] {
   const circles: string[] = [];
   const order = new Map<string, number>();

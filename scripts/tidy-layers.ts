@@ -1,5 +1,5 @@
 /**
- * Checks which package imports which. The table below defines what is allowed. ARCHITECTURE.md describes it, and every
+ * Checks the imports between packages. The table below defines what is allowed. ARCHITECTURE.md describes it, and every
  * package.json, tsconfig.json and import must agree with it.
  */
 import { existsSync, readdirSync, readFileSync } from "node:fs";
@@ -146,7 +146,7 @@ function checkImports(root: string, folder: string, manifests: ReadonlyMap<strin
   return problems;
 }
 
-/** None if the directory does not exist: a package may have no tests of its own. */
+/** Lists the TypeScript files. Empty if the directory does not exist, since a package may have no tests of its own. */
 export function typeScriptFiles(directory: string): string[] {
   if (!existsSync(directory)) return [];
   return readdirSync(directory, { recursive: true, encoding: "utf8" })

@@ -1,6 +1,7 @@
 /**
- * Checks what no other tool does: layering, import circles, texts that must not be in the repository, a first comment in each
- * file, and a reason for each dependency. Prints each problem in one line, `file:line: what`; then the exit code is 1.
+ * Runs the checks that no other tool has: layering, import circles, texts that must not be in the repository, a first
+ * comment in each file, and a reason for each dependency. Prints each problem in one line, `file:line: what`, and exits
+ * with 1 if there is any.
  */
 import { execFileSync } from "node:child_process";
 import { existsSync, readFileSync } from "node:fs";

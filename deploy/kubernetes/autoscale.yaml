@@ -11,17 +11,17 @@ spec:
   minReplicaCount: 3
   maxReplicaCount: 9
   pollingInterval: 30
-  # Without an answer of Prometheus, everything stays as it is.
+  # If Prometheus does not answer, the number of pods stays as it is.
   advanced:
     horizontalPodAutoscalerConfig:
       behavior:
         scaleUp:
-          # One node after another copies its shards.
+          # Add one node at a time, because each has to copy its shards.
           policies: [{ type: Pods, value: 1, periodSeconds: 120 }]
         scaleDown: { selectPolicy: Disabled }
   triggers:
     - type: prometheus
-      # As many pods as the number says: one for each 1.
+      # The number of pods equals the value of the metric.
       metricType: AverageValue
       metadata:
         serverAddress: http://prometheus.monitoring:9090

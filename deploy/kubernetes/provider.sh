@@ -1,5 +1,5 @@
 #!/bin/sh
-# Gives the cluster of quipu.yaml as many pods as it wants, and takes back those whose nodes have left the cluster:
+# Gives the cluster of quipu.yaml as many pods as it wants, and removes the pods whose nodes have left the cluster:
 #   quipu cluster autoscale --min 3 --max 9 --provider deploy/kubernetes/provider.sh
 # A StatefulSet always ends its last pod, which is the newest node.
 set -eu
@@ -27,7 +27,7 @@ case "$1" in
     if [ -n "$(kubectl get pod "$2" --ignore-not-found --output name)" ]; then
       kubectl wait --for delete "pod/$2" --timeout 120s >&2
     fi
-    # Its data are elsewhere. A later node of this name has to begin with an empty disk.
+    # The node's data has moved to other nodes. A later node of this name has to begin with an empty disk.
     kubectl delete persistentvolumeclaim "data-$2" --ignore-not-found >&2
     ;;
 esac

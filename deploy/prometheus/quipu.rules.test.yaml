@@ -28,7 +28,7 @@ tests:
           series: 'quipu_write_stage_duration_seconds_bucket{instance="n1", stage="commit", le="+Inf"}',
           values: "0+100x30",
         }
-      # Sold out is no fault of the server.
+      # "Sold out" is not a fault of the server.
       - { series: 'quipu_errors_total{instance="n1", protocol="resp", reason="OUT_OF_BOUNDS"}', values: "0+6000x30" }
       - { series: 'quipu_logins_refused_total{instance="n1"}', values: "0+1x30" }
       - { series: 'quipu_resp_connections{instance="n1"}', values: "60x30" }

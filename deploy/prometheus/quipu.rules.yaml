@@ -1,4 +1,4 @@
-# Alerts for Quipu. Load them in prometheus.yml, where the job that asks the nodes is called "quipu":
+# Alerts for Quipu. Load them in prometheus.yml, where the job that scrapes the nodes is called "quipu":
 #   rule_files: [quipu.rules.yaml]
 # `critical`: clients cannot count now. `warning`: look at it today.
 groups:
@@ -87,7 +87,7 @@ groups:
           action: Compare quipu_disk_wal_fsync_duration_seconds and quipu_peer_round_trip_seconds of all nodes.
 
       - alert: QuipuRefusals
-        # Reasons that lie with the server. Clients cause the others, such as OUT_OF_BOUNDS: sold out.
+        # These errors are caused by the server. Clients cause the others, such as OUT_OF_BOUNDS: sold out.
         expr: >-
           sum by (instance, reason) (rate(quipu_errors_total{
           reason=~"OVERLOADED|NOQUORUM|DISK_FULL|LOG_FULL|DATA_DIRECTORY_LOST|INDOUBT|CONFLICT"}[5m])) > 1

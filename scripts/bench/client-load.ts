@@ -1,7 +1,7 @@
 /**
- * Runs callers in a closed loop in one Node.js process, through one of the clients in ./clients. The benchmark starts it as a
- * child, and it prints one line of JSON. At the end it reads all counters: their sum must be the number of acknowledged
- * increments, plus at most those with an unknown outcome.
+ * Runs callers in a closed loop in one Node.js process, through one of the clients in ./clients. The benchmark starts
+ * it as a child, and it prints one line of JSON. At the end it reads all counters: their sum must be the number of
+ * acknowledged increments, plus at most those with an unknown outcome.
  */
 import { parseArgs } from "node:util";
 import { SeededRandom } from "@quipu/core";
@@ -76,7 +76,8 @@ async function caller(): Promise<void> {
     }
     acknowledged += 1;
     const nowMs = performance.now();
-    // Counts what is acknowledged within the time, whenever it was called: calls to a slow store may last longer than the test.
+    // Count every call that is acknowledged within the window, whenever it began: calls to a slow store may last longer
+    // than the test.
     if (nowMs >= startMs && nowMs < endMs) {
       counted += 1;
       if (counted % latencySampleEvery === 0) latenciesMs.push(nowMs - begunMs);

@@ -1,4 +1,4 @@
-/** Runs the `quipu` command, and measures what it needs. */
+/** Runs the `quipu` command, and measures its time and memory. */
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
 import { quipuCommand } from "quipudb/quipu-command";
@@ -9,14 +9,17 @@ import { withRange } from "./report.ts";
 export interface CommandRun {
   readonly seconds: number;
   readonly cpuSeconds: number;
-  /** Its highest resident memory. */
+  /** The command's peak resident memory. */
   readonly megabytes: number;
 }
 
-/** The memory of a process can be read only while it runs. A look has to be cheap, because the measured clients share this event loop. */
+/**
+ * The interval at which memory is sampled, since it can be read only while the process runs. Sampling must be cheap,
+ * because the measured clients share this event loop.
+ */
 const lookMs = 100;
 
-/** Rejects unless it ends with the exit code 0. */
+/** Runs the command. Rejects unless it ends with the exit code 0. */
 export async function runCommand(words: readonly string[]): Promise<CommandRun> {
   const startedMs = performance.now();
   const running = promisify(execFile)(quipuCommand, words);
@@ -26,7 +29,7 @@ export async function runCommand(words: readonly string[]): Promise<CommandRun> 
     const [cpuSeconds, megabytes] = await Promise.all([cpuSecondsOfOne(pid), highestMegabytes(pid)]);
     if (megabytes > 0) Object.assign(last, { cpuSeconds, megabytes });
   };
-  // The last look may come after its end.
+  // The last sample may fail because the process has ended.
   const timer = setInterval(() => void look().catch(() => {}), lookMs);
   try {
     await running;
@@ -36,7 +39,7 @@ export async function runCommand(words: readonly string[]): Promise<CommandRun> 
   return { seconds: (performance.now() - startedMs) / 1000, ...last };
 }
 
-/** The heads of the columns of {@link columnsOf}. */
+/** The headings of the columns of {@link columnsOf}. */
 export const commandColumns = "seconds | processor time, s | memory, MB";
 
 export function columnsOf(runs: readonly CommandRun[]): string {

@@ -1,6 +1,6 @@
 /**
- * The cost of the consensus cores themselves, without disks, sockets and threads: three members in one thread, whose messages go
- * through one queue and whose writes are durable immediately.
+ * The cost of the consensus cores themselves, without disks, sockets and threads: three members in one thread, whose
+ * messages go through one queue and whose writes are durable immediately.
  */
 import {
   type ConsensusCore,
@@ -36,7 +36,7 @@ export interface CoreLoad {
   readonly encoded: boolean;
 }
 
-/** Per second of CPU time of all threads of this process, so that other work on the machine does not count. */
+/** Rates per second of CPU time of all threads of this process, so that other work on the machine does not count. */
 export interface CoreRates {
   readonly entriesPerSecond: number;
   readonly messagesPerSecond: number;
@@ -87,7 +87,7 @@ class MemoryCluster {
     throw new Error(`no leader after ${electionTicksMax} ticks`);
   }
 
-  /** The leader stores all of them in one write, as in a group commit. */
+  /** Proposes entries. The leader stores all of them in one write, as in a group commit. */
   propose(leader: MemberId, count: number, records: readonly Uint8Array[]): void {
     let token = 0;
     for (let rest = count; rest > 0; rest--) {
@@ -96,7 +96,7 @@ class MemoryCluster {
     if (token > 0) this.#step(leader, { type: "persisted", token });
   }
 
-  /** False if no message is in transit. */
+  /** Delivers one message. Returns false if none is in transit. */
   deliverNext(): boolean {
     const letter = this.#queue[this.#front];
     if (letter === undefined) return false;

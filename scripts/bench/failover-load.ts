@@ -2,7 +2,7 @@
 import { type Client, connect } from "quipudb-client";
 import { quipuAddress } from "./peers/quipu-cluster.ts";
 
-/** Enough to have a batch in progress all the time, and few enough to leave the machine to the nodes. */
+/** The number of callers: enough to keep a batch in flight, and few enough to leave the machine to the nodes. */
 const callers = 16;
 /** A longer failover counts as failed. */
 const requestTimeoutMs = 60_000;

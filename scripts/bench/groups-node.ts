@@ -1,6 +1,6 @@
 /**
- * A node that runs only consensus groups: with the real connections, write-ahead log and engines, but without replicas. The
- * benchmark starts it as a child and sends it commands over the IPC channel.
+ * A node that runs only consensus groups: with the real connections, write-ahead log and engines, but without replicas.
+ * The benchmark starts it as a child and sends it commands over the IPC channel.
  */
 import { memberOf } from "@quipu/consensus";
 import {
@@ -92,7 +92,10 @@ async function idle(ms: number): Promise<number> {
   return (user + system) / 1000;
 }
 
-/** Runs callers that append one record after another to the first `groups` groups; returns the number of acknowledged ones. */
+/**
+ * Runs callers that append one record after another to the first `groups` groups; returns the number of acknowledged
+ * ones.
+ */
 async function load(groups: number, callers: number, ms: number): Promise<{ appends: number; cpuMs: number }> {
   const record = new Uint8Array(100);
   const endMs = performance.now() + ms;
@@ -103,7 +106,7 @@ async function load(groups: number, callers: number, ms: number): Promise<{ appe
     while (performance.now() < endMs) {
       const { last } = await log.append([record]);
       appends++;
-      // As checkpoints do; otherwise the log would grow without limit.
+      // Trim as checkpoints would; otherwise the log would grow without limit.
       if (appends % 4096 === 0) void log.trim(last);
     }
   };

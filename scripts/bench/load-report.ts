@@ -9,7 +9,7 @@ export interface LoadReport {
   readonly requestsPerSecond: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
-  /** Including the warm-up, like the following numbers. */
+  /** The number of acknowledged calls. Like the other counts, it includes the warm-up. */
   readonly acknowledged: number;
   /** Calls that failed and may have been applied. */
   readonly unknown: number;
@@ -29,7 +29,7 @@ export interface ClientLoad {
   readonly keys: number;
   readonly choice?: KeyChoice;
   readonly seconds: number;
-  /** Of all keys, instead of one for each kind of load. */
+  /** The prefix of all keys. By default, each kind of load has its own. */
   readonly prefix?: string;
   /** Processes of the servers whose CPU time is measured. */
   readonly pids?: readonly number[];
@@ -37,7 +37,10 @@ export interface ClientLoad {
 
 const program = fileURLToPath(new URL("./client-load.ts", import.meta.url));
 
-/** Throws if the counters differ from the acknowledged increments, or if the SDK or a Redis client got any error. */
+/**
+ * Runs a load. Throws if the counters differ from the acknowledged increments, or if the SDK or a Redis client got any
+ * error.
+ */
 export async function runLoad(load: ClientLoad): Promise<LoadReport> {
   const choice = load.choice ?? "uniform";
   const prefix = load.prefix ?? `${load.client}${load.callers}x${load.keys}${choice}`;

@@ -15,7 +15,10 @@ export async function cpuSecondsOf(pids: readonly number[]): Promise<number> {
 
 const clockTicksPerSecond = 100;
 
-/** Without its running children, so it reads one file instead of one for each process of the machine. */
+/**
+ * CPU seconds of one process without its running children. This reads one file instead of one for each process of the
+ * machine.
+ */
 export async function cpuSecondsOfOne(pid: number): Promise<number> {
   const fields = await statFields(pid);
   if (fields === undefined) throw new Error(`no process ${pid}: its CPU time is lost`);
@@ -35,7 +38,10 @@ async function childrenByParent(): Promise<ReadonlyMap<number, readonly number[]
   return children;
 }
 
-/** The fields from the state on, because the program's name before it may contain blanks and brackets. Undefined if the process has ended. */
+/**
+ * The fields from the state on, because the program's name before it may contain blanks and brackets. Undefined if the
+ * process has ended.
+ */
 async function statFields(pid: number): Promise<readonly string[] | undefined> {
   try {
     const stat = await readFile(`/proc/${pid}/stat`, "latin1");
@@ -50,7 +56,7 @@ export function residentMegabytes(pid: number): Promise<number> {
   return megabytesOf(pid, /VmRSS:\s+(\d+) kB/);
 }
 
-/** The most that the process had so far. */
+/** Peak resident memory in MB. */
 export function highestMegabytes(pid: number): Promise<number> {
   return megabytesOf(pid, /VmHWM:\s+(\d+) kB/);
 }

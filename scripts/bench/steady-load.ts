@@ -1,4 +1,4 @@
-/** A load that goes on while something happens to the servers, and says what its callers noticed. */
+/** A load that keeps running during an event on the servers, and reports its throughput and latency. */
 import type { Client } from "quipudb-client";
 
 const callers = 16;
@@ -29,7 +29,7 @@ export class SteadyLoad {
     this.#callers.catch(() => {});
   }
 
-  /** Since the last call. */
+  /** Returns the throughput and latency since the last call. */
   take(): Latencies {
     const sorted = this.#ms.toSorted((left, right) => left - right);
     const seconds = (performance.now() - this.#sinceMs) / 1000;

@@ -1,6 +1,6 @@
 /**
- * Runs callers that move money between accounts in a closed loop, in one Node.js process. The benchmark starts it as a child, and it
- * prints one line of JSON. At the end, the sum of all accounts must be the same as before.
+ * Runs callers that move money between accounts in a closed loop, in one Node.js process. The benchmark starts it as a
+ * child, and it prints one line of JSON. At the end, the sum of all accounts must be the same as before.
  */
 import { parseArgs } from "node:util";
 import { SeededRandom } from "@quipu/core";

@@ -1,6 +1,6 @@
 /**
- * Types for a package whose code is a bundle: the declaration files of the workspace that can be reached from one of them, with imports
- * between workspace packages made relative.
+ * Types for a package whose code is a bundle: the declaration files of the workspace that can be reached from one of
+ * them, with imports between workspace packages made relative.
  */
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
@@ -10,7 +10,10 @@ const importPattern = /(\bfrom |\bimport\()"([^"]+)"/g;
 
 const packages = path.resolve(import.meta.dirname, "../../packages");
 
-/** Copies `entry` (a path below packages/, such as `client/dist/mod.d.ts`) and what it imports. Returns its path in `output`. */
+/**
+ * Copies `entry` (a path below packages/, such as `client/dist/mod.d.ts`) and what it imports. Returns its path in
+ * `output`.
+ */
 export function copyDeclarations(entry: string, output: string): string {
   const done = new Set<string>();
   const open = [entry];
@@ -33,7 +36,10 @@ export function copyDeclarations(entry: string, output: string): string {
   return placeOf(entry);
 }
 
-/** The declaration file that `specifier` means in `file`. Throws for a package that is not ours: users would have to install it. */
+/**
+ * The declaration file that `specifier` means in `file`. Throws for a package that is not ours: users would have to
+ * install it.
+ */
 function declarationOf(file: string, specifier: string): string {
   if (specifier.startsWith(".")) return path.join(path.dirname(file), specifier.replace(/\.ts$/, ".d.ts"));
   const [, name, module = "mod"] =

@@ -1,4 +1,7 @@
-/** The license notices of the packages whose code is in a bundle. They ask that the notice goes wherever their code goes. */
+/**
+ * Collects the license notices of the packages whose code is in a bundle. Their licenses require that the notice is
+ * distributed with the code.
+ */
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 
@@ -11,11 +14,13 @@ interface Manifest {
   readonly author?: string | { readonly name: string };
 }
 
-/** The words with which the MIT, ISC, BSD and Apache licenses grant their rights. A link to a license has none of them. */
+/**
+ * The words with which the MIT, ISC, BSD and Apache licenses grant their rights. A link to a license has none of them.
+ */
 const grant = /Permission is hereby granted|Permission to use, copy|Redistribution and use in|Apache License/;
 
 /**
- * `inputs`: the files in a bundle, relative to `root`.
+ * Returns the license notices for a bundle. `inputs` are its files, relative to `root`.
  * @throws Error if the notice of a package cannot be found
  */
 export function licensesOf(inputs: readonly string[], root: string): string {
@@ -28,7 +33,7 @@ export function licensesOf(inputs: readonly string[], root: string): string {
   return `This package contains code of these packages:\n\n${texts.join("\n\n---\n\n")}\n`;
 }
 
-/** The files that a package has for it, or else the section of its README. */
+/** Returns the text of a package's license files, or else the license section of its README. */
 function noticeIn(directory: string): string | undefined {
   const textsOf = (names: RegExp): string =>
     readdirSync(directory, { withFileTypes: true })
@@ -40,7 +45,7 @@ function noticeIn(directory: string): string | undefined {
   return grant.test(section) ? section : undefined;
 }
 
-/** For a package that only names its license and its author. */
+/** Returns a standard notice for a package that only names its license and its author. */
 function standardNotice({ name, license, author }: Manifest): string {
   const holder = typeof author === "string" ? author.replace(/ *[<(].*/, "") : author?.name;
   const file = path.join(import.meta.dirname, "licenses", `${license}.txt`);

@@ -1,4 +1,4 @@
-/** A README as it is packed: for users, without what only a clone of the repository has. */
+/** Prepares a README for an npm package, without the parts that need a clone of the repository. */
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 
@@ -6,7 +6,10 @@ import path from "node:path";
 const codeSection = /\n## Code\n.*$/s;
 const link = /\[([^\]]+)\]\((?!https?:|#)([^)#]+)[^)]*\)/g;
 
-/** Links to files that are not in `directory`, which has to be complete, become plain text. */
+/**
+ * Copies a README into `directory`, which must already have all other files. Links to files that are not there become
+ * plain text.
+ */
 export function copyReadme(source: string, directory: string): void {
   const isPacked = (target: string): boolean => {
     const file = path.resolve(directory, target);

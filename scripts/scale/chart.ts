@@ -9,7 +9,7 @@ export interface Line {
 
 export interface Axis {
   readonly title: string;
-  /** Ascending; the first and the last one are its ends. */
+  /** The ticks in ascending order. The first and the last are the ends of the axis. */
   readonly ticks: readonly (readonly [value: number, label: string])[];
 }
 
@@ -51,7 +51,7 @@ export function drawChart(xAxis: Axis, yAxis: Axis, lines: readonly Line[]): str
   ].join("\n");
 }
 
-/** From values to places between `from` and `to`. */
+/** Returns a function that maps values to coordinates between `from` and `to`. */
 function scaleOf({ ticks }: Axis, from: number, to: number): (value: number) => number {
   const first = ticks[0]?.[0] ?? 1;
   const last = ticks.at(-1)?.[0] ?? 1;

@@ -13,7 +13,7 @@ export function setup(project: TestProject): (() => Promise<void>) | undefined {
   // PostgreSQL runs as another user if the tests run as root.
   chmodSync(directory, 0o1777);
   process.env["TMPDIR"] = directory;
-  // Vitest also exits in order after Ctrl-C, but then skips the teardown.
+  // After Ctrl-C, vitest exits normally but skips the teardown.
   process.once("exit", () => {
     killUsersOf(directory);
     rmSync(directory, { recursive: true, force: true, maxRetries: 10 });

@@ -3,11 +3,14 @@ import { existsSync, readdirSync, readFileSync } from "node:fs";
 // Tests may replace the global timers.
 import { setTimeout as pause } from "node:timers/promises";
 
-/** What was told to stop may take this long to end on a busy machine. Only a real leak waits so long. */
+/** The time that a stopped process or socket may take to end on a busy machine. Only a real leak waits this long. */
 const graceMs = 10_000;
 const pollMs = 10;
 
-/** Counts the TCP servers and connections that keep this process running, and the loops on `setImmediate` that keep it busy. */
+/**
+ * Counts the TCP servers and connections that keep this process running, and the loops on `setImmediate` that keep it
+ * busy.
+ */
 export function openHandles(): number {
   return process.getActiveResourcesInfo().filter((kind) => kind.startsWith("TCP") || kind === "Immediate").length;
 }
@@ -53,7 +56,7 @@ function kill(pid: number): string {
   try {
     process.kill(pid, "SIGKILL");
   } catch {
-    // It has just ended.
+    // The process has just ended.
   }
   return description;
 }

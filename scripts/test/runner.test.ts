@@ -1,4 +1,6 @@
-/** The rules of the test runner: turns leave no file out, the budget scales with the machine, and leftovers are found. */
+/**
+ * The rules of the test runner: turns leave no file out, the budget scales with the machine, and leftovers are found.
+ */
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { existsSync } from "node:fs";

@@ -6,13 +6,16 @@ import { afterAll, beforeAll, expect } from "vitest";
 import { endLeftovers, openHandles } from "./leftovers.ts";
 import { type FileTime, processorSeconds, timeProbe } from "./times.ts";
 
-/** The same answer as vitest's own comparison, which goes through an iterator byte by byte and takes most of the time of some tests. */
+/**
+ * Compares byte arrays quickly. Vitest's own comparison gives the same answer, but iterates byte by byte and takes most
+ * of the time of some tests.
+ */
 function areSameBytes(left: unknown, right: unknown): boolean | undefined {
   if (!(left instanceof Uint8Array && right instanceof Uint8Array)) return undefined;
   return left.constructor === right.constructor ? Buffer.compare(left, right) === 0 : undefined;
 }
 
-// The files of a worker share its testers, and this module is loaded anew for each.
+// The files of a worker share its equality testers, but this module is loaded again for each file.
 const added = Symbol.for("quipu.areSameBytes");
 if (!(added in globalThis)) expect.addEqualityTesters([areSameBytes]);
 Object.assign(globalThis, { [added]: true });
@@ -28,7 +31,7 @@ beforeAll(() => {
   start = { seconds: processorSeconds(), wallMs: performance.now() };
 });
 
-// It is registered first, so it runs after the file's own hooks.
+// This hook is registered first, so it runs after the file's own hooks.
 afterAll(async () => {
   const leftovers = await endLeftovers(process.env["TEST_SHARES_PROCESS"] === "1" ? handles : undefined);
   const time: FileTime = {

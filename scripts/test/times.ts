@@ -27,7 +27,10 @@ export function processorSeconds(): number {
 
 const probeText = JSON.stringify(Array.from({ length: 2_000 }, (_, at) => ({ at, name: `counter ${at}` })));
 
-/** Returns the processor milliseconds that a fixed piece of work takes now. The work is native code, so it needs no warm-up. */
+/**
+ * Returns the processor milliseconds that a fixed piece of work takes now. The work is native code, so it needs no
+ * warm-up.
+ */
 export function timeProbe(): number {
   const before = process.cpuUsage();
   JSON.stringify(JSON.parse(probeText));

@@ -1,4 +1,4 @@
-/** The archive has every record, also if a shard moves to a node that begins with a snapshot. */
+/** The archive has every record, even if a shard moves to a node that starts from a snapshot. */
 import { QuipuError } from "@quipu/core";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";

@@ -1,4 +1,4 @@
-/** The archive of the logs of a cluster: complete also if the store is away or the leader fails. */
+/** The archive of a cluster's logs stays complete even if its store is unreachable or the leader fails. */
 import { QuipuError } from "@quipu/core";
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
@@ -31,7 +31,7 @@ class MemoryArchive implements SharedArchive {
     return Promise.resolve(this.#said);
   }
 
-  /** Every position from the first one on is there, without a gap. */
+  /** The position up to which the archive has every record from the first on. */
   get end(): number {
     let end = 0;
     for (const { after, end: until } of this.pieces.toSorted((left, right) => left.after - right.after)) {

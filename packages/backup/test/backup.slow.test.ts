@@ -44,7 +44,7 @@ describe("a backup", () => {
     expect(report).toMatchObject({ shards: 1, keys: 6, skipped: [] });
     expect(await other.read(1, "key 1")).toBe("1:4");
     expect(await ask(other, other.host(1).up, once("order 1", -3))).toBe("-3");
-    // Log time is believed to be days later after a minute.
+    // After a minute, log time accepts that it is days later.
     await other.run(70_000);
     expect(await ask(other, other.host(1).up, once("order 1", -3))).toBe("-3");
     expect(await other.read(1, "stock")).toBe("1:-3");

@@ -1,4 +1,4 @@
-/** The cut of a backup is one moment in log time, on every shard, also within a record. */
+/** The cut of a backup is one moment in log time on every shard, even if it falls within a record. */
 import { lsn, type Lsn } from "@quipu/core";
 import { keySlot, SlotSet, slotCount } from "@quipu/routing";
 import { type Command, CounterMachine, type Operation, RecordBuilder, type TransactionId } from "@quipu/state";
@@ -36,7 +36,7 @@ class LoggedShard implements StoredBackup {
     this.#stateHash = this.#machine.stateHash();
   }
 
-  /** A record at this log time. */
+  /** Writes a record with this log time. */
   write(stampMs: number, ...commands: readonly Command[]): void {
     const builder = new RecordBuilder();
     for (const command of commands) builder.command(command);
@@ -153,7 +153,7 @@ describe("the cut", () => {
       openState: (shard) => Promise.resolve((shard === 0 ? participant : new LoggedShard(105)).open()),
       async *readLog(shard) {
         if (shard === 0) return yield* participant.read("shard-0/log-0");
-        // The primary passes the cut only after the log of the participant was read.
+        // The primary shard passes the cut only after the participant's log was read.
         await new Promise(setImmediate);
         if (!isFinished)
           participant.write(110, { type: "finish", transaction, commit: true, decidedAtMs: 101, deadlineMs: 5_000 });

@@ -71,7 +71,7 @@ export class MemoryPlace {
   }
 }
 
-/** Resolves when the action has ended, while the time of the cluster goes on. */
+/** Runs the cluster's clock until the action has ended, and resolves to its result. */
 export async function during<Result>(cluster: TestCluster, action: Promise<Result>): Promise<Result> {
   let isOver = false;
   const end = (): void => void (isOver = true);
@@ -80,7 +80,7 @@ export async function during<Result>(cluster: TestCluster, action: Promise<Resul
   return await action;
 }
 
-/** Of a node that has a replica of every shard. */
+/** Returns the backup source of a node that has a replica of every shard. */
 export function sourceOf(
   cluster: TestCluster,
   number: number,
@@ -120,7 +120,7 @@ export async function restoreInto(
   return report;
 }
 
-/** As a server that is started alone. */
+/** Starts the restored node as a single server. */
 export async function startRestored(cluster: TestCluster): Promise<void> {
   const { disk, store } = cluster.host(1);
   const onFatal = (error: unknown): never => {

@@ -1,4 +1,4 @@
-/** Another cluster follows, answers reads, and takes over from what it has stored. */
+/** A standby follows a primary cluster, answers reads, and is promoted from its stored data. */
 import { ClusterHandler, requestSplit } from "@quipu/cluster";
 import { lsn, QuipuError, SeededRandom } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
@@ -23,7 +23,7 @@ import { backUp, during, type MemoryBackup, restoreInto, sourceOf } from "./memo
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const accounts = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
-/** What the standby cluster has on its disk: a backup, and the logs since. */
+/** The standby's disk: a backup, and the logs since. */
 class Stored implements ArchiveSink, StoredBackup {
   readonly #backup: MemoryBackup;
   readonly #pieces: (ArchivedPiece & { readonly shard: number; readonly chunks: readonly Uint8Array[] })[] = [];
@@ -50,7 +50,7 @@ class Stored implements ArchiveSink, StoredBackup {
     return Promise.resolve();
   }
 
-  /** Of the shard, the last position that is stored without a gap. */
+  /** Resolves to the shard's last position that is stored without a gap. */
   endOf(shard: number): Promise<number | undefined> {
     let end = this.#beginnings.get(shard);
     for (const piece of this.#pieces) if (piece.shard === shard && piece.after === end) end = piece.end;
@@ -67,7 +67,7 @@ class Stored implements ArchiveSink, StoredBackup {
     for (const { shard, chunks } of this.#pieces) if (name === `shard-${shard}/log-1`) yield* chunks;
   }
 
-  /** With the log time of the last record of each. */
+  /** The shards passed to `requireArchived`, each with the log time of its last record. */
   readonly required = new Map<number, number>();
 
   requireArchived(shard: number, timeMs: number): void {
@@ -79,16 +79,16 @@ class Stored implements ArchiveSink, StoredBackup {
   }
 }
 
-/** The connection to the other cluster. */
+/** The connection to the primary cluster. */
 class Link implements FollowedCluster {
   readonly #cluster: PlacedCluster;
   readonly #source: FollowedCluster;
   isAway = false;
   /** The node that is asked has no contact with its cluster: it has no new records, and no quorum. */
   isNodeCutOff = false;
-  /** After the last record of an answer to `readLog`. */
+  /** The delay between the last record of a `readLog` answer and its end. */
   endsAfterMs = 0;
-  /** Before a request that waits for a log time is answered. While it is set, other requests get no records. */
+  /** Called before a request that waits for a log time is answered. While it is set, other requests get no records. */
   beforePassing: ((shard: number) => Promise<void>) | undefined;
 
   constructor(cluster: PlacedCluster) {
@@ -177,7 +177,7 @@ class Replica {
 }
 
 const get = (key: string): Operation => ({ type: "get", database: 0, key: bytes(key) });
-/** `reply`: numbers in brackets. */
+/** Adds up the numbers in brackets in a reply. */
 function sumOf(reply: string): number {
   expect(reply).toMatch(/^\[(-?\d+ ?)+\]$/);
   return reply
@@ -291,7 +291,7 @@ describe("a standby cluster", () => {
     expect(await replica.ask("read", get("a"))).toMatch(/^"?-?\d+/);
     await cluster.run(3_500);
 
-    // All nodes of the first cluster are lost.
+    // All nodes of the primary cluster are lost.
     const other = new TestCluster(1, {
       settings: { wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 } },
     });
@@ -308,7 +308,7 @@ describe("a standby cluster", () => {
     expect(sumOf((caller.replies[0] as string).slice(2))).toBe(0);
     expect(caller.replies[0]).toMatch(/[1-9]/);
 
-    // A planned change loses nothing.
+    // A planned promotion loses nothing.
     bank.isStopped = true;
     await cluster.run(500);
     await during(cluster, replica.follower.finish());
@@ -329,7 +329,7 @@ describe("what a standby cluster has stored", () => {
     for (const account of accounts) await cluster.add(1, account);
   }
 
-  /** Every record is stored, and a takeover leaves out no change. */
+  /** Expects that every record is stored, and that a promotion loses no change. */
   async function expectAll({ stored, follower }: Replica): Promise<void> {
     expect(stored.description.cutMs).toBe(follower.completeMs);
     for (const { shard, machine, changedMs } of follower.shards) {

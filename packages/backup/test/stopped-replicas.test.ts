@@ -1,4 +1,7 @@
-/** An exception in apply stops one replica. It copies the state of another one, or goes on when the command is voided. */
+/**
+ * An exception in apply stops one replica. It copies the state of another replica, or continues when the command is
+ * voided.
+ */
 import { ClusterHandler, type ClusterNodeOptions } from "@quipu/cluster";
 import { SeededRandom } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
@@ -109,7 +112,7 @@ describe.each([
   test("keeps the decision in a replay by a version without the bug, and for readers of its log", async () => {
     const cluster = await stopped();
     expect(cluster.host(1).up.isServing).toBe(false);
-    // Otherwise no lost node could be taken out.
+    // Otherwise a lost node could not be removed.
     expect(cluster.host(1).up.chainVersionsReached).toBe(cluster.host(1).up.chainVersions);
     await voidFailed(cluster);
     await cluster.until(() => areServing(cluster));
@@ -126,7 +129,7 @@ describe.each([
       Promise.resolve(void archived.push(...chunks));
     const sink = { write, reaches: () => Promise.resolve(), readReaches: () => Promise.resolve([]) };
     await during(cluster, source.archive({ sink, onFailure: () => undefined, onGap: () => undefined }).close());
-    // What backups and standby clusters get, and what restores and histories get from the archive.
+    // Check both the log that backups and standbys read, and the archive that restores and histories read.
     for (const chunks of [await during(cluster, collect()), archived]) {
       const machine = new CounterMachine();
       for (const chunk of chunks) for (const [position, record] of recordsOf(chunk)) machine.apply(position, record);

@@ -1,11 +1,13 @@
-/** The `quipu` command: parses the command line, runs the command, and turns an error into one line and an exit code. */
+/**
+ * The `quipu` command: parses the command line, runs the command, and turns an error into one line and an exit code.
+ */
 import { Command, CommanderError } from "commander";
 import { version } from "quipudb/version";
 import { AlreadyReported, describeError, exitCodeOf, exitUsage } from "./commands/exit.ts";
 
 /**
- * In the order of the help. Each is loaded only if the command line names it: together they take longer to load than a server
- * takes to start.
+ * The commands, in the order of the help. Each is loaded only if the command line names it, because loading all of them
+ * takes longer than starting a server.
  */
 const commandLoaders: ReadonlyMap<string, () => Promise<Command>> = new Map([
   ["start", async () => (await import("./commands/start.ts")).startCommand()],
@@ -34,7 +36,10 @@ const commandLoaders: ReadonlyMap<string, () => Promise<Command>> = new Map([
   ["bench", async () => (await import("./commands/bench.ts")).benchCommand()],
 ]);
 
-/** `named`: the first word of the command line. If it is not a command, the program knows all of them, for help and suggestions. */
+/**
+ * `named` is the first word of the command line. If it is not a command, all commands are loaded, for help and
+ * suggestions.
+ */
 async function createProgram(terminal: Terminal, named: string | undefined): Promise<Command> {
   const program = new Command("quipu")
     .description("A store for counters that must be right: durable, exactly once, within bounds.")
@@ -69,7 +74,7 @@ function commandLine(command: Command): string {
   return command.parent === null ? command.name() : `${commandLine(command.parent)} ${command.name()}`;
 }
 
-/** Where help and errors go. */
+/** The destinations of help texts and error messages. */
 export interface Terminal {
   readonly stdout: (text: string) => void;
   readonly stderr: (text: string) => void;

@@ -3,14 +3,14 @@ import { nodeVersionProblem } from "@quipu/core";
 import { standardLines } from "@quipu/platform/process/line-output";
 import { describeError, exitFailure } from "./commands/exit.ts";
 
-// Runs before anything else is loaded. Without a handler, Node.js starts a debugger on SIGUSR1, which every user of this
-// machine could use. bin/quipu covers the time before this line.
+// Runs before anything else is loaded. Without a handler, Node.js starts a debugger on SIGUSR1, which every user of
+// this machine could use. bin/quipu covers the time before this line.
 process.on("SIGUSR1", () => undefined);
 
 const errors = standardLines(2);
 process.once("exit", () => errors.flush());
-// Without this handler, Node.js writes the error itself, and a reader that has stopped reading would keep the process from
-// ending.
+// Without this handler, Node.js writes the error itself, and a reader that has stopped reading would keep the process
+// from ending.
 process.on("uncaughtException", (error) => {
   errors.writeLast(`${describeError(error)}\n`);
   process.exit(exitFailure);

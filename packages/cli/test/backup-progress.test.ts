@@ -1,4 +1,4 @@
-/** The commands for backups show how many percent are done: as a bar on a terminal, as lines in a log. */
+/** The backup commands show their progress in percent: as a bar on a terminal, and as lines in a log. */
 import path from "node:path";
 import { type BackupSource, ChunkBuilder, createBackup } from "@quipu/backup";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -18,7 +18,10 @@ function hastyClock(): () => number {
 
 const percentsIn = (text: string): readonly number[] => [...text.matchAll(/\((\d+)%\)/g)].map(([, n]) => Number(n));
 
-/** What a backup of two shards shows. Each has two chunks of five entries, and says that it has `entries`. */
+/**
+ * Returns the progress output of a backup of two shards. Each has two chunks of five entries, and reports
+ * `said.entries` as its total.
+ */
 async function shownByCreate(isTTY: boolean, said: { readonly entries?: number }): Promise<string> {
   const builder = new ChunkBuilder();
   for (let i = 0; i < 5; i++) builder.entry(Uint8Array.of(i), Uint8Array.of(i));

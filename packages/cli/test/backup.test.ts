@@ -1,4 +1,4 @@
-/** Backup over HTTP and restore, of a node in this process; what the commands add is in backup.deep.test.ts. */
+/** Backup over HTTP and restore, with a node in this process. backup.deep.test.ts tests the commands themselves. */
 import path from "node:path";
 import { createBackup, restoreBackup, type RestoreReport } from "@quipu/backup";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";

@@ -1,4 +1,4 @@
-/** Commands that run for long find another node of the cluster when theirs is gone. */
+/** Long-running commands find another node of the cluster when theirs is gone. */
 import { once } from "node:events";
 import { createServer, type Server } from "node:http";
 import type { AddressInfo } from "node:net";

@@ -1,4 +1,4 @@
-/** Commands of `quipu` in this process, at a node in this process. */
+/** Runs `quipu` commands against a node, both in this process. */
 import path from "node:path";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";

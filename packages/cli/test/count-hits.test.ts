@@ -1,4 +1,6 @@
-/** Counts hits through a client: every field once, a limited number of additions at a time, stops at the first error. */
+/**
+ * Counts hits through a client: every field once, a limited number of additions at a time, stops at the first error.
+ */
 import { expect, test } from "vitest";
 import { countHits, type CountHitsOptions } from "../src/access-log/count-hits.ts";
 import type { Hit } from "../src/access-log/parser.ts";

@@ -1,4 +1,7 @@
-/** The conversations in docs/guides happen as they are written, also for a user with prefixes on several shards. Times differ, but have the same form. */
+/**
+ * The example sessions in docs/guides run as they are written, also for a user with prefixes on several shards. Times
+ * differ, but have the same format.
+ */
 import path from "node:path";
 import { readdirSync, readFileSync } from "node:fs";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
@@ -62,7 +65,7 @@ interface Server {
   readonly replica: RequestHandler;
   readonly user: RawClient;
   readonly admin: RawClient;
-  /** What may differ from the page. */
+  /** Masks the parts of the output that may differ from the guide. */
   readonly blur: (text: string) => string;
 }
 
@@ -112,7 +115,10 @@ describe.each(guides)("%s", (name) => {
 describe("the SDK's examples, as a user with prefixes on five shards", () => {
   afterAll(stop);
 
-  /** Runs the first example of the page that uses the client; `globals`: what it takes for given. Returns a client of the user. */
+  /**
+   * Runs the first example of the page that uses the client; `globals`: what it takes for given. Returns a client of
+   * the user.
+   */
   async function run(name: string, globals: object, prepare: (client: Client) => Promise<unknown>): Promise<Client> {
     const page = readFileSync(path.join(directory, name), "utf8");
     const { port, token } = await openSecuredShards(prefixesIn(page));

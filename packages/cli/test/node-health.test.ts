@@ -1,4 +1,7 @@
-/** What `quipu status`, `/readyz` and `/metrics` report about a cluster that lost nodes: a sentence, a code, an exit code. */
+/**
+ * The reports of `quipu status`, `/readyz` and `/metrics` about a cluster that lost nodes: a sentence, a code, an exit
+ * code.
+ */
 import type { Replica } from "@quipu/shard";
 import { testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";

@@ -1,4 +1,7 @@
-/** Restores from places in which something is missing or damaged: nothing is given up silently, and everything before the damage can be restored. */
+/**
+ * Restores from stores with missing or damaged files: nothing is dropped silently, and everything before the damage can
+ * be restored.
+ */
 import path from "node:path";
 import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createBackup } from "@quipu/backup";
@@ -19,7 +22,9 @@ let count = 0;
 let from = "";
 let backups: readonly string[] = [];
 
-/** Two backups, the first with `key 0`, the second with three keys more. Each key is in an archived piece of its own. */
+/**
+ * Two backups, the first with `key 0`, the second with three keys more. Each key is in an archived piece of its own.
+ */
 beforeAll(async () => {
   const node = await openNodeIn(path.join(root, "data"), { archive: { place: original, keyFile: undefined } });
   const client = await connect(`quipu://127.0.0.1:${node.endpoints.resp.port}`);

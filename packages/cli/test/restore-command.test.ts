@@ -1,4 +1,4 @@
-/** `quipu restore` to an earlier moment: what came after it, and what the operator is told. */
+/** `quipu restore` to an earlier moment: the handling of later changes, and the messages for the operator. */
 import path from "node:path";
 import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { type Command, type CounterMachine, systemDatabase } from "@quipu/state";

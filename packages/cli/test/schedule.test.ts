@@ -1,4 +1,7 @@
-/** `quipu backup schedule`: when a backup is due and which ones go, with wrong dates, and with stores that are full or refuse. */
+/**
+ * `quipu backup schedule`: when a backup is due and which ones are removed, also with wrong dates and with stores that
+ * are full or refuse access.
+ */
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { chunksOf } from "@quipu/testkit/fixtures/written-cluster";
@@ -16,7 +19,7 @@ class World {
   readonly warnings: string[] = [];
   /** The true time. */
   nowMs = Date.parse("2026-12-24T00:00:00Z");
-  /** How wrong the clock of the schedule's machine is, and that of the cluster. */
+  /** The clock errors of the schedule's machine and of the cluster. */
   ahead = { machineMs: 0, clusterMs: 0 };
   cluster = "1";
   position = 0;

@@ -6,7 +6,10 @@ import { type Int64, int64FromBigInt, QuipuError } from "@quipu/core";
 import { utf8Length } from "@quipu/protocol";
 import { keyBytesMax, wordBytesMax } from "./options.ts";
 
-/** @throws QuipuError KEY_TOO_LARGE, INVALID_ARGUMENT (no string, or a lone surrogate) */
+/**
+ * Checks that `key` can be sent as a key.
+ * @throws QuipuError KEY_TOO_LARGE, INVALID_ARGUMENT (not a string, or has a lone surrogate)
+ */
 export function checkKey(key: string): void {
   if (typeof key === "string" && isLonger(key, keyBytesMax)) {
     throw new QuipuError("KEY_TOO_LARGE", `a key has at most ${keyBytesMax} bytes in UTF-8`);
@@ -18,13 +21,19 @@ export function isLonger(word: string | Uint8Array, bytesMax: number): boolean {
   return typeof word === "string" ? word.length * 3 > bytesMax && utf8Length(word) > bytesMax : word.length > bytesMax;
 }
 
-/** @throws QuipuError VALUE_TOO_LARGE */
+/**
+ * Checks the size of one argument. `what` names it in the error.
+ * @throws QuipuError VALUE_TOO_LARGE
+ */
 export function checkSize(word: string | Uint8Array, what: string): void {
   if (isLonger(word, wordBytesMax))
     throw new QuipuError("VALUE_TOO_LARGE", `${what} has at most ${wordBytesMax} bytes`);
 }
 
-/** False for null, numbers, strings, arrays and maps. Reading options or amounts from those would find none, without an error. */
+/**
+ * True for an object that is not iterable; false for null, numbers, strings, arrays and maps. Reading options or
+ * amounts from those would silently find none.
+ */
 export function isRecord(value: unknown): boolean {
   return typeof value === "object" && value !== null && !(Symbol.iterator in value);
 }
@@ -33,7 +42,10 @@ export function checkRecord(value: object, what: string = "the options"): void {
   if (!isRecord(value)) throw new QuipuError("INVALID_ARGUMENT", `${what} must be an object, as in { name: value }`);
 }
 
-/** UTF-8 would turn every lone surrogate into U+FFFD, so that different keys would become the same. */
+/**
+ * Checks that `text` is a string of valid size without lone surrogates. UTF-8 would turn each of them into U+FFFD, so
+ * different keys would become equal.
+ */
 export function checkText(text: string, what: string): void {
   if (typeof text !== "string")
     throw new QuipuError("INVALID_ARGUMENT", `${what} must be a string, not ${typeof text}`);
@@ -43,7 +55,10 @@ export function checkText(text: string, what: string): void {
   }
 }
 
-/** A word of a command as text. Numbers are written in decimal digits; an integer that has lost digits is refused. */
+/**
+ * Converts a word of a command to text. Numbers are written in decimal; a number beyond the safe integer range is
+ * refused.
+ */
 export function wordText(word: string | bigint | number): string {
   if (typeof word === "bigint") return word.toString();
   if (typeof word === "number") {
@@ -54,7 +69,7 @@ export function wordText(word: string | bigint | number): string {
   return word;
 }
 
-/** Undefined if the value is not valid: see {@link notInt64}. */
+/** Converts an argument to a signed 64-bit integer. Returns undefined if it is not one: see {@link notInt64}. */
 export function toInt64(value: bigint | number): Int64 | undefined {
   if (typeof value === "bigint") return int64FromBigInt(value);
   return Number.isSafeInteger(value) ? value : undefined;

@@ -14,7 +14,7 @@ export class Backoff {
     this.#ms = firstMs;
   }
 
-  /** Between half and all of the current pause; the next one is twice as long. */
+  /** Returns a random time between half and all of the current pause, and doubles the pause up to its maximum. */
   nextMs(): number {
     const pause = this.#ms;
     this.#ms = Math.min(this.#maxMs, pause * 2);
@@ -22,7 +22,7 @@ export class Backoff {
     return half + this.#random.below(pause - half + 1);
   }
 
-  /** Call after a success. */
+  /** Returns to the first pause. Call it after a success. */
   reset(): void {
     this.#ms = this.#firstMs;
   }

@@ -10,7 +10,7 @@ import { batchBodyBytesMax, batchWordsMax } from "./options.ts";
 const utf8BytesPerUnitMax = 3;
 
 export class BatchQueue {
-  /** Ascending by sequence. */
+  /** The queued batches, in ascending order of sequence. */
   readonly #waiting: Batch[] = [];
   /** The last batch of #waiting, while it accepts more operations; its words are in #words. */
   #open: Batch | undefined = undefined;
@@ -27,8 +27,8 @@ export class BatchQueue {
   }
 
   /**
-   * Returns the batch for an operation with so many words, and characters in them; `begin` creates a new one. `isAlone`: the operation needs a batch of
-   * its own.
+   * Returns the batch to add an operation to, given the operation's size in `words` and `characters`. Calls `begin` if
+   * a new batch is needed. `isAlone` is true if the operation needs its own batch.
    */
   openFor(words: number, characters: number, isAlone: boolean, begin: (sequence: number) => Batch): Batch {
     const open = this.#open;

@@ -16,14 +16,17 @@ export function writeNumbered(out: RespWriter, batch: Batch): void {
   out.raw(body);
 }
 
-/** A complete command, which is the same each time. */
+/** Encodes a batch that is one complete command, without a session; the bytes are the same each time. */
 export function writeWhole(out: RespWriter, { body, words }: Batch): void {
   invariant(body !== undefined, "a command is sent before it is sealed");
   out.arrayHeader(words);
   out.raw(body);
 }
 
-/** Reads that follow no write of this client need no number, because repeating them is harmless. */
+/**
+ * Encodes reads as plain GETs. Reads that follow no write of this client need no number, because repeating them is
+ * harmless.
+ */
 export function writeReads(out: RespWriter, keys: readonly string[]): void {
   for (const key of keys) appendCommand(out, ["GET", key]);
 }

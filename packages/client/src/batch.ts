@@ -15,7 +15,7 @@ export type Resolve = (result: OperationResult) => void;
 export type Reject = (error: QuipuError) => void;
 
 export class Batch {
-  /** Ordered by the first operation of each batch; never changes. */
+  /** The position of the batch in call order, by its first operation. Never changes. */
   readonly sequence: number;
   readonly deadlineMs: number;
   /** The operations as words in multibulk form; set when the batch accepts no more. */
@@ -25,23 +25,23 @@ export class Batch {
   /** The size for which the dispatcher counts the batch. */
   bytes = 0;
   settled = false;
-  /** The session and numbers of the first attempt. Repetitions keep all three, so that their bytes are the same. */
+  /** The session and numbers of the first attempt. Retries keep all three, so that their bytes are the same. */
   session: Session | undefined = undefined;
   number = 0;
   lowestOpen = 0;
-  /** Sent as plain GETs, without a session. */
+  /** True if the batch is sent as plain GETs, without a session. */
   plain = false;
-  /** A complete command, sent as it is and without a session: see `commands.ts`. */
+  /** True if the batch is one complete command, sent as it is and without a session: see `commands.ts`. */
   isCommand = false;
-  /** Waits to be sent, for the first time or again. */
+  /** True while the batch waits to be sent, for the first time or again. */
   queued = true;
-  /** The latest attempt; undefined: never sent. */
+  /** The latest attempt. Undefined if the batch was never sent. */
   attempt: Attempt | undefined = undefined;
   /** Number of attempts that have not ended. */
   pending = 0;
   /** True once an attempt ended without showing whether it was applied. Never becomes false again. */
   inDoubt = false;
-  /** Why it was last put back in the queue; used if the batch fails in the end. */
+  /** The error for which the batch was last put back in the queue. It is reported if the batch finally fails. */
   lastRefusal: QuipuError | undefined = undefined;
 
   readonly #asked: Operation[] = [];
@@ -84,7 +84,7 @@ export class Batch {
     else this.#readKeys = undefined;
   }
 
-  /** One reply per operation. */
+  /** Resolves or rejects each operation with its reply. `replies` has one per operation. */
   settle(replies: readonly ReplyValue[]): void {
     if (this.settled) return;
     this.settled = true;
@@ -95,7 +95,10 @@ export class Batch {
     }
   }
 
-  /** The server stores no refusal for lack of rights, and the user may still have had them at another attempt. */
+  /**
+   * Makes the outcome of NOT_PERMITTED unknown if another attempt may have been applied. The server does not store such
+   * refusals, and the user may still have had the rights at that attempt.
+   */
   #withOutcome(error: QuipuError): QuipuError {
     const isUnknown =
       error.code === "NOT_PERMITTED" && this.#readKeys === undefined && (this.inDoubt || this.pending > 0);
@@ -117,13 +120,13 @@ export class Batch {
   }
 }
 
-/** Is told the end of each attempt, exactly once. */
+/** Receives the end of each attempt, exactly once. */
 export interface AttemptOwner {
-  /** One reply per operation. */
+  /** Called with one reply per operation. */
   answered(attempt: Attempt, replies: readonly ReplyValue[]): void;
-  /** An error for the whole batch. */
+  /** Called if the server refused the whole batch. */
   refused(attempt: Attempt, error: ReplyError): void;
-  /** It is unknown whether the batch was applied. */
+  /** Called if it is unknown whether the batch was applied. */
   lost(attempt: Attempt, cause: QuipuError | undefined): void;
 }
 
@@ -146,8 +149,8 @@ export class Attempt implements Expectation {
 
   receive(reply: ReplyValue): boolean {
     if (this.batch.isCommand) {
-      // Also "sold out": the server forgets this after a minute, and then a late copy of the request may still be applied. So it is
-      // definite only if there are no other attempts.
+      // Even "sold out" counts as a refusal of this attempt only: the server forgets it after a minute, and a late copy
+      // of the request may then still be applied. So it is definite only if there are no other attempts.
       if (reply instanceof ReplyError) this.#owner.refused(this, reply);
       else this.#owner.answered(this, [reply]);
       return true;
@@ -158,7 +161,7 @@ export class Attempt implements Expectation {
       this.#owner.answered(this, replies as readonly ReplyValue[]);
     } else if (reply instanceof ReplyError) this.#owner.refused(this, reply);
     else {
-      // It may have been applied. If the server recovers, a repetition under the same number shows the result.
+      // The batch may have been applied. If the server recovers, a retry under the same number returns the result.
       this.link.giveUp("a reply that does not match the batch");
       this.#owner.lost(this, undefined);
     }

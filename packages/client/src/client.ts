@@ -35,11 +35,14 @@ import { watch, type WatchEvent, type WatchOptions } from "./watch.ts";
 import { isNobodyThere, isUnresolved } from "./wrong-server.ts";
 
 export interface ListOptions {
-  /** What the keys begin with. Default: all counters. */
+  /** The prefix of the keys to list. Default: all counters. */
   readonly prefix?: string;
 }
 
-/** Keys that one request of a list searches: at first, and at most if few of them have the prefix. */
+/**
+ * The number of keys that one request of `list` scans: the minimum at first, and up to the maximum if few keys have the
+ * prefix.
+ */
 const searchedKeysMin = 100;
 const searchedKeysMax = 10_000;
 
@@ -66,6 +69,10 @@ export async function connect(address: string | readonly string[], options: Clie
   }
 }
 
+/**
+ * A connection to a Quipu cluster, created by {@link connect}. It batches calls and retries them safely, so that each
+ * change is applied once. Calls reject with a QuipuError, whose `outcome` tells if the change may have been made.
+ */
 export class Client {
   readonly #options: ResolvedOptions;
   readonly #pool: Pool;
@@ -73,12 +80,12 @@ export class Client {
   readonly #lockWaits: SlowRequests;
   readonly #watches: SlowRequests;
   readonly #locks = new Set<Lock>();
-  /** One per session. */
+  /** One dispatcher per session. */
   readonly #dispatchers: readonly Dispatcher[];
-  /** Makes connect() fail at once, if further attempts cannot help. */
+  /** Makes connect() fail at once. Called if further attempts cannot help. */
   #giveUp: (error: QuipuError) => void = () => undefined;
   #lastLoss: QuipuError | undefined = undefined;
-  /** Lets connect() check whether it should give up. */
+  /** Called when a connection is lost, so that connect() can check whether to give up. */
   #heardLoss: () => void = () => undefined;
 
   /** Use {@link connect}. */
@@ -104,7 +111,7 @@ export class Client {
   }
 
   /**
-   * A counter, given by its key. Sends no request, and the counter need not exist.
+   * Returns the counter with this key. Sends no request, and the counter need not exist.
    * @throws QuipuError KEY_TOO_LARGE, INVALID_ARGUMENT (the key has a lone surrogate, which UTF-8 cannot represent)
    */
   counter(key: string): Counter {
@@ -112,7 +119,8 @@ export class Client {
   }
 
   /**
-   * Counters under one key, such as those of one page or customer. To delete the hash, or set its expiry, use `counter(key)`.
+   * Returns the hash with this key: a group of counters, such as those of one page or customer. Sends no request. To
+   * delete the hash or set its expiry, use `counter(key)`.
    * @throws as {@link Client.counter}
    */
   hash(key: string): Hash {
@@ -140,9 +148,9 @@ export class Client {
   }
 
   /**
-   * Runs any command of the Redis protocol whose first argument is the key, exactly once like every call:
-   * `run(["SET", "name", "Anna", "EX", 60])`. Words may be text, numbers or bytes. Resolves to the reply as the server sends
-   * it: a string value as its bytes. A command with several keys needs the same hash tag in all, or an `idempotencyKey`.
+   * Runs any command of the Redis protocol whose first argument is the key, exactly once like every call: `run(["SET",
+   * "name", "Anna", "EX", 60])`. Words may be text, numbers or bytes. Resolves to the reply as the server sends it: a
+   * string value as its bytes. A command with several keys needs the same hash tag in all, or an `idempotencyKey`.
    */
   async run(words: CommandWords, options: ChangeOptions = {}): Promise<Reply> {
     return await runCommand((key) => this.#dispatcherOf(key), words, options);
@@ -168,17 +176,19 @@ export class Client {
   }
 
   /**
-   * Takes amounts of counters for a while, all of them or nothing: `{ "stock:7": -2n }` holds two of the stock. Settle the hold
-   * to book them; at the end of an `await using` scope it is released.
-   * @throws QuipuError OUT_OF_BOUNDS (not enough is available), HOLD_ENDED or IDEMPOTENCY_MISMATCH (the id was used before)
+   * Reserves amounts of counters for a limited time, all or nothing: `{ "stock:7": -2n }` holds two of the stock.
+   * Settle the hold to add the amounts to the counters. Otherwise it is released at the end of an `await using` scope.
+   * @throws QuipuError OUT_OF_BOUNDS (not enough is available), HOLD_ENDED or IDEMPOTENCY_MISMATCH (the id was used
+   * before)
    */
   hold(amounts: Amounts, options: HoldOptions): Promise<Hold> {
     return openHold((key) => this.#dispatcherOf(key), amounts, options);
   }
 
   /**
-   * Takes a lock, or resolves to null if others have it for `waitMs`. It is renewed until you release it, or an `await using` scope ends; its
-   * `signal` aborts if it is lost. Give it as `fence` to all changes that need it.
+   * Acquires a lock, or resolves to null if others hold it for all of `waitMs`. The lock is renewed until you release
+   * it or an `await using` scope ends; its `signal` aborts if it is lost. Pass it as `fence` to all changes that it
+   * protects.
    */
   lock(name: string, options: LockOptions = {}): Promise<Lock | null> {
     const { clock } = this.#options.ports;
@@ -187,8 +197,9 @@ export class Client {
   }
 
   /**
-   * Sets a counter that lives as long as this process: until you end it, or an `await using` scope ends, or some seconds after the process died.
-   * Resolves to null if another process has it. `client.list()` and `client.watch()` show who is there.
+   * Sets a counter that exists as long as this process: until you end it, an `await using` scope ends, or some seconds
+   * after the process has died. Resolves to null if another process owns the key. `client.list()` and `client.watch()`
+   * show which processes are present.
    * @throws QuipuError as {@link Counter.set}
    */
   async presence(key: string, options: PresenceOptions = {}): Promise<Presence | null> {
@@ -198,8 +209,9 @@ export class Client {
   }
 
   /**
-   * Runs `work` in one process at a time: in this one when it becomes the leader. If it loses the lock `name`, `work` has to end soon (its
-   * `signal` aborts), and the process is a candidate again. Resolves to the result of `work`; undefined if `signal` aborts before.
+   * Runs `work` in one process at a time: waits until this process gets the lock `name`, and then calls it. If the lock
+   * is lost, its `signal` aborts, `work` must end soon, and the process becomes a candidate again. Resolves to the
+   * result of `work`, or to undefined if `options.signal` aborts first.
    */
   lead<Result>(
     name: string,
@@ -209,15 +221,15 @@ export class Client {
     return lead((lockOptions) => this.lock(name, lockOptions), work, options);
   }
 
-  /** A hold that another call or process has made. Sends no request. */
+  /** Returns a handle for the hold with this id, which another call or process has made. Sends no request. */
   heldAs(id: string): Hold {
     checkText(id, "the id of a hold");
     return new Hold(id, new Map(), this.#dispatcherOf(id));
   }
 
   /**
-   * Sets what holds for all counters whose key begins with `prefix`, also for those that do not exist yet. Other properties of the
-   * rule stay. Instead of properties you can give their text, as {@link rules} returns it. Only admins may do this.
+   * Sets the rule for all counters whose key begins with `prefix`, including those that do not exist yet. Properties
+   * that you omit stay as they are. `rule` may also be text, as {@link rules} returns it. Only admins may call this.
    * @throws QuipuError BOUND_EXCLUDES_VALUE: counters break the rule; the message names some
    */
   async setRule(prefix: string, rule: RuleProperties | string, options: RuleOptions = {}): Promise<void> {
@@ -229,7 +241,7 @@ export class Client {
     return await deleteRule(this.#dispatcherOf(""), prefix, options);
   }
 
-  /** The rules whose prefix begins with `prefix`. */
+  /** Lists the rules whose prefix begins with `prefix`. */
   async rules(prefix: string = ""): Promise<readonly ListedRule[]> {
     return await listRules(this.#dispatcherOf(""), prefix);
   }
@@ -244,8 +256,8 @@ export class Client {
   }
 
   /**
-   * Finds counters, in no order. One that exists the whole time comes exactly once; others may be missing. A user
-   * without rights to all keys has to give a prefix of its own.
+   * Lists counters, in no particular order. A counter that exists during the whole iteration appears exactly once;
+   * others may be missing. A user without rights to all keys must give one of their own prefixes.
    */
   async *list(options: ListOptions = {}): AsyncGenerator<CounterInfo, void, undefined> {
     checkRecord(options);
@@ -262,23 +274,24 @@ export class Client {
         sendAlone<CounterInfo | null>(this.#dispatcherOf(key), foundInfoOf(key), ["Q.INFO", key]),
       );
       for (const info of await Promise.all(infos)) if (info !== null) yield info;
-      // Few keys have the prefix, so more can be searched at a time.
+      // If few keys have the prefix, scan more at a time.
       count = infos.length < searchedKeysMin ? Math.min(searchedKeysMax, count * 2) : searchedKeysMin;
       cursor = found.cursor;
     } while (cursor !== "0");
   }
 
   /**
-   * Each change of a counter (`{ key }`), or of all with a prefix (`{ prefix }`), as it happens, in order. If a server fails, the next one goes on;
-   * of changes meanwhile, you get the last one of each key. After a `gap`, read the counters again.
+   * Yields each change of one counter (`{ key }`) or of all counters with a prefix (`{ prefix }`), in order, as it
+   * happens. If a server fails, the watch continues on another one; for the time in between, you get the last change of
+   * each key. After a `gap` event, read the counters again.
    */
   watch(options: WatchOptions): AsyncGenerator<WatchEvent, void, undefined> {
     return watch(this.#watches, this.#options.ports.clock, options);
   }
 
   /**
-   * Closes the connections. Operations without an answer fail with CONNECTION_LOST, with outcome `unknown` if they were
-   * sent and `definite` otherwise; so await them first. Later calls fail in the same way. Release locks before.
+   * Closes the connections. Unanswered operations fail with CONNECTION_LOST, with outcome `unknown` if they were sent
+   * and `definite` otherwise, so await them first. Later calls fail in the same way. Release your locks before closing.
    */
   close(): Promise<void> {
     for (const lock of this.#locks) lock.abandon();
@@ -289,7 +302,7 @@ export class Client {
     return new Promise((resolve) => this.#pool.close(resolve));
   }
 
-  /** Used by {@link connect}. */
+  /** Resolves when every session is usable. Used by {@link connect}. */
   whenUsable(): Promise<void> {
     return new Promise((resolve, reject) => {
       const { refusedTimeoutMs, connectTimeoutMs, ports } = this.#options;
@@ -321,7 +334,7 @@ export class Client {
     });
   }
 
-  /** Gives up if every server that answers refuses this client for good. Servers that are down would do the same. */
+  /** Gives up if every server that answers refuses this client permanently. Servers that are down would do the same. */
   #giveUpIfFinal(): void {
     const losses = this.#pool.links.map(({ lastLoss }) => lastLoss);
     const final = losses.find((loss) => loss !== undefined && isFinal(loss));
@@ -347,7 +360,7 @@ export class Client {
     return this.#pool.links.map((link) => endpointName(link.endpoint)).join(", ");
   }
 
-  /** By slot, so that operations on keys with the same hash tag stay in order. */
+  /** Chooses the dispatcher by hash slot, so that operations on keys with the same hash tag stay in order. */
   #dispatcherOf(key: string | Uint8Array): Dispatcher {
     const { length } = this.#dispatchers;
     const slot = length === 1 ? 0 : keySlot(key instanceof Uint8Array ? key : encodeUtf8(String(key)));

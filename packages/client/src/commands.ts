@@ -1,8 +1,8 @@
 /**
- * Calls that need more than the short operations of `counter.ts`: commands of the Redis protocol in their own words.
+ * Sends calls as full commands of the Redis protocol, where the short operations of `counter.ts` are not enough.
  *
- * A command is part of the session like any other call. Under an idempotency key it is a request of its own, because the key also
- * recognizes a repetition by another process.
+ * Such a command is part of the session like any other call. With an idempotency key it is a separate request, because
+ * the key also detects a retry by another process.
  */
 import crypto from "node:crypto";
 import { QuipuError } from "@quipu/core";
@@ -14,37 +14,41 @@ import { keyBytesMax } from "./options.ts";
 
 export interface ChangeOptions {
   /**
-   * For requests that another process may repeat, or this one after a restart: a change with the same key is made once
-   * in 24 hours, and repetitions get the first result. Use a new key for each new request. Within a call, the client
-   * repeats requests safely without a key.
+   * Identifies a request that may be retried by another process, or by this one after a restart. A change with the same
+   * key is made once in 24 hours, and retries get the first result. Use a new key for each new request. Within one
+   * call, the client retries safely without a key.
    */
   readonly idempotencyKey?: string;
   /**
-   * A lock: the change is made only if its token holds the lock at this moment. Otherwise it fails with FENCED. Give it to every change that
-   * needs the lock, because this process can be paused at any time, and find out only later that it has lost the lock.
+   * A lock that guards the change. The change is made only if the token still holds the lock, and fails with FENCED
+   * otherwise. Pass it to every change that needs the lock, because this process can be paused at any time and learn
+   * only later that it has lost the lock.
    */
   readonly fence?: Fence;
 }
 
-/** {@link Lock} is one. */
+/** The name and fencing token of a lock. A {@link Lock} can be used as a fence. */
 export interface Fence {
   readonly name: string;
   /** The fencing token. */
   readonly token: bigint;
 }
 
-/** True if the change is a request of its own, and no part of a batch. Also for options of a wrong type, which {@link outerWords} refuses. */
+/**
+ * True if the change must be a separate request and not part of a batch. Also true for options of the wrong type, which
+ * {@link outerWords} refuses.
+ */
 export function needsOwnRequest(options: ChangeOptions | undefined): options is ChangeOptions {
   if (options === undefined) return false;
   return !isRecord(options) || options.idempotencyKey !== undefined || options.fence !== undefined;
 }
 
-/** The words before a change that {@link needsOwnRequest}. */
+/** Returns the `Q.ONCE` and `Q.FENCE` words that precede a change for which {@link needsOwnRequest} is true. */
 export function outerWords(options: ChangeOptions): readonly string[] {
   checkRecord(options);
   const { idempotencyKey, fence } = options;
   if (idempotencyKey !== undefined) checkText(idempotencyKey, "an idempotency key");
-  // If the lock is lost before a repetition, this still gets the first reply.
+  // Always use an idempotency key, so that a retry gets the first reply even if the lock is lost in between.
   const once = ["Q.ONCE", idempotencyKey ?? crypto.randomUUID()];
   if (fence === undefined) return once;
   checkRecord(fence, "a fence");
@@ -52,21 +56,21 @@ export function outerWords(options: ChangeOptions): readonly string[] {
   return [...once, "Q.FENCE", fence.name, digitsOf(fence.token)];
 }
 
-/** When a counter expires: at most one of the two. It is deleted then, with its bounds. */
+/** The expiry of a counter; give at most one of the two. An expired counter is deleted, with its bounds. */
 export interface ExpiryOptions {
   readonly expiresInMs?: number;
   /** Milliseconds since the Unix epoch. */
   readonly expiresAtMs?: number;
 }
 
-/** The decimal digits of an argument. */
+/** Returns an integer argument in decimal. Throws INVALID_ARGUMENT if it is not a signed 64-bit integer. */
 export function digitsOf(value: bigint | number): string {
   const exact = toInt64(value);
   if (exact === undefined) throw notInt64();
   return exact.toString();
 }
 
-/** The options of SET and INCREX. */
+/** Returns the expiry options of SET and INCREX. */
 export function expiryWords({ expiresInMs, expiresAtMs }: ExpiryOptions): readonly string[] {
   if (expiresInMs !== undefined && expiresAtMs !== undefined) {
     throw new QuipuError("INVALID_ARGUMENT", "give either expiresInMs or expiresAtMs, not both");
@@ -75,7 +79,7 @@ export function expiryWords({ expiresInMs, expiresAtMs }: ExpiryOptions): readon
   return expiresAtMs === undefined ? [] : ["PXAT", digitsOf(expiresAtMs)];
 }
 
-/** A change of the counter `words[1]`. */
+/** Sends a change of the counter `words[1]`, in a batch unless the options need a separate request. */
 export async function sendChange<Result>(
   dispatcher: Dispatcher,
   operation: Operation,
@@ -86,7 +90,10 @@ export async function sendChange<Result>(
   return await send(dispatcher, operation, words[1], [`*${words.length}`, ...words], false);
 }
 
-/** A request of its own. Sending it twice must be harmless: it is a read, or has an idempotency key. */
+/**
+ * Sends a command as a separate request, outside the session. Sending it twice must be harmless: it must be a read, or
+ * have an idempotency key.
+ */
 export function sendAlone<Result>(
   dispatcher: Dispatcher,
   operation: Operation,
@@ -95,7 +102,7 @@ export function sendAlone<Result>(
   return send(dispatcher, operation, "", words, true);
 }
 
-/** Text, a number, or bytes that need not be text. */
+/** An argument of a command: text, a number, or arbitrary bytes. */
 export type Word = string | bigint | number | Uint8Array;
 
 /** A command with the key as its first argument. */
@@ -128,7 +135,7 @@ function send<Result>(
   isAlone: boolean,
 ): Promise<Result> {
   return new Promise((resolve, reject) => {
-    // Before `begin`: an exception after it would leave half an operation in the batch.
+    // Check before `begin`, because an exception after it would leave half an operation in the batch.
     for (const word of words) {
       if (word instanceof Uint8Array) checkSize(word, "an argument");
       else checkText(word, "an argument");

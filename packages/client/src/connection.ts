@@ -22,7 +22,7 @@ export interface ConnectionEvents {
 }
 
 export interface ConnectionLimits {
-  /** For connecting and the handshake together. */
+  /** The timeout for connecting and the handshake together. */
   readonly connectTimeoutMs: number;
   /** The connection fails if a reply is due and nothing arrives for this long. */
   readonly silenceTimeoutMs: number;
@@ -61,7 +61,8 @@ export class Connection {
       received: (bytes) => this.#receive(bytes),
       closed: (cause) => this.#close(cause),
     });
-    // Only now: `connectSocket` throws if a certificate is invalid, and the timer would then find no socket.
+    // Start the timer last: `connectSocket` throws if a certificate is invalid, and the timer would then find no
+    // socket.
     this.#cancelTimer = ports.clock.setTimer(limits.connectTimeoutMs, () =>
       this.#give(`${this.#name} does not answer; if it is still loading, quipu status shows what it waits for`),
     );

@@ -43,48 +43,61 @@ const mustBeAbsent = "~";
 export interface SetOptions extends ChangeOptions, ExpiryOptions {}
 
 export interface AddWithinOptions extends ChangeOptions, ExpiryOptions {
-  /** The lowest and the highest result of this call. The counter's own bounds hold as well. */
+  /** The lowest and the highest allowed result of this call. The counter's own bounds apply as well. */
   readonly min?: bigint | number;
   readonly max?: bigint | number;
-  /** If the result would be outside: true adds as much as possible, false (the default) adds nothing. */
+  /**
+   * Decides what happens if the result would be outside the limits: true adds as much as possible, false (the default)
+   * adds nothing.
+   */
   readonly saturate?: boolean;
-  /** Keep an expiry that the counter has already. So the first call of a period decides when it ends. */
+  /** If true, an existing expiry is kept, so the first call of a period decides when the period ends. */
   readonly onlyIfNoExpiry?: boolean;
 }
 
 export interface ThrottleOptions extends ChangeOptions {
-  /** How many tokens come back in each period. */
+  /** The number of tokens that are refilled in each period. */
   readonly count: bigint | number;
   readonly periodSeconds: bigint | number;
-  /** How many calls may follow one at once. Default: `count` - 1, so that all of a period may come at once. */
+  /**
+   * The number of extra calls allowed immediately after one call. Default: `count` - 1, so that a whole period's tokens
+   * can be taken at once.
+   */
   readonly maxBurst?: bigint | number;
-  /** How many tokens to take: 1 by default. 0 only looks, and a negative number gives tokens back. */
+  /** The number of tokens to take; 1 by default. 0 only reads the state, and a negative number returns tokens. */
   readonly quantity?: bigint | number;
 }
 
 export interface BoundsOptions extends ChangeOptions {
   /**
-   * The new bound. Null removes it, `rule` returns to that of the rule for such counters, and without a value it stays.
+   * The new bound. Null removes the bound, `"rule"` resets it to the bound of the counter's rule, and undefined leaves
+   * it unchanged.
    */
   readonly min?: bigint | number | "rule" | null;
   readonly max?: bigint | number | "rule" | null;
-  /** Set the bounds even if the present value is outside. Then it can only change towards them. */
+  /** If true, sets the bounds even if the current value is outside them. The value can then only move towards them. */
   readonly force?: boolean;
 }
 
 export interface ExpireOptions extends ChangeOptions, ExpiryOptions {
-  /** Only if the counter has no expiry, has some, or if the new one is later or earlier than the present one. */
+  /**
+   * Sets the expiry only if the counter has no expiry (`none`), has one (`some`), or if the new expiry is `later` or
+   * `earlier` than the current one.
+   */
   readonly onlyIf?: "none" | "some" | "later" | "earlier";
 }
 
 export interface RenameOptions extends ChangeOptions {
-  /** Do nothing if a counter has the new key already. Without this, it is replaced. */
+  /** If true, does nothing when a counter with the new key exists. By default, that counter is replaced. */
   readonly onlyIfAbsent?: boolean;
 }
 
 const expireConditions = { none: "NX", some: "XX", later: "GT", earlier: "LT" } as const;
 
-/** The codes with which each method can fail are in `failures.ts` ({@link FailureCode}). */
+/**
+ * A handle for one counter, an exact signed 64-bit integer. {@link FailureCode} lists the codes with which each method
+ * can fail.
+ */
 export class Counter {
   readonly key: string;
   readonly #dispatcher: Dispatcher;
@@ -109,8 +122,8 @@ export class Counter {
   }
 
   /**
-   * Adds `n` if the result is within limits that this call gives, and can set the expiry: for rate limits and quotas.
-   * `applied` in the result is 0n if it was not added.
+   * Adds `n` if the result is within the limits given in `options`, and can set the expiry. Meant for rate limits and
+   * quotas. `applied` in the result is 0n if nothing was added.
    * @throws QuipuError OUT_OF_BOUNDS (of the counter's own bounds), OVERFLOW, NOT_AN_INTEGER: nothing changed
    */
   async addWithin(n: bigint | number, options: AddWithinOptions = {}): Promise<AddWithinResult> {
@@ -128,8 +141,8 @@ export class Counter {
   }
 
   /**
-   * Takes a token from a bucket that fills at a constant rate: for rate limits without a fixed window. The key is that of the bucket, which
-   * is no number to count with.
+   * Takes a token from a bucket that refills at a constant rate, for rate limits without a fixed window. The key stores
+   * the bucket's state, so do not also use it as a counter.
    * @throws QuipuError NOT_AN_INTEGER, OUT_OF_BOUNDS: the key is used for something else
    */
   async throttle(options: ThrottleOptions): Promise<ThrottleResult> {
@@ -143,20 +156,22 @@ export class Counter {
     ]);
   }
 
-  /** The current value, including the effect of this client's earlier calls; 0n if the counter does not exist. */
+  /** Reads the current value, including the effect of this client's earlier calls; 0n if the counter does not exist. */
   get(): Promise<bigint> {
     return this.#submit<bigint>(get, 0);
   }
 
-  /** Value, version, bounds and expiry; null if the counter does not exist. */
+  /** Reads the value, version, bounds and expiry; null if the counter does not exist. */
   info(): Promise<CounterInfo | null> {
     return sendAlone(this.#dispatcher, infoOf(this.key), ["Q.INFO", this.key]);
   }
 
   /**
-   * The last changes: when, by how much, and by which request. It takes seconds, and comes from the server's archive, which gets each change
-   * some seconds later. Other calls do not wait for it, and `requestTimeoutMs` is not its limit.
-   * @throws QuipuError NOT_FOUND (the server has no archive, or that has no backup), OVERLOADED (it takes longer than a minute)
+   * Reads the latest changes: when, by how much, and by which request. They come from the server's archive, which is a
+   * few seconds behind, and reading them takes seconds. Other calls do not wait for this one, and `requestTimeoutMs`
+   * does not apply.
+   * @throws QuipuError NOT_FOUND (the server has no archive, or the archive has no backup), OVERLOADED (it takes longer
+   * than a minute)
    */
   async history(options: HistoryOptions = {}): Promise<CounterHistory> {
     checkRecord(options);
@@ -198,9 +213,9 @@ export class Counter {
   }
 
   /**
-   * Sets or removes bounds, which no change can leave. A counter that does not exist is created with the value 0. Only admins may go past the
-   * bounds of its rule; others get NOT_PERMITTED.
-   * @throws QuipuError BOUND_EXCLUDES_VALUE (the present value is outside, and there is no `force`), NOT_AN_INTEGER
+   * Sets or removes the bounds, outside which no change can move the value. A counter that does not exist is created
+   * with the value 0. Only admins may exceed the bounds of the counter's rule; others get NOT_PERMITTED.
+   * @throws QuipuError BOUND_EXCLUDES_VALUE (the current value is outside, and there is no `force`), NOT_AN_INTEGER
    */
   async setBounds(options: BoundsOptions): Promise<Bounds> {
     const { min, max, force = false } = options;
@@ -236,7 +251,7 @@ export class Counter {
    */
   async renameTo(key: string, options: RenameOptions = {}): Promise<boolean> {
     checkRecord(options);
-    // The two keys may be on different shards, so a session cannot recognize a repetition.
+    // The two keys may be on different shards, so a session cannot detect a retry.
     const idempotencyKey = options.idempotencyKey ?? crypto.randomUUID();
     return await this.#change(whether, { ...options, idempotencyKey }, () => {
       checkKey(key);
@@ -244,13 +259,19 @@ export class Counter {
     });
   }
 
-  /** `words`: the command without the key, which is the second word. What it throws becomes the rejection. */
+  /**
+   * Sends a change. `words` returns the command without the key, which is inserted as the second word. If `words`
+   * throws, the promise rejects.
+   */
   async #change<Result>(operation: Operation, options: ChangeOptions, words: () => Words): Promise<Result> {
     const [name, ...rest] = words();
     return await sendChange(this.#dispatcher, operation, [name, this.key, ...rest], options);
   }
 
-  /** Sends `count` arguments after the key; an undefined one is not a valid 64-bit integer. */
+  /**
+   * Queues a short operation with `count` arguments after the key. An undefined argument stands for an invalid 64-bit
+   * integer, and rejects the call.
+   */
   #submit<Result>(operation: Operation, count: 0 | 1 | 2, first?: Int64 | null, second?: Int64): Promise<Result> {
     return new Promise<Result>((resolve, reject) => {
       if ((count > 0 && first === undefined) || (count > 1 && second === undefined)) {

@@ -1,12 +1,13 @@
 /**
  * Sends the batches of one session, several in flight, and repeats each until it is answered (RIFL).
  *
- * A batch keeps its session and number in every repetition, on any endpoint, so the cluster applies it once. If an attempt
- * ends without an answer, the batch is `inDoubt`: from then on it is never moved to another session, and its outcome is
- * never reported as definite.
+ * A batch keeps its session and number in every repetition, on any endpoint, so the cluster applies it once. If an
+ * attempt ends without an answer, the batch is `inDoubt`: from then on it is never moved to another session, and its
+ * outcome is never reported as definite.
  *
  * Order: a link gets batch n + 1 only after batch n, or after n was answered. So whichever link first brings each batch
- * into the cluster's log, the first occurrences are in the order of the numbers; later ones are recognized as repetitions.
+ * into the cluster's log, the first occurrences are in the order of the numbers; later ones are recognized as
+ * repetitions.
  */
 import { Buffer } from "node:buffer";
 import { type ErrorCode, QuipuError } from "@quipu/core";
@@ -50,7 +51,7 @@ export class Dispatcher implements AttemptOwner {
   readonly #sessions: SessionSource;
   readonly #backoff: Backoff;
   readonly #out = new RespWriter(3, (bytes) => Buffer.allocUnsafe(bytes));
-  /** Why the last connection was lost. */
+  /** The error with which the last connection was lost. */
   #lastLoss: QuipuError | undefined = undefined;
   /**
    * Batches whose latest attempt is unanswered, in the order of sending; all on the link of the route. At most
@@ -64,9 +65,12 @@ export class Dispatcher implements AttemptOwner {
   #flushScheduled = false;
   /** Set while sending is paused because all endpoints refuse. */
   #cancelPause: (() => void) | undefined = undefined;
-  /** The next repetitions follow a pause. The pause limits them, so they do not use the retry budget. */
+  /** True if the next retries follow a pause. The pause limits them, so they do not use the retry budget. */
   #rested = false;
-  /** The current link refused a batch and another link is worth trying: batches in flight move there too. */
+  /**
+   * True if the current link refused a batch and another link is worth trying. The batches in flight then move there
+   * too.
+   */
   #moveDue = false;
   #cancelDeadline: (() => void) | undefined = undefined;
   #cancelOverdue: (() => void) | undefined = undefined;
@@ -82,8 +86,8 @@ export class Dispatcher implements AttemptOwner {
   }
 
   /**
-   * Accepts an operation; the caller appends its words (bulk strings) to the returned writer. Undefined: it was
-   * rejected. `isCommand`: the words are a complete command, which is sent outside of the session.
+   * Accepts an operation; the caller appends its words (bulk strings) to the returned writer. Returns undefined if the
+   * operation was rejected. `isCommand` is true if the words are a complete command, which is sent outside the session.
    */
   begin(
     operation: Operation,
@@ -118,12 +122,12 @@ export class Dispatcher implements AttemptOwner {
     return this.#queue.words;
   }
 
-  /** A link is ready; unanswered batches are sent first, in order. */
+  /** Called when a link is ready. Unanswered batches are sent first, in order. */
   linkReady(): void {
     this.#scheduleFlush();
   }
 
-  /** A link was lost, and its attempts were told; another link may be available. */
+  /** Called when a link was lost and its attempts have been notified. Another link may be available. */
   linkLost(cause: QuipuError): void {
     this.#lastLoss = cause;
     this.#scheduleFlush();
@@ -159,7 +163,8 @@ export class Dispatcher implements AttemptOwner {
   refused(attempt: Attempt, error: ReplyError): void {
     const { batch } = attempt;
     const code = replyErrorCode(error);
-    // This attempt did nothing. Whether an earlier one did, or still will, only another answer shows.
+    // This attempt changed nothing. Only another answer can show whether an earlier attempt was applied, or still will
+    // be.
     const isPassing = isTemporary(code) || (code === "CONFLICT" && (batch.inDoubt || batch.pending > 1));
     this.#ended(attempt, isPassing ? "refused" : "succeeded");
     if (this.#queue.length > 0) this.#scheduleFlush();
@@ -239,7 +244,7 @@ export class Dispatcher implements AttemptOwner {
     const connection = link?.connection;
     if (link === undefined || connection === undefined) {
       const { requestTimeoutMs, ports } = this.#options;
-      // Later operations must not share the older deadline of this one.
+      // Later operations must not share the older deadline of the open batch.
       this.#queue.sealDueBefore(ports.clock.monotonicMs() + requestTimeoutMs * (1 - deadlineSpread));
       return;
     }
@@ -265,7 +270,7 @@ export class Dispatcher implements AttemptOwner {
     return batch.isAlone ? alone < aloneInFlightMax : size - alone < batchesInFlightMax;
   }
 
-  /** Assigns the session and number to the batch. False: there is no session yet. */
+  /** Assigns a session and a number to the batch. Returns false if there is no session yet. */
   #mayWrite(batch: Batch): boolean {
     if (batch.session !== undefined || batch.isCommand) return true;
     if (batch.readKeys !== undefined && (batch.plain || this.#numbered === 0)) {
@@ -367,7 +372,8 @@ export class Dispatcher implements AttemptOwner {
   }
 
   /**
-   * The batch has reached its deadline. If an attempt is in flight, or ended without an answer, the outcome is unknown.
+   * Fails a batch that has reached its deadline. If an attempt is in flight, or ended without an answer, the outcome is
+   * unknown.
    */
   #expire(batch: Batch): void {
     const refusal = batch.lastRefusal ?? this.#lastLoss;
@@ -388,7 +394,7 @@ export class Dispatcher implements AttemptOwner {
     this.#closeNumber(batch);
   }
 
-  /** The reply of this number will not be requested again. */
+  /** Releases the batch's number in its session, because its reply will not be requested again. */
   #closeNumber(batch: Batch): void {
     if (batch.session === undefined) return;
     batch.session.close(batch.number);

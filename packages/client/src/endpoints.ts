@@ -7,10 +7,10 @@ export interface Endpoint {
 }
 
 export interface Address {
-  /** At least one, without duplicates. */
+  /** The endpoints: at least one, without duplicates. */
   readonly endpoints: readonly Endpoint[];
   readonly user: string;
-  /** Undefined: the server requires none. */
+  /** The token to log in with. Undefined if the address has none. */
   readonly token: string | undefined;
   readonly isTls: boolean;
 }
@@ -28,7 +28,7 @@ const defaultPort = 7379;
 /** The name that Redis uses if only a password is given. */
 const defaultUser = "default";
 
-/** A client keeps a connection to each endpoint; no cluster has that many. */
+/** The maximum number of endpoints. A client keeps a connection to each; no cluster has that many nodes. */
 export const endpointsMax = 64;
 
 /** `host:port`, the name of an endpoint in options. */
@@ -37,8 +37,8 @@ export function endpointName({ host, port }: Endpoint): string {
 }
 
 /**
- * Parses `quipu://[[user]:token@]host[:port][,host[:port]…]`, or several such addresses; `quipus://` uses TLS. `redis://` and
- * `rediss://` mean the same.
+ * Parses `quipu://[[user]:token@]host[:port][,host[:port]…]`, or several such addresses; `quipus://` uses TLS.
+ * `redis://` and `rediss://` mean the same.
  */
 export function parseAddress(address: string | readonly string[]): Address {
   const parts = (typeof address === "string" ? [address] : address).flatMap(splitHosts).map(parseOne);

@@ -1,6 +1,6 @@
 /**
- * The error codes with which each method can fail, besides those of every call. TypeScript does not know what a promise rejects with, so
- * `isFailureOf` tells it:
+ * The error codes with which each method can fail, besides those of every call. TypeScript does not know what a promise
+ * rejects with, so `isFailureOf` tells it:
  *
  *   catch (error) {
  *     if (isFailureOf("add", error) && error.code === "OUT_OF_BOUNDS") return "sold out";
@@ -9,7 +9,7 @@
  */
 import { QuipuError } from "@quipu/core";
 
-/** Of every call. FENCED: only with the option `fence`. */
+/** The codes with which any call can fail. FENCED occurs only with the option `fence`. */
 export const commonFailureCodes = [
   "INVALID_ARGUMENT",
   "KEY_TOO_LARGE",
@@ -27,6 +27,7 @@ export const commonFailureCodes = [
   "FENCED",
 ] as const;
 
+/** The codes with which each method can fail, in addition to {@link commonFailureCodes}. */
 export const failureCodes = {
   get: ["NOT_AN_INTEGER"],
   info: ["NOT_AN_INTEGER"],
@@ -59,6 +60,7 @@ export const failureCodes = {
 
 export type Method = keyof typeof failureCodes;
 
+/** The error codes with which the method `Of` can fail. */
 export type FailureCode<Of extends Method> = (typeof failureCodes)[Of][number] | (typeof commonFailureCodes)[number];
 
 export type Failure<Of extends Method> = QuipuError & { readonly code: FailureCode<Of> };

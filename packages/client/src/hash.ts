@@ -1,4 +1,7 @@
-/** A hash: counters under one key, which are deleted together and expire together. Each is as exact as a counter of its own. */
+/**
+ * A hash: counters under one key, which are deleted together and expire together. Each is as exact as a separate
+ * counter.
+ */
 import { checkKey } from "./arguments.ts";
 import { type ChangeOptions, digitsOf, sendAlone, sendChange } from "./commands.ts";
 import type { Dispatcher } from "./dispatcher.ts";
@@ -36,7 +39,10 @@ const getAllFields: Operation = {
   isRead: true,
 };
 
-/** The errors are those of the same methods of {@link Counter}; NOT_AN_INTEGER also if the key is no hash. */
+/**
+ * A handle for a hash: counters (fields) under one key. Its methods fail like the same methods of {@link Counter}, and
+ * with NOT_AN_INTEGER if the key is not a hash.
+ */
 export class Hash {
   readonly key: string;
   readonly #dispatcher: Dispatcher;
@@ -57,27 +63,28 @@ export class Hash {
     return await this.#send(addToField, ["HINCRBY", this.key, field, digitsOf(n)], options);
   }
 
-  /** The value of a field; 0n if it does not exist. */
+  /** Reads the value of a field; 0n if it does not exist. */
   get(field: string): Promise<bigint> {
     return this.#send(getField, ["HGET", this.key, field]);
   }
 
-  /** All fields with their values at one moment. */
+  /** Reads all fields with their values at one moment. */
   getAll(): Promise<ReadonlyMap<string, bigint>> {
-    // In a batch it would share its steps with other calls, and could fail because of them.
+    // In a batch, this call would share the request's budget of steps with other calls, and could fail because of them.
     return sendAlone(this.#dispatcher, getAllFields, ["HGETALL", this.key]);
   }
 
+  /** Sets the value of a field, and creates the field and the hash if they do not exist. */
   async set(field: string, value: bigint | number, options: ChangeOptions = {}): Promise<void> {
     await this.#send(setField, ["HSET", this.key, field, digitsOf(value)], options);
   }
 
-  /** Deletes a field, and the hash with its last one. False: the field did not exist. */
+  /** Deletes a field; deleting the last field deletes the hash. Resolves to false if the field did not exist. */
   delete(field: string, options: ChangeOptions = {}): Promise<boolean> {
     return this.#send(deleteField, ["HDEL", this.key, field], options);
   }
 
-  /** The number of fields. */
+  /** Reads the number of fields. */
   async size(): Promise<number> {
     return (await this.#send<{ readonly count: number }>(countFields, ["HLEN", this.key])).count;
   }

@@ -1,4 +1,4 @@
-/** `counter.history()`: why a counter has its value. */
+/** Implements `counter.history()`, which lists the changes that led to a counter's value. */
 import { QuipuError } from "@quipu/core";
 import { replyText, type ReplyValue } from "@quipu/protocol";
 import { digitsOf } from "./commands.ts";
@@ -7,11 +7,11 @@ import { CounterChange, type ChangeAuthor, CounterHistory } from "./results.ts";
 import type { SlowRequests } from "./slow-requests.ts";
 
 export interface HistoryOptions {
-  /** In ms since 1970. Default: a week ago. */
+  /** The start of the period, in milliseconds since the Unix epoch. Default: a week ago. */
   readonly sinceMs?: number;
-  /** In ms since 1970. Default: now. */
+  /** The end of the period, in milliseconds since the Unix epoch. Default: now. */
   readonly untilMs?: number;
-  /** Only the last changes are returned: 50, or as many as this says, up to 10,000. */
+  /** The maximum number of changes; the latest ones are returned. Default 50, at most 10,000. */
   readonly limit?: number;
 }
 
@@ -76,12 +76,12 @@ function authorOf(reply: ReplyValue): ChangeAuthor {
   };
 }
 
-/** Null: the field is missing. */
+/** Returns a field of a map reply, or null if it is missing. */
 function field(reply: ReplyValue, name: string): ReplyValue {
   return reply instanceof Map ? ((reply as ReadonlyMap<ReplyValue, ReplyValue>).get(name) ?? null) : null;
 }
 
-/** An integer, or the text of a value that is none. */
+/** Returns a field as an integer, as text if it is not an integer, or null if it is missing. */
 function valueIn(reply: ReplyValue, name: string): bigint | string | null {
   const value = field(reply, name);
   return value === null ? null : (readInteger(value) ?? replyText(value) ?? null);

@@ -1,10 +1,10 @@
 /**
- * Amounts of counters that are held for a while: stock in a basket, credit for a job.
+ * Holds: amounts of counters that are reserved for a limited time, such as stock in a basket or credit for a job.
  *
  *   await using basket = await client.hold({ "stock:7": -2n }, { forMs: 600_000 });
  *   if (await pay()) await basket.settle();
  *
- * What is not settled when the scope ends is released. If the process dies, it comes back when the time is over.
+ * A hold that is not settled when the scope ends is released. If the process dies, the hold expires after `forMs`.
  */
 /// <reference lib="esnext.disposable" preserve="true" />
 import crypto from "node:crypto";
@@ -17,25 +17,28 @@ import type { Dispatcher } from "./dispatcher.ts";
 import { integersIn, invalidReply, type Operation, operation, readInteger } from "./operations.ts";
 import { SettleResult } from "./results.ts";
 
-/** What to add to each counter; negative to take from it. */
+/** The amount to add to each counter, by key; negative to take from it. */
 export type Amounts = Readonly<Record<string, bigint | number>>;
 
 export interface HoldOptions extends ChangeOptions {
-  /** How long the amounts are held, in milliseconds. */
+  /** The time for which the amounts are held, in milliseconds. */
   readonly forMs: number;
   /**
-   * The name of the hold, by which other processes can settle it, and by which this request can be repeated. Default: the
-   * key of the first counter with a random ending, so that whoever may change that counter may use it. Required with an
-   * `idempotencyKey`.
+   * The name of the hold, by which other processes can settle it and this request can be retried. Default: the key of
+   * the first counter with a random suffix, so that any user who may change that counter may use the hold. Required
+   * with an `idempotencyKey`.
    */
   readonly id?: string;
-  /** Who holds it, for `Q.HOLDS`. */
+  /** A name for the holder, which `Q.HOLDS` shows. */
   readonly owner?: string;
-  /** Hold less where a counter has less, but not nothing. {@link Hold.amounts} says how much. */
+  /**
+   * If true, holds a smaller amount (but not zero) where a counter has less available. {@link Hold.amounts} says how
+   * much.
+   */
   readonly upTo?: boolean;
 }
 
-/** The amounts in the order of the request. */
+/** Q.HOLD. Its result is the held amounts, in the order of the request. */
 const holdCommand: Operation = operation("Q.HOLD", (reply) => {
   const amounts = integersIn(reply);
   return amounts.every((amount) => typeof amount === "bigint") ? amounts : invalidReply;
@@ -57,9 +60,13 @@ const extendCommand: Operation = operation("Q.EXTEND", (reply) =>
   typeof reply === "number" ? BigInt(reply) : invalidReply,
 );
 
+/**
+ * A reservation of amounts of counters. It is open until it is settled, is released or expires. Use it with `await
+ * using` to release it at the end of the scope.
+ */
 export class Hold implements AsyncDisposable {
   readonly id: string;
-  /** What is held of each counter. Empty if another call has made the hold ({@link Client.heldAs}). */
+  /** The amount held of each counter, by key. Empty if another call has made the hold ({@link Client.heldAs}). */
   readonly amounts: ReadonlyMap<string, bigint>;
   readonly #dispatcher: Dispatcher;
   #isOver = false;
@@ -72,9 +79,10 @@ export class Hold implements AsyncDisposable {
   }
 
   /**
-   * Books what is held, or `amounts` instead; the rest comes back.
-   * @throws QuipuError OUT_OF_BOUNDS (more than was held, or too late, and not available any more): the hold stays.
-   * HOLD_ENDED (settled or released before, and not under this `idempotencyKey`), NO_HOLD (more than an hour ago)
+   * Ends the hold and adds the held amounts, or `amounts` instead, to the counters. The rest is released.
+   * @throws QuipuError OUT_OF_BOUNDS (more than was held, or the hold has expired, and the amount is no longer
+   * available): the hold stays. HOLD_ENDED (already settled or released, and not under this `idempotencyKey`), NO_HOLD
+   * (it ended more than an hour ago)
    */
   async settle(amounts?: Amounts, options: ChangeOptions = {}): Promise<SettleResult> {
     const result = await this.#change<SettleResult>(settleCommand, amountWords(amounts ?? {}), options, amounts ?? {});
@@ -83,7 +91,7 @@ export class Hold implements AsyncDisposable {
   }
 
   /**
-   * Gives back everything.
+   * Ends the hold without changing any value, so that its amounts are available again.
    * @throws QuipuError HOLD_ENDED, NO_HOLD
    */
   async release(options: ChangeOptions = {}): Promise<void> {
@@ -92,7 +100,7 @@ export class Hold implements AsyncDisposable {
   }
 
   /**
-   * Holds the amounts for `forMs` from now, but never shorter than before. Returns when the hold ends, in milliseconds
+   * Extends the hold to `forMs` milliseconds from now; it is never shortened. Resolves to its end, in milliseconds
    * since the Unix epoch.
    * @throws QuipuError HOLD_ENDED, NO_HOLD
    */
@@ -102,7 +110,7 @@ export class Hold implements AsyncDisposable {
     return Number(await sendAlone<bigint>(this.#dispatcher, extendCommand, words));
   }
 
-  /** Releases what is not settled. Never fails: what cannot be released now comes back when the time is over. */
+  /** Releases the hold unless it has been settled. Never fails: a hold that cannot be released now expires later. */
   async [Symbol.asyncDispose](): Promise<void> {
     if (this.#isOver) return;
     try {
@@ -112,7 +120,7 @@ export class Hold implements AsyncDisposable {
     }
   }
 
-  /** `more`: other counters that the command changes. */
+  /** Sends a command that ends the hold. `more` has any other counters that the command changes. */
   #change<Result>(
     command: Operation,
     words: readonly string[],
@@ -121,19 +129,22 @@ export class Hold implements AsyncDisposable {
   ): Promise<Result> {
     checkRecord(options);
     const isTogether = this.amounts.size > 0 && areTogether([this.id, ...this.amounts.keys(), ...Object.keys(more)]);
-    // A session recognizes a repetition only on one shard.
+    // A session detects a retry only within one shard.
     const idempotencyKey = options.idempotencyKey ?? (isTogether ? undefined : crypto.randomUUID());
     const terms = idempotencyKey === undefined ? options : { ...options, idempotencyKey };
     return sendChange(this.#dispatcher, command, [command.name, this.id, ...words], terms);
   }
 }
 
-/** True if the keys are surely on the same shard. */
+/** True if the keys have the same hash slot, and so are certainly on the same shard. */
 function areTogether(keys: readonly string[]): boolean {
   return new Set(keys.map((key) => keySlot(encodeUtf8(key)))).size === 1;
 }
 
-/** For commands that can be repeated without an idempotency key. */
+/**
+ * Returns the words for an idempotency key or a fence only if the options have one. For commands that are safe to retry
+ * without a key.
+ */
 function givenWords(options: ChangeOptions): readonly string[] {
   return needsOwnRequest(options) ? outerWords(options) : [];
 }
@@ -162,17 +173,17 @@ export async function openHold(
   if (owner !== undefined) checkText(owner, "the owner of a hold");
   const options = [...(owner === undefined ? [] : ["OWNER", owner]), ...(upTo ? ["UPTO"] : [])];
   const words = [...givenWords(terms), "Q.HOLD", id, digitsOf(forMs), ...options, ...amountWords(amounts)];
-  // While the hold is open, a repetition gets the same reply.
+  // While the hold is open, a retry gets the same reply.
   const held = await sendAlone<readonly bigint[]>(dispatcherOf(id), holdCommand, words);
   return new Hold(id, new Map(keys.map((key, index) => [key, held[index] as bigint])), dispatcherOf(id));
 }
 
-/** An id has at most 255 bytes, and the random ending takes 37. */
+/** The maximum length of the start of a generated id. An id has at most 255 bytes, and the random suffix takes 37. */
 const idStartBytesMax = 218;
 
 /**
- * Begins with the key, so that the rights of a user and the rules of a prefix apply to it. If possible it has the slot of the
- * key too, so that a hold on one counter needs only one shard.
+ * Generates the id of a hold. It begins with the key, so that user rights and prefix rules apply to it. If possible it
+ * also has the key's slot, so that a hold on one counter needs only one shard.
  */
 function newId(key: string): string {
   const fitting = [key, `${key}:{${key}}`].filter((start) => utf8Length(start) <= idStartBytesMax);
@@ -180,7 +191,7 @@ function newId(key: string): string {
   return ids.find((id) => areTogether([id, key])) ?? `${startOf(key)}:${crypto.randomUUID()}`;
 }
 
-/** As many whole characters as fit. */
+/** Returns as many whole characters of the key as fit at the start of an id. */
 function startOf(key: string): string {
   return key.slice(0, new TextEncoder().encodeInto(key, new Uint8Array(idStartBytesMax)).read);
 }

@@ -1,4 +1,7 @@
-/** The batches whose latest attempt is unanswered, in the order of sending. Knows how many of them are alone in their batch. */
+/**
+ * The batches whose latest attempt is unanswered, in the order of sending. Knows how many of them are alone in their
+ * batch.
+ */
 import type { Batch } from "./batch.ts";
 
 export class InFlight implements Iterable<Batch> {

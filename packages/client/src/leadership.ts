@@ -3,16 +3,16 @@ import { checkRecord } from "./arguments.ts";
 import type { Lock, LockOptions } from "./lock.ts";
 
 export interface LeadOptions extends Pick<LockOptions, "forMs" | "owner" | "delayMs"> {
-  /** Ends the candidacy. A leader's work has to end by itself: give it this signal too. */
+  /** Ends the candidacy. It does not interrupt running work, so pass this signal to the work too. */
   readonly signal?: AbortSignal;
 }
 
-/** In one request; then the candidate asks again. */
+/** The longest wait for the lock in one request. After it, the candidate asks again. */
 const waitMs = 3_600_000;
 
 /**
- * Runs `work` when this process becomes the leader. If it loses the lock, it waits for the end of `work` and is a candidate again; otherwise
- * the end of `work` is the end of all. Resolves to what `work` returns; undefined: `signal` was aborted before.
+ * Runs `work` when this process becomes the leader. If the lock is lost, waits for `work` to end and becomes a
+ * candidate again. Otherwise resolves to the result of `work`, or to undefined if `signal` aborts first.
  */
 export async function lead<Result>(
   lock: (options: LockOptions) => Promise<Lock | null>,
@@ -31,7 +31,7 @@ export async function lead<Result>(
       const result = await work(leadership);
       if (!leadership.signal.aborted) return result;
     } catch (error) {
-      // What fails because the lock was lost is done by the next leader.
+      // If the work failed after the lock was lost, ignore the error: the next leader does the work.
       if (!leadership.signal.aborted) throw error;
     } finally {
       await leadership[Symbol.asyncDispose]();

@@ -7,17 +7,17 @@ import type { ResolvedOptions } from "./options.ts";
 
 export interface LinkEvents {
   ready(link: Link): void;
-  /** The ready connection was lost, or an attempt to connect failed. Another attempt follows. */
+  /** Called when the ready connection was lost, or an attempt to connect failed. Another attempt follows. */
   lost(link: Link, cause: QuipuError): void;
 }
 
 export class Link {
   readonly endpoint: Endpoint;
-  /** Its index in the balancer. */
+  /** The index of this link in the balancer. */
   readonly index: number;
-  /** A reply is overdue on the current connection; other links are preferred until something arrives. */
+  /** True if a reply is overdue on the current connection. Other links are preferred until something arrives. */
   suspect = false;
-  /** Why there is currently no connection. */
+  /** The reason why there is no connection at the moment. */
   lastLoss: QuipuError | undefined = undefined;
   readonly #address: Address;
   readonly #options: ResolvedOptions;
@@ -25,7 +25,7 @@ export class Link {
   readonly #backoff: Backoff;
   /** The current connection, during or after the handshake. */
   #connection: Connection | undefined = undefined;
-  /** The same connection once it is ready, until it is lost or given up. */
+  /** The current connection once it is ready, until it is lost or given up. */
   #ready: Connection | undefined = undefined;
   #cancelTimer: () => void = () => undefined;
   #closed = false;
@@ -66,12 +66,12 @@ export class Link {
     this.#connection = connection;
   }
 
-  /** The server has processed a request, so the backoff starts over. A successful handshake alone does not reset it. */
+  /** Resets the backoff, because the server has processed a request. A successful handshake alone does not reset it. */
   succeeded(): void {
     this.#backoff.reset();
   }
 
-  /** The connection returns invalid data: closes it, and `lost` follows. */
+  /** Closes a connection that has returned invalid data. `lost` follows. */
   giveUp(reason: string): void {
     this.#ready = undefined;
     this.#connection?.destroy(new QuipuError("CONNECTION_LOST", reason));

@@ -1,13 +1,13 @@
 /**
- * One process at a time.
+ * Distributed locks with fencing tokens.
  *
  *   await using lock = await client.lock("job:7", { waitMs: 10_000 });
  *   if (lock === null) return; // others have it
  *   await work(lock.signal);
  *   await client.counter("done").add(1n, { fence: lock });
  *
- * The lock is renewed by itself. Its signal aborts as soon as this process can no longer be sure to have it, by its own clock, and that is before
- * the server gives the lock to others.
+ * The lock is renewed automatically. Its signal aborts as soon as this process, by its own clock, can no longer be sure
+ * that it holds the lock. That is before the server gives the lock to others.
  */
 /// <reference lib="esnext.disposable" preserve="true" />
 import { type Clock, QuipuError } from "@quipu/core";
@@ -21,35 +21,40 @@ import type { SlowRequests } from "./slow-requests.ts";
 
 export interface LockOptions {
   /**
-   * How long the lock stays taken if this process dies, in milliseconds. Default: 30,000. While the process lives, the lock is renewed by
-   * itself.
+   * The lease: the time for which the lock stays taken if this process dies, in milliseconds. Default: 30,000. While
+   * the process lives, the lock is renewed automatically.
    */
   readonly forMs?: number;
-  /** How long to wait for the lock, in line with others. Default: not at all. At most a day. */
+  /** The time to wait for the lock in a queue with others, in milliseconds. Default: 0. At most a day. */
   readonly waitMs?: number;
-  /** How many may have the lock at once, as in a semaphore. Default: 1. */
+  /** The number of holders allowed at once, as in a semaphore. Default: 1. */
   readonly permits?: number;
-  /** Any number may have the lock at once, but none of them together with one who has not set this. */
+  /** If true, any number of shared holders may have the lock at once, but never together with an exclusive holder. */
   readonly shared?: boolean;
-  /** Who holds it, for `Q.LOCKS`. */
+  /** A name for the holder, which `Q.LOCKS` shows. */
   readonly owner?: string;
-  /** How long nobody else gets the lock if it is lost, and not released. Default: 1,000. */
+  /**
+   * The time for which nobody else gets the lock after it was lost without a release, in milliseconds. Default: 1,000.
+   */
   readonly delayMs?: number;
-  /** Ends the waiting. */
+  /** Aborts the wait for the lock. */
   readonly signal?: AbortSignal;
 }
 
 const forMsDefault = 30_000;
-/** Clocks run at slightly different speed, and the application needs a moment to stop. */
+/**
+ * The share of the lease that the client does not rely on. Clocks run at slightly different speeds, and the application
+ * needs a moment to stop.
+ */
 const marginShare = 0.1;
-/** Renewed after this share of its time, so that several attempts are possible. */
+/** A lock is renewed after this share of its lease, so that several attempts are possible. */
 const renewalShare = 1 / 3;
-/** Before a failed renewal is tried again. */
+/** A failed renewal is retried after this share of the lease. */
 const retryShare = 1 / 20;
-/** Between two attempts to wait, while no server answers. */
+/** The pause between two attempts to wait for a lock while no server answers. */
 const outagePauseMs = 200;
 
-/** A token that holds the lock, or waits for it; null: neither. */
+/** A token that holds the lock or waits for it. Null if the request got neither the lock nor a place in the queue. */
 type Taken = { readonly token: bigint; readonly isHeld: boolean } | null;
 
 const lockCommand: Operation = operation("Q.LOCK", (reply) => {
@@ -62,31 +67,37 @@ const lockCommand: Operation = operation("Q.LOCK", (reply) => {
 const integerCommand = (name: string): Operation => operation(name, (reply) => readInteger(reply) ?? invalidReply);
 const renewCommand: Operation = integerCommand("Q.RENEW");
 const unlockCommand: Operation = integerCommand("Q.UNLOCK");
-/** 1, or 0 for null. */
+/** Q.AWAIT. Its result is 1 if the lock was granted, and 0 for a null reply. */
 const awaitCommand: Operation = operation("Q.AWAIT", (reply) => readInteger(reply ?? 0) ?? invalidReply);
 
 export interface LockPorts {
   readonly dispatcher: Dispatcher;
   readonly requests: SlowRequests;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
-  /** Locks that are renewed. */
+  /** The client's locks that are being renewed. */
   readonly held: Set<Lock>;
 }
 
+/**
+ * A lock that this process has acquired. It is renewed automatically until it is released or lost. Pass it as `fence`
+ * to the changes that it protects.
+ */
 export class Lock implements AsyncDisposable, Fence {
   readonly name: string;
-  /** Higher than the token of everyone who had the lock before. Other systems can refuse requests with lower ones. */
+  /**
+   * The fencing token, higher than that of every earlier holder. Other systems can refuse requests with lower tokens.
+   */
   readonly token: bigint;
   readonly #ports: LockPorts;
   readonly #forMs: number;
   readonly #lost = new AbortController();
-  /** Until then this process surely has the lock. */
+  /** The monotonic time until which this process certainly holds the lock. */
   #sureUntilMs = 0;
   #cancelEnd: () => void = () => undefined;
   #cancelRenewal: () => void = () => undefined;
   #isReleased = false;
 
-  /** Use {@link Client.lock}. `sentAtMs`: when the request left to which the server has given `forMs`. */
+  /** Use {@link Client.lock}. `sentAtMs` is the time at which the request that got the lease `forMs` was sent. */
   constructor(fence: Fence, ports: LockPorts, forMs: number, sentAtMs: number) {
     this.name = fence.name;
     this.token = fence.token;
@@ -96,18 +107,22 @@ export class Lock implements AsyncDisposable, Fence {
     this.#renewed(sentAtMs);
   }
 
-  /** Aborts when the lock is lost, or can no longer be renewed in time. Not after {@link release}. */
+  /** Aborts when the lock is lost, or can no longer be renewed in time. It does not abort after {@link release}. */
   get signal(): AbortSignal {
     return this.#lost.signal;
   }
 
-  /** By the clock of this process. After a pause it is right before {@link signal} is. */
+  /**
+   * True if this process holds the lock, by its own clock. After a pause of the process, it turns false before
+   * {@link signal} aborts.
+   */
   get isHeld(): boolean {
     return !this.#isReleased && !this.signal.aborted && this.#ports.clock.monotonicMs() < this.#sureUntilMs;
   }
 
   /**
-   * Gives the lock back. Call it when the work is over, also if the lock was lost: others then get it sooner. Resolves to false if it was lost.
+   * Releases the lock. Call it when the work is over, even if the lock was lost, so that others get it sooner. Resolves
+   * to false if it was lost.
    */
   async release(): Promise<boolean> {
     this.#end();
@@ -116,18 +131,18 @@ export class Lock implements AsyncDisposable, Fence {
     return (await unlock(this.#ports, this)) === 1n;
   }
 
-  /** Never fails: what cannot be released now ends when its time is over. */
+  /** Releases the lock. Never fails: a lock that cannot be released now expires with its lease. */
   async [Symbol.asyncDispose](): Promise<void> {
     if (this.#isReleased) return;
     const isLost = this.signal.aborted;
     const released = this.release().catch((error: unknown) => {
       if (!(error instanceof QuipuError)) throw error;
     });
-    // If it was lost because no server answers, this one would wait for long.
+    // If the lock was lost because no server answers, the release would take long too.
     if (!isLost) await released;
   }
 
-  /** The client is closed, so nobody renews the lock any more. */
+  /** Marks the lock as lost. Called when the client is closed, because nothing renews the lock after that. */
   abandon(): void {
     this.#lose(new QuipuError("CONNECTION_LOST", `the client was closed, so the lock ${this.name} ends soon`));
   }
@@ -178,7 +193,7 @@ export class Lock implements AsyncDisposable, Fence {
   }
 }
 
-/** Sending it twice is harmless. */
+/** Renews the lease. Sending the request twice is harmless. */
 async function renew({ dispatcher }: LockPorts, { name, token }: Fence, forMs: number): Promise<void> {
   await sendAlone(dispatcher, renewCommand, ["Q.RENEW", name, token.toString(), digitsOf(forMs)]);
 }
@@ -187,7 +202,7 @@ function unlock({ dispatcher }: LockPorts, { name, token }: Fence): Promise<bigi
   return sendChange(dispatcher, unlockCommand, ["Q.UNLOCK", name, token.toString()], {});
 }
 
-/** Resolves to null if others have the lock, and it does not come free in time. */
+/** Acquires a lock. Resolves to null if others hold it and it does not become free in time. */
 export async function takeLock(ports: LockPorts, name: string, options: LockOptions): Promise<Lock | null> {
   checkRecord(options);
   const { signal } = options;
@@ -202,11 +217,11 @@ export async function takeLock(ports: LockPorts, name: string, options: LockOpti
   const fence = { name, token: taken.token };
   if (taken.isHeld) return new Lock(fence, ports, forMs, sentAtMs);
   const isHeld = await untilAborted(signal, awaitPlace(ports, fence, sentAtMs + waitMs), () => {
-    // If this fails, the place in line is lost soon anyway.
+    // If this fails, the place in the wait queue expires soon anyway.
     unlock(ports, fence).catch(() => undefined);
   });
   if (!isHeld) return null;
-  // It is unknown when the server has given the lock, so the time begins anew.
+  // It is unknown when the server granted the lock, so renew it to start a known lease.
   const renewedAtMs = clock.monotonicMs();
   try {
     await renew(ports, fence, forMs);
@@ -228,7 +243,10 @@ function optionWords({ waitMs = 0, permits, shared = false, owner, delayMs }: Lo
   ];
 }
 
-/** The place in line exists already, so any server may be asked for it, and again. */
+/**
+ * Waits until the token gets the lock. Its place in the wait queue already exists, so the request can be retried on any
+ * server.
+ */
 async function awaitPlace({ requests, clock }: LockPorts, { name, token }: Fence, untilMs: number): Promise<boolean> {
   for (;;) {
     try {
@@ -244,7 +262,7 @@ async function awaitPlace({ requests, clock }: LockPorts, { name, token }: Fence
   }
 }
 
-/** Rejects with the signal's reason when it aborts, after `abandon`. */
+/** Settles like `work`. If the signal aborts first, calls `abandon` and rejects with the signal's reason. */
 function untilAborted<Result>(
   signal: AbortSignal | undefined,
   work: Promise<Result>,

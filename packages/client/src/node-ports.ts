@@ -8,7 +8,7 @@ import { type Clock, SeededRandom } from "@quipu/core";
 import type { ClientPorts, ClientSocket, ConnectSocket, SocketEvents, TlsSettings } from "./ports.ts";
 
 const seedLimit = 2 ** 32;
-/** 25 days. With a longer delay, setTimeout fires at once. */
+/** The longest delay of setTimeout, 25 days. With a longer one, it fires at once. */
 const timerMsMax = 2 ** 31 - 1;
 
 // Without noDelay a small batch would wait for the acknowledgement of the previous one (Nagle's algorithm, 40 ms).
@@ -20,10 +20,10 @@ const connectTcp: ConnectSocket = ({ host, port }, events) => {
   return attach(socket, events);
 };
 
-/** Opened means that the server has shown a valid certificate for the host. */
+/** Connects with TLS. A socket counts as opened once the server has shown a valid certificate for the host. */
 function connectWith(tls: TlsSettings): ConnectSocket {
   return ({ host, port }, events) => {
-    // An IP address is no server name (RFC 6066 §3); the certificate is checked against it all the same.
+    // An IP address must not be sent as a server name (RFC 6066 §3). The certificate is still checked against it.
     const name = tls.serverName ?? host;
     const socket = connectTls({
       ...{ host, port, ...socketOptions },
@@ -72,7 +72,7 @@ const nodeClock: Clock = {
   },
 };
 
-/** `tls` undefined: TCP. */
+/** Returns the ports of Node.js. Connects with plain TCP if `tls` is undefined. */
 export function nodePorts(tls: TlsSettings | undefined): ClientPorts {
   return {
     connectSocket: tls === undefined ? connectTcp : connectWith(tls),

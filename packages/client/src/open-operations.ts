@@ -4,7 +4,7 @@ import { bytesOpenMax } from "./options.ts";
 export class OpenOperations {
   readonly #operationsMax: number;
   #operations = 0;
-  /** Size of their keys, plus an allowance for each operation. */
+  /** The size of the open operations: their keys, plus an allowance for each. */
   #bytes = 0;
 
   constructor(operationsMax: number) {

@@ -1,6 +1,6 @@
 /**
- * What the SDK asks of a server: the word for each operation, and what the reply to it means. The words are commands of the server's table,
- * or short names there (`ADD` is `INCRBY`, `CAS` is `Q.CAS`).
+ * The operations that the SDK sends: the word for each, and how to read its reply. The words are commands of the
+ * server's table, or short names there (`ADD` is `INCRBY`, `CAS` is `Q.CAS`).
  */
 import { int64Parse, QuipuError } from "@quipu/core";
 import { encodeUtf8, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
@@ -17,11 +17,11 @@ export type OperationResult = undefined | boolean | object | CommandReply | read
 
 export interface Operation {
   readonly name: string;
-  /** The name as it is sent. */
+  /** The name, encoded as a bulk string. */
   readonly word: Uint8Array;
-  /** `invalidReply`: not a reply to this operation. */
+  /** Converts a reply to the result. Returns `invalidReply` if the reply does not fit this operation. */
   readonly read: (reply: ReplyValue) => OperationResult | QuipuError | typeof invalidReply;
-  /** It changes nothing, so no outcome of it is unknown. */
+  /** True if the operation changes nothing, so that its outcome is never unknown. */
   readonly isRead?: true;
 }
 
@@ -40,7 +40,7 @@ export const get: Operation = operation("GET", (reply) => {
 
 export const set: Operation = operation("SET", (reply) => (reply === "OK" ? undefined : invalidReply));
 
-/** SET without a new expiry. */
+/** The option of SET that keeps the current expiry. */
 export const keepExpiry = "KEEPTTL";
 
 export const compareAndSet: Operation = operation("CAS", (reply) => {
@@ -54,7 +54,10 @@ export const deleteCounter: Operation = operation("DEL", (reply) =>
   reply === 0 || reply === 1 ? reply === 1 : invalidReply,
 );
 
-/** Whether the counter, or its expiry, was changed: PEXPIRE, PERSIST, RENAMENX. RENAME replies OK. */
+/**
+ * A command whose result is true if it changed the counter or its expiry: PEXPIRE, PERSIST, RENAMENX. RENAME replies
+ * OK, which counts as true.
+ */
 export const whether: Operation = operation("command", (reply) =>
   reply === "OK" || reply === 1 ? true : reply === 0 ? false : invalidReply,
 );
@@ -72,13 +75,13 @@ export const throttle: Operation = operation("CL.THROTTLE", (reply) => {
 
 export const setBounds: Operation = operation("Q.BOUND", (reply) => boundsOf(integersIn(reply)) ?? invalidReply);
 
-/** Any command, in its own words. */
+/** Any command, with its reply converted to a {@link CommandReply}. */
 export const command: Operation = operation("command", readReply);
 
-/** Any command, and its reply as it is. */
+/** Any command, with its reply unchanged. */
 export const plainCommand: Operation = operation("command", (reply) => reply as OperationResult);
 
-/** Has a batch of its own. Its result are the replies to its operations. */
+/** A transaction, which has its own batch. Its result is the list of replies to its operations. */
 export const transaction: Operation = operation("TXN", (reply) =>
   Array.isArray(reply) ? (reply as readonly ReplyValue[]) : invalidReply,
 );

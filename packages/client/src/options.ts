@@ -5,46 +5,58 @@ import { nodePorts } from "./node-ports.ts";
 import type { Address } from "./endpoints.ts";
 import type { ClientPorts, TlsSettings } from "./ports.ts";
 
-/** Sixteen batches hide the server's fsync even if it takes ten times as long as a round trip. */
+/**
+ * The maximum number of batches in flight per session. Sixteen hide the server's fsync even if it takes ten times as
+ * long as a round trip.
+ */
 export const batchesInFlightMax = 16;
 
 /**
- * In addition to the batches. Each transaction, and each change under an idempotency key, is alone in its batch. One
- * over several shards takes several round trips of their logs.
+ * The maximum number of single requests in flight, in addition to the batches. Each transaction, and each change under
+ * an idempotency key, is alone in its batch. One over several shards takes several round trips of their logs.
  */
 export const aloneInFlightMax = 256;
 
-/** About what a server applies in a millisecond; larger batches only add latency. */
+/**
+ * The maximum number of operations in a batch: about what a server applies in a millisecond. Larger batches only add
+ * latency.
+ */
 export const operationsPerBatchMax = 1024;
 
-/** Operations of one transaction, including its conditions: the server's limit. */
+/** The maximum number of operations in one transaction, including its conditions. This is the server's limit. */
 export const transactionOperationsMax = 16_384;
 
-/** Total size of a transaction's words: one record of a shard's log holds a mebibyte. */
+/** The maximum total size of a transaction's words. One record of a shard's log holds a mebibyte. */
 export const transactionBytesMax: number = 768 * 1024;
 
 /** A batch is closed at this size, so that it stays far below the server's limits for commands and records. */
 export const batchBodyBytesMax: number = 256 * 1024;
 
-/** A batch is also closed at this number of words, so that together its calls name no more keys than one request may. */
+/**
+ * A batch is also closed at this number of words, so that together its calls name no more keys than one request may.
+ */
 export const batchWordsMax = 16_384;
 
-/** The longest value that a server stores, and the most words in a request. Far beyond these, it would close the connection. */
+/**
+ * The longest value that a server stores, and the most words in a request. Far beyond these, it would close the
+ * connection.
+ */
 export const wordBytesMax: number = 1024 * 1024;
 export const requestWordsMax = 131_072;
 
 /** The longest key that a server stores. Checked here, because the server would refuse the whole batch. */
 export const keyBytesMax = 65_535;
 
-/** Memory for unanswered operations, and the cost of each beside its key (words, promise, batch). */
+/** The maximum memory for unanswered operations, and the cost of each besides its key (words, promise, batch). */
 export const bytesOpenMax: number = 64 * 1024 * 1024;
 export const operationOverheadBytes = 256;
 
-/** More sessions would only make the batches smaller. */
+/** The maximum of the option `sessions`. More sessions would only make the batches smaller. */
 export const sessionsMax = 64;
 
+/** The options of {@link connect}. All times are in milliseconds. */
 export interface ClientOptions {
-  /** How to choose between several endpoints. Default `power-of-two-choices`. */
+  /** The policy for choosing between several endpoints. Default `power-of-two-choices`. */
   readonly balancer?: PolicyName;
   /**
    * Number of sessions over which the keys are spread, by hash slot. Each session chooses its own endpoint, so with
@@ -54,7 +66,7 @@ export interface ClientOptions {
   readonly sessions?: number;
   /** Weights by `host:port`, integers > 0, for `weighted`. Default 1 each. */
   readonly weights?: Readonly<Record<string, number>>;
-  /** The zone of this client, and by `host:port` those of the endpoints, for `locality`. */
+  /** For `locality`: the zone of this client, and the zones of the endpoints by `host:port`. */
   readonly zone?: string;
   readonly zones?: Readonly<Record<string, string>>;
   /**
@@ -63,8 +75,8 @@ export interface ClientOptions {
    */
   readonly hedgeMinMs?: number;
   /**
-   * Whether to ask the cluster for its other endpoints. Default: only if several are given, because a single one may be a
-   * tunnel.
+   * If true, the client asks the cluster for its other endpoints. Default: true only if several are given, because a
+   * single one may be a tunnel.
    */
   readonly discover?: boolean;
   /**
@@ -72,13 +84,16 @@ export interface ClientOptions {
    * Until then it is repeated after every connection loss. 0: never. Default 30,000.
    */
   readonly requestTimeoutMs?: number;
-  /** How long connect() retries. Default 10,000. */
+  /** The time for which connect() retries. Default 10,000. */
   readonly connectTimeoutMs?: number;
-  /** The same if no server listens at any of the addresses; a server that is starting soon does. Default 3,000. */
+  /**
+   * The time for which connect() retries if no server listens at any of the addresses. It gives a starting server time
+   * to open its port. Default 3,000.
+   */
   readonly refusedTimeoutMs?: number;
   /** A connection that has a reply due and is silent for this long is replaced. Default 10,000. */
   readonly silenceTimeoutMs?: number;
-  /** How long the server keeps what it needs to recognize a repetition. Default 600,000. */
+  /** The time for which the server keeps a session, which it needs to detect retries. Default 600,000. */
   readonly sessionTtlMs?: number;
   /** First and longest pause before another attempt; it doubles in between, with jitter. Default 10 and 1,000. */
   readonly backoffFirstMs?: number;

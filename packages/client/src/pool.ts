@@ -1,6 +1,6 @@
 /**
- * The links to all endpoints, one each, with what requests have shown: which one to use next (a Balancer), which to
- * avoid, the usual latency, and how much may be repeated.
+ * The links to all endpoints, one each, and what is learned from their requests: the link to use next (a Balancer), the
+ * links to avoid, the usual latency, and the retry budget.
  */
 import type { Clock, QuipuError } from "@quipu/core";
 import { type Balancer, createBalancer, LatencyQuantile, RetryBudget, retryBudgetDefaults } from "@quipu/routing";
@@ -9,14 +9,17 @@ import { type Address, type Endpoint, endpointName, endpointsMax } from "./endpo
 import { Link } from "./link.ts";
 import type { ResolvedOptions } from "./options.ts";
 
-/** A reply is overdue after this multiple of the latency that 99 % of the replies do not exceed … */
+/** A reply is overdue after this multiple of the 99th percentile of latency. */
 const hedgeFactor = 4;
 const slowestPerMille = 10;
 
-/** … but at most after this time, so that a slow period does not make the client wait too long. */
+/**
+ * A reply is overdue after this time at the latest (unless `hedgeMinMs` is higher), so that a slow period does not make
+ * the client wait too long.
+ */
 export const hedgeMaxMs = 2000;
 
-/** `refused` is temporary. */
+/** The end of an attempt. `refused` means a temporary refusal. */
 export type AttemptResult = "succeeded" | "refused" | "lost";
 
 export interface PoolEvents {
@@ -25,7 +28,7 @@ export interface PoolEvents {
 }
 
 export class Pool {
-  /** False: there is one endpoint, and no other can be discovered. Then nothing is measured, chosen or hedged. */
+  /** False if there is one endpoint and no other can be discovered. Nothing is then measured, chosen or hedged. */
   readonly balanced: boolean;
   readonly budget: RetryBudget;
   readonly #address: Address;
@@ -34,7 +37,7 @@ export class Pool {
   readonly #events: PoolEvents;
   readonly #balancer: Balancer;
   readonly #latencies = new LatencyQuantile();
-  /** In the order of the balancer's indexes. */
+  /** The links, in the order of the balancer's indexes. */
   readonly #links: Link[] = [];
 
   constructor(address: Address, options: ResolvedOptions, events: PoolEvents) {
@@ -56,8 +59,8 @@ export class Pool {
   }
 
   /**
-   * A link to send on. One with an overdue reply, or one in `avoid`, is used only if there is no other; undefined if
-   * none is ready. `present`: the link used so far.
+   * Picks a link to send on, or undefined if none is ready. A link with an overdue reply, or one in `avoid`, is used
+   * only if there is no other. `present` is the link used so far.
    */
   pick(avoid: ReadonlySet<Link>, nowMs: number, present: Link | undefined): Link | undefined {
     if (!this.balanced) return this.#links[0]?.connection === undefined ? undefined : this.#links[0];
@@ -66,12 +69,12 @@ export class Pool {
     return index === undefined ? undefined : this.#links[index];
   }
 
-  /** Whether another link, not in `avoid`, is healthy. */
+  /** True if a link that is not in `avoid` is healthy. */
   hasHealthy(avoid: ReadonlySet<Link>, nowMs: number): boolean {
     return this.#links.some((link) => isGood(link, avoid) && !this.#balancer.isEjected(link.index, nowMs));
   }
 
-  /** Whether another link, not in `avoid`, answers at all, even with refusals. */
+  /** True if a link that is not in `avoid` answers at all, even with refusals. */
   hasAnswering(avoid: ReadonlySet<Link>): boolean {
     return this.#links.some((link) => isGood(link, avoid));
   }
@@ -81,8 +84,8 @@ export class Pool {
   }
 
   /**
-   * A request sent at `sentAtMs` has ended, with a reply or the loss of the connection. `awaited`: a caller was still
-   * waiting for it.
+   * Records the end of a request sent at `sentAtMs`: a reply, or the loss of the connection. `awaited` is true if a
+   * caller was still waiting for it.
    */
   finished(link: Link, sentAtMs: number, result: AttemptResult, awaited: boolean): void {
     if (result === "succeeded") link.succeeded();

@@ -19,9 +19,12 @@ export interface ClientSocket {
 
 export type ConnectSocket = (endpoint: Endpoint, events: SocketEvents) => ClientSocket;
 
-/** For addresses with `quipus://`. PEM texts. */
+/** TLS settings for addresses with `quipus://`. Certificates and keys are PEM texts. */
 export interface TlsSettings {
-  /** Certificates of the authorities to trust, one after the other, instead of those of Node.js (and `NODE_EXTRA_CA_CERTS`). */
+  /**
+   * Certificates of the authorities to trust, one after the other, instead of those of Node.js (and
+   * `NODE_EXTRA_CA_CERTS`).
+   */
   readonly ca?: string;
   /** The client's own certificate and its key, if the server requires one. */
   readonly certificate?: string;
@@ -33,6 +36,6 @@ export interface TlsSettings {
 export interface ClientPorts {
   readonly connectSocket: ConnectSocket;
   readonly clock: Clock;
-  /** Only for jitter. */
+  /** Used for jitter and by the balancer. */
   readonly random: Random;
 }

@@ -1,10 +1,11 @@
 /**
- * A counter that lives as long as this process: who is online, which workers there are. Chubby calls it an ephemeral file (Burrows, OSDI 2006,
- * section 2.3).
+ * Presence: a counter that exists as long as this process, to show which users or workers are online. Chubby calls it
+ * an ephemeral file (Burrows, OSDI 2006, section 2.3).
  *
  *   await using online = await client.presence("online:anna");
  *
- * A lock of the same name says whose counter it is, so that a process that was paused for long can neither keep nor delete that of its successor.
+ * A lock of the same name marks the counter's owner, so that a process that was paused for long can neither keep nor
+ * delete its successor's counter.
  */
 /// <reference lib="esnext.disposable" preserve="true" />
 import { type Clock, QuipuError } from "@quipu/core";
@@ -12,18 +13,19 @@ import type { Counter } from "./counter.ts";
 import type { Lock, LockOptions } from "./lock.ts";
 
 export interface PresenceOptions extends Pick<LockOptions, "owner" | "signal"> {
-  /** Default: 1. */
+  /** The value of the counter. Default: 1. */
   readonly value?: bigint | number;
-  /** How long the counter stays if this process dies, in milliseconds. Default: 30,000. */
+  /** The time for which the counter stays if this process dies, in milliseconds. Default: 30,000. */
   readonly forMs?: number;
-  /** How long to wait while another process has the counter. Default: not at all. */
+  /** The time to wait while another process owns the counter, in milliseconds. Default: 0. */
   readonly waitMs?: number;
 }
 
 const forMsDefault = 30_000;
-/** Renewed after this share of its time, so that several attempts are possible. */
+/** The counter's expiry is renewed after this share of `forMs`, so that several attempts are possible. */
 const renewalShare = 1 / 3;
 
+/** A counter that exists as long as this process renews it. Created by {@link Client.presence}. */
 export class Presence implements AsyncDisposable {
   readonly key: string;
   readonly #counter: Counter;
@@ -42,12 +44,14 @@ export class Presence implements AsyncDisposable {
     this.#renewLater();
   }
 
-  /** Aborts when the counter may be gone, or another process's: no server could be reached for too long. */
+  /**
+   * Aborts if no server could be reached for too long, so that the counter may be gone or belong to another process.
+   */
   get signal(): AbortSignal {
     return this.#lock.signal;
   }
 
-  /** Deletes the counter. If that fails, it is gone when its time is over. */
+  /** Deletes the counter. If that fails, the counter expires after `forMs`. */
   async end(): Promise<void> {
     this.#cancelRenewal();
     if (!this.signal.aborted) await this.#unlessFailed(this.#counter.delete({ fence: this.#lock }));
@@ -62,7 +66,7 @@ export class Presence implements AsyncDisposable {
     this.#cancelRenewal = this.#clock.setTimer(this.#forMs * renewalShare, () => {
       if (!this.#lock.isHeld) return;
       this.#renewLater();
-      // The next one follows soon.
+      // Ignore a failure, because the next renewal follows soon.
       void this.#unlessFailed(this.#counter.expire({ expiresInMs: this.#forMs, fence: this.#lock }));
     });
   }
@@ -74,7 +78,7 @@ export class Presence implements AsyncDisposable {
   }
 }
 
-/** Resolves to null if another process has it. */
+/** Creates a presence. Resolves to null if another process owns the counter. */
 export async function makePresence(
   counter: Counter,
   takeLock: (options: LockOptions) => Promise<Lock | null>,

@@ -1,4 +1,7 @@
-/** Reads that are requests of their own, outside of the session: all about a counter, several values at one moment, a search for keys. */
+/**
+ * Reads that are separate requests, outside the session: the details of a counter, several values at one moment, and a
+ * scan for keys.
+ */
 import type { ReplyValue } from "@quipu/protocol";
 import {
   boundsOf,
@@ -11,10 +14,10 @@ import {
 } from "./operations.ts";
 import { CounterInfo, withJson } from "./results.ts";
 
-/** The value of the key is not an integer, so it is no counter. */
+/** Marks a key whose value is not an integer, so that it is not a counter. */
 const notACounter: unique symbol = Symbol("not a counter");
 
-/** The counter, or null if there is none. */
+/** Returns the operation that reads a counter's details. Its result is null if the key does not exist. */
 export function infoOf(key: string): Operation {
   return readOnly("Q.INFO", (reply) => {
     const info = readInfo(key, reply);
@@ -22,7 +25,7 @@ export function infoOf(key: string): Operation {
   });
 }
 
-/** The same for a key that was found: null also if it is no counter. */
+/** Like {@link infoOf}, for a key that a scan has found. Its result is also null if the key is not a counter. */
 export function foundInfoOf(key: string): Operation {
   return readOnly("Q.INFO", (reply) => {
     const info = readInfo(key, reply);
@@ -47,7 +50,7 @@ function readInfo(key: string, reply: ReplyValue): CounterInfo | null | typeof i
     : new CounterInfo(key, exact, new TextDecoder().decode(version), bounds, expiresAtMs);
 }
 
-/** The values in the order of the keys; 0n for counters that do not exist. */
+/** MGET. Its result is the values in the order of the keys, with 0n for counters that do not exist. */
 export const readMany: Operation = readOnly("MGET", (reply) => {
   if (!Array.isArray(reply)) return invalidReply;
   const values = reply.map((item: ReplyValue) => (item === null ? 0n : readInteger(item)));
@@ -55,7 +58,7 @@ export const readMany: Operation = readOnly("MGET", (reply) => {
 });
 
 export interface FoundKeys {
-  /** "0": there are no more. */
+  /** The cursor of the next request; "0" at the end. */
   readonly cursor: string;
   readonly keys: readonly string[];
 }
@@ -69,7 +72,7 @@ export const scan: Operation = readOnly("SCAN", (reply) => {
   return found;
 });
 
-/** Keys that are not UTF-8 cannot be named in this SDK. */
+/** Decodes a key. Returns no key if it is not UTF-8, because this SDK cannot name such keys. */
 function exactText(bytes: ReplyValue): readonly string[] {
   try {
     return bytes instanceof Uint8Array ? [decoder.decode(bytes)] : [];

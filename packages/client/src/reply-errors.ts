@@ -25,7 +25,7 @@ const codeOfWord: ReadonlyMap<string, ErrorCode> = new Map([
   ["NOPERM", "NOT_PERMITTED"],
   ["READONLY", "READ_ONLY"],
   ["INDOUBT", "INDOUBT"],
-  // Its log or its settings are broken. The text says more.
+  // The server's log or settings are broken. The text has the details.
   ["SERVERERROR", "NOT_READY"],
 ]);
 
@@ -41,13 +41,13 @@ const codeOfErrText: readonly (readonly [RegExp, ErrorCode])[] = [
   [/invalid (username|password)/i, "UNAUTHENTICATED"],
 ];
 
-/** In place of Redis' text, which speaks of its commands. */
+/** Replaces the text of NOAUTH, which refers to Redis commands. */
 const noToken = "the server requires a token: put it in the address, as in quipu://shop:TOKEN@host:7379";
 
-/** The other meaning of OUTOFBOUNDS. */
+/** Matches the texts with which OUTOFBOUNDS means BOUND_EXCLUDES_VALUE. */
 const excludesValue = /outside the new bounds|breaks? the rule/;
 
-/** The error code of an error reply. An unknown first word may mean anything: INDOUBT. */
+/** Returns the error code of an error reply. An unknown first word may mean anything, so it becomes INDOUBT. */
 export function replyErrorCode(error: ReplyError): ErrorCode {
   const code = codeOfWord.get(error.code);
   if (code === "OUT_OF_BOUNDS" && excludesValue.test(error.text)) return "BOUND_EXCLUDES_VALUE";
@@ -56,7 +56,9 @@ export function replyErrorCode(error: ReplyError): ErrorCode {
   return codeOfErrText.find(([text]) => text.test(error.text))?.[1] ?? "INVALID_ARGUMENT";
 }
 
-/** `outcome` overrides that of the catalogue, if earlier attempts matter too. */
+/**
+ * Converts an error reply. `outcome` overrides the default outcome of the code, for when earlier attempts matter too.
+ */
 export function replyQuipuError(error: ReplyError, outcome?: Outcome): QuipuError {
   const text = error.code === "NOAUTH" ? noToken : error.text;
   return new QuipuError(replyErrorCode(error), text, outcome === undefined ? {} : { outcome });
@@ -67,7 +69,10 @@ export function isTemporary(code: ErrorCode): boolean {
   return isRefusal(code) || code === "INDOUBT";
 }
 
-/** The same, and certainly nothing was done. A cluster that follows another one may take over soon. */
+/**
+ * True if the error is temporary and nothing was changed. READ_ONLY counts, because a standby cluster may be promoted
+ * soon.
+ */
 export function isRefusal(code: ErrorCode | undefined): boolean {
   return code === "OVERLOADED" || code === "NOQUORUM" || code === "READ_ONLY";
 }

@@ -1,9 +1,9 @@
 /**
- * Results with several values. JSON has no exact 64-bit integers, and `JSON.stringify` refuses a bigint, so `toJSON` writes them as
- * decimal strings, as HTTP does.
+ * Results with several values. JSON has no exact 64-bit integers, and `JSON.stringify` refuses a bigint, so `toJSON`
+ * writes them as decimal strings, as HTTP does.
  */
 
-/** Undefined for what JSON leaves out. */
+/** Converts a bigint to a decimal string, also inside arrays. */
 function forJson(value: unknown): unknown {
   if (typeof value === "bigint") return value.toString();
   return Array.isArray(value) ? value.map(forJson) : value;
@@ -19,15 +19,20 @@ function toJSON(this: readonly unknown[]): unknown {
   return this.map(forJson);
 }
 
-/** Gives an array the same `toJSON`. It is not enumerable, so loops and comparisons do not see it. */
+/**
+ * Gives an array a `toJSON` that writes each bigint as a decimal string. It is not enumerable, so loops and comparisons
+ * do not see it.
+ */
 export function withJson<Items extends readonly unknown[]>(items: Items): Items {
   return Object.defineProperty(items, "toJSON", { value: toJSON });
 }
 
+/** The result of {@link Counter.compareAndSet}. `ok` is true if the value was set. */
 export class CompareAndSetResult extends Result {
   readonly ok: boolean;
   /**
-   * The value afterwards: the new one, or the current one if it was not as expected. Null: the counter does not exist.
+   * The value afterwards: the new one, or the current one if it was not as expected. Null if the counter does not
+   * exist.
    */
   readonly value: bigint | null;
 
@@ -38,10 +43,11 @@ export class CompareAndSetResult extends Result {
   }
 }
 
+/** The result of {@link Counter.addWithin}. */
 export class AddWithinResult extends Result {
   /** The value afterwards. */
   readonly value: bigint;
-  /** How much was added; 0n if the result would be outside the limits. */
+  /** The amount that was added; 0n if the result would be outside the limits. */
   readonly applied: bigint;
 
   constructor(value: bigint, applied: bigint) {
@@ -51,16 +57,20 @@ export class AddWithinResult extends Result {
   }
 }
 
+/** The result of {@link Counter.throttle}. */
 export class ThrottleResult extends Result {
-  /** There were too few tokens, and none was taken. */
+  /** True if there were too few tokens, so that none was taken. */
   readonly isLimited: boolean;
-  /** How many tokens there are at most. */
+  /** The capacity of the bucket, in tokens. */
   readonly limit: bigint;
-  /** How many there are now. */
+  /** The number of tokens left in the bucket. */
   readonly remaining: bigint;
-  /** When there are enough tokens for this call. Null: it was not limited, or there are never so many. */
+  /**
+   * The seconds until there are enough tokens for this call. Null if the call was not limited, or if it needs more
+   * tokens than the bucket can hold.
+   */
   readonly retryAfterSeconds: bigint | null;
-  /** When all tokens are back. */
+  /** The seconds until the bucket is full again. */
   readonly resetAfterSeconds: bigint;
 
   constructor(
@@ -76,12 +86,19 @@ export class ThrottleResult extends Result {
   }
 }
 
+/** The result of {@link Hold.settle}. */
 export class SettleResult extends Result {
-  /** The hold had expired, and its amounts were taken anew. */
+  /** True if the hold had expired, and its amounts were taken again. */
   readonly isLate: boolean;
-  /** A counter from which the hold took was deleted or has expired, so nothing was booked there: its value is null. */
+  /**
+   * True if a counter that the hold took from was deleted or has expired. Nothing was added to that counter, and its
+   * value is null.
+   */
   readonly isGone: boolean;
-  /** The new values, in the order of the amounts. Null: the counter from which the hold took does not exist any more. */
+  /**
+   * The new values, in the order of the amounts. A value is null if the counter that the hold took from no longer
+   * exists.
+   */
   readonly values: readonly (bigint | null)[];
 
   constructor(isLate: boolean, isGone: boolean, values: readonly (bigint | null)[]) {
@@ -93,7 +110,7 @@ export class SettleResult extends Result {
 }
 
 export class Bounds extends Result {
-  /** The lowest and the highest value that the counter can have. Null: there is no such bound. */
+  /** The lowest and the highest value that the counter can have. Null if there is no such bound. */
   readonly min: bigint | null;
   readonly max: bigint | null;
 
@@ -104,15 +121,16 @@ export class Bounds extends Result {
   }
 }
 
+/** A counter's value, bounds, expiry and version, as {@link Counter.info} and {@link Client.list} return them. */
 export class CounterInfo extends Result {
   readonly key: string;
   readonly value: bigint;
   /** See {@link Bounds}. */
   readonly min: bigint | null;
   readonly max: bigint | null;
-  /** Milliseconds since the Unix epoch. Null: it does not expire. */
+  /** The time of expiry, in milliseconds since the Unix epoch. Null if the counter does not expire. */
   readonly expiresAtMs: number | null;
-  /** Different after each change; the ETag over HTTP. */
+  /** The version, which differs after each change. Over HTTP it is the ETag. */
   readonly version: string;
 
   constructor(key: string, value: bigint, version: string, { min, max }: Bounds, expiresAtMs: number | null) {
@@ -125,34 +143,41 @@ export class CounterInfo extends Result {
     this.version = version;
   }
 
-  /** The same names and values as over HTTP. */
+  /** Returns the same names and values as the HTTP API. */
   override toJSON(): object {
     return { ...super.toJSON(), expiresAtMs: this.expiresAtMs === null ? null : String(this.expiresAtMs) };
   }
 }
 
 export interface ChangeAuthor {
-  /** Who sent the request. Null: no user did, or it is not known. */
+  /** The user who sent the request. Null if no user did, or if it is not known. */
   readonly user: string | null;
   readonly idempotencyKey: string | null;
-  /** Of a client that uses this SDK. */
+  /** The id of the session, if the request came from this SDK. */
   readonly session: string | null;
-  /** Set if it was over several shards. */
+  /** The id of the transaction, if the request spanned several shards. */
   readonly transaction: string | null;
   readonly holds: readonly { readonly id: string; readonly owner: string | null }[];
 }
 
+/** One change in a {@link CounterHistory}. `atMs` is its time, in milliseconds since the Unix epoch. */
 export class CounterChange extends Result {
   readonly atMs: number;
-  /** By how much. Null: one of the values is not an integer. */
+  /** The difference to the previous value. Null if one of the values is not an integer. */
   readonly change: bigint | null;
-  /** The value after it. A string if it is not an integer; null: the counter does not exist. */
+  /** The value after the change. A string if it is not an integer; null if the counter does not exist. */
   readonly value: bigint | string | null;
-  /** Of this value, what open holds have taken. */
+  /** The part of `value` that open holds have taken. */
   readonly held: bigint;
-  /** What the request did, such as `add`; `end`: an expiry or the end of a hold; `unknown`: these changes are not in the archive. */
+  /**
+   * The operation of the request, such as `add`. `end` means an expiry or the end of a hold, and `unknown` means
+   * changes that are not in the archive.
+   */
   readonly operation: string;
-  /** Equal requests without an idempotency key that came together. */
+  /**
+   * The number of requests in this change. Equal requests without an idempotency key that arrive together form one
+   * change.
+   */
   readonly requests: number;
   readonly by: ChangeAuthor;
 
@@ -168,21 +193,25 @@ export class CounterChange extends Result {
   }
 }
 
+/**
+ * The result of {@link Counter.history}: the changes of a counter in a period. Times are in milliseconds since the Unix
+ * epoch.
+ */
 export class CounterHistory extends Result {
   readonly key: string;
-  /** The value at the end. A string if it is not an integer; null: the counter does not exist. */
+  /** The value at the end of the period. A string if it is not an integer; null if the counter does not exist. */
   readonly value: bigint | string | null;
-  /** Of this value, what open holds have taken. */
+  /** The part of `value` that open holds have taken. */
   readonly held: bigint;
-  /** The value before the first of all changes in that time. */
+  /** The value before the first change of the period, counting omitted changes too. */
   readonly before: bigint | string | null;
   /** Changes before this time are not known. */
   readonly fromMs: number;
-  /** When the last record was written that the archive had. */
+  /** The time of the last record that the archive had. */
   readonly untilMs: number;
-  /** The newest last. */
+  /** The changes, oldest first. */
   readonly changes: readonly CounterChange[];
-  /** Earlier changes in that time, beyond the limit. */
+  /** The number of earlier changes in the period that were left out because of the limit. */
   readonly omitted: number;
 
   constructor(fields: Omit<CounterHistory, "toJSON">) {

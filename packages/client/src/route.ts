@@ -27,7 +27,9 @@ export class Route {
     return this.#link !== undefined && this.#link.connection === undefined;
   }
 
-  /** The link to send on now. Undefined: there is none, or the batches in flight must be answered first. */
+  /**
+   * Returns the link to send on now. Undefined if there is none, or if the batches in flight must be answered first.
+   */
   choose(inProgress: boolean, nowMs: number): Link | undefined {
     const link = this.#link;
     if (inProgress && link?.connection !== undefined) {
@@ -43,7 +45,7 @@ export class Route {
     if (this.#avoid.size > 0) this.#avoid.clear();
   }
 
-  /** The link refuses temporarily. Returns true if another one is worth trying at once. */
+  /** Records a temporary refusal by the link. Returns true if another link is worth trying at once. */
   refused(link: Link, nowMs: number): boolean {
     if (!this.#pool.balanced) return false;
     this.#avoid.add(link);
@@ -52,7 +54,7 @@ export class Route {
     return false;
   }
 
-  /** A reply is overdue on the current link. Returns true if another one should be used in addition. */
+  /** Records that a reply is overdue on the current link. Returns true if another link should be used in addition. */
   overdue(repetitions: number, nowMs: number): boolean {
     if (this.#link !== undefined) this.#link.suspect = true;
     return this.#pool.hasAnswering(this.#avoid) && this.#pool.budget.affords(repetitions, nowMs);

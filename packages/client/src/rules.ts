@@ -1,42 +1,54 @@
-/** Rules: what holds for all counters whose key begins with a prefix. */
+/** Rules: settings for all counters whose key begins with a prefix. */
 import type { ReplyValue } from "@quipu/protocol";
 import { checkText } from "./arguments.ts";
 import { digitsOf, sendAlone } from "./commands.ts";
 import type { Dispatcher } from "./dispatcher.ts";
 import { invalidReply, type Operation, operation } from "./operations.ts";
 
-/** A missing property stays as it is. Null: none, also if a shorter prefix has one. */
+/**
+ * The properties of a rule. An omitted property stays as it is. Null means no value, even if the rule of a shorter
+ * prefix has one.
+ */
 export interface RuleProperties {
   readonly min?: bigint | number | null;
   readonly max?: bigint | number | null;
-  /** The counter begins anew in each window: `day`, `month`, `90s` and others. `zone` and `from` belong to it. */
+  /**
+   * Resets the counter at the start of each window: `day`, `month`, `90s` and others. `zone` and `from` position the
+   * windows.
+   */
   readonly every?: string | null;
   /** Time zone of the windows, such as `Europe/Berlin`. Default: UTC. */
   readonly zone?: string;
   /** A date on which a window begins, such as `2027-01-17`. */
   readonly from?: string;
-  /** Warn when the value falls below this: an integer, or a part of the maximum such as `10%`. See `watch()`. */
+  /**
+   * Warns when the value falls below this threshold: an integer, or a share of the maximum such as `10%`. See
+   * `watch()`.
+   */
   readonly warnBelow?: bigint | number | string | null;
-  /** Warn when the value rises above this. */
+  /** Warns when the value rises above this threshold, given in the same way as `warnBelow`. */
   readonly warnAbove?: bigint | number | string | null;
-  /** The counter may only grow. */
+  /** If true, the counter may only grow. */
   readonly onlyUp?: boolean;
-  /** Settling a hold may pass the bounds. */
+  /** If true, settling a hold may move the value beyond the bounds. */
   readonly overdraft?: boolean;
-  /** How long idempotency keys are remembered, such as `7d`; at least `10m`. */
+  /** The time for which idempotency keys are remembered, such as `7d`; at least `10m`. */
   readonly retention?: string | null;
-  /** How long refusals of requests with an idempotency key are repeated, such as `5m`; at least `1m`. */
+  /**
+   * The time for which a refused request with an idempotency key gets the same refusal again, such as `5m`; at least
+   * `1m`.
+   */
   readonly refusals?: string | null;
 }
 
 export interface RuleOptions {
-  /** Leave counters that break the rule as they are, instead of refusing it. */
+  /** If true, the rule is changed even if existing counters break it, and they keep their values. */
   readonly force?: boolean;
 }
 
 export interface ListedRule {
   readonly prefix: string;
-  /** As `Q.RULE LIST` shows them: `MIN 0 EVERY day`. */
+  /** The properties as `Q.RULE LIST` shows them: `MIN 0 EVERY day`. */
   readonly properties: string;
 }
 
@@ -50,7 +62,7 @@ const listCommand: Operation = {
   isRead: true,
 };
 
-/** `rule`: properties, or their text as {@link ListedRule} has it. */
+/** Sets a rule. `rule` is its properties, or their text as in {@link ListedRule}. */
 export function setRule(
   dispatcher: Dispatcher,
   prefix: string,

@@ -37,7 +37,7 @@ export class SessionSource {
     return this.#first;
   }
 
-  /** Whether a request should be sent now. */
+  /** True if a session should be requested now. */
   wanted(): boolean {
     if (this.#requestedAtMs !== undefined) return false;
     return this.#current === undefined || this.#clock.monotonicMs() >= this.#current.renewAtMs;
@@ -50,12 +50,12 @@ export class SessionSource {
     return this.#current;
   }
 
-  /** The server has refused the session. A late refusal does not end its successor. */
+  /** Drops a session that the server has refused. A late refusal does not end its successor. */
   expired(session: Session): void {
     if (this.#current === session) this.#current = undefined;
   }
 
-  /** `done` gets the result: undefined if there is a session, otherwise the error. */
+  /** Returns a request for a new session. `done` is called with undefined on success, otherwise with the error. */
   request(done: (error: QuipuError | undefined) => void): SessionRequest {
     const requestedAtMs = this.#clock.monotonicMs();
     this.#requestedAtMs = requestedAtMs;
@@ -77,12 +77,12 @@ export class SessionSource {
     };
   }
 
-  /** When the pending request was sent; undefined: there is none. */
+  /** The monotonic time at which the pending request was sent. Undefined if there is none. */
   get requestedAtMs(): number | undefined {
     return this.#requestedAtMs;
   }
 
-  /** The answer is lost or no longer waited for, so another request may be sent. */
+  /** Abandons the pending request, whose answer is lost or no longer awaited, so that another one may be sent. */
   abandonRequest(): void {
     this.#requests++;
     this.#requestedAtMs = undefined;

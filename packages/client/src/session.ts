@@ -8,15 +8,15 @@ const renewalShare = 0.5;
 
 export class Session {
   readonly id: string;
-  /** On the monotonic clock: a successor should be requested from here on. */
+  /** The monotonic time from which a successor should be requested. */
   readonly renewAtMs: number;
-  /** On the monotonic clock: the server may refuse the id from here on. */
+  /** The monotonic time from which the server may refuse the id. */
   readonly expiresAtMs: number;
   #lastNumber = 0;
   /** Numbers whose reply has not arrived; in insertion order, which is ascending. */
   readonly #open = new Set<number>();
 
-  /** `requestedAtMs`: when the session was requested, before the server started to count its lifetime. */
+  /** `requestedAtMs` is the time of the request, which is before the server started to count the session's lifetime. */
   constructor(id: string, requestedAtMs: number, lifetimeMs: number) {
     this.id = id;
     this.renewAtMs = requestedAtMs + lifetimeMs * renewalShare;
@@ -30,7 +30,7 @@ export class Session {
     return this.#lastNumber;
   }
 
-  /** The reply has arrived, or will never be requested again. */
+  /** Closes a number whose reply has arrived, or will never be requested again. */
   close(number: number): void {
     this.#open.delete(number);
   }

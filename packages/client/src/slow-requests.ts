@@ -1,6 +1,7 @@
 /**
- * Requests that take seconds, or wait for a lock. Each has a connection of its own, because replies come in order: on a shared one, all later calls would wait.
- * They change nothing, so another endpoint may be asked if a connection is lost.
+ * Requests that take seconds, or wait for a lock. Each has its own connection, because replies come in order: on a
+ * shared one, all later calls would wait. They change nothing, so another endpoint may be asked if a connection is
+ * lost.
  */
 import { QuipuError } from "@quipu/core";
 import { encodeCommand, type ReplyValue } from "@quipu/protocol";
@@ -9,19 +10,21 @@ import type { Address, Endpoint } from "./endpoints.ts";
 import type { ResolvedOptions } from "./options.ts";
 import type { Pool } from "./pool.ts";
 
-/** Searches in the archive: as many as a server keeps waiting. */
+/** The maximum number of open searches in the archive: as many as a server queues. */
 export const searchesMax = 8;
-/** Locks that the client waits for. Each is a connection of the server, too. */
+/** The maximum number of locks that the client waits for at once. Each takes a connection on the server too. */
 export const lockWaitsMax = 1_000;
-/** Readers of events. Each is a connection of the server, too. */
+/** The maximum number of open watches. Each takes a connection on the server too. */
 export const watchesMax = 100;
-/** The server gives up after a minute, and others may come first. */
+/**
+ * The timeout of a slow request. The server gives up on a request after a minute, but others may be queued before it.
+ */
 const silenceTimeoutMs = 600_000;
 
-/** For several requests, one after another. */
+/** A dedicated connection for several requests, one after another. */
 export interface SlowConnection {
   readonly endpoint: Endpoint;
-  /** Rejects with CONNECTION_LOST. An error reply is a result. */
+  /** Sends a command. Resolves to its reply, even an error reply; rejects with CONNECTION_LOST. */
   ask(words: readonly string[]): Promise<ReplyValue>;
   close(): void;
 }
@@ -41,7 +44,10 @@ export class SlowRequests {
     this.#pool = pool;
   }
 
-  /** Rejects with CONNECTION_LOST if no endpoint answers. An error reply is a result. */
+  /**
+   * Sends a command on a new connection. Resolves to its reply, even an error reply; rejects with CONNECTION_LOST if no
+   * endpoint answers.
+   */
   send(words: readonly string[]): Promise<ReplyValue> {
     return this.#atSome(undefined, async (endpoint) => {
       const connection = await this.#connect(endpoint, silenceTimeoutMs);
@@ -49,13 +55,16 @@ export class SlowRequests {
     });
   }
 
-  /** A connection to any endpoint, but to `avoided` only if no other one answers. It fails if a reply takes longer than `timeoutMs`. */
+  /**
+   * Opens a connection to any endpoint, but to `avoided` only if no other one answers. The connection fails if a reply
+   * takes longer than `timeoutMs`.
+   */
   open(timeoutMs: number, avoided: Endpoint | undefined): Promise<SlowConnection> {
     return this.#atSome(avoided, (endpoint) => this.#connect(endpoint, timeoutMs));
   }
 
   async #atSome<Result>(avoided: Endpoint | undefined, work: (endpoint: Endpoint) => Promise<Result>): Promise<Result> {
-    // Those that the client is connected to come first.
+    // Try the endpoints that the client is connected to first.
     const rank = (link: Pool["links"][number]): number => Number(isAway(link)) + 2 * Number(link.endpoint === avoided);
     const links = this.#pool.links.toSorted((left, right) => rank(left) - rank(right));
     let loss = new QuipuError("CONNECTION_LOST", "the client is closed", { outcome: "definite" });
@@ -110,7 +119,7 @@ function ask(connection: Connection, words: readonly string[]): Promise<ReplyVal
   });
 }
 
-/** Such requests change nothing. */
+/** Makes the outcome of an error definite, because slow requests change nothing. */
 function definite({ code, message }: QuipuError): QuipuError {
   return new QuipuError(code, message, { outcome: "definite" });
 }

@@ -1,5 +1,5 @@
 /**
- * Several counters at once, wherever in the cluster they live: everything in a transaction is done, or nothing is.
+ * Transactions: atomic operations on several counters, on any shards of the cluster.
  *
  *   const [left] = await client.transaction((t) => {
  *     t.require("stock", { atLeast: 3n });
@@ -27,7 +27,7 @@ import { transactionBytesMax, transactionOperationsMax } from "./options.ts";
 
 export interface TransactionOptions extends ChangeOptions {
   /**
-   * How to commit if the counters are on several shards: in two phases, or in three, so that no single shard can block
+   * The commit protocol if the counters are on several shards: two phases, or three, so that no single shard can block
    * the transaction once all are prepared. Default: the setting of the node.
    */
   readonly commitProtocol?: "2pc" | "3pc";
@@ -45,7 +45,7 @@ export type Requirement =
 
 /** An operation of a transaction; `Result` is what it resolves with. */
 export interface Step<Result> {
-  /** Its position among the operations. */
+  /** The index of the step among the transaction's operations. */
   readonly place: number;
   /** Never set; only carries the type. */
   readonly result?: Result;
@@ -66,7 +66,7 @@ export class TransactionBuilder {
   #firstKey: string | undefined;
 
   /**
-   * The transaction is done only if this holds; otherwise it fails with PRECONDITION_FAILED.
+   * Adds a condition. If it is not met, the transaction fails with PRECONDITION_FAILED and changes nothing.
    * @throws QuipuError KEY_TOO_LARGE, INVALID_ARGUMENT
    */
   require(key: string, requirement: Requirement): void {
@@ -83,7 +83,7 @@ export class TransactionBuilder {
     return this.#operation(add, key, exactInt64(n));
   }
 
-  /** The value at this point of the transaction; 0n if the counter does not exist. */
+  /** Reads the value at this point of the transaction; 0n if the counter does not exist. */
   get(key: string): Step<bigint> {
     return this.#operation(get, key);
   }
@@ -93,20 +93,20 @@ export class TransactionBuilder {
     return this.#command(set, ["SET", key, digitsOf(value), keepExpiry]);
   }
 
-  /** Resolves to whether the counter existed. */
+  /** Deletes the counter. Resolves to true if it existed. */
   delete(key: string): Step<boolean> {
     return this.#operation(deleteCounter, key);
   }
 
   /**
-   * Any command of the Redis protocol whose first argument is the key, with its options: `run("SET", key, "5", "EX", 60)`. Resolves to
-   * its reply.
+   * Runs any command of the Redis protocol whose first argument is the key, with its options: `run("SET", key, "5",
+   * "EX", 60)`. Resolves to its reply.
    */
   run(name: string, key: string, ...rest: readonly (string | bigint | number)[]): Step<CommandReply> {
     return this.#command(command, [wordText(name), key, ...rest.map(wordText)]);
   }
 
-  /** Undefined if the transaction is empty. */
+  /** Returns the encoded transaction, or undefined if it is empty. */
   take(): TransactionWords | undefined {
     if (this.#firstKey === undefined) return undefined;
     const head = this.#requirements.take();
@@ -157,7 +157,7 @@ export interface TransactionWords {
   readonly asked: readonly Operation[];
 }
 
-/** One result for each operation. Throws if a reply is invalid. */
+/** Converts the replies to one result for each operation. Throws if a reply is invalid. */
 export function transactionResults(
   asked: readonly Operation[],
   replies: readonly ReplyValue[],
@@ -175,10 +175,13 @@ export function transactionResults(
   });
 }
 
-/** Before the transaction is sent: an exception after its commit would look as if it had failed. */
+/**
+ * Checks that `build` returned an array of steps. Called before the transaction is sent, because an exception after the
+ * commit would look like a failed transaction.
+ */
 export function checkSteps(steps: unknown): void {
   if (Array.isArray(steps) && steps.every((step: Step<unknown> | undefined) => typeof step?.place === "number")) return;
-  // Its rejection would end the process.
+  // An unhandled rejection of that promise would end the process.
   if (steps instanceof Promise) steps.catch(() => undefined);
   const text = "the function of a transaction must return an array of its steps, and cannot be async; nothing was done";
   throw new QuipuError("INVALID_ARGUMENT", text);
@@ -190,7 +193,7 @@ const comparisons: ReadonlyMap<string, string> = new Map([
   ["atMost", "ATMOST"],
 ]);
 
-/** The words of each part: the type allows several, as in `{ atLeast: 1, atMost: 5 }`. */
+/** Returns the words of each condition in a requirement. The type allows several, as in `{ atLeast: 1, atMost: 5 }`. */
 function conditionsOf(requirement: Requirement): readonly (readonly string[])[] {
   checkRecord(requirement, "a requirement");
   const parts: readonly (readonly [string, unknown])[] = Object.entries(requirement);

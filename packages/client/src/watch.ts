@@ -1,9 +1,9 @@
 /**
- * `client.watch()`: changes of a counter, or of all with a prefix, as they happen.
+ * Implements `client.watch()`: the changes of one counter, or of all with a prefix, as they happen.
  *
  *   for await (const event of client.watch({ prefix: "stock:" })) console.log(event);
  *
- * If a server fails, the next one goes on where it was.
+ * If a server fails, the watch continues at the same position on another one.
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import { replyText, type ReplyValue } from "@quipu/protocol";
@@ -13,32 +13,41 @@ import { isTemporary } from "./reply-errors.ts";
 import type { SlowConnection, SlowRequests } from "./slow-requests.ts";
 
 export interface WatchOptions {
-  /** Only this counter. Its present value comes first. */
+  /** Watches only this counter. The first event has its current value. */
   readonly key?: string;
-  /** All counters whose keys begin with this; `""` for all. Only changes from now on. */
+  /** Watches all counters whose keys begin with this prefix; `""` for all. Yields only changes from now on. */
   readonly prefix?: string;
-  /** Only warnings of rules, and no changes. */
+  /** Yields only the warnings of rules, and no changes. */
   readonly only?: "warnings";
-  /** The position of an earlier event: go on after it. */
+  /** Resumes after the event with this position. */
   readonly after?: string;
   /** Ends the iteration. */
   readonly signal?: AbortSignal;
-  /** Called for each failure after which the client asks again by itself, and with undefined for each answer. */
+  /**
+   * Called with the error for each failure that the client retries automatically, and with undefined for each
+   * successful reply.
+   */
   readonly onTrouble?: (error: QuipuError | undefined) => void;
 }
 
 export interface CounterChanged {
   readonly type: "change";
   readonly key: string;
-  /** Null: the key does not exist any more, or is no counter (see `holds`). */
+  /** The new value. Null if the key no longer exists or is not a counter (see `holds`). */
   readonly value: bigint | null;
-  /** What the key has now. */
+  /** The type of the key's new value. */
   readonly holds: "integer" | "string" | "hash" | "none";
-  /** For `after`. Null: the next event was made at the same moment, and has the position of both. */
+  /**
+   * The position to pass as `after`. Null if the next event happened at the same moment; that one has the position of
+   * both.
+   */
   readonly position: string | null;
 }
 
-/** A rule has warned (`WARN BELOW 10`): once for each crossing, again only after the value was back by a tenth. */
+/**
+ * A warning of a rule (`WARN BELOW 10`). It is sent once for each crossing, and again only after the value has moved
+ * back by a tenth.
+ */
 export interface CounterWarning {
   readonly type: "warning";
   readonly key: string;
@@ -46,24 +55,24 @@ export interface CounterWarning {
   readonly field?: string;
   readonly value: bigint;
   readonly is: "below" | "above";
-  /** The limit. */
+  /** The threshold that was crossed. */
   readonly limit: bigint;
-  /** As of a change. */
+  /** The position to pass as `after`, as in {@link CounterChanged}. */
   readonly position: string | null;
 }
 
-/** Events are missing: read the counters again. */
+/** Reports that events were missed. Read the counters again. */
 export interface EventsMissing {
   readonly type: "gap";
 }
 
 export type WatchEvent = CounterChanged | CounterWarning | EventsMissing;
 
-/** How long a server waits for a change before it replies. */
+/** The time for which a server waits for a change before it replies. */
 const waitMs = 10_000;
-/** Longer than that by an election, in which nothing changes. */
+/** The timeout of a reply: `waitMs` plus time for an election, during which nothing changes. */
 const silenceTimeoutMs = waitMs + 5_000;
-/** Between two attempts, while no server can answer. */
+/** The pause between two attempts while no server can answer. */
 const outagePauseMs = 200;
 
 interface Page {
@@ -122,7 +131,7 @@ export async function* watch(
   if (options.only !== undefined) words.push("WARNINGS");
   let position = options.after;
   let connection: SlowConnection | undefined;
-  /** Has not answered the last question. */
+  /** The endpoint that did not answer the last request. */
   let failed: SlowConnection["endpoint"] | undefined;
   const abort = (): void => connection?.close();
   const isAborted = (): boolean => signal?.aborted === true;

@@ -10,12 +10,15 @@ const replyTypes: ReadonlySet<string> = new Set("+-:$*_#,(!=%~>|");
 /** First bytes of a TLS alert, the answer of a TLS server to plain text. */
 const tlsAlert = [0x15, 0x03] as const;
 
-/** Whether the first bytes of a connection can begin a reply of the Redis protocol. */
+/** True if the first bytes of a connection can begin a reply of the Redis protocol. */
 export function isReply(bytes: Uint8Array): boolean {
   return replyTypes.has(String.fromCharCode(bytes[0] ?? 0));
 }
 
-/** `bytes`: the first ones received, which are not a reply of the Redis protocol. `name`: host and port. */
+/**
+ * Returns the error for a server whose first `bytes` are not a reply of the Redis protocol. `name` is its host and
+ * port.
+ */
 export function notRedisProtocol(name: string, bytes: Uint8Array): QuipuError {
   const text = String.fromCharCode(...bytes.subarray(0, 5));
   const what =
@@ -27,20 +30,28 @@ export function notRedisProtocol(name: string, bytes: Uint8Array): QuipuError {
   return new QuipuError("INVALID_CONFIGURATION", `${what}; ${defaultPortHint}`);
 }
 
-/** `said`: the first reply. Undefined: it does not say that this is the wrong port. */
+/**
+ * Returns an error if the server's first reply, `said`, says that this is the wrong port. Otherwise returns undefined.
+ */
 export function wrongPort(name: string, said: string): QuipuError | undefined {
   if (said.startsWith("ERR this port speaks HTTP")) return notRedisProtocol(name, encodeUtf8("HTTP/"));
   if (!said.startsWith("ERR this port requires TLS")) return undefined;
   return new QuipuError("INVALID_CONFIGURATION", `${name} requires TLS: use quipus:// in the address`);
 }
 
-/** The server is a Redis or similar. `said`: its error for a command that every Quipu server knows. */
+/**
+ * Returns the error for a server that is Redis or similar. `said` is its error reply to a command that every Quipu
+ * server knows.
+ */
 export function notQuipu(said: string): QuipuError {
   const text = `the server speaks the Redis protocol, but is not Quipu (it replied: ${said.trim()}); check the port`;
   return new QuipuError("INVALID_CONFIGURATION", text);
 }
 
-/** Undefined: the connection failed for another reason than TLS, so another attempt may succeed. */
+/**
+ * Explains a TLS failure. Returns undefined if the connection failed for another reason, so that another attempt may
+ * succeed.
+ */
 export function tlsProblem(name: string, cause: Error | undefined): QuipuError | undefined {
   const { code } = (cause ?? {}) as { readonly code?: string };
   if (cause === undefined || code === undefined) return undefined;
@@ -60,7 +71,7 @@ export function tlsProblem(name: string, cause: Error | undefined): QuipuError |
 /** Node.js' codes for certificates that it does not accept (X509_V_ERR_… of OpenSSL). */
 const certificateProblems = /^(CERT_|SELF_SIGNED_CERT|DEPTH_ZERO_SELF_SIGNED_CERT|UNABLE_TO_(GET_ISSUER|VERIFY))/;
 
-/** The name has no address, or no DNS server answers. */
+/** The error codes for a host name that has no address, or for a DNS server that does not answer. */
 const unresolved = ["ENOTFOUND", "EAI_AGAIN"];
 
 /** Error codes of the operating system if no connection can be established. */
@@ -70,7 +81,7 @@ export function isNobodyThere(loss: QuipuError | undefined): boolean {
   return nobodyThere.has(causeOf(loss));
 }
 
-/** True if the host name of the address has no address. */
+/** True if the connection failed because the host name could not be resolved. */
 export function isUnresolved(loss: QuipuError | undefined): boolean {
   return unresolved.includes(causeOf(loss));
 }

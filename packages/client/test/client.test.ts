@@ -1,4 +1,4 @@
-/** The client's face: values, errors with outcomes, batching, limits, deadlines, closing. */
+/** The client's public API: values, errors with outcomes, batching, limits, deadlines, closing. */
 import {
   connect,
   type Client,

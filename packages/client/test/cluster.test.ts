@@ -1,4 +1,7 @@
-/** Several endpoints: exact counts, order and honest outcomes through whatever happens to the servers of a cluster. */
+/**
+ * With several endpoints, counts stay exact, calls stay in order and outcomes are truthful, whatever happens to the
+ * servers.
+ */
 import { type Random, SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
 import { type Client, type ClientOptions, connect, operationsPerBatchMax, QuipuError } from "quipudb-client";

@@ -1,4 +1,4 @@
-/** The promise of the SDK: whatever the connection does, every acknowledged change was made exactly once. */
+/** The SDK's guarantee: whatever the connection does, every acknowledged change was made exactly once. */
 import { SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
 import { type Client, connect } from "quipudb-client";

@@ -1,4 +1,7 @@
-/** Several endpoints: how soon a server is left, how load spreads, how much is sent twice, who is asked. */
+/**
+ * Several endpoints: the time to fail over, the spread of load, the number of duplicate requests, and the choice of
+ * servers.
+ */
 import { type Client, type ClientOptions, connect, sessionsMax } from "quipudb-client";
 import { SeededRandom } from "@quipu/core";
 import { policyNames, retryBudgetDefaults } from "@quipu/routing";

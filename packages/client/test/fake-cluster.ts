@@ -1,6 +1,7 @@
 /**
- * A cluster of protocol servers before one model store, on a network in virtual time. Doors crash, hang (SIGSTOP), refuse, lose
- * connections; bytes are in transit for a while, in order, and are lost with their connection or arrive after it.
+ * A cluster of RESP servers that share one model store, on a network in virtual time. Servers crash, hang (SIGSTOP),
+ * refuse requests and lose connections. Bytes are in transit for a while, in order, and are lost with their connection
+ * or arrive after it has ended.
  */
 import type { Random } from "@quipu/core";
 import type { ClientSocket, Endpoint, SocketEvents } from "quipudb-client";
@@ -14,7 +15,7 @@ export const firstPort = 7001;
 export class FakeCluster {
   readonly store: ModelStore = new ModelStore();
   readonly servers: readonly FakeServer[];
-  /** What Q.CLUSTER answers; undefined: nobody knows the command. */
+  /** The reply to Q.CLUSTER. If undefined, the servers do not know the command. */
   rows: readonly (readonly [string, string, number])[] | undefined = undefined;
 
   constructor(clock: VirtualClock, random: Random, count: number = 3) {

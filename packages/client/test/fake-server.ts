@@ -4,9 +4,11 @@ import { RespRequestParser, RespWriter } from "@quipu/protocol";
 import { type BatchReply, ModelStore, type OperationReply } from "./model-store.ts";
 
 /**
- * What happens to one Q.BATCH or Q.ONCE. `drop…`: the connection ends before or after applying, or in mid-reply;
- * `mute`: this and all that came with it is applied, nothing is answered, then the connection ends;
- * `hold`: applied, and no answer on this connection until release(); an error text: answered instead of applying; with `applied:` before it, after applying.
+ * The server's behaviour for one Q.BATCH or Q.ONCE.
+ * - `drop…`: the connection ends before or after applying, or in mid-reply.
+ * - `mute`: this request and all that came with it are applied but not answered, and then the connection ends.
+ * - `hold`: the request is applied, and the connection gets no answer until release().
+ * - An error text: it is the answer instead of applying, or with the prefix `applied:`, after applying.
  */
 export type Fault =
   | "none"

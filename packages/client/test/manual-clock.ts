@@ -1,4 +1,4 @@
-/** Time that passes when the test says so. The turn of the event loop stays the real one. */
+/** A clock that advances only when the test says so. Turns of the event loop stay real. */
 import type { Clock } from "@quipu/core";
 
 export class ManualClock implements Clock {

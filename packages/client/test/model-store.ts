@@ -1,4 +1,4 @@
-/** What a server does with Q.SESSION and Q.BATCH, as plainly as possible: the model the client is tested against. */
+/** A minimal model of a server's Q.SESSION and Q.BATCH, against which the client is tested. */
 import { QuipuError } from "@quipu/core";
 
 const int64Limit = 2n ** 63n;
@@ -7,7 +7,7 @@ export type OperationReply = bigint | string | null | Error | readonly (bigint |
 
 interface SessionEntry {
   lowestOpen: number;
-  /** What arrived under each number, and what was answered. */
+  /** The request and the replies of each batch number. */
   readonly answered: Map<number, { readonly words: string; readonly replies: readonly OperationReply[] }>;
 }
 

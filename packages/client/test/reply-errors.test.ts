@@ -1,4 +1,7 @@
-/** The SDK knows the errors of the server by their words. It would repeat one that it does not know, as if the outcome were unknown. */
+/**
+ * The SDK recognizes each error of the server by its first word. It would retry an unrecognized one, as if the outcome
+ * were unknown.
+ */
 import { errorCatalogue, type ErrorCode } from "@quipu/core";
 import { ReplyError } from "@quipu/protocol";
 import { expect, test } from "vitest";

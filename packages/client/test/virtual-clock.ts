@@ -1,4 +1,4 @@
-/** Virtual time for what runs without real sockets: it passes as fast as nothing is left to do, and always the same way. */
+/** A deterministic virtual clock for tests without real sockets. It advances whenever nothing is left to do. */
 import type { Clock } from "@quipu/core";
 
 /** A client that is stuck shows as an error, not as a test that never ends. */
@@ -44,7 +44,7 @@ export class VirtualClock implements Clock {
     promise.then(settle, settle);
     const limitMs = this.#nowMs + waitMaxMs;
     for (;;) {
-      // Whoever waits for promises goes first.
+      // Let pending promises run first.
       await new Promise((resolve) => setImmediate(resolve));
       if (settled) return promise;
       if (this.#nowMs > limitMs) throw new Error(`nothing came of it within ${waitMaxMs} virtual ms`);

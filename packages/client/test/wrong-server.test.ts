@@ -1,4 +1,4 @@
-/** connect() where nobody listens, or something else does: it ends soon, and says what is there and what to do. */
+/** connect() fails soon if no server or the wrong kind of server listens, and says what it found and what to do. */
 import { createServer as createHttpServer } from "node:http";
 import { type AddressInfo, createServer, type Server } from "node:net";
 import { connect, type ConnectSocket } from "quipudb-client";

@@ -1,4 +1,7 @@
-/** The control plane: the members of a cluster, the logs and places of its shards, the planner, and the node that wires them together. */
+/**
+ * The control plane: the members of a cluster, the logs and placement of its shards, the planner, and the node that
+ * wires them together.
+ */
 export { Departures, type DeparturesOptions } from "./admin/departures.ts";
 export type { FollowedLogsOptions } from "./admin/followed-logs.ts";
 export { MemberChanges, type MemberChangesOptions } from "./admin/member-changes.ts";

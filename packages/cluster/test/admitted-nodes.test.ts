@@ -1,4 +1,4 @@
-/** Which nodes a leader lets in: it reads the list of nodes in each term first. */
+/** A leader admits nodes only after it has read the list of nodes in its term. */
 import type { ConsensusGroup } from "@quipu/log";
 import { term } from "@quipu/consensus";
 import { expect, test } from "vitest";
@@ -6,7 +6,7 @@ import { AdmittedNodes } from "../src/mod.ts";
 
 class Cluster {
   leadership: ConsensusGroup["leadership"] = { role: "leader", term: term(1), leader: undefined };
-  /** What this node knows, and what is so. */
+  /** This node's copy of the list, which may differ from the real one. */
   known: readonly number[] = [1, 2, 3];
   present: readonly number[] = [1, 2, 3];
   readonly #reads: { readonly resolve: () => void; readonly reject: (error: Error) => void }[] = [];

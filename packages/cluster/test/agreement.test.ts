@@ -10,7 +10,10 @@ const allFine = (cluster: TestCluster): void => {
 
 const agreementOf = (cluster: TestCluster, number: number) => cluster.host(number).up.shard.status.agreement;
 
-/** A cluster in which node 3 loses the bounds of a key when it is set, so that it diverges when the test calls {@link diverge}. */
+/**
+ * A cluster in which node 3 loses the bounds of a key when it is set, so that it diverges when the test calls
+ * {@link diverge}.
+ */
 const startWithFault = async (cluster: TestCluster): Promise<void> => {
   void cluster.start(1);
   void cluster.start(2);

@@ -1,6 +1,6 @@
 /**
- * A node that is started alone is a cluster of one node. It survives power failures at any moment, and accepts other nodes when
- * it is started with a list of them.
+ * A node that is started alone is a cluster of one node. It survives power failures at any moment, and accepts other
+ * nodes when it is started with a list of them.
  */
 import { SeededRandom } from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";

@@ -1,6 +1,6 @@
 /**
- * Nodes that found or join a cluster: simulated disks, a clock that the test controls, and a control channel that loses, repeats
- * and delays messages.
+ * Nodes that bootstrap or join a cluster: simulated disks, a clock that the test controls, and a control channel that
+ * loses, repeats and delays messages.
  */
 import { type Clock, type Random, SeededRandom } from "@quipu/core";
 import type { BootstrapFailpoint } from "@quipu/shard";
@@ -36,7 +36,7 @@ export class BootstrapHost {
 export interface BootstrapWorldOptions {
   readonly seed: number;
   readonly names: readonly string[];
-  /** In a hundred. */
+  /** The percentage of messages that are lost. */
   readonly lost?: number;
   readonly delayMsMax?: number;
   readonly failpoint?: BootstrapFailpoint | undefined;
@@ -48,7 +48,7 @@ export class BootstrapWorld {
   readonly hosts: readonly BootstrapHost[];
   readonly #options: BootstrapWorldOptions;
   #seed: number;
-  /** In a hundred. */
+  /** The percentage of messages that are lost. */
   lost: number;
   /** Called for each message; returns false to lose it. */
   passes: (from: string, to: string) => boolean = () => true;
@@ -106,7 +106,7 @@ export class BootstrapWorld {
     host.store = host.store.crash("random");
   }
 
-  /** Number of disk operations until the power of this host fails. */
+  /** Cuts the power of the host after this many disk operations. */
   crashAfter(host: BootstrapHost, operations: number): void {
     let left = operations;
     host.disk.fault = () => {
@@ -159,7 +159,7 @@ export class BootstrapWorld {
   }
 }
 
-/** State of one process; after its death it does nothing more. */
+/** Returns a clock for one process, whose timers stop firing when the process dies. */
 function livingClock(clock: ManualClock, incarnation: Incarnation): Clock {
   const alive = (callback: () => void) => (): void => {
     if (incarnation.isAlive) callback();

@@ -1,4 +1,6 @@
-/** Bootstrap and joining: seeded combinations of crashes, lost disks and a bad network; and the messages for operators. */
+/**
+ * Bootstrap and joining: seeded combinations of crashes, lost disks and a bad network; and the messages for operators.
+ */
 import type { BootstrapFailpoint } from "@quipu/shard";
 import { describe, expect, test } from "vitest";
 import { parseBootstrapMessage } from "../src/metadata/bootstrap-messages.ts";
@@ -12,7 +14,10 @@ interface Chaos {
   readonly failpoint?: BootstrapFailpoint;
 }
 
-/** Returns which disks have become initial members of which cluster. Throws if two disks have the same vote, or one disk has two. */
+/**
+ * Tracks which disks have become initial members of which cluster. Throws if two disks have the same vote, or one disk
+ * has two.
+ */
 class Votes {
   readonly #diskOf: Map<string, string> = new Map();
   readonly #clusterOf: Map<string, number> = new Map();

@@ -1,4 +1,4 @@
-/** Logs in an external service or on one node only: what happens to the cluster if something is wrong with them. */
+/** The behaviour of a cluster when a log in an external service, or on a single node, is damaged. */
 import { QuipuError } from "@quipu/core";
 import { type LogletEngine, memoryEngine } from "@quipu/log";
 import { TestCluster } from "@quipu/simulator/testing";

@@ -1,4 +1,4 @@
-/** Nodes that leave a cluster for good: nothing depends on them any more when their departure is reported as done. */
+/** Nothing depends on a node any more once its removal from the cluster is reported as done. */
 import { nodeOf } from "@quipu/consensus";
 import { decodePeerFrame } from "@quipu/protocol";
 import { PlacedCluster } from "@quipu/simulator/testing";
@@ -23,7 +23,7 @@ class ShrinkingCluster extends PlacedCluster {
     return configuration?.voters.map(nodeOf).toSorted((left, right) => left - right) ?? [];
   }
 
-  /** What the node that leads the cluster is asked. */
+  /** Returns the operator's interface on the node that leads the cluster. */
   operator(): Operator {
     const node = this.host(this.leader).up;
     const { clock } = this;
@@ -100,7 +100,7 @@ describe("a node that leaves", () => {
       const { metadataGroup } = cluster.host(cluster.leader).up;
       const voters = metadataGroup?.configuration.voters ?? [];
       const others = voters.filter((member) => nodeOf(member) !== leaving);
-      // Taken out of the cluster at a moment at which it leads the log, or is about to.
+      // Remove the node at a moment when it leads the log, or is about to.
       cluster.host(leaving).up.logGroup?.transferLeadership(cluster.host(leaving).up.member);
       await cluster.until(() => cluster.host(leaving).up.logGroup?.leadership.role === "leader");
       cluster.passes = (_, to, frame) => to !== leaving || !isOfMetadata(frame);
@@ -139,7 +139,7 @@ describe("a node that leaves", () => {
     expect(cluster.members).toEqual(staying);
     const votersOfLog = cluster.host(cluster.leader).up.logGroup?.configuration.voters.map(nodeOf);
     expect(votersOfLog?.toSorted((left, right) => left - right)).toEqual(staying);
-    // So the others survive another failure.
+    // The other nodes must now survive another failure.
     cluster.crash(leaving);
     cluster.crash(staying.find((number) => number !== cluster.leader) as number);
     expect(await cluster.count(cluster.leader, cluster.keyOf(0))).toBe("1:1");
@@ -172,7 +172,7 @@ describe("a node that leaves", () => {
   test("is not the last one: some node has to lead", async () => {
     const cluster = new ShrinkingCluster(3, { shards: 1 });
     await cluster.startAll();
-    /** As an operator does, who is sent on when another node leads. */
+    /** Drain like an operator, who repeats the request at the new leader. */
     const drain = async (node: number): Promise<string> => {
       for (;;) {
         const answer = await cluster.ask("drain", node);

@@ -22,7 +22,7 @@ function eventsOf(cluster: PlacedCluster, number: number): KeyEvents {
   return events;
 }
 
-/** A client that reads events at one node, and goes on at another one when that fails. */
+/** A client that reads events from one node, and continues at another if that fails. */
 class Watching {
   /** By key: the values in the order in which they came. */
   readonly values = new Map<string, (number | null)[]>();
@@ -46,7 +46,7 @@ class Watching {
     this.#reader = events.open({ database: 0, key: bytesOf(this.#key), isPrefix: this.#isPrefix }, after);
   }
 
-  /** `max`: reads so many events only. */
+  /** Reads at most `max` events. */
   read(max = 100): void {
     for (const { event, resumeAt } of this.#reader?.take(max) ?? []) {
       if (event.type === "gap") {
@@ -63,7 +63,7 @@ class Watching {
     }
   }
 
-  /** As with a heartbeat. */
+  /** Notes the current position, as a heartbeat would. */
   notePosition(): void {
     this.#position = this.#reader?.position;
   }

@@ -1,4 +1,4 @@
-/** Nodes in front of a service: they share a log, a chain, numbers and snapshots, and know nothing of each other. */
+/** External-log nodes share a log, a chain, node numbers and snapshots, and know nothing of each other. */
 import { QuipuError } from "@quipu/core";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { loadExternalLog, type ClusterNode, requireExternalLog } from "../src/mod.ts";
@@ -66,7 +66,7 @@ describe("numbers", () => {
     await add(original, "x");
     await original.stop();
     original = await world.start(disk);
-    // It has never heard of the second start.
+    // The copy knows nothing of the second start.
     const twin = await world.start(copy);
     expect(twin.openShard?.status.identity).toEqual({ node: identity?.node, incarnation: 3 });
     await world.until("the end of the original", () => world.fatal.length > 0);
@@ -143,7 +143,7 @@ describe("snapshots", () => {
     world.cluster.blobs.set(left, new Uint8Array(10));
     const one = await world.start(world.disk());
     await addMany(one, "x", 30);
-    // It may be somebody at work: nobody else begins meanwhile.
+    // Another node may still be working on it, so no other node begins meanwhile.
     const sinceMs = world.clock.monotonicMs();
     await world.until("a snapshot", () => manifests().length === 1);
     expect(world.clock.monotonicMs() - sinceMs).toBeGreaterThan(50_000);
@@ -157,7 +157,7 @@ describe("snapshots", () => {
     await world.until("a snapshot of everything", () => publishedUpTo() === one.openShard?.machine.appliedLsn);
     await one.log.reconfigure("other");
     await world.until("a dropped segment", () => one.log.chain().segments.length === 1);
-    // Of the segment that is gone, and the last one there is.
+    // The snapshot is at the end of the dropped segment, and is the last one.
     expect(one.log.chain().segments[0]?.base).toBe(publishedUpTo() + 1);
     const two = await world.start(world.disk());
     expect(two.openShard?.status).toMatchObject({ snapshotsInstalled: 1, snapshotsRejected: 0 });
@@ -168,7 +168,7 @@ describe("snapshots", () => {
     const [one, two] = [await world.start(world.disk()), await world.start(world.disk())];
     await addMany(one, "x", 30);
     await one.log.reconfigure("other");
-    // Right after the switch, and before the other one has looked at the chain again.
+    // Write right after the switch, before the other node has read the chain again.
     await addMany(one, "x", 60);
     await world.until("a dropped segment", () => one.log.chain().segments.length === 1);
     await two.openShard?.checkpoint();

@@ -1,4 +1,7 @@
-/** Nodes in front of a model service, in real turns of the event loop: time goes on only by timers, one after another. */
+/**
+ * External-log nodes on a model service, in real turns of the event loop. Time advances only from one timer to the
+ * next.
+ */
 import { type Clock, type Int64, type QuipuError, SeededRandom } from "@quipu/core";
 import { externalEngine, memoryMetadataStore, type MetadataStore } from "@quipu/log";
 import type { Caller } from "@quipu/shard";
@@ -69,7 +72,7 @@ export class ExternalLogWorld {
   };
   #seed = 1;
 
-  /** `bytesMax`: of the log; more the service does not take. */
+  /** `bytesMax` is the maximum size of the log that the service accepts. */
   constructor(bytesMax: number = Number.POSITIVE_INFINITY) {
     this.cluster = new ModelEnsemble({ clock: this.clock, random: this.#random(), bytesMax });
   }

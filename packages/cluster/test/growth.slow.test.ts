@@ -1,5 +1,6 @@
 /**
- * A single server grows into a cluster. Nothing may be lost or counted twice if the power of the first node fails at any moment.
+ * A single server grows into a cluster. Nothing may be lost or counted twice if the power of the first node fails at
+ * any moment.
  */
 import { TestCluster } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
@@ -23,7 +24,8 @@ async function growing(): Promise<TestCluster> {
   return cluster;
 }
 
-// After about 2 s the others vote; after 3.8 s the log moves to them; after 3.9 s the first of them has copied the state.
+// After about 2 s the others vote; after 3.8 s the log moves to them; after 3.9 s the first of them has copied the
+// state.
 test.each([1_900, 3_780, 3_830, 3_900])("the power fails %i ms after the other nodes start", async (atMs) => {
   const cluster = await growing();
   let value = 3;
@@ -95,7 +97,7 @@ test("with Multi-Paxos, a node that does not vote has all data too, and serves",
   await cluster.until(() => [3, 4].every((number) => isServing(cluster, number)) && voters() === 3);
   expect(await cluster.add(4, "stock")).toBe("1:2");
   expect(await cluster.read(2, "stock")).toBe("1:2");
-  // The one that only follows is not needed, and catches up.
+  // The learner is not needed, and catches up.
   const { learners } = cluster.host(1).up.logGroup?.configuration ?? { learners: [] };
   const follower = cluster.hosts.find(({ member }) => (learners as readonly number[]).includes(member))?.number ?? 0;
   cluster.crash(follower);

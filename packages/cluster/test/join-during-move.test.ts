@@ -1,4 +1,7 @@
-/** A node that joins waits for the data of every shard. A shard that is placed elsewhere meanwhile must not hold it up for ever. */
+/**
+ * A joining node waits for the data of every shard. A shard that is placed elsewhere meanwhile must not block it
+ * forever.
+ */
 import { decodePeerFrame } from "@quipu/protocol";
 import { TestCluster } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";

@@ -1,6 +1,6 @@
 /**
- * Nodes join a cluster through the address of one of its nodes, while messages are lost, repeated and late, and the power of the new nodes
- * fails at any moment. Each gets one number, and the node registry has no node too many.
+ * Nodes join a cluster through the address of one of its nodes, while messages are lost, repeated and late, and the
+ * power of the new nodes fails at any moment. Each gets one number, and the node registry has no node too many.
  */
 import { SeededRandom } from "@quipu/core";
 import { ManualClock } from "@quipu/shard/testing";
@@ -21,7 +21,7 @@ type Handler = (from: string, message: unknown) => void;
 interface WorldOptions {
   readonly seed: number;
   readonly joiners: number;
-  /** In a hundred. */
+  /** The percentage of messages that are lost. */
   readonly lost?: number;
   /** A cluster that does not recognize a node that asks again. */
   readonly isForgetful?: boolean;
@@ -37,7 +37,7 @@ class World {
   readonly clock = new ManualClock();
   readonly random: SeededRandom;
   readonly hosts: readonly JoiningHost[];
-  /** Ports of the nodes in the node registry; their places are their numbers. */
+  /** The ports of the nodes in the node registry, in the order of their numbers. */
   readonly registry: number[] = [1];
   readonly #options: WorldOptions;
   readonly #handlers: Map<string, Handler> = new Map();

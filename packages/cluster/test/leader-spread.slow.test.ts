@@ -1,4 +1,4 @@
-/** Which node leads which shard, and which node takes over. */
+/** The spread of shard leaders over the nodes, and the choice of their successors. */
 import { memberOf } from "@quipu/consensus";
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
@@ -85,7 +85,7 @@ test("if two nodes cannot reach each other, the node that reaches both leads unt
   await cluster.until(() => leads(cluster).join() === "0,0,3", 20_000);
   await cluster.run(10_000);
   expect(leads(cluster)).toEqual([0, 0, 3]);
-  // But not if it is to be switched off.
+  // But not if it is being drained.
   void cluster.host(3).up.placements?.setDraining([3]);
   await cluster.until(() => leads(cluster)[2] === 0);
   void cluster.host(3).up.placements?.setDraining([]);

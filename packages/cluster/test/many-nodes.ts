@@ -12,7 +12,7 @@ export interface IdleTraffic {
 
 const initialMembers = 3;
 
-/** Grows a cluster to so many nodes, lets it come to rest, and counts for some seconds. */
+/** Grows a cluster to `nodes` nodes, waits until it is idle, and counts its messages for some seconds. */
 export async function idleTraffic(nodes: number, seconds = 5, restMs = 45_000): Promise<IdleTraffic> {
   const cluster = new TestCluster(nodes, { shards: 1 }, initialMembers);
   for (let number = 1; number <= initialMembers; number++) void cluster.start(number);

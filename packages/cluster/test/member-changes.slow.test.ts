@@ -44,7 +44,7 @@ async function lead(cluster: TestCluster, number: number): Promise<void> {
   });
 }
 
-/** Part of the state of a shard. The metadata of the cluster uses a number that no shard has. */
+/** True if the frame carries a part of a shard's state. The cluster's metadata uses a number that no shard has. */
 function isChunk(frame: Uint8Array): boolean {
   const message = decodePeerFrame(frame)?.message;
   return message?.type === "snapshotChunk" && message.shard < shardsMax;
@@ -140,7 +140,7 @@ describe.each(["raft", "multi-paxos"])("a cluster of three shrinks to one node (
     expect(await takeOut(cluster, 3)).toBe("done");
     cluster.crash(3);
     await cluster.run(3_000);
-    // Both that are left go on voting: what is on two disks stays on two.
+    // Both remaining nodes keep voting, so that data on two disks stays on two.
     expect(votersOf(cluster, 1)).toBe(2);
     expect(await cluster.add(2, "a")).toBe("1:2");
     expect(await takeOut(cluster, 2)).toBe("done");

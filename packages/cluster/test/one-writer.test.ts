@@ -1,4 +1,6 @@
-/** In a cluster whose log is in an external service, the leader writes for all nodes; how the others learn the results. */
+/**
+ * In a cluster whose log is in an external service, the leader writes for all nodes and reports the results to them.
+ */
 import { memberId, type MemberId } from "@quipu/consensus";
 import { lsn, SeededRandom } from "@quipu/core";
 import { type Loglet, memoryEngine, type PeerHub } from "@quipu/log";

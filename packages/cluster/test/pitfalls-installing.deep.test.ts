@@ -1,4 +1,7 @@
-/** A known bug of other implementations: maintenance that a crash interrupted. Here it is the installation of a snapshot. */
+/**
+ * A known bug of other implementations: maintenance that a crash interrupted. Here it is the installation of a
+ * snapshot.
+ */
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { addMany, allFine, Power, settings, startAgain, storedPosition, trimAll } from "./power-failures.ts";

@@ -1,6 +1,6 @@
 /**
- * Known bugs of other implementations, one test each, named after the case, as far as they concern complete nodes: unreliable
- * clocks, expired sessions, members that stay behind.
+ * Known bugs of other implementations, one test each, named after the case, as far as they concern complete nodes:
+ * unreliable clocks, expired sessions, members that stay behind.
  */
 import { type Clock, SeededRandom } from "@quipu/core";
 import { RecordingCaller, text } from "@quipu/shard/testing";
@@ -333,8 +333,8 @@ describe("P17 tigerbeetle, June 2025: a member that lags under sustained load ne
     async (percent) => {
       const { load, snapshotsInstalled } = await lagging({ followerPinBytesMax: 8 * kibibyte }, percent, 2_000);
       expect(snapshotsInstalled).toBeGreaterThan(0);
-      // Of more than 2,000 entries: the limit for a lagging member, plus what a transfer holds, plus what arrives between two
-      // checkpoints.
+      // Of more than 2,000 entries: the limit for a lagging member, plus what a transfer holds, plus what arrives
+      // between two checkpoints.
       expect(load.retainedMax).toBeLessThan(500);
     },
   );

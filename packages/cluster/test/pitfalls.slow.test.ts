@@ -1,7 +1,6 @@
 /**
- * Known bugs of other implementations, one test each, named after the case, as far as they concern complete nodes. P15–P17
- * are in pitfalls-under-load.deep.test.ts, a part of P2 is in pitfalls-installing.deep.test.ts, others are in the packages
- * consensus, log and counters.
+ * Known bugs of other implementations that concern complete nodes, one test each, named after the case. More are in
+ * pitfalls-under-load.deep.test.ts, pitfalls-installing.deep.test.ts, and the packages consensus, log and state.
  */
 import type { QuipuError } from "@quipu/core";
 import { stride } from "@quipu/processes/testing";
@@ -130,8 +129,8 @@ describe("P2 etcd 14685, 17780: maintenance interrupted by a crash lost data or 
 
 describe("P12 CTRL (FAST'18): a voter whose log is damaged forgets what it acknowledged", () => {
   /**
-   * Nodes 2 and 3 acknowledge a write that node 1 misses. Then 3 is down and the log of 2 is damaged, so no running node has
-   * the write. If 2 voted under its old identity, the write would be lost.
+   * Nodes 2 and 3 acknowledge a write that node 1 misses. Then 3 is down and the log of 2 is damaged, so no running
+   * node has the write. If 2 voted under its old identity, the write would be lost.
    */
   async function damaged(options: Partial<ClusterNodeOptions>): Promise<TestCluster> {
     const cluster = new TestCluster(3, { settings, ...options });

@@ -27,7 +27,7 @@ test("while a replica leaves a node and comes back, its callers' commands are do
   const caller = new RecordingCaller();
   let tag = 0;
   const submit = (): void => {
-    // As a client that sends commands without waiting for replies: half of them with the doors just before a change.
+    // Act like a client that pipelines its commands, so that some go to the old request handler just before a change.
     if (tag - caller.replies.length > 20) return;
     const { shards } = cluster.host(4).up;
     shards

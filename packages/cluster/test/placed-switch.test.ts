@@ -1,4 +1,4 @@
-/** The log of a shard that is on some nodes only moves to other engines, also if a node without a replica is asked. */
+/** The log of a placed shard switches engines, even if the request goes to a node without a replica. */
 import { memoryEngine } from "@quipu/log";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";

@@ -1,4 +1,4 @@
-/** The steps in which a shard moves, as values. */
+/** The steps of a shard's move, as pure functions on placements. */
 import fc from "fast-check";
 import type { MemberId } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";

@@ -1,4 +1,4 @@
-/** The planner at work in a cluster of real nodes: each node would carry its steps out, and the one that leads the cluster does. */
+/** The planner in a cluster of real nodes. Every node has a driver, but only the cluster's leader executes steps. */
 import { SeededRandom } from "@quipu/core";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { afterEach, describe, expect, test } from "vitest";

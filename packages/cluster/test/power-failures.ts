@@ -1,4 +1,7 @@
-/** What the tests of power failures share: a cluster whose logs are trimmed at once, and a node whose power fails when the test says so. */
+/**
+ * Helpers for tests of power failures: a cluster whose logs are trimmed at once, and a node whose power fails when the
+ * test says so.
+ */
 import type { Clock, KeyValueBatch, KeyValueStore } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
 import { loadMachine } from "@quipu/shard";
@@ -6,7 +9,10 @@ import type { TestCluster, TestHost } from "@quipu/simulator/testing";
 import { CounterMachine } from "@quipu/state";
 import { expect } from "vitest";
 
-/** The log keeps nothing for followers that lag, snapshots have many chunks, and checkpoints happen when the test says so. */
+/**
+ * The log keeps nothing for followers that lag, snapshots have many chunks, and checkpoints happen when the test says
+ * so.
+ */
 export const settings = {
   raft: { followerPinBytesMax: 0 },
   snapshots: { chunkBytes: 128, windowChunks: 4, chunkTimeoutMs: 100, peerTimeoutMs: 1_000, idleMs: 1_500 },
@@ -94,7 +100,7 @@ export class Power {
   }
 }
 
-/** Of the state that the next start would find. */
+/** Resolves to the position of the state that the next start would find. */
 export const storedPosition = async (cluster: TestCluster, number: number): Promise<number> => {
   const machine = new CounterMachine();
   await loadMachine(cluster.host(number).store.clone(), machine, { endOfTurn: queueMicrotask });

@@ -1,4 +1,6 @@
-/** A majority is lost for good in a cluster whose shards are on some nodes only: no remaining node has them all, but two together do. */
+/**
+ * Recovery from a lost majority in a cluster with placed shards: no remaining node has all shards, but two together do.
+ */
 import { SeededRandom } from "@quipu/core";
 import { PlacedCluster, type TestHost } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";

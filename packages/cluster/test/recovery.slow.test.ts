@@ -38,8 +38,8 @@ function once(caller: RecordingCaller, handler: ClusterNode["handler"]): void {
 }
 
 /**
- * Prepares the leader of three nodes: a checkpoint in the middle of its records, and one more record that only the leader has
- * and did not acknowledge. Then the power of all nodes fails.
+ * Prepares the leader of three nodes: a checkpoint in the middle of its records, and one more record that only the
+ * leader has and did not acknowledge. Then the power of all nodes fails.
  */
 async function lostQuorum(): Promise<{ readonly number: number; readonly left: Left; readonly stored: number }> {
   const cluster = new TestCluster(3);
@@ -186,8 +186,8 @@ describe("recovery", () => {
       const left = { disk, store };
       const again = isOver ? report : await recover(world, left);
       expect(again?.toCluster).not.toBe(7);
-      // Simulating the whole cluster is slow, so do it only at the steps between which something becomes durable, and at some
-      // others.
+      // Simulating the whole cluster is slow, so do it only at the steps between which something becomes durable, and
+      // at some others.
       if (isOver || survives % 9 === 0) await goesOn(number, left, again?.toCluster as number);
       else expect(again?.machine.read({ type: "get", database: 0, key: bytes("key 1") })).toMatchObject({ value: 4 });
     }

@@ -1,5 +1,6 @@
 /**
- * Some nodes cannot reach each other, but others reach both: every node must continue to serve as if the network were intact.
+ * Some nodes cannot reach each other, but others reach both: every node must continue to serve as if the network were
+ * intact.
  */
 import { TestCluster } from "@quipu/simulator/testing";
 import { afterEach, expect, test } from "vitest";

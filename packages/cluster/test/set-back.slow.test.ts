@@ -1,4 +1,4 @@
-/** Disks that were set back: a machine was reset to a snapshot, or a data directory was replaced by an older copy. */
+/** Rolled-back disks: a machine was reset to a snapshot, or a data directory was replaced by an older copy. */
 import { nodeOf } from "@quipu/consensus";
 import { memoryEngine } from "@quipu/log";
 import type { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
@@ -232,7 +232,7 @@ describe("a disk that was set back", () => {
     await cluster.startAll();
     const image = imageOf(cluster, 2);
     const before = cluster.host(2).member;
-    // Only node 1 learns of the next start, and forgets it when its disk is set back.
+    // Only node 1 learns of the next start, and forgets it when its disk is rolled back.
     cluster.host(1).isCut = true;
     await restart(cluster, 2);
     await count(cluster, 2, 5);

@@ -48,7 +48,7 @@ class Counting {
     this.#handler.submit(this.caller, this.#tag++, add);
   }
 
-  /** Every key was counted as often as any other. Else counts the next one. */
+  /** True if every key was counted equally often. Otherwise this counts the next key. */
   get isWhole(): boolean {
     if (this.#tag % this.keys.length !== 0) this.go();
     return this.isAnswered && this.#tag % this.keys.length === 0;
@@ -71,7 +71,7 @@ class Counting {
   }
 }
 
-/** Asks for a split, and has the clients count until all nodes have the map, and a while longer. */
+/** Requests a split, and lets the clients count until all nodes have the map, and a while longer. */
 async function splitUnder(
   cluster: PlacedCluster,
   shard: number,
@@ -158,7 +158,7 @@ describe("a server that is alone", () => {
     },
   );
 
-  /** The replica of the new shard is opened so late. */
+  /** Splits a shard, and opens the new shard's replica `lateMs` late. */
   async function splitWithLateReplica(lateMs: number): Promise<Counting> {
     const cluster = await alone();
     const client = new Counting(cluster, 1, "");
@@ -255,7 +255,7 @@ test("a client that has written to a new shard finds that at a node that has not
   await cluster.until(() => cluster.host(1).up.shards.map.shards.length === 3);
   for (let count = 0; count < keys.length; count++) one.go();
   await cluster.until(() => one.isAnswered);
-  // What it has seen there, as a session knows it.
+  // The position that a session has seen on that shard.
   const position = new Map([[2, cluster.host(1).up.shards.handler(2).machine?.appliedLsn ?? lsn(0)]]);
   const key = one.keys.find((each) => cluster.shardOf(each) === 2) as string;
   expect(cluster.host(3).up.shards.map.shards.length).toBe(2);

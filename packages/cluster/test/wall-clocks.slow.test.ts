@@ -1,4 +1,6 @@
-/** Clocks that stay wrong on some nodes of a cluster: log time follows most of the voters, and runs at the normal speed. */
+/**
+ * Clocks that stay wrong on some nodes of a cluster: log time follows most of the voters, and runs at the normal speed.
+ */
 import { bootstrapConfiguration, type MemberId, memberId } from "@quipu/consensus";
 import type { PeerMessage } from "@quipu/protocol";
 import { LogClock } from "@quipu/shard";

@@ -1,4 +1,4 @@
-/** After another cluster has taken over, clients change nothing here, on whatever way. */
+/** After a standby has been promoted, clients cannot change the old cluster in any way. */
 import { QuipuError, SeededRandom } from "@quipu/core";
 import { WriteGate } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";

@@ -1,4 +1,4 @@
-/** Additions of an import: the same batch under the same number until it is answered. */
+/** An import resends each batch of additions under the same number until it is answered. */
 import path from "node:path";
 import { QuipuError } from "@quipu/core";
 import { ReplyError, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";

@@ -1,4 +1,7 @@
-/** `quipu changes`: a table of a real PostgreSQL becomes equal to the counters again, whoever was killed or stopped meanwhile. */
+/**
+ * `quipu changes`: a table in a real PostgreSQL catches up with the counters, whichever process was killed or stopped
+ * meanwhile.
+ */
 import path from "node:path";
 import pg from "pg";
 import { randomBytes } from "node:crypto";

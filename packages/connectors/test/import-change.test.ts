@@ -1,4 +1,4 @@
-/** What an import does about one key, by what Redis has and what was taken over. */
+/** The change that an import makes for one key, given its value in Redis and its last imported value. */
 import { describe, expect, test } from "vitest";
 import { changeFor, isLost, type Plan } from "../src/import-export/change.ts";
 import { comparePage, Comparison } from "../src/import-export/compare.ts";

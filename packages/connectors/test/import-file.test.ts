@@ -1,4 +1,4 @@
-/** `quipu export` and `quipu import FILE`: what one writes, the other reads back exactly; bad lines are named. */
+/** `quipu import FILE` reads back exactly what `quipu export` writes, and reports bad lines. */
 import path from "node:path";
 import { createHash } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";

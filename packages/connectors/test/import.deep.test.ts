@@ -1,4 +1,7 @@
-/** `quipu import`, `export` as their users run them: the guide as it is written, Ctrl-C, kill -9 and a server that is killed meanwhile. */
+/**
+ * `quipu import`, `export` as their users run them: the guide as it is written, Ctrl-C, kill -9 and a server that is
+ * killed meanwhile.
+ */
 import path from "node:path";
 import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { mkdirSync, readFileSync } from "node:fs";
@@ -172,7 +175,7 @@ describe.skipIf(!hasRedis())("with a real Redis", () => {
     };
   }
 
-  /** How many of the counters `n:1`, `n:2` … have another value. */
+  /** Counts the counters `n:1`, `n:2` … whose value is not `expected`. */
   async function countOfOthers(keys: number, expected: number): Promise<number> {
     const client = await connect(server.url);
     const names = Array.from({ length: keys }, (_, index) => `n:${index + 1}`);

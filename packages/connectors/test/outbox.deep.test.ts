@@ -1,4 +1,4 @@
-/** `quipu outbox` against a real PostgreSQL: whoever crashes at whatever moment, each row is applied once. */
+/** `quipu outbox` against a real PostgreSQL: each row is applied once, whichever process crashes and whenever. */
 import path from "node:path";
 import fastify, { type FastifyInstance } from "fastify";
 import knex, { type Knex } from "knex";
@@ -80,7 +80,10 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     return runner;
   };
 
-  /** What a web application does for a request: all in one transaction, like `knex.transaction` or `sequelize.transaction`. */
+  /**
+   * Handles a request like a web application: all in one transaction, like `knex.transaction` or
+   * `sequelize.transaction`.
+   */
   const transaction = async (work: (query: pg.PoolClient) => Promise<void>): Promise<void> => {
     const connection = await pool.connect();
     try {

@@ -1,4 +1,7 @@
-/** What `quipu outbox` and `quipu changes` leave behind, and rely on, in a PostgreSQL that has trouble. */
+/**
+ * The connections of `quipu outbox` and `quipu changes` to a failing PostgreSQL: what they leave behind, and what they
+ * rely on.
+ */
 import pg from "pg";
 import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";

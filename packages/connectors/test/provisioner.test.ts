@@ -1,4 +1,4 @@
-/** How a cluster gets as many nodes as it wants: from providers that do what they say, that fail, that hang, and that lie. */
+/** The provisioner gives a cluster as many nodes as it wants, with providers that work, fail, hang or lie. */
 import { QuipuError } from "@quipu/core";
 import type { ClusterRequest } from "quipudb/api/cluster-requests";
 import { noPlanning, type Planning } from "quipudb/api/planning-entry";
@@ -16,14 +16,14 @@ class PaperCluster implements NodeProvider {
   wanted = 3;
   readonly nodes: Map<string, { readonly node: number; isReachable: boolean }> = new Map();
   readonly draining: string[] = [];
-  /** What the cluster remembers for the provisioner. */
+  /** The machines that the cluster has recorded as not yet returned. */
   owed: readonly LeftMachine[] = [];
   #planning: Planning = noPlanning;
   readonly told: string[] = [];
   readonly calls: string[] = [];
-  /** Of the provider, for as long as it is set. */
+  /** The provider's fault, which lasts as long as it is set. */
   fault: "fails" | "lies" | "names n1" | "names n99" | "is slow" | undefined;
-  /** What happens to the next request to remove a node: its answer is lost before or after the cluster has carried it out. */
+  /** If set, the answer to the next request to remove a node is lost, before or after the cluster has executed it. */
   lostAnswer: "before" | "after" | undefined;
   /** By name. A machine runs until the provider stops it, in the cluster or not. */
   readonly machines: Set<string> = new Set();

@@ -13,7 +13,7 @@ const root = temporaryDirectory();
 
 interface Shop {
   readonly client: Client;
-  /** What the counters should be. */
+  /** The values that the counters should have. */
   readonly rows: Map<string, bigint>;
   compare(options?: Partial<RecountOptions>): Promise<RecountResult>;
 }

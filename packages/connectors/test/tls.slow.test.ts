@@ -1,4 +1,4 @@
-/** Clients over TLS: every port, certificates that are renewed, clients that show one or do not speak TLS at all. */
+/** Clients over TLS: every port, renewed certificates, client certificates, and clients that do not use TLS at all. */
 import path from "node:path";
 import { copyFileSync, mkdtempSync } from "node:fs";
 import { request } from "node:https";
@@ -232,8 +232,8 @@ test("unfinished handshakes count as clients, and time out", async () => {
 
 test("a gateway accepts TLS from clients and uses TLS towards nodes", async () => {
   const { endpoints } = await open({ bind: "127.0.0.1" });
-  // The gateway trusts the same authorities as Node.js, which only the environment of a process can change; cli.deep.test.ts
-  // tests that side.
+  // The gateway trusts the same authorities as Node.js, which only the environment of a process can change;
+  // cli.deep.test.ts tests that side.
   const { endpoints: plain } = await open({ tls: undefined });
   const files = new CertificateFiles(certificates.directory("node"), "--tls", { certificate: true, ca: false });
   const gateway = await startGateway({

@@ -1,4 +1,7 @@
-/** Connections without an account, on every port of a node and of a gateway: they get little time and room, and keep no user out. */
+/**
+ * Unauthenticated connections, on every port of a node and of a gateway, get little time and room, and cannot lock
+ * users out.
+ */
 import path from "node:path";
 import { once } from "node:events";
 import { connect as connectTcp, createServer, type AddressInfo, type Socket } from "node:net";

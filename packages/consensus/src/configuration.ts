@@ -6,8 +6,8 @@ import { invariant } from "@quipu/core";
 import type { Configuration, MemberId } from "./quantities.ts";
 
 /**
- * Maximum number of voters, outgoing voters and learners of one group together: every node of a large cluster follows its metadata. Each
- * member costs the leader a message per append.
+ * The maximum number of voters, outgoing voters and learners of one group together. It is large because every node of a
+ * cluster follows the metadata group. Each member costs the leader a message per append.
  */
 export const membersMax = 128;
 
@@ -70,7 +70,9 @@ export function enterChange(
   return sameConfiguration(configuration, next) || membersOf(next).length > membersMax ? undefined : next;
 }
 
-/** The second step: drops the outgoing majority. Returns a configuration that is not joint unchanged. */
+/**
+ * The second step of a change: drops the outgoing majority. A configuration that is not joint is returned unchanged.
+ */
 export function leaveJoint(configuration: Configuration): Configuration {
   if (!isJoint(configuration)) {
     return configuration;

@@ -26,11 +26,11 @@ export type EntryContent =
   /** Once it is committed, the log ends here for good; entries after it are void. */
   | { readonly kind: "seal" };
 
-/** What must survive a crash, besides the log. */
+/** The state that must survive a crash, in addition to the log. */
 export interface HardState {
   /** Latest term that this member has seen; never decreases. */
   readonly term: Term;
-  /** The candidate that got this member's vote in `term`, if any. Multi-Paxos: undefined. */
+  /** The candidate that got this member's vote in `term`, if any. Always undefined in Multi-Paxos. */
   readonly vote: MemberId | undefined;
   /**
    * Only for Multi-Paxos: the highest ballot in which this member accepted anything, and the first slot for which that
@@ -47,7 +47,7 @@ export interface HardState {
 
 /** The log begins after `index`: everything up to it is committed, applied and contained in state snapshots. */
 export interface LogStart {
-  /** 0: nothing was trimmed. */
+  /** The last trimmed index, or 0 if nothing was trimmed. */
   readonly index: LogIndex;
   /** Term of the entry at `index`; 0 at index 0. */
   readonly term: Term;
@@ -58,7 +58,10 @@ export interface LogStart {
   readonly configuration: Configuration;
 }
 
-/** What a member finds on its disk at start. A new member has a zero hard state, the bootstrap start and no entries. */
+/**
+ * The state that a member finds on its disk at start. A new member has a zero hard state, the bootstrap start and no
+ * entries.
+ */
 export interface RestoredState {
   readonly hardState: HardState;
   readonly start: LogStart;
@@ -72,7 +75,7 @@ export interface Envelope<Message> {
   readonly message: Message;
 }
 
-/** Chosen by the shell, unique for the lifetime of a core. */
+/** Identifies a request. The shell chooses it, and it is unique for the lifetime of a core. */
 export type RequestId = number;
 
 export type Input<Message> =
@@ -96,8 +99,8 @@ export type Input<Message> =
       readonly learners: readonly MemberId[];
     }
   /**
-   * Best effort. A leader gives up after an election timeout. A voter that does not lead, with itself as the target, takes over at once:
-   * from a leader that has to go and does not know it.
+   * Transfers the leadership, as a best effort. A leader gives up after an election timeout. A follower that is a voter
+   * and names itself as the target campaigns at once; this replaces a leader that must leave and does not know it.
    */
   | { readonly type: "transferLeadership"; readonly to: MemberId }
   /** The persist with this token is durable. Sent in order; one may confirm all earlier ones. */
@@ -106,13 +109,14 @@ export type Input<Message> =
   | { readonly type: "trim"; readonly upTo: LogIndex }
   /**
    * A state snapshot of exactly `start.index` is durable on this member. The log restarts after it, unless it has a
-   * matching entry there and continues further. `isOwn`: the state was computed from this member's log, before a restart.
+   * matching entry there and continues further. `isOwn` is true if the state was computed from this member's log,
+   * before a restart.
    */
   | { readonly type: "installed"; readonly start: LogStart; readonly isOwn?: boolean }
   /** A hint: a message to that member was certainly lost. */
   | { readonly type: "peerUnreachable"; readonly member: MemberId };
 
-/** Why a request was refused. All reasons are definite: nothing was or will be appended. */
+/** The reason why a request was refused. All reasons are definite: nothing was or will be appended. */
 export type ReplyReason =
   /** This member is not the leader, or is transferring its leadership: retry with `leader`, or later. */
   | "dropped"
@@ -127,7 +131,7 @@ export type Effect<Message> =
       readonly type: "persist";
       /** Increases by one with each persist. */
       readonly token: number;
-      /** Undefined: unchanged. */
+      /** The new hard state, or undefined if it is unchanged. */
       readonly hardState: HardState | undefined;
       /**
        * The log restarts after this point, and all entries are removed; otherwise undefined. Applied before
@@ -136,7 +140,7 @@ export type Effect<Message> =
       readonly restart: LogStart | undefined;
       /** Entries up to this are no longer needed; else undefined. */
       readonly trim: LogStart | undefined;
-      /** Entries from this index on are removed before `append`; undefined: none. */
+      /** Entries from this index on are removed before `append`. Undefined if none are. */
       readonly truncateFrom: LogIndex | undefined;
       /** Raft: after the last entry, without gaps. Multi-Paxos: each entry replaces the one at its index, if any. */
       readonly append: readonly Entry[];
@@ -208,7 +212,7 @@ export interface CoreView {
   readonly configuration: Configuration;
   /** Index of the entry that contains the configuration; `start.index` if it is not in the log. */
   readonly configurationIndex: LogIndex;
-  /** Only on a leader, otherwise empty: how far each other member is known to be. */
+  /** The known progress of each other member. Empty unless this member is the leader. */
   readonly progress: readonly MemberProgress[];
   /** Number of invalid messages that were dropped. */
   readonly droppedMessages: number;
@@ -217,10 +221,10 @@ export interface CoreView {
 export interface MemberProgress {
   readonly member: MemberId;
   readonly state: "probe" | "replicate" | "snapshot";
-  /** Durable on that member and equal to this one's log up to here; `match < next`. */
+  /** The member's log is durable and equal to the leader's up to this index; `match < next`. */
   readonly match: LogIndex;
   readonly next: LogIndex;
-  /** Heard from recently. */
+  /** True if the leader has heard from the member recently. */
   readonly active: boolean;
 }
 

@@ -2,7 +2,10 @@
 import type { Entry } from "./contract.ts";
 import type { LogIndex } from "./quantities.ts";
 
-/** Approximate cost of an entry beside its record: the object in memory, its header on the wire and on disk. */
+/**
+ * The approximate overhead of an entry in addition to its record: the object in memory, its header on the wire and on
+ * disk.
+ */
 export const entryOverheadBytes = 32;
 
 export function entryBytes(entry: Entry): number {

@@ -13,11 +13,14 @@ const answeredKeptMax = 64;
 export class InFlight {
   /** Sent messages, ascending. */
   #messages: Message[] = [];
-  /** How many messages at the front are answered. Removing each one separately took an eighth of the time of a step. */
+  /**
+   * The number of answered messages at the front. Removing each one separately would take an eighth of the time of a
+   * step.
+   */
   #answered = 0;
   #bytes = 0;
 
-  /** Whether another message may be sent. */
+  /** True if another message may be sent. */
   hasRoom(messagesMax: number, bytesMax: number): boolean {
     return this.#messages.length - this.#answered < messagesMax && this.#bytes < bytesMax;
   }
@@ -27,7 +30,7 @@ export class InFlight {
     this.#bytes += bytes;
   }
 
-  /** The member has received everything up to `index`. */
+  /** Records that the member has received everything up to `index`. */
   arrived(index: LogIndex): void {
     for (; this.#answered < this.#messages.length; this.#answered += 1) {
       const { last, bytes } = this.#messages[this.#answered] as Message;

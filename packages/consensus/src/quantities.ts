@@ -2,8 +2,8 @@
 import { type Brand, invariant } from "@quipu/core";
 
 /**
- * Identifies a participant, unique in its cluster forever: after a disk is lost, its node returns under another id. 1 ..
- * 2^32 - 1.
+ * Identifies a participant, unique in its cluster forever: after a disk is lost, its node returns under another id. 1
+ * .. 2^32 - 1.
  */
 export type MemberId = Brand<number, "MemberId">;
 

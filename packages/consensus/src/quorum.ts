@@ -9,7 +9,7 @@ import type { Configuration, MemberId } from "./quantities.ts";
 const usualVotersMax = 7;
 const usualSpace = new Float64Array(usualVotersMax);
 
-/** Whether the members for which `has` returns true form a quorum. */
+/** True if the members for which `has` returns true form a quorum. */
 export function isQuorum(configuration: Configuration, has: (member: MemberId) => boolean): boolean {
   return (
     isMajority(configuration.voters, has) &&

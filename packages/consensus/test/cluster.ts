@@ -1,6 +1,7 @@
 /**
- * A cluster of consensus cores of one kind with explicit disks and network. A persist completes and a message arrives only when
- * the test says so, in any order, so that every moment between two effects can be a crash. Watchers get every event.
+ * A cluster of consensus cores of one kind with explicit disks and network. A persist completes and a message arrives
+ * only when the test says so, in any order, so that every moment between two effects can be a crash. Watchers get every
+ * event.
  */
 import {
   type ConsensusCore,
@@ -38,7 +39,7 @@ export interface SeatOf<Message> {
   disk: Disk;
   /** Persists that are not durable yet, in order. */
   pending: PersistOf<Message>[];
-  /** Number of this run of the member. */
+  /** The last index that the member's current incarnation has delivered. */
   delivered: number;
 }
 

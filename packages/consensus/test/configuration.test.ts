@@ -1,6 +1,6 @@
 /**
- * Compares configuration changes with a naive model, and checks what makes them safe: quorums of consecutive configurations
- * intersect.
+ * Compares configuration changes with a naive model, and checks the property that makes them safe: quorums of
+ * consecutive configurations intersect.
  */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";

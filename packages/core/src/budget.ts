@@ -5,26 +5,29 @@
  * Steps decide outcomes. So they may depend only on the request and the state, never on a cache or a table's layout.
  */
 
-/** The request has no steps left. Scripts cannot catch this. */
+/** Thrown when a request has no steps left. Scripts cannot catch it. */
 export class OutOfSteps extends Error {
   override readonly name = "OutOfSteps";
 }
 
-/** One for all, because JavaScript takes long to make an error, and thousands of commands may be refused in a row. */
+/**
+ * A shared instance, because creating an error is slow in JavaScript, and thousands of commands may be refused in a
+ * row.
+ */
 const outOfSteps = new OutOfSteps("the request has no steps left");
 
 /**
- * Steps to go through a whole table, besides those for its entries. The time depends on how many entries the table had
- * once, which differs between replicas. So a request can do this only 16 times.
+ * The steps for iterating over a whole table, besides those for its entries. The time depends on how many entries the
+ * table once had, which differs between replicas. So a request can do this only 16 times.
  */
 export const tableWalkSteps = 60_000;
 
 export class Budget {
   readonly stepsMax: number;
-  /** Tells requests apart: it changes between any two that spend steps. */
+  /** Identifies the current request. It differs between any two requests that spend steps. */
   request = 0;
   #left: number;
-  /** Steps of earlier requests. */
+  /** The steps spent by earlier requests. */
   #spent = 0;
 
   constructor(stepsMax: number) {
@@ -32,7 +35,7 @@ export class Budget {
     this.#left = stepsMax;
   }
 
-  /** Begins a request with all steps. */
+  /** Begins a request with the full budget. */
   begin(): void {
     if (this.#left === this.stepsMax) return;
     this.#spent += this.stepsMax - this.#left;
@@ -44,7 +47,7 @@ export class Budget {
     return this.#left === 0;
   }
 
-  /** False: the request does not have so many steps, and has none from now on. */
+  /** Spends `steps`. Returns false if the request has too few left, and then uses up the rest. */
   take(steps: number): boolean {
     if (steps > this.#left) {
       this.#left = 0;
@@ -59,7 +62,7 @@ export class Budget {
     if (!this.take(steps)) throw outOfSteps;
   }
 
-  /** The request had to pay these steps, but a cache has saved the work. */
+  /** Notes that a cache has saved the work of `steps`. The request has still paid for them. */
   saved(steps: number): void {
     this.#spent -= steps;
   }

@@ -1,6 +1,12 @@
-/** Counts durations in buckets, for metrics. Hot paths can afford it: a sample allocates nothing, and takes some nanoseconds. */
+/**
+ * Counts durations in buckets, for metrics. It is cheap enough for hot paths: a sample allocates nothing and takes a
+ * few nanoseconds.
+ */
 
-/** From what happens in memory, over the sync of a fast disk, to a request that is given up. */
+/**
+ * The default bucket bounds. They range from work in memory, through the fsync of a fast disk, to a request that times
+ * out.
+ */
 const boundsMsDefault: readonly number[] = [
   0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000,
 ];
@@ -16,7 +22,7 @@ export class DurationHistogram {
     this.#counts = new Float64Array(boundsMs.length + 1);
   }
 
-  /** `weight`: how many things took so long. */
+  /** Records a duration. `weight` is the number of events that took this long. */
   observe(durationMs: number, weight: number = 1): void {
     const { boundsMs } = this;
     let bucket = 0;
@@ -30,7 +36,7 @@ export class DurationHistogram {
     return this.#sumMs;
   }
 
-  /** For each bound how many samples were not above it, and last the number of all samples. */
+  /** Returns the number of samples at or below each bound, followed by the total number of samples. */
   cumulative(): readonly number[] {
     let sum = 0;
     return Array.from(this.#counts, (count) => (sum += count));

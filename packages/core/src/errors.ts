@@ -11,7 +11,10 @@ export interface ErrorDescription {
   readonly outcome: Outcome;
   /** HTTP status of the problem document (RFC 9457). */
   readonly status: number;
-  /** First word on the Redis protocol. `ERR` only if the command is to blame: clients do not repeat it. */
+  /**
+   * The first word of the error in the Redis protocol. It is `ERR` only if the command itself is at fault, because
+   * clients do not retry those.
+   */
   readonly resp: string;
   /** The meaning in one sentence; shown in docs/errors.md. */
   readonly summary: string;

@@ -84,7 +84,7 @@ export function int64Format(value: Int64): string {
   return value.toString();
 }
 
-/** False: the value has more than 64 bits, or another representation than the canonical one. */
+/** True if the value fits into 64 bits and has the canonical representation. */
 export function isInt64(value: Int64): boolean {
   if (typeof value === "number") return Number.isSafeInteger(value) && !Object.is(value, -0);
   return int64FromBigInt(value) === value;

@@ -1,9 +1,12 @@
 /** The minimum Node.js version. Older versions would fail on the first missing feature, with an unhelpful message. */
 
-/** The same as `engines` in every package.json; a test compares them. */
+/** The oldest supported Node.js version. It equals `engines` in every package.json; a test compares them. */
 export const nodeVersionMin = "20.19";
 
-/** Says in one line why this version is too old; undefined: it is not. `what`: the program that needs a newer one. */
+/**
+ * Returns a one-line message if `version` is too old, otherwise undefined. `what` names the program that needs a newer
+ * one.
+ */
 export function nodeVersionProblem(what: string, version: string): string | undefined {
   const [major = 0, minor = 0] = version.split(".").map(Number);
   const [majorMin = 0, minorMin = 0] = nodeVersionMin.split(".").map(Number);

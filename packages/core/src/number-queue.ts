@@ -22,7 +22,7 @@ export class NumberQueue {
     return this.#length;
   }
 
-  /** Undefined outside the queue. */
+  /** Returns the number at `place`, or undefined if that is outside the queue. */
   at(place: number): number | undefined {
     if (!(place >= 0 && place < this.#length)) return undefined;
     return this.#ring[(this.#head + place) & (this.#ring.length - 1)];
@@ -39,7 +39,7 @@ export class NumberQueue {
     this.#length += 1;
   }
 
-  /** Removes the first `count` numbers, or all: the others move to the front. */
+  /** Removes the first `count` numbers, or all if there are fewer. The others move to the front. */
   dropFirst(count: number): void {
     const gone = Math.min(count, this.#length);
     this.#head = (this.#head + gone) & (this.#ring.length - 1);

@@ -12,8 +12,8 @@ export interface Clock {
   /** Milliseconds since the Unix epoch, according to the operating system; may jump. */
   wallMs(): number;
   /**
-   * How long the machine has been suspended since some origin; the monotonic clock stops during that time. Absent:
-   * unknown.
+   * The total time for which the machine has been suspended, during which the monotonic clock stops. The origin is
+   * arbitrary. Absent if unknown.
    */
   asleepMs?(): number;
   /** Calls `callback` once, after at least `delayMs`. Returns a function that cancels the timer. */
@@ -81,33 +81,32 @@ export interface KeyValueBatch {
   abandon(): Promise<void>;
 }
 
-/** Ordered keys and values (LevelDB in production). Keys compare as unsigned bytes. */
 /** The content of a store at one moment. Later batches do not change it. */
 export interface KeyValueView {
   /**
-   * As {@link KeyValueStore.entries}. Rejects if the store was opened again since, or the view is closed.
-   * `pageLength`: how many entries the reader wants in the next page; a store may ignore it.
+   * Like {@link KeyValueStore.entries}. Rejects if the store was reopened since, or the view is closed. `pageLength`
+   * returns the number of entries that the reader wants in the next page; a store may ignore it.
    */
   entries(
     from: Uint8Array,
     to: Uint8Array,
     pageLength?: () => number,
   ): AsyncIterable<readonly (readonly [Uint8Array, Uint8Array])[]>;
-  /** Must be called: until then, the store keeps everything that the view shows. */
+  /** Releases the view. It must be called, because the store keeps everything that the view shows until then. */
   close(): Promise<void>;
 }
 
+/** A store of ordered keys and values (LevelDB in production). Keys compare as unsigned bytes. */
 export interface KeyValueStore {
   get(key: Uint8Array): Promise<Uint8Array | undefined>;
   batch(): KeyValueBatch;
   /** Entries with `from <= key < to` in order, in pages. */
   entries(from: Uint8Array, to: Uint8Array): AsyncIterable<readonly (readonly [Uint8Array, Uint8Array])[]>;
-  /** Shows what the store contains now. */
+  /** Returns a view of the store's current content. */
   view(): KeyValueView;
   /**
-   * After a batch failed because the disk was full (DISK_FULL): makes the store accept batches again. The failed batch
-   * is then either applied completely or not at all. Rejects with DISK_FULL while there is no space. Absent: the store
-   * does not need this.
+   * Makes the store accept batches again after one failed with DISK_FULL. The failed batch is then either applied
+   * completely or not at all. Rejects with DISK_FULL while there is no space. Absent if the store does not need this.
    */
   reopen?(): Promise<void>;
   /**

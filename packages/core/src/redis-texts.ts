@@ -1,4 +1,7 @@
-/** Texts of errors on the Redis protocol, with their first word. Clients and people look for exactly those of Redis. */
+/**
+ * The texts of errors in the Redis protocol, including their first word. They match Redis exactly, because clients and
+ * people search for them.
+ */
 import { errorCatalogue, type ErrorCode } from "./errors.ts";
 
 const redisTexts: Partial<Record<ErrorCode, string>> = {
@@ -10,7 +13,7 @@ const redisTexts: Partial<Record<ErrorCode, string>> = {
   NOT_FOUND: "ERR no such key",
 };
 
-/** `words`: what to say if Redis has no such error. */
+/** Returns Redis' own text for an error. If Redis has no such error, returns `words` after the code's first word. */
 export function redisErrorText(code: ErrorCode, words: string = errorCatalogue[code].summary): string {
   return redisTexts[code] ?? `${errorCatalogue[code].resp} ${words}`;
 }

@@ -1,4 +1,4 @@
-/** docs/errors.md and the catalogue say the same, both ways; so the page can be trusted and is never forgotten. */
+/** docs/errors.md lists exactly the errors of the catalogue, so the page cannot become stale. */
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { errorCatalogue, type ErrorCode, QuipuError } from "@quipu/core";
@@ -54,7 +54,7 @@ describe("the catalogue", () => {
     expect(summary).toMatch(/^[A-Z].*\.$/);
   });
 
-  // A client that sees 4xx may repair its request at leisure; where the change may have been made, it must not (P7).
+  // A 4xx status tells a client that nothing was changed, so an error with an unknown outcome must not have one.
   test.each(codes.filter((code) => errorCatalogue[code].outcome === "unknown"))(
     "%s is unknown, so it is the server's failure (5xx) and INDOUBT",
     (code) => {

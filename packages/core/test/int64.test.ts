@@ -1,4 +1,4 @@
-/** Int64 against `bigint` arithmetic as the model (promise P6): exact, canonical, never past 64 bits. */
+/** Int64 against `bigint` arithmetic as the model: results are exact, canonical, and never beyond 64 bits. */
 import {
   assertInt64,
   type Int64,
@@ -21,7 +21,7 @@ const encode = (text: string): Uint8Array => new TextEncoder().encode(text);
 const parse = (text: string): Int64 | undefined => int64Parse(encode(text));
 
 const safeMax = BigInt(Number.MAX_SAFE_INTEGER);
-/** Where representations change and sums overflow: every value within two of these. */
+/** The edges at which representations change and sums overflow. Every value within two of them is tested. */
 const edges = [0n, safeMax, -safeMax, int64Max, int64Min, 10n ** 15n, -(10n ** 15n), 10n ** 18n, 2n ** 32n].flatMap(
   (edge) => [-2n, -1n, 0n, 1n, 2n].map((offset) => edge + offset),
 );
@@ -38,7 +38,7 @@ function canonical(value: bigint): Int64 {
   return result;
 }
 
-/** What the operation must give: the exact result in canonical form, or undefined past 64 bits. */
+/** Returns the expected result: the exact value in canonical form, or undefined beyond 64 bits. */
 function model(exact: bigint): Int64 | undefined {
   if (!fits(exact)) return undefined;
   return exact >= -safeMax && exact <= safeMax ? Number(exact) : exact;

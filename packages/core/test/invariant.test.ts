@@ -1,4 +1,4 @@
-/** Broken invariants stop whoever meets them, and say with which numbers. */
+/** A broken invariant throws, and its message names the numbers involved. */
 import { invariant, InvariantViolation, lsn, unreachable } from "@quipu/core";
 import { expect, test } from "vitest";
 

@@ -1,4 +1,4 @@
-/** The version that we ask for is the one that package managers are told. */
+/** The minimum Node.js version in the code equals the one in every package.json. */
 import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { expect, test } from "vitest";

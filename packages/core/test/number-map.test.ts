@@ -1,4 +1,4 @@
-/** The map of numbers beside a `Map`: whatever is done, both hold the same. */
+/** NumberMap against a `Map` as the model: both have the same content after any operations. */
 import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { expect, test } from "vitest";

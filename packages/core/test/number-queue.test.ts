@@ -1,4 +1,4 @@
-/** The ring of numbers beside a plain array: whatever is done, both hold the same. */
+/** NumberQueue against a plain array as the model: both have the same content after any operations. */
 import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { expect, test } from "vitest";

@@ -1,11 +1,11 @@
-/** The seeded generator: the same numbers everywhere (promise P10), and no number likelier than another. */
+/** The seeded generator gives the same numbers on every machine, and they are uniformly distributed. */
 import { InvariantViolation, SeededRandom } from "@quipu/core";
 import { describe, expect, test } from "vitest";
 
 const mask = 0xffff_ffffn;
 const rotateLeft = (value: bigint, by: bigint): bigint => ((value << by) | (value >> (32n - by))) & mask;
 
-/** splitmix32 and xoshiro128** once more, in `bigint`, where no operator of JavaScript wraps by itself. */
+/** A reference implementation of splitmix32 and xoshiro128** in `bigint`, where no operator wraps implicitly. */
 function* reference(seed: number): Generator<number> {
   let mix = (BigInt(seed) & mask) ^ (((BigInt(seed) >> 32n) * 0x9e37_79b1n) & mask);
   const next = (): bigint => {

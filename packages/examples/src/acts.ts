@@ -1,6 +1,6 @@
 /**
- * Events that happen to a cluster while it counts. Each starts when the count reaches its mark. Measures the longest time
- * without a successful write during each event.
+ * Events that happen to a cluster while it counts. Each starts when the count reaches its mark. Measures the longest
+ * time without a successful write during each event.
  */
 import type { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount } from "@quipu/platform/terminal/table";

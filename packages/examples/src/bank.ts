@@ -1,7 +1,7 @@
 /**
  * A bank: clients transfer money between accounts on many shards while nodes are killed. Auditors repeatedly read all
- * accounts in one transaction. The total must never change, no account may go below zero, and at the end each account must
- * hold exactly what an independent ledger of the acknowledged transfers says.
+ * accounts in one transaction. The total must never change, no account may go below zero, and at the end each account
+ * must hold exactly what an independent ledger of the acknowledged transfers says.
  */
 import { type Random, SeededRandom } from "@quipu/core";
 import { Progress, type ProgressOutput } from "@quipu/platform/terminal/progress";

@@ -1,6 +1,7 @@
 /**
- * The demo: a cluster of three processes counts an access log through the SDK while its leader is killed and another node hangs.
- * Then every counter is compared with an independent count. `npm run demo` runs it; a test runs a short version.
+ * The demo: a cluster of three processes counts an access log through the SDK while its leader is killed and another
+ * node hangs. Then every counter is compared with an independent count. `npm run demo` runs it; a test runs a short
+ * version.
  */
 import type { ChildProcess } from "node:child_process";
 import { countHits } from "@quipu/cli/access-log/count-hits";
@@ -75,7 +76,7 @@ export class DemoResources {
   cluster: LocalCluster | undefined;
   client: Client | undefined;
   services: Services | undefined;
-  /** Of which some may be paused. */
+  /** Other child processes. Some of them may be paused. */
   readonly children: ChildProcess[] = [];
 
   get directory(): string {
@@ -107,7 +108,7 @@ export async function runDemo(options: DemoOptions, resources: DemoResources): P
   });
   resources.cluster = cluster;
   await cluster.startInitialMembers(initialMembers);
-  // The first one: it is killed too, if it leads, and its page then leads to the others.
+  // The page of the first node. If that node leads, it is killed too; its page then links to the other nodes.
   options.output.write(`watch it in a browser: ${cluster.nodes[0]?.server.httpUrl}/\n`);
   const client = await connect(cluster.url, { requestTimeoutMs });
   resources.client = client;

@@ -1,6 +1,7 @@
 /**
- * The worst day: a cluster sells articles and archives every change. Then all its processes are killed and all its disks deleted. It is restored
- * from the archive, and every counter has what it had at the moment that `quipu restore` names.
+ * The disaster demo: a cluster sells articles and archives every change. Then all its processes are killed and all its
+ * disks deleted. It is restored from the archive, and every counter must have the value that it had at the moment that
+ * `quipu restore` reports.
  */
 import path from "node:path";
 import { execFile } from "node:child_process";
@@ -23,27 +24,30 @@ export interface DisasterOptions {
 }
 
 export interface DisasterResult {
-  /** Acknowledged before the end. */
+  /** The number of sales acknowledged before the cluster was killed. */
   readonly sales: number;
   readonly restored: number;
-  /** Of the cluster's end and of what was restored. */
+  /** The time at which the cluster was killed. `momentMs` is the time to which it was restored. */
   readonly endMs: number;
   readonly momentMs: number;
   readonly restoreSeconds: number;
-  /** Articles that are not as they were. */
+  /** One message for each wrong count of an article after the restore. */
   readonly differences: readonly string[];
 }
 
 const opening = 1_000_000n;
 const buyers = 16;
 const startTimeoutMs = 120_000;
-/** The clocks that the buyers and the cluster read are the same, but log time moves in steps. */
+/**
+ * The tolerance around the restored moment. The buyers and the cluster read the same clock, but log time moves in
+ * steps.
+ */
 const toleranceMs = 1_000;
 
 interface Sale {
   readonly article: number;
   readonly beganMs: number;
-  /** Infinity: there was no answer. */
+  /** The time of the reply, or Infinity if there was none. */
   answeredMs: number;
 }
 
@@ -73,7 +77,7 @@ export async function runDisaster(options: DisasterOptions, resources: DemoResou
   shop.close();
   rmSync(directory, { recursive: true, force: true });
   note("kill -9 of all three, and their disks are deleted");
-  // What has no answer yet will get none.
+  // Requests that are still in flight will never get a reply.
   await client.close().catch(() => undefined);
   await selling;
 
@@ -146,7 +150,7 @@ class Shop {
     }
   }
 
-  /** What was answered before the moment must be there, and nothing that began after it. */
+  /** Checks that every sale acknowledged before `momentMs` was restored, and none that began after it. */
   async compare(client: Client, momentMs: number): Promise<Pick<DisasterResult, "restored" | "differences">> {
     const differences: string[] = [];
     let restored = 0;

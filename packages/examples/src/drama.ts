@@ -1,6 +1,6 @@
 /**
- * The events of the demo: the leader is killed and started again. Then the new leader is paused for some seconds, like a
- * machine that hangs.
+ * The events of the demo: the leader is killed and started again. Then the new leader is paused for some seconds, like
+ * a machine that hangs.
  */
 import { delay } from "@quipu/testkit/delay";
 import type { LocalNode } from "quipudb/local-cluster/local-cluster";

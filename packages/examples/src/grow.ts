@@ -1,7 +1,7 @@
 /**
- * A cluster that grows and shrinks: one process, then three, then five, and three again, while the load rises and falls and a node is
- * killed. The nodes join with nothing but an address and the secret; the cluster moves its shards by itself. At the end every counter has
- * what an independent ledger says.
+ * A cluster that grows and shrinks: one process, then three, then five, and three again, while the load rises and falls
+ * and a node is killed. The nodes join with nothing but an address and the secret; the cluster moves its shards by
+ * itself. At the end every counter has what an independent ledger says.
  */
 import { QuipuError } from "@quipu/core";
 import type { ProgressOutput } from "@quipu/platform/terminal/progress";
@@ -45,7 +45,7 @@ const requestTimeoutMs = 60_000;
 const startTimeoutMs = 60_000;
 const eventMsMax = 90_000;
 const pollMs = 100;
-/** How long the cluster runs with each load. */
+/** The time for which the cluster runs undisturbed with each load. */
 const calmMs = 1_500;
 
 export async function runGrow(options: GrowOptions, resources: DemoResources): Promise<GrowResult> {
@@ -137,7 +137,10 @@ class Growth {
     await this.#cluster.discard(this.#cluster.node(name));
   }
 
-  /** Repeats what takes longer than one request waits. */
+  /**
+   * Sends a request to the cluster, and retries after temporary errors: the work can take longer than one request
+   * waits.
+   */
   async #ask(request: ClusterRequest): Promise<void> {
     const endMs = performance.now() + eventMsMax;
     for (;;) {

@@ -1,12 +1,15 @@
-/** Additions to many counters, by a number of callers that changes while it runs, and a ledger that is independent of the cluster. */
+/**
+ * Additions to many counters, by a number of callers that changes while it runs, and a ledger that is independent of
+ * the cluster.
+ */
 import { type Random, SeededRandom } from "@quipu/core";
 import { delay } from "@quipu/testkit/delay";
 import type { Client } from "quipudb-client";
 
 const counters = 2_000;
-/** One of so many additions goes to the same counter. */
+/** One in this many additions goes to the same hot counter. */
 const hottestShare = 5;
-/** Idle callers look this often whether they are wanted again. */
+/** The interval at which an idle caller checks whether it is needed again. */
 const idleMs = 20;
 
 export interface GrowthDifference {
@@ -16,7 +19,7 @@ export interface GrowthDifference {
 }
 
 export class GrowthLoad {
-  /** Callers that add at the moment. */
+  /** The number of callers that should be active. */
   wanted = 0;
   /** Additions that were answered. */
   added = 0;

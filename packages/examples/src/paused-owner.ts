@@ -1,6 +1,6 @@
 /**
- * The classic accident with locks: a worker takes the lock, reads a value, and is paused for longer than it has the lock. Another worker gets the
- * lock and writes. Then the first one continues, and writes what it has computed before.
+ * The classic accident with locks: a worker takes the lock, reads a value, and is paused for longer than it has the
+ * lock. Another worker gets the lock and writes. Then the first one continues, and writes what it has computed before.
  */
 import path from "node:path";
 import { type ChildProcess, spawn } from "node:child_process";
@@ -13,7 +13,7 @@ import { ChildServer } from "quipudb/local-cluster/child-server";
 import type { DemoResources } from "./demo.ts";
 
 export interface PausedOwnerResult {
-  /** The credit at the end, and what it should be. */
+  /** The final credit with the plain lock. `fenced` is that with the fenced lock, and `expected` the correct one. */
   readonly plain: number;
   readonly fenced: number;
   readonly expected: number;
@@ -42,7 +42,7 @@ export async function runPausedOwner(
   });
   let redis: LocalService | undefined;
   try {
-    // Redis is not everywhere. Its commands do the same here.
+    // Redis may not be installed. Quipu then runs the same commands, with the same result.
     redis = await startRedis().catch(() => undefined);
     const [port] = redis?.ports ?? [];
     say(`A lock with an expiry (SET account … NX PX ${leaseMs}), on ${redis === undefined ? "Quipu" : "Redis"}:`);
@@ -65,7 +65,7 @@ async function play(scene: Scene, resources: DemoResources): Promise<number> {
   scene.say("  anna  is paused, as by a slow disk or a long garbage collection");
   const ben = work("ben", scene, resources);
   await ben.ended;
-  // So that its lines do not mix with those of ben.
+  // Wait, so that anna's output does not mix with ben's.
   await delay(100);
   scene.say("  anna  continues, and knows nothing of this");
   anna.process.kill("SIGCONT");

@@ -1,7 +1,7 @@
 /**
  * A sale: ten thousand buyers want 500 seats in blocks on several shards. They hold seats, and then pay, pay too late,
- * give up, or are never heard of again, while nodes are killed. At the end exactly the seats that exist are sold, none is
- * held, and each block has what an independent ledger says.
+ * give up, or are never heard of again, while nodes are killed. At the end exactly the seats that exist are sold, none
+ * is held, and each block has what an independent ledger says.
  */
 import { type Random, SeededRandom } from "@quipu/core";
 import type { ProgressOutput } from "@quipu/platform/terminal/progress";
@@ -25,7 +25,7 @@ export interface SaleOptions {
 
 export interface SaleResult {
   readonly buyers: number;
-  /** What became of them. */
+  /** The number of buyers with each outcome. */
   readonly counts: Readonly<Record<Fate, number>>;
   readonly seats: number;
   readonly sold: number;
@@ -41,7 +41,7 @@ type Fate = "paid" | "paidLate" | "tooLate" | "gaveUp" | "vanished" | "foundNoth
 const nodes = 3;
 const callers = 64;
 const blocks = 10;
-/** So short that many buyers come too late within the demo. */
+/** The duration of a hold. It is short, so that many buyers pay too late during the demo. */
 const holdMs = 1_500;
 const thinkMsMax = 120;
 /** On a busy machine, a node takes some seconds to start. Buyers wait for it instead of failing. */
@@ -49,7 +49,10 @@ const requestTimeoutMs = 60_000;
 const startTimeoutMs = 120_000;
 /** Pause between two buyers of a caller during an event, so that the sale does not end before it. */
 const slowBuyerMs = 100;
-/** Holds of dead buyers end by themselves, on other shards a little later. */
+/**
+ * The timeout for selling the remaining seats. Holds of vanished buyers must expire first, which takes a little longer
+ * on their other shards.
+ */
 const quietMsMax = 30_000;
 
 export async function runSale(options: SaleOptions, resources: DemoResources): Promise<SaleResult> {
@@ -140,7 +143,7 @@ class Sale {
     const amounts = Object.fromEntries(wanted.map(({ block, seats }) => [block.name, -seats]));
     const held = (sign: 1 | -1): void => wanted.forEach(({ block, seats }) => void (block.held += sign * seats));
     const hold = await this.#client.hold(amounts, { forMs: holdMs, owner: "demo" }).catch((error: unknown) => {
-      // Even if a late copy of the request still made the hold, that would come back by itself.
+      // Even if a late copy of the request still made the hold, the hold would expire.
       if (isFailureOf("hold", error) && error.code === "OUT_OF_BOUNDS") return undefined;
       throw error;
     });
@@ -167,7 +170,7 @@ class Sale {
     return settled.isLate ? "paidLate" : "paid";
   }
 
-  /** Those who wait at the box office take what has come back. */
+  /** Sells the seats that released and expired holds have freed. */
   async sellRest(): Promise<void> {
     const endMs = performance.now() + quietMsMax;
     for (const block of this.blocks) {

@@ -1,7 +1,7 @@
 /**
- * The tour: a cluster starts as one node with its log on its own disk. Two more nodes join. Then the log moves between engines
- * while the count continues: local, raft, multi-paxos, etcd, zookeeper, raft. Engines whose servers are not installed are
- * skipped, with a message.
+ * The tour: a cluster starts as one node with its log on its own disk. Two more nodes join. Then the log moves between
+ * engines while the count continues: local, raft, multi-paxos, etcd, zookeeper, raft. Engines whose servers are not
+ * installed are skipped, with a message.
  */
 import { QuipuError } from "@quipu/core";
 import { delay } from "@quipu/testkit/delay";
@@ -11,7 +11,7 @@ import { askCluster } from "quipudb/api/endpoint";
 import type { EngineName } from "quipudb/config/engine-names";
 import type { Act, Stage } from "./acts.ts";
 
-/** How long the cluster runs on the new engine before the next event. */
+/** The time for which the cluster runs on the new engine before the next event. */
 const settleMs = 2_000;
 const retryMs = 200;
 
@@ -62,7 +62,9 @@ function switchTo(engine: EngineName, endpoints?: readonly string[]): Act {
   };
 }
 
-/** Repeats a request after a definite refusal, which changed nothing, for instance while the cluster elects a leader. */
+/**
+ * Repeats a request after a definite refusal, which changed nothing, for instance while the cluster elects a leader.
+ */
 async function asked(stage: Stage, endpoint: string, request: ClusterRequest): Promise<void> {
   await stage.until(JSON.stringify(request), async () => {
     try {

@@ -1,6 +1,6 @@
 /**
- * A worker of `npm run demo -- --paused-owner`, as a process of its own, so that it can be paused: takes the lock, reads the credit, and writes what
- * is left after its payment. Says on standard output what it does.
+ * A worker of `npm run demo -- --paused-owner`. It takes the lock, reads the credit, writes the credit less its
+ * payment, and prints each step. It is a separate process, so that it can be paused.
  */
 import { randomUUID } from "node:crypto";
 import { RawConnection, RawError, type RawReply } from "@quipu/testkit/raw-connection";
@@ -9,14 +9,14 @@ const [port = "", kind = "", payment = "", leaseMs = ""] = process.argv.slice(2)
 const isFenced = kind === "fenced";
 const lockName = "account";
 const retryMs = 50;
-/** Between reading and writing. */
+/** The time between reading and writing the credit. */
 const workMs = 300;
 
 const connection = await RawConnection.open(Number(port));
 const ask = (...words: readonly string[]): Promise<RawReply> => connection.ask(...words);
 const say = (text: string): void => void process.stdout.write(`${text}\n`);
 
-/** The fencing token; for the plain lock, what it was set to. */
+/** Waits for the lock. Returns the fencing token, or the random value of the plain lock. */
 async function lock(): Promise<string> {
   if (isFenced) return String(Number(await ask("Q.LOCK", lockName, leaseMs, "WAIT", "60000")));
   // As in Redlock: the value is random, so that nobody deletes the lock of another owner.
@@ -27,7 +27,7 @@ async function lock(): Promise<string> {
   return value;
 }
 
-/** False: the lock was lost, and nothing was written. */
+/** Makes the payment. Returns false if the lock was lost and nothing was written. */
 async function pay(): Promise<boolean> {
   const token = await lock();
   const credit = Number(await ask("GET", "credit"));

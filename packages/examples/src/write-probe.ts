@@ -4,7 +4,7 @@ import { WriteGaps } from "@quipu/testkit/write-gaps";
 import type { Client } from "quipudb-client";
 
 const probeKey = "demo:probe";
-/** Far below the shortest pause that matters. */
+/** The pause between two writes: far below the shortest outage that matters. */
 const intervalMs = 10;
 
 export class WriteProbe {

@@ -1,4 +1,4 @@
-/** The events of the demo end in any case, with the results so far and without later events. */
+/** Tests that the demo's series of events ends even if one of them fails or hangs. */
 import { Progress } from "@quipu/platform/terminal/progress";
 import { within } from "@quipu/testkit/delay";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";

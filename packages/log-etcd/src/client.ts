@@ -1,4 +1,7 @@
-/** The cluster: sends requests to one endpoint until it fails, then to the next. Requests and renews auth tokens. */
+/**
+ * The client of an etcd cluster. Sends requests to one endpoint until it fails, then to the next. Requests and renews
+ * auth tokens.
+ */
 import { QuipuError } from "@quipu/core";
 import { answeredFailure, type Failure, type RequestKind, toError } from "./failure.ts";
 import type { EtcdSettings } from "./options.ts";

@@ -3,7 +3,7 @@ import { crc32 } from "node:zlib";
 import { notOurs } from "./wire.ts";
 
 const magic = Buffer.from([0x51, 0x4c, 0x56, 1]);
-/** Magic and checksum. */
+/** The size of the envelope: magic number and checksum. */
 export const envelopeBytes = 8;
 
 export function wrap(key: string, bytes: Uint8Array): Uint8Array {

@@ -4,14 +4,14 @@
  */
 import { type ErrorCode, QuipuError } from "@quipu/core";
 
-/** Whether a request can be repeated safely. */
+/** A `read` is safe to repeat; a `write` is not. */
 export type RequestKind = "read" | "write";
 
 /** A failed request. */
 export interface Failure {
   /** Endpoint and cause, as readable text. */
   readonly message: string;
-  /** Undefined: the outcome of a write is unknown; a read can be repeated on another member. */
+  /** Undefined if the outcome of a write is unknown. A read can then be repeated on another member. */
   readonly code: ErrorCode | undefined;
   /** The member did not and will not process the request: even a write can be repeated on another member. */
   readonly isUntouched: boolean;
@@ -40,7 +40,7 @@ const refusals: readonly { readonly text: string; readonly code: ErrorCode }[] =
 /** Tokens become invalid when they expire, when their member restarts, and when users or roles change. */
 const oldTokens: readonly string[] = ["invalid auth token", "revision of auth store is old"];
 
-/** A member replied with an error. */
+/** Interprets an error reply of a member. */
 export function answeredFailure(endpoint: string, status: number, body: string): Failure {
   const text = errorText(body) ?? `HTTP ${status} ${body.slice(0, 200).trim()}`;
   const message = `etcd ${endpoint}: ${text}`;
@@ -53,7 +53,7 @@ export function answeredFailure(endpoint: string, status: number, body: string):
   return { message, code: known?.code ?? (isElse ? "INVALID_CONFIGURATION" : undefined), isUntouched: false };
 }
 
-/** There was no answer. `isSent`: the request may have reached the member. */
+/** Interprets a request that got no answer. `isSent` is true if the request may have reached the member. */
 export function connectionFailure(endpoint: string, error: Error, isSent: boolean): Failure {
   const { code = "" } = error as NodeJS.ErrnoException;
   const message = `etcd ${endpoint}: ${error.message || code}`;

@@ -4,7 +4,7 @@
  * - `e/<20 digits>`: the batches, by number
  * - `t`: the head: the number of batches and the end of the log. Appends are conditional on its revision.
  * - `s`: exists once the log is sealed. Appends are conditional on its absence.
- * - `r`: what is removed. Separate from the head, so that trims do not interfere with appends.
+ * - `r`: the trim point. Separate from the head, so that trims do not interfere with appends.
  *
  * `r`, `s` and `t` form one range, so a single request reads them at one moment.
  */
@@ -29,9 +29,9 @@ import {
 
 /** Maximum number of batches in one read, if they are small. */
 const readBatchesMax = 512;
-/** Assumed size of a batch before the first read: rather too large than too small. */
+/** The assumed size of a batch before the first read, in bytes. Too large is safer than too small. */
 const firstSizeGuess = 512 * 1024;
-/** If other trims win this often, they have done the work. */
+/** A trim stops after losing this many races with other trims, which have then done the work. */
 const trimAttemptsMax = 10;
 
 export class EtcdLog implements ExternalLog {
@@ -116,7 +116,7 @@ export class EtcdLog implements ExternalLog {
       });
       if (reply.succeeded === true) break;
     }
-    // Also if the mark was already set: the node that set it may have failed before this step.
+    // Delete even if the trim point was already set: the node that set it may have failed before this step.
     const range_end = Buffer.from(this.#batchKey(firstBatch)).toString("base64");
     await this.#client.call("write", "/v3/kv/deleterange", { ...range(this.#batchKey(0)), range_end });
   }
@@ -162,7 +162,7 @@ export class EtcdLog implements ExternalLog {
     return note;
   }
 
-  /** `r`, `s` and `t`, in one request. */
+  /** The key range that covers `r`, `s` and `t`. */
   get #marks(): ReturnType<typeof range> {
     return range(this.#key("r"), this.#key("u"));
   }
@@ -176,7 +176,7 @@ export class EtcdLog implements ExternalLog {
   }
 }
 
-/** The value of `t`. */
+/** Encodes the head of a log, which is the value of the key `t`. */
 export function headNote(name: string, nextBatch: number, tail: number): string {
   return writeNote("head", { log: name, nextBatch, tail });
 }

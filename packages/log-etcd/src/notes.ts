@@ -1,9 +1,9 @@
-/** Small values that can be read with etcdctl: JSON with its kind, format and log. */
+/** Notes: small JSON values that can be read with etcdctl. Each states its kind, format and log. */
 import { notOurs } from "./wire.ts";
 
 const format = 1;
 
-/** `{"quipu": kind, "format": 1, ...fields}`. */
+/** Encodes a note as `{"quipu": kind, "format": 1, ...fields}`. */
 export function writeNote(kind: string, fields: Readonly<Record<string, string | number>>): string {
   return JSON.stringify({ quipu: kind, format, ...fields });
 }
@@ -19,7 +19,7 @@ export function readNote(key: string, kind: string, bytes: Uint8Array): Readonly
   throw notOurs(key, `its value is not a Quipu ${kind} of format ${format}`);
 }
 
-/** A number in the note; throws LOG_CORRUPT if it is invalid or below `least`. */
+/** Returns a numeric field of a note. Throws LOG_CORRUPT if it is invalid or below `least`. */
 export function numberOf(key: string, note: Readonly<Record<string, unknown>>, name: string, least: number): number {
   const value = note[name];
   if (typeof value === "number" && Number.isSafeInteger(value) && value >= least) return value;

@@ -2,8 +2,8 @@
 import type { Clock } from "@quipu/core";
 
 /**
- * `warn`: half of the quota is in use. `full`: 80 % is in use, or the file has reached 95 % of the quota; appends fail
- * with LOG_FULL.
+ * The fill level of etcd's database. `warn`: half of the quota is in use. `full`: 80 % is in use, or the file has
+ * reached 95 % of the quota; appends fail with LOG_FULL.
  */
 export interface Pressure {
   readonly level: "ok" | "warn" | "full";
@@ -14,7 +14,7 @@ export interface Pressure {
   readonly quotaBytes: number;
 }
 
-/** PEM texts: the authority of the servers, and a certificate of this client. */
+/** PEM texts: the certificate authority of the servers, and this client's certificate and key. */
 export interface EtcdTls {
   readonly ca?: string | undefined;
   readonly cert?: string | undefined;
@@ -26,7 +26,7 @@ export interface EtcdOptions {
   readonly endpoints: readonly string[];
   /** All keys of Quipu are under this prefix. It must end with a slash. Default: `/quipu/`. */
   readonly prefix?: string;
-  /** PEM. `ca` replaces the certificates that the system trusts. */
+  /** Returns the current certificates. `ca` replaces the certificates that the system trusts. */
   readonly tls?: () => EtcdTls;
   readonly user?: { readonly name: string; readonly password: string };
   readonly clock: Clock;
@@ -43,11 +43,14 @@ export interface EtcdOptions {
    * operator compacts the cluster.
    */
   readonly compactAfterMs?: number;
-  /** Asked at each check, for limits that change while the service is open. Undefined: those above hold. */
+  /**
+   * Called at each check, for limits that change while the service is open. If it returns undefined, the options
+   * `quotaBytes` and `compactAfterMs` apply.
+   */
   readonly presentLimits?: () => { readonly quotaBytes: number; readonly compactAfterMs: number } | undefined;
   /**
-   * How often to check the size of the database and to compact it. Default: 5 s, in which a busy log writes some
-   * megabytes.
+   * The interval at which the database's size is checked and it is compacted. Default: 5 s, in which a busy log writes
+   * a few megabytes.
    */
   readonly lookEveryMs?: number;
   /** Called when the pressure level has changed. */

@@ -1,6 +1,6 @@
 /**
- * One endpoint: JSON requests over persistent connections, and streams. Reports whether a failed request may have
- * arrived.
+ * The connections to one etcd endpoint: JSON requests over persistent connections, and streams. Reports whether a
+ * failed request may have arrived.
  */
 import type { Clock } from "@quipu/core";
 import { Agent as HttpAgent, type ClientRequest, type IncomingMessage, request as httpRequest } from "node:http";
@@ -11,7 +11,7 @@ import type { EtcdSettings, EtcdTls } from "./options.ts";
 
 export type Answer = { readonly ok: true; readonly body: string } | { readonly ok: false; readonly failure: Failure };
 
-/** Connections to one member, in addition to the streams. */
+/** The maximum number of connections to one member, not counting streams. */
 const socketsMax = 64;
 /** After this time without traffic, the system checks whether the peer is alive. */
 const keepAliveMs = 10_000;
@@ -37,14 +37,14 @@ export class Transport {
     this.#agent = this.#isTls ? new HttpsAgent({ ...agentOptions, ...this.#tls }) : new HttpAgent(agentOptions);
   }
 
-  /** With the newest certificates. */
+  /** Returns an agent that has the newest certificates. */
   #currentAgent(): HttpAgent | HttpsAgent {
     const tls = this.#settings.tls?.();
     if (!this.#isTls || tls === undefined) return this.#agent;
     const { ca, cert, key } = this.#tls;
     if (tls.ca === ca && tls.cert === cert && tls.key === key) return this.#agent;
     const old = this.#agent;
-    // Its connections end as soon as they have no request.
+    // The old agent's connections close as soon as they are idle.
     old.maxFreeSockets = 0;
     for (const socket of Object.values(old.freeSockets).flatMap((sockets) => sockets ?? [])) socket.destroy();
     this.#tls = tls;
@@ -56,7 +56,7 @@ export class Transport {
     return this.#url.protocol === "https:";
   }
 
-  /** Never rejects. */
+  /** Sends one request. Never rejects: a failure is part of the answer. */
   post(path: string, body: string, token: string | undefined, timeoutMs: number): Promise<Answer> {
     return new Promise((resolve) => {
       let isSent = false;

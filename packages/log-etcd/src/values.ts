@@ -16,7 +16,7 @@ import {
   type TxnReply,
 } from "./wire.ts";
 
-/** Names per request. */
+/** The maximum number of names that one list request returns. */
 const listMax = 1000;
 /** If other clients change the same blob this often, the names of blobs are not unique, which is a bug. */
 const putAttemptsMax = 10;

@@ -77,13 +77,13 @@ export function endOfPrefix(prefix: string): string {
   return prefix.slice(0, -1) + String.fromCharCode(prefix.charCodeAt(prefix.length - 1) + 1);
 }
 
-/** `key` does not exist, or no key in the range up to `end`. */
+/** The condition that `key` does not exist; with `end`, that no key exists in the range up to `end`. */
 export function isAbsent(key: string, end?: string): Compare {
   const range = end === undefined ? {} : { range_end: base64(end) };
   return { key: base64(key), ...range, result: "EQUAL", target: "CREATE", create_revision: "0" };
 }
 
-/** `key` was last written at `revision`; 0: it does not exist. */
+/** The condition that `key` was last written at `revision`. Revision 0 means that it does not exist. */
 export function isUnchanged(key: string, revision: string): Compare {
   return { key: base64(key), result: "EQUAL", target: "MOD", mod_revision: revision };
 }

@@ -1,6 +1,6 @@
 /**
- * What each way to get no result means, on members made up for it: a write is definite only if it surely was not done, a
- * read goes to the next member, and an error names the endpoint.
+ * Tests each kind of failed request against fake etcd members: a write's error is definite only if it certainly had no
+ * effect, a read goes to the next member, and an error names the endpoint.
  */
 import type { QuipuError } from "@quipu/core";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
@@ -21,7 +21,7 @@ afterEach(() => {
   }
 });
 
-/** A member that answers as `handler` says, and what it was asked. */
+/** Starts a fake member that answers with `handler`, and records the requests. */
 async function member(handler: Handler): Promise<{ readonly endpoint: string; readonly asked: string[] }> {
   const asked: string[] = [];
   const server = createServer((request, response) => {
@@ -39,14 +39,14 @@ const answer =
   (_, response) =>
     void response.writeHead(status).end(typeof body === "string" ? body : JSON.stringify(body));
 const says = (error: string, status = 503): Handler => answer(status, { error, message: error, code: 14 });
-/** Claims the prefix, and is a log's head; writes are `handler`'s. */
+/** Lets `handler` answer deletions, and answers all other requests with success. */
 const onWrite =
   (handler: Handler): Handler =>
   (request, response) => {
     if (request.url !== "/v3/kv/deleterange") return answer(200, { succeeded: true })(request, response);
     handler(request, response);
   };
-/** Nobody listens there. */
+/** Returns an endpoint on which nothing listens. */
 async function nobody(): Promise<string> {
   const { endpoint } = await member(answer(200, {}));
   await new Promise((resolve) => servers.pop()?.close(resolve));
@@ -174,7 +174,7 @@ test("a read that takes too long asks for less the next time, down to one batch"
     request.on("end", () => {
       const { limit } = JSON.parse(body) as { readonly limit?: number };
       if (limit !== undefined) limits.push(limit);
-      // As the gateway is slow with large values.
+      // Simulates a gateway that is slow with large values.
       if (limit !== undefined && limit > 1) return;
       const kvs = [
         ["log/a/t", '{"quipu":"head","format":1,"log":"a","nextBatch":2,"tail":2}'],

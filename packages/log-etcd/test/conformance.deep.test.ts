@@ -1,4 +1,4 @@
-/** Logs on a real etcd keep the loglet contract, by themselves and under a virtual log whose chain is in etcd, too. */
+/** Runs the loglet conformance suite on a real etcd, alone and under a virtual log whose chain is also in etcd. */
 import { openVirtualLog } from "@quipu/log";
 import { logletConformance } from "@quipu/log/testing";
 import { afterAll, beforeAll, describe } from "vitest";

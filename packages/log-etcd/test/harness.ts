@@ -1,4 +1,4 @@
-/** Engines on real etcd members, each as one node of its own. */
+/** Creates engines on real etcd members. Each acts as a separate node. */
 import { type Clock, type QuipuError, SeededRandom } from "@quipu/core";
 import { externalEngine, type Loglet, type LogletEngine } from "@quipu/log";
 import { type EtcdOptions, type EtcdService, etcdService } from "../src/mod.ts";
@@ -23,13 +23,13 @@ export interface Node {
   readonly engine: LogletEngine<Loglet>;
 }
 
-/** `prefix` is what keeps tests on one cluster apart. */
+/** Creates a node. `prefix` keeps tests on one cluster apart. */
 export function makeNode(options: Partial<EtcdOptions> & Pick<EtcdOptions, "endpoints">): Node {
   const service = etcdService({ clock, ...options });
   return { service, engine: externalEngine({ service, clock, random: new SeededRandom(seeds++) }) };
 }
 
-/** The same service under an engine that tells of damage. */
+/** Returns a node with the same service, and an engine that reports damage to `onDamage`. */
 export function makeOtherWith({ service }: Node, onDamage: (error: QuipuError) => void): Node {
   return { service, engine: externalEngine({ service, clock, random: new SeededRandom(seeds++), onDamage }) };
 }

@@ -1,4 +1,4 @@
-/** What stands below the prefix: ours is told from what is somebody else's, or damaged, and nothing is written over. */
+/** Keys under the prefix: foreign or damaged values are told apart from Quipu's own, and are never overwritten. */
 import { lsn, type QuipuError } from "@quipu/core";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { etcdMissing, type LocalService, startEtcd } from "@quipu/processes";
@@ -23,7 +23,7 @@ describe.skipIf(etcdMissing() !== undefined)("keys of etcd", () => {
     return kvs?.[0] === undefined ? undefined : Buffer.from(kvs[0].value, "base64").toString("latin1");
   };
 
-  /** A node below a prefix of its own. */
+  /** Runs a test on a node with its own prefix. */
   const withNode = async (
     body: (node: Node, prefix: string, makeOther: () => Node) => Promise<void>,
   ): Promise<void> => {
@@ -129,7 +129,7 @@ describe.skipIf(etcdMissing() !== undefined)("keys of etcd", () => {
       const base = `${prefix}log/${nameIn(parameters)}/e/0000000000000000000`;
       expect(await get(`${base}4`)).toBeUndefined();
       expect(await get(`${base}5`)).toBeDefined();
-      // The mark is there, but whoever set it died before it removed anything.
+      // The trim point is set, but the node that set it died before it removed anything.
       await put(`${base}2`, "left over");
       const raw = await service.openLog(nameIn(parameters));
       await raw.trim(5, lsn(4));

@@ -1,4 +1,7 @@
-/** Sizes that pass, and a database that fills up: LOG_FULL before etcd's own alarm, and with it. */
+/**
+ * Size limits, and a database that fills up: appends fail with LOG_FULL before etcd raises its own alarm, and after it
+ * has.
+ */
 import { lsn } from "@quipu/core";
 import { describe, expect, test } from "vitest";
 import type { Pressure } from "../src/mod.ts";
@@ -11,7 +14,7 @@ describe.skipIf(etcdMissing() !== undefined)("limits of etcd", () => {
   test("the largest batch passes; the database's alarm is LOG_FULL, definite", async () => {
     const members = await startEtcd({ arguments: [`--quota-backend-bytes=${16 * mebibyte}`] });
     try {
-      // It is told another quota than there is.
+      // The service assumes a different quota than etcd has.
       const { service, engine } = makeNode({ endpoints: members.endpoints });
       const log = await engine.open(await engine.prepare());
       const largest = (): Uint8Array => new Uint8Array(service.valueBytesMax - 100);
@@ -28,7 +31,7 @@ describe.skipIf(etcdMissing() !== undefined)("limits of etcd", () => {
         outcome: "definite",
         message: expect.stringMatching(/^etcd http.*space exceeded/),
       });
-      // Reads go on, and so does what frees space.
+      // Reads still work, and so do operations that free space.
       const { tail } = await log.tail();
       await log.trim(lsn(tail - 1));
       await log.close();

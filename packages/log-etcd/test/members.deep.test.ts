@@ -1,4 +1,4 @@
-/** Three real members, one of them killed again and again, or standing still: nothing acknowledged is lost or there twice. */
+/** Three real members, one of which is repeatedly killed or suspended: nothing acknowledged is lost or duplicated. */
 import { lsn, QuipuError } from "@quipu/core";
 import type { Loglet } from "@quipu/log";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
@@ -23,7 +23,7 @@ describe.skipIf(etcdMissing() !== undefined)("three etcd members", () => {
       const prefix = `/${how}/`;
       const timing = { requestTimeoutMs: 1500, connectTimeoutMs: 300 };
       const nodes = endpoints.map((_, place) =>
-        // Each begins with another member.
+        // Each node begins with a different member.
         makeNode({ endpoints: [...endpoints.slice(place), ...endpoints.slice(0, place)], prefix, ...timing }),
       );
       const parameters = await nodes[0]?.engine.prepare();
@@ -70,7 +70,7 @@ describe.skipIf(etcdMissing() !== undefined)("three etcd members", () => {
     while (hints === 0) await pause(5);
     members.pause(0);
     try {
-      // The writer's member may have to find another leader first; the reader leaves the member that is still.
+      // The writer's member may have to find another leader first; the reader leaves the suspended member.
       const at = await untilAnswered(() => writing.head());
       await untilAnswered(() => reading.head());
       const before = hints;
@@ -117,7 +117,7 @@ async function untilAnswered<Result>(action: () => Promise<Result>): Promise<Res
   }
 }
 
-/** Appends of several nodes, each record another text; and tails that must cover what was acknowledged before. */
+/** Appends from several nodes, each with a unique text, and tails that must cover everything acknowledged before. */
 class Workload {
   readonly acknowledged: Map<string, number> = new Map();
   readonly refused: string[] = [];

@@ -1,4 +1,7 @@
-/** Users and passwords, tokens that are forgotten, TLS with certificates of clients: what passes, and what is refused how. */
+/**
+ * Users and passwords, expired tokens, and TLS with client certificates: accepted logins, and the errors for refused
+ * ones.
+ */
 import { execFileSync } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
@@ -12,7 +15,7 @@ describe.skipIf(etcdMissing() !== undefined)("etcd with users", () => {
   let endpoint = "";
   const user = { name: "quipu", password: "right" };
   beforeAll(async () => {
-    // Tokens die after a second, so that the tests see it.
+    // Tokens expire after a second, so that the tests see it.
     members = await startEtcd({ arguments: ["--auth-token-ttl=1"] });
     [endpoint = ""] = members.endpoints;
     await ask(endpoint, "/v3/auth/user/add", { name: "root", password: "root" });
@@ -30,7 +33,7 @@ describe.skipIf(etcdMissing() !== undefined)("etcd with users", () => {
     const { service, engine } = makeNode({ endpoints: members.endpoints, user });
     const log = await engine.open(await engine.prepare());
     await log.append([record("a")]);
-    // Forgotten with the member's memory, which needs no waiting.
+    // A restart makes the member forget its tokens, so the test need not wait for their expiry.
     await members.kill(0);
     await members.restart(0);
     expect(await log.append([record("b")])).toEqual({ first: 2, last: 2 });

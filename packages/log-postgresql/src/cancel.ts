@@ -1,24 +1,25 @@
 /**
- * Cancels the running statement of a connection. Without that, a commit that waits for a standby that is gone would keep its
- * connection of the server for ever, and each further attempt another one.
+ * Cancels the running statement of a connection. Otherwise a commit that waits for a lost standby would occupy a server
+ * connection forever, and each retry would occupy another.
  */
 import { connect } from "node:net";
 import type { ClientBase } from "pg";
 
-/** From PostgreSQL's protocol: CancelRequest. */
+/** The code of a CancelRequest in PostgreSQL's protocol. */
 const cancelCode = 80_877_102;
 const requestBytes = 16;
 const timeoutMs = 1000;
 
-/** What node-postgres knows of the connection, but does not declare. */
+/** Fields that node-postgres has on a connection but does not declare in its types. */
 interface Connected {
   readonly processID: number | null;
   readonly secretKey: number | null;
 }
 
 /**
- * Resolves when the server has the request, or cannot be reached; PgBouncer ignores it if the connection is closed before. The statement then fails, or
- * reports that it was cancelled. libpq, too, sends this without TLS.
+ * Sends a cancel request. Resolves when the server has it or cannot be reached; PgBouncer ignores the request if the
+ * connection closes earlier. The statement then fails, or reports that it was cancelled. Like libpq, this does not use
+ * TLS.
  */
 export async function cancelStatement(client: ClientBase, host: string, port: number): Promise<void> {
   const { processID, secretKey } = client as unknown as Connected;
@@ -29,7 +30,7 @@ export async function cancelStatement(client: ClientBase, host: string, port: nu
   socket.setTimeout(timeoutMs, () => socket.destroy());
   socket.on("error", () => socket.destroy());
   socket.on("connect", () => socket.end(request));
-  // The server says nothing, and closes the connection. Unread data would keep it open.
+  // The server closes the connection without a reply. Unread data would keep it open.
   socket.resume();
   await new Promise<void>((resolve) => void socket.once("close", () => resolve()));
 }

@@ -1,6 +1,6 @@
 /**
- * Connections to the server that accepts writes. Each statement is a transaction of its own and leaves nothing behind in its
- * session, so PgBouncer may give every statement another connection of the server.
+ * Connections to the server that accepts writes. Each statement is a transaction of its own and leaves no state in its
+ * session, so PgBouncer may run every statement on a different server connection.
  */
 import { QuipuError } from "@quipu/core";
 import pg, { type ClientConfig, type PoolClient, type QueryResultRow } from "pg";
@@ -18,7 +18,7 @@ import {
 } from "./failure.ts";
 import type { PostgresqlOptions } from "./options.ts";
 
-/** What a statement returns at most once: its server is a standby, which may be behind. */
+/** A column in the first row of a result. `standby` is true if the server is a standby, which may be behind. */
 export interface FromServer {
   readonly standby?: boolean;
 }
@@ -37,11 +37,11 @@ interface Server {
 const requestTimeoutMsDefault = 5_000;
 const connectTimeoutMsDefault = 3_000;
 const connectionsMaxDefault = 8;
-/** A connection without work is closed after this time. */
+/** An idle connection is closed after this time. */
 const idleTimeoutMs = 30_000;
-/** After a cancelled statement, how long to wait for what the server says about it. */
+/** The time to wait for the server's reply after a statement was cancelled. */
 const cancelTimeoutMs = 1_000;
-/** Attempts for one statement; conflicts with other transactions are short. */
+/** The maximum number of attempts for one statement. Conflicts with other transactions are short. */
 const attemptsMax = 6;
 
 export class PostgresqlClient {
@@ -65,8 +65,8 @@ export class PostgresqlClient {
   }
 
   /**
-   * Runs one statement. If a server fails, is a standby or refuses the login, a `read` is repeated on another one, a `write` only if it
-   * certainly did nothing. Rejects as specified by the port of external engines.
+   * Runs one statement. If a server fails, is a standby or refuses the login, a `read` is repeated on another one, a
+   * `write` only if it certainly did nothing. Rejects as specified by the port of external engines.
    */
   async run<Row extends QueryResultRow & FromServer>(
     kind: StatementKind,
@@ -105,7 +105,7 @@ export class PostgresqlClient {
 
   #poolOf(configuration: () => ClientConfig): pg.Pool {
     const { connectTimeoutMs = connectTimeoutMsDefault, connectionsMax = connectionsMaxDefault } = this.#options;
-    /** Reads the certificates anew for each connection. */
+    /** Reads the certificates again for each connection. */
     class Connection extends pg.Client {
       constructor() {
         super({ ...configuration(), keepAlive: true, connectionTimeoutMillis: connectTimeoutMs });
@@ -117,7 +117,7 @@ export class PostgresqlClient {
       connectionTimeoutMillis: connectTimeoutMs,
       idleTimeoutMillis: idleTimeoutMs,
     });
-    // A connection without work was lost: the pool has removed it, and the next statement opens another one.
+    // An idle connection was lost. The pool has removed it, and the next statement opens another one.
     pool.on("error", () => undefined);
     return pool;
   }
@@ -152,11 +152,11 @@ export class PostgresqlClient {
 
 /** A connection while it runs a statement. */
 class Statement {
-  /** The connection cannot be used any more. */
+  /** True if the connection can no longer be used. */
   isLost = false;
   /**
-   * The server ended its wait for the standby, because someone cancelled the statement. It says so in a warning only, and the commit
-   * looks like any other.
+   * True if the server stopped waiting for the standby because the statement was cancelled. The server reports this
+   * only in a warning, and the commit looks like any other.
    */
   isUnreplicated = false;
   readonly #client: PoolClient;
@@ -186,7 +186,7 @@ class Statement {
 
   #isReleased = false;
 
-  /** `isLost`: closes the connection; a running statement then fails. */
+  /** Returns the connection to the pool. If `isLost`, closes it instead; a running statement then fails. */
   #release(isLost: boolean): void {
     if (this.#isReleased) return;
     this.#isReleased = true;

@@ -34,7 +34,7 @@ export function parseEndpoint(
     application_name: url.searchParams.get("application_name") ?? "quipu",
     enableChannelBinding: ["prefer", "require"].includes(url.searchParams.get("channel_binding") ?? ""),
   };
-  // For each connection, because certificates are renewed while the process runs.
+  // A function that is called for each connection, because certificates are renewed while the process runs.
   return () => ({ ...base, ssl: mode === "disable" ? false : tlsOptions(mode, url, tls?.()) });
 }
 
@@ -53,7 +53,7 @@ function tlsOptions(mode: SslMode, { searchParams }: URL, tls: PostgresqlTls | u
     ...(ca === undefined ? {} : { ca }),
     ...(cert === undefined ? {} : { cert }),
     ...(key === undefined ? {} : { key }),
-    // As in libpq: `require` without an authority encrypts, but does not check who answers.
+    // As in libpq: `require` without a certificate authority encrypts, but does not verify the server.
     rejectUnauthorized: mode !== "require" || ca !== undefined,
     ...(mode === "verify-full" ? {} : { checkServerIdentity: () => undefined }),
   };

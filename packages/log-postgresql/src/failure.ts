@@ -1,17 +1,18 @@
 /**
- * Interprets failed statements. Every statement of Quipu is a transaction of its own. So a write certainly did nothing if the server
- * answered with an error and the connection still works; if the connection is lost, the outcome is unknown.
+ * Interprets failed statements. Every statement of Quipu is a transaction of its own. So a write certainly did nothing
+ * if the server answered with an error and the connection still works; if the connection is lost, the outcome is
+ * unknown.
  */
 import { type ErrorCode, QuipuError } from "@quipu/core";
 import pg from "pg";
 
-/** Whether a statement can be repeated safely. */
+/** A `read` is safe to repeat; a `write` is not. */
 export type StatementKind = "read" | "write";
 
 export interface Failure {
   /** Endpoint and cause, as readable text. */
   readonly message: string;
-  /** Undefined: the server, or this connection, failed; another attempt may succeed. */
+  /** Undefined if the server or this connection failed, so that another attempt may succeed. */
   readonly code?: ErrorCode | undefined;
   /** Nothing was done, so even a write can be repeated. */
   readonly isUntouched: boolean;
@@ -21,7 +22,9 @@ export interface Failure {
   readonly cause?: unknown;
 }
 
-/** SQLSTATE or its class, and the matching error code. https://www.postgresql.org/docs/current/errcodes-appendix.html */
+/**
+ * SQLSTATE or its class, and the matching error code. https://www.postgresql.org/docs/current/errcodes-appendix.html
+ */
 const refusals: readonly { readonly state: string; readonly code: ErrorCode }[] = [
   { state: "28", code: "INVALID_CONFIGURATION" }, // user or password
   { state: "3D000", code: "INVALID_CONFIGURATION" }, // no such database
@@ -35,13 +38,16 @@ const refusals: readonly { readonly state: string; readonly code: ErrorCode }[] 
   { state: "XX002", code: "LOG_CORRUPT" },
 ];
 
-/** Another transaction came first: the statement did nothing, and can be repeated at once. */
+/** The SQLSTATEs of a conflict with another transaction. The statement did nothing, and can be repeated at once. */
 export const conflicts: readonly string[] = ["40001", "40P01"];
 
-/** The server is a standby, or was made read-only. */
+/** The SQLSTATE of a write to a server that is a standby or was made read-only. */
 const readOnly = "25006";
 
-/** Connections that the server ends (57P01 to 57P05), and all errors of connections, also those that PgBouncer reports. */
+/**
+ * True if the server ended the connection (57P01 to 57P05), and for all connection errors, including those that
+ * PgBouncer reports.
+ */
 function isLost(state: string | undefined): boolean {
   return state === undefined || state.startsWith("08") || state.startsWith("57P");
 }
@@ -50,14 +56,17 @@ export function stateOf(error: unknown): string | undefined {
   return error instanceof pg.DatabaseError ? error.code : undefined;
 }
 
-/** No connection could be made, so nothing was sent. */
+/** Interprets a failure to connect. Nothing was sent. */
 export function connectFailure(endpoint: string, error: unknown): Failure {
   const state = stateOf(error);
   const code = isLost(state) ? (isLoginError(error) ? "INVALID_CONFIGURATION" : undefined) : codeOf(state);
   return { message: textOf(endpoint, error), code, isUntouched: true, state, cause: error };
 }
 
-/** `isAlive`: the connection works after the error, so the transaction was rolled back. */
+/**
+ * Interprets a failed statement. `isAlive` is true if the connection works after the error, so the transaction was
+ * rolled back.
+ */
 export function statementFailure(endpoint: string, error: unknown, isAlive: boolean): Failure {
   const state = stateOf(error);
   const isUntouched = isAlive && !isLost(state);
@@ -65,14 +74,14 @@ export function statementFailure(endpoint: string, error: unknown, isAlive: bool
   return { message: textOf(endpoint, error), code, isUntouched, state, cause: error };
 }
 
-/** The server accepts neither the user nor what it asks for. */
+/** True if the server refused the login, or the database or privilege that the user needs. */
 export function refusesUser({ code }: Failure): boolean {
   return code === "INVALID_CONFIGURATION";
 }
 
 /**
- * Of the attempts of one statement, of which none did anything. As long as one server cannot be reached, it may be the primary, and a standby that
- * refuses the login proves nothing. If all can be reached, waiting does not help.
+ * Combines the failed attempts of one statement, none of which had an effect. While one server is unreachable, it may
+ * be the primary, so a standby that refuses the login proves nothing. If all are reachable, waiting does not help.
  */
 export function summaryOf(failures: readonly Failure[]): Failure {
   const last = failures.at(-1) as Failure;
@@ -92,7 +101,10 @@ function codeOf(state: string | undefined): ErrorCode | undefined {
   return refusals.find((refusal) => state?.startsWith(refusal.state) === true)?.code;
 }
 
-/** Certificates and passwords. Some of it node-postgres itself finds out, and reports without a code. */
+/**
+ * True for errors of certificates and passwords. node-postgres detects some of them itself, and reports them without a
+ * code.
+ */
 function isLoginError(error: unknown): boolean {
   const { code = "", message } = error as NodeJS.ErrnoException;
   return /CERT|SELF_SIGNED|UNABLE_TO|^ERR_SSL|^ERR_TLS/.test(code) || /does not support SSL|^SASL: /.test(message);

@@ -1,6 +1,7 @@
 /**
- * One log: rows of the table of batches, and a row of the table of logs. An append is conditional on the chain of the batch before it,
- * so it fails not only if another writer came first, but also on a server whose log has another past.
+ * One log in PostgreSQL: rows in the batches table, and one row in the logs table. An append is conditional on the
+ * chained checksum of the previous batch. So it fails if another writer came first, and also on a server whose log has
+ * a different history.
  */
 import { createHash } from "node:crypto";
 import { type Lsn, lsn, QuipuError } from "@quipu/core";
@@ -12,9 +13,9 @@ import { watchLog } from "./watch.ts";
 
 /** Maximum number of batches in one read, if they are small. */
 const readBatchesMax = 512;
-/** Batches removed by one statement: some milliseconds of work. */
+/** The maximum number of batches that one statement removes: a few milliseconds of work. */
 const removedMax = 5_000;
-/** 128 bits, like the ids of batches. */
+/** The size of a chained checksum: 128 bits, like the ids of batches. */
 export const chainBytes = 16;
 
 interface HeadRow extends FromServer {
@@ -25,7 +26,7 @@ interface HeadRow extends FromServer {
   readonly number: string | null;
   readonly tail: string;
   readonly chain: Buffer;
-  /** Of the batch that this node knows as the newest. */
+  /** The server's chained checksum of the newest batch that this node knows. */
   readonly known: Buffer | null;
   readonly replicated: boolean;
 }
@@ -85,7 +86,7 @@ export class PostgresqlLog implements ExternalLog {
     const { client, name } = this.#options;
     const known = this.#known.newest;
     const rows = await client.run<BatchRow>("read", this.#statements.read, [name, from, known.number, bytesMax]);
-    // A batch that is missing may have been trimmed; the next look at the head shows that.
+    // A missing batch may have been trimmed; the next read of the head shows that.
     const seen = rows[0]?.known?.toString("hex");
     if (this.#known.isLost(known, seen, Infinity)) throw this.#lost(known, "has another one with this number");
     const found: Uint8Array[] = [];
@@ -109,7 +110,7 @@ export class PostgresqlLog implements ExternalLog {
   async trim(firstBatch: number, trimmedUpTo: Lsn): Promise<void> {
     const { client, name } = this.#options;
     await client.run("write", this.#statements.trim, [name, firstBatch, trimmedUpTo]);
-    // Also if the log was trimmed before: the node that did it may have failed before this step.
+    // Delete even if the log was already trimmed: the node that trimmed it may have failed before this step.
     for (;;) {
       const removed = await client.run("write", this.#statements.remove, [name, firstBatch, removedMax]);
       if (removed.length < removedMax) return;
@@ -140,7 +141,10 @@ export class PostgresqlLog implements ExternalLog {
     };
   }
 
-  /** `isLinearizable`: a standby confirms that this server is still the primary. Otherwise, it confirms only new batches. */
+  /**
+   * Reads the head. If `isLinearizable`, a standby confirms that this server is still the primary. Otherwise the
+   * standby confirms only new batches.
+   */
   async #look(isLinearizable: boolean): Promise<LogHead> {
     const { client, name, onReplication } = this.#options;
     const known = this.#known.newest;
@@ -193,14 +197,14 @@ function statementsOn({ logs, batches }: Tables) {
         l.first_batch, l.trimmed_up_to, l.sealed, b.number, b.tail, b.chain, ${confirmed("$3::boolean OR b.number > $2")}
       FROM (SELECT) one LEFT JOIN ${logs} l ON l.log = $1 LEFT JOIN LATERAL (${newest}) b ON true`,
     newest: `SELECT pg_is_in_recovery() AS standby, (SELECT number FROM (${newest}) b) AS number`,
-    // The lock lets appends run beside each other, but not beside a seal or a trim.
+    // The lock lets appends run concurrently with each other, but not with a seal or a trim.
     append: `INSERT INTO ${batches} (log, number, tail, chain, bytes)
       SELECT l.log, $2::bigint, $3::bigint, $4::bytea, $5::bytea FROM ${logs} l
       WHERE l.log = $1 AND NOT l.sealed AND l.first_batch <= $2 AND ${isDurable}
         AND EXISTS (SELECT FROM ${batches} WHERE log = $1 AND number = $2 - 1 AND chain = $6::bytea)
       FOR SHARE OF l
       ON CONFLICT (log, number) DO NOTHING RETURNING number`,
-    // One entry confirms all new batches: it belongs to the first of them.
+    // One WAL entry confirms all new batches, so only the row of the first one emits it.
     read: `SELECT s.*, b.*, ${confirmed("b.number = greatest($2, $3::bigint + 1)")}
       FROM (SELECT pg_is_in_recovery() AS standby, ${known("$3")}) s LEFT JOIN (
         SELECT number, chain, bytes FROM (

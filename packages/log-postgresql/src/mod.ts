@@ -1,4 +1,7 @@
-/** PostgreSQL as a service for external logs, and what other clients of PostgreSQL share with it. */
+/**
+ * Implements the port of external engines on PostgreSQL. Also exports the helpers that other clients of PostgreSQL
+ * share.
+ */
 export { cancelStatement } from "./cancel.ts";
 export type { PostgresqlOptions } from "./options.ts";
 export { type PostgresqlService, postgresqlService } from "./service.ts";

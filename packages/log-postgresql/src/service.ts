@@ -10,12 +10,12 @@ import { blobsOn, registersOn } from "./values.ts";
 
 /** An {@link ExternalService} that also knows whether the log is on a second disk. */
 export interface PostgresqlService extends ExternalService {
-  /** Undefined: not known yet. */
+  /** True if the server is configured with a synchronous standby. Undefined until a log's head has been read. */
   readonly isReplicated: boolean | undefined;
 }
 
 const schemaDefault = "quipu";
-/** A command of a megabyte is large; a server holds each value in memory several times. */
+/** A megabyte is enough for a large command, and the server holds each value in memory several times. */
 const valueBytesMaxDefault = 1024 * 1024;
 
 /** Does not contact the server before the first call. Throws INVALID_CONFIGURATION for invalid options. */
@@ -60,7 +60,7 @@ class Service implements PostgresqlService {
   async createLog(log: string): Promise<void> {
     await this.#isOurs();
     const { logs, batches } = this.#tables;
-    // Batch 0 has a random chain, so that no two logs have the same past.
+    // Batch 0 has a random checksum, so that no two logs have the same history.
     const text = `WITH made AS (INSERT INTO ${logs} (log) SELECT $1 WHERE ${isDurable} ON CONFLICT DO NOTHING RETURNING log)
       INSERT INTO ${batches} SELECT log, 0, 1, $2::bytea, '' FROM made`;
     await this.#client.run("write", text, [checkedName(log), randomBytes(chainBytes)]);

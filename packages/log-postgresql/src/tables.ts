@@ -1,9 +1,9 @@
 /**
  * The tables of Quipu in one schema, and expressions that several statements share.
  *
- * An append inserts one row and changes no other one. A row with the head of the log, which every append would update, would leave
- * an old version behind each time. PostgreSQL cannot remove those while any long transaction runs, such as a report or pg_dump, and
- * reads of the row would become slower by the second.
+ * An append inserts one row and changes no other one. A row with the head of the log, which every append would update,
+ * would leave an old version behind each time. PostgreSQL cannot remove those while any long transaction runs, such as
+ * a report or pg_dump, and reads of the row would become slower by the second.
  */
 
 export interface Tables {
@@ -20,7 +20,7 @@ export interface Tables {
 
 export const formatVersion = 1;
 
-/** `schema` consists of letters, digits, `_` and `-`. */
+/** Returns the qualified table names. `schema` must consist of letters, digits, `_` and `-`. */
 export function tablesIn(schema: string): Tables {
   const table = (name: string): string => `"${schema}".${name}`;
   return {
@@ -34,8 +34,9 @@ export function tablesIn(schema: string): Tables {
 }
 
 /**
- * Vacuum runs after a number of changes, however large the table is, and as fast as it can: so the files stay at a small multiple of
- * what is in use. It does not cut off their ends, because that locks out everyone for a moment.
+ * The vacuum settings of a table. Vacuum runs after a fixed number of changes, however large the table is, and at full
+ * speed, so the files stay a small multiple of the live data. It does not truncate the files, because that briefly
+ * locks the table.
  */
 const vacuum = (rows: number): string =>
   ["", "toast."]
@@ -47,7 +48,10 @@ const vacuum = (rows: number): string =>
     ])
     .join(", ");
 
-/** One statement, and so one transaction: either all of it exists, or nothing. */
+/**
+ * Returns the SQL that creates the tables. It is one statement and so one transaction: it creates everything or
+ * nothing.
+ */
 export function creationOf(tables: Tables, hasSchema: boolean): string {
   const steps = [
     ...(hasSchema ? [] : [`CREATE SCHEMA "${tables.schema}"`]),
@@ -70,21 +74,23 @@ export function creationOf(tables: Tables, hasSchema: boolean): string {
   return `DO $quipu$ BEGIN ${steps.join(";\n")}; END $quipu$`;
 }
 
-/** The server has a synchronous standby, or at least a setting for one. */
+/** An SQL condition that is true if the server is configured with a synchronous standby. */
 export const isReplicated = "current_setting('synchronous_standby_names') <> ''";
 
 /**
- * True, and the transaction commits durably, whatever the role's defaults are: on the disk of the server, and of a standby if there is a
- * synchronous one. If someone cancels the wait for the standby, the server says so in a warning, which must not be suppressed.
+ * An SQL condition that is always true, and makes the transaction commit durably regardless of the role's defaults: on
+ * the server's disk, and on a synchronous standby if there is one. It also enables warnings, because only a warning
+ * reports that the wait for the standby was cancelled.
  */
 export const isDurable = `set_config('synchronous_commit',
   CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, true) <> ''
   AND set_config('client_min_messages', 'warning', true) <> ''`;
 
 /**
- * Where `condition` holds, the statement also writes a small entry to the server's own log, and so succeeds only when a standby has
- * everything that the statement saw. A plain read returns rows whose commit no standby has: after a crash of the primary, or if
- * someone cancelled the wait. It also succeeds on an old primary that does not know that a standby has taken over.
+ * Returns an SQL column that confirms a read. If `condition` holds, the statement also writes a small entry to the
+ * server's WAL, and so succeeds only when a standby has everything that the statement saw. A plain read can return rows
+ * that no standby has: after a crash of the primary, or if the wait was cancelled. A plain read also succeeds on an old
+ * primary that does not know that a standby was promoted.
  */
 export function confirmed(condition: string): string {
   return `CASE WHEN (${condition}) AND ${isReplicated} AND NOT pg_is_in_recovery() AND ${isDurable}

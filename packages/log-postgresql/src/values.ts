@@ -21,7 +21,9 @@ export interface ValuesOptions {
   readonly ready: () => Promise<void>;
 }
 
-/** One row, also where the table has none, and from the primary. */
+/**
+ * The start of a FROM clause that yields a row even if the table has none, and confirms that the server is the primary.
+ */
 const one = `FROM (SELECT pg_is_in_recovery() AS standby, ${confirmed("true")}) s LEFT JOIN`;
 
 export function registersOn(options: ValuesOptions): MetadataStore {

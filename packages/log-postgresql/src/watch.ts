@@ -1,12 +1,15 @@
 /**
- * Tells when another node has appended, by asking: LISTEN needs a session of its own, which PgBouncer does not give, and NOTIFY makes
- * all commits of the database wait for each other.
+ * Polls for appends of other nodes. LISTEN would need its own session, which PgBouncer does not provide, and NOTIFY
+ * makes all commits of the database wait for each other.
  */
 import type { Clock } from "@quipu/core";
 
-/** The pause after news; it doubles while there are none. Nodes that write hear of each other after one or two appends. */
+/**
+ * The pause after a poll that found a new batch; it doubles while polls find none. Nodes that write notice each other
+ * after one or two appends.
+ */
 const pauseMsMin = 10;
-/** A log at rest costs one small statement in this time. The driver above also asks. */
+/** The longest pause: an idle log costs one small statement in this time. The external engine polls as well. */
 const pauseMsMax = 1_000;
 
 export interface WatchOptions {
@@ -24,7 +27,7 @@ export function watchLog({ clock, newest, known, onHint }: WatchOptions): { read
   let last = known();
   let cancel = (): void => undefined;
   const look = async (): Promise<void> => {
-    // The driver reports an unreachable server.
+    // The external engine reports an unreachable server.
     const number = await newest().catch(() => 0);
     if (isClosed) return;
     const isNews = number > Math.max(last, known());

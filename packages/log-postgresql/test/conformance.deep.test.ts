@@ -1,4 +1,7 @@
-/** PostgreSQL keeps what the port of external engines promises, and carries a loglet, also under a virtual log. */
+/**
+ * Runs the conformance suites on PostgreSQL: that of the port of external engines, and that of loglets, also under a
+ * virtual log.
+ */
 import { type Loglet, openVirtualLog } from "@quipu/log";
 import { externalServiceConformance, logletConformance } from "@quipu/log/testing";
 import {

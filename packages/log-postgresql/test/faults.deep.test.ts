@@ -1,4 +1,4 @@
-/** Standbys that are killed or take over, and servers that go back to an older state. */
+/** Standbys that are killed or promoted, and servers that are rolled back to an older state. */
 import { type QuipuError } from "@quipu/core";
 import type { Loglet, Mark, MarkStore } from "@quipu/log";
 import { type Postgres, postgresMissing, type PostgresOptions, startPostgres } from "@quipu/processes";
@@ -6,7 +6,7 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import type { PostgresqlOptions } from "../src/mod.ts";
 import { ask, bytes, makeNode, type Node, textsOf } from "./harness.ts";
 
-/** What a data directory remembers. */
+/** An in-memory version of the marks that a data directory stores. */
 function marksInMemory(): MarkStore {
   const marks = new Map<string, Mark>();
   return {
@@ -73,7 +73,7 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql that fails", { time
     }
     await servers.restart(0);
     expect(await service.registers.compareAndSet("r", 1, bytes("y"))).toBe(true);
-    // With both there, waiting would not help.
+    // Both servers are reachable, so waiting would not help.
     const wrong = open(servers, { endpoints: [primary.replace("postgres@", "nobody@"), standby] });
     await expect(wrong.service.registers.get("r")).rejects.toMatchObject({ code: "INVALID_CONFIGURATION" });
   });
@@ -113,7 +113,7 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql that fails", { time
     expect(await damage).toMatch(lost);
 
     await expect(open(servers, { marks }).engine.open(parameters)).rejects.toMatchObject({ code: "LOG_CORRUPT" });
-    // A node that never saw the log takes what is there.
+    // A node that never saw the log accepts its current content.
     expect(await textsOf(await open(servers).engine.open(parameters))).toEqual(["on both"]);
   });
 
@@ -152,7 +152,7 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql that fails", { time
       "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'INSERT%'";
     while ((await ask(primary, waiting)).length === 0);
     await expect(appended).rejects.toMatchObject({ code: "LOG_APPEND_UNKNOWN" });
-    // The row is there for everyone to see, but is not returned before the standby has it.
+    // Other clients can see the row, but the log does not return it before the standby has it.
     const read = log.read(1, 100);
     read.catch(() => undefined);
     while ((await ask(primary, "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'")).length === 0);

@@ -1,4 +1,4 @@
-/** Services and engines on a real server, each as on a node of its own. */
+/** Creates services and engines on a real server. Each acts as a separate node. */
 import { randomInt } from "node:crypto";
 import { type Clock, lsn, type QuipuError, SeededRandom } from "@quipu/core";
 import { externalEngine, type Loglet, type LogletEngine } from "@quipu/log";
@@ -33,7 +33,7 @@ export async function textsOf(log: Loglet): Promise<readonly string[]> {
   });
 }
 
-/** One statement of someone else. */
+/** Runs one statement as a separate client. */
 export async function ask(endpoint: string, text: string): Promise<readonly Record<string, unknown>[]> {
   const client = new pg.Client(endpoint);
   await client.connect();
@@ -46,7 +46,7 @@ export async function ask(endpoint: string, text: string): Promise<readonly Reco
 
 let schemas = 0;
 
-/** With nothing in it. */
+/** Returns the name of a new, empty schema. */
 export function newSchema(): string {
   return `test-${schemas++}`;
 }

@@ -1,6 +1,6 @@
 /**
- * A session that reports the errors of the port: which server, what happened, and whether anything may have been done.
- * Idempotent requests are repeated until they are answered or time out; others are sent once.
+ * Wraps a ZooKeeper session and reports failures as errors of the port: the servers, the cause, and whether the request
+ * may have had an effect. Idempotent requests are repeated until they are answered or time out; others are sent once.
  */
 import { type ErrorCode, QuipuError } from "@quipu/core";
 import { type Endpoint, type Reply, Unanswered } from "./wire/connection.ts";
@@ -60,8 +60,8 @@ export class Client {
   }
 
   /**
-   * Reads all values at one moment, linearizably: covers everything acknowledged before the call. Undefined: the node
-   * does not exist.
+   * Reads all values at one moment, linearizably: covers everything acknowledged before the call. A node that does not
+   * exist yields undefined.
    */
   readLatest(barrier: string, paths: readonly string[]): Promise<readonly (Node | undefined)[]> {
     return this.#insist("read", async () => {
@@ -72,14 +72,14 @@ export class Client {
   }
 
   /**
-   * Reads all values at one moment that covers everything this client has seen before. Undefined: the node does not
-   * exist.
+   * Reads all values at one moment that covers everything this client has seen before. A node that does not exist
+   * yields undefined.
    */
   readSeen(paths: readonly string[]): Promise<readonly (Node | undefined)[]> {
     return this.#insist("read", async () => this.#nodes(paths, await this.#session.ask(readAll(paths))));
   }
 
-  /** The names of the children of each path, not sorted; linearizable. Undefined: the node does not exist. */
+  /** Lists the children of each path, unsorted and linearizably. A node that does not exist yields undefined. */
   listLatest(barrier: string, paths: readonly string[]): Promise<readonly (readonly string[] | undefined)[]> {
     return this.#insist("read", async () => {
       const [passed, ...found] = await Promise.all([
@@ -91,7 +91,7 @@ export class Client {
     });
   }
 
-  /** Reads several values in one round trip, each at its own moment. Undefined: the node does not exist. */
+  /** Reads several values in one round trip, each at its own moment. A node that does not exist yields undefined. */
   readEach(paths: readonly string[]): Promise<readonly (Node | undefined)[]> {
     return this.#insist("read", async () => {
       const found = await Promise.all(paths.map((path) => this.#session.ask(getData(path, false))));
@@ -109,7 +109,7 @@ export class Client {
     return this.#insist("write", () => this.#transact(operations));
   }
 
-  /** Removes each node separately, with repetitions, and returns the code of each. Idempotent. */
+  /** Removes each node separately, with retries, and returns the code of each. Idempotent. */
   removeEach(paths: readonly string[]): Promise<readonly number[]> {
     return this.#insist("write", async () => {
       const replies = await Promise.all(paths.map((path) => this.#session.ask(remove(path))));
@@ -118,8 +118,8 @@ export class Client {
   }
 
   /**
-   * Creates a node, with repetitions. Returns 0, `noNode` (the parent is missing) or `nodeExists`. Only if creating it
-   * twice is harmless.
+   * Creates a node, with retries. Returns 0, `noNode` (the parent is missing) or `nodeExists`. Use it only if creating
+   * the node twice is harmless.
    */
   createSurely(path: string, value: Uint8Array): Promise<number> {
     return this.#insist("write", async () =>
@@ -128,8 +128,8 @@ export class Client {
   }
 
   /**
-   * Sets the value regardless of the version, with repetitions. Returns 0 or `noNode`. Only if setting it twice is
-   * harmless.
+   * Sets the value regardless of the version, with retries. Returns 0 or `noNode`. Use it only if setting the value
+   * twice is harmless.
    */
   setSurely(path: string, value: Uint8Array): Promise<number> {
     return this.#insist("write", async () =>
@@ -139,7 +139,7 @@ export class Client {
 
   /**
    * Calls `onChange` with the current node: once the watch is set, after each change that the server reports, and after
-   * each new connection. Undefined: the node does not exist, or could not be read.
+   * each new connection. The node is undefined if it does not exist or could not be read.
    */
   watch(path: string, onChange: (node: Node | undefined) => void): { readonly close: () => void } {
     let isClosed = false;
@@ -172,7 +172,7 @@ export class Client {
     return new QuipuError(errorCode, `${this.where}: ${what}`, { cause });
   }
 
-  /** Never rejects, because watchers also poll. */
+  /** Sets the watch and returns the node. Does not reject if no answer arrives, because watchers also poll. */
   async #arm(path: string): Promise<Node | undefined> {
     try {
       const reply = await this.#session.ask(getData(path, true));

@@ -30,7 +30,8 @@ export const noValue: Uint8Array = new Uint8Array(0);
 export const unsealedVersion = 0;
 
 /**
- * Limits the names in one list: 100,000 blobs of a megabyte, more than ZooKeeper can hold, are 1,600 names per bucket.
+ * The number of buckets for blobs, which limits the names in one list. 100,000 blobs of a megabyte, more than ZooKeeper
+ * can hold, are 1,600 names per bucket.
  */
 const buckets = 64;
 
@@ -102,7 +103,7 @@ export function escapeName(name: string): string {
     .join("");
 }
 
-/** Undefined: not a name that Quipu writes. */
+/** Reverses {@link escapeName}. Returns undefined for a name that Quipu did not write. */
 export function unescapeName(escaped: string): string | undefined {
   try {
     const name = decodeURIComponent(escaped);
@@ -117,8 +118,8 @@ export function encodeHead(nextBatch: number, tail: Lsn): Uint8Array {
 }
 
 /**
- * Undefined: not a value that Quipu writes. The version of the node counts Quipu's changes, so it reveals changes by
- * other programs.
+ * Decodes the head of a log. Returns undefined for a value that Quipu did not write. The node's version counts Quipu's
+ * changes, so it reveals changes by other programs.
  */
 export function decodeHead(
   value: Uint8Array,
@@ -129,7 +130,7 @@ export function decodeHead(
   return { nextBatch, tail: lsn(tail) };
 }
 
-/** Which batches may be removed, and which are. */
+/** The trim state of a log: the batches that may be removed, and those that are already removed. */
 export interface Trim {
   readonly firstBatch: number;
   readonly trimmedUpTo: number;
@@ -141,7 +142,7 @@ export function encodeTrim({ firstBatch, trimmedUpTo, removedBelow }: Trim): Uin
   return encoder.encode(`trim ${firstBatch} ${trimmedUpTo} ${removedBelow}`);
 }
 
-/** Undefined: not a value that Quipu writes. */
+/** Decodes the trim state of a log. Returns undefined for a value that Quipu did not write. */
 export function decodeTrim(value: Uint8Array): Trim | undefined {
   const [firstBatch, trimmedUpTo, removedBelow] = decodeNumbers("trim", 3, value) ?? [];
   if (firstBatch === undefined || trimmedUpTo === undefined || removedBelow === undefined) return undefined;

@@ -1,6 +1,6 @@
 /**
- * One log: an append is a transaction of three operations, and all other operations respect the conditions that it
- * checks.
+ * One log on ZooKeeper. An append is a transaction of three operations, and all other operations respect the conditions
+ * that it checks.
  */
 import { invariant, lsn, type Lsn, QuipuError } from "@quipu/core";
 import type { ExternalLog, LogHead } from "@quipu/log";
@@ -28,14 +28,14 @@ export interface LogLimits {
   readonly appendsMax: number;
 }
 
-/** Removals in one transaction: they easily fit one request. */
+/** The maximum number of removals in one transaction. This many easily fit in one request. */
 const removalsMax = 100;
 /** Concurrent requests of one read: enough to hide the round trip, few enough to buffer their answers. */
 const readsMax = 32;
 /** If several clients remove one log at once, each loses one or two races. */
 const removeAttemptsMax = 3;
 
-/** `barrier` is a node that always exists. */
+/** One log on ZooKeeper. `barrier` is the path of a node that always exists; linearizable reads check it. */
 export class ZooKeeperLog implements ExternalLog {
   readonly #client: Client;
   readonly #barrier: string;
@@ -54,7 +54,7 @@ export class ZooKeeperLog implements ExternalLog {
     this.#limits = limits;
   }
 
-  /** Idempotent: an existing log is not changed. */
+  /** Creates the log. Idempotent: an existing log is not changed. */
   async make(): Promise<void> {
     const { log, open, head, trim, batches } = this.#paths;
     const made = await this.#client.transactSurely([
@@ -86,7 +86,10 @@ export class ZooKeeperLog implements ExternalLog {
     return this.#decode(await this.#client.readLatest(this.#barrier, this.#headPaths()));
   }
 
-  /** A read on the server that this session is connected to, whereas {@link head} costs the ensemble a write. */
+  /**
+   * Reads the head from the server that this session is connected to. This is cheap, whereas {@link head} costs the
+   * ensemble a write.
+   */
   async recent(): Promise<LogHead> {
     return this.#decode(await this.#client.readSeen(this.#headPaths()));
   }
@@ -172,7 +175,7 @@ export class ZooKeeperLog implements ExternalLog {
     return { close: () => watches.forEach((watch) => watch.close()) };
   }
 
-  /** Idempotent; several clients may remove the log at once. */
+  /** Removes the log. Idempotent; several clients may remove it at once. */
   async remove(): Promise<void> {
     const { log } = this.#paths;
     for (let attempt = 1; ; attempt++) {

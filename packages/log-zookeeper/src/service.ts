@@ -17,10 +17,11 @@ export interface ZooKeeperOptions {
   /** User and password (ZooKeeper's scheme `digest`). Only this user can access the nodes that Quipu creates. */
   readonly credentials?: { readonly user: string; readonly password: string };
   /**
-   * How long a server keeps a silent session; default 6,000. The client notices a dead server after two thirds of this.
+   * The time for which a server keeps a silent session; default 6,000. The client notices a dead server after two
+   * thirds of it.
    */
   readonly sessionTimeoutMs?: number;
-  /** How long a request waits for a connection, and then again for its answer; default 5,000. */
+  /** The time that a request waits for a connection, and then again for its answer; default 5,000. */
   readonly timeoutMs?: number;
   /** Maximum size of one value; reduce it only if the servers have a lower `jute.maxbuffer`. */
   readonly valueBytesMax?: number;

@@ -1,4 +1,7 @@
-/** ZooKeeper, one server and three, keeps what the port of external engines promises, and carries a loglet. */
+/**
+ * Runs the conformance suites of the port of external engines and of loglets on ZooKeeper, with one server and with
+ * three.
+ */
 import type { Loglet } from "@quipu/log";
 import { externalServiceConformance, logletConformance } from "@quipu/log/testing";
 import { afterAll, beforeAll, describe } from "vitest";
@@ -12,7 +15,7 @@ for (const servers of [1, 3] as const) {
   describe.skipIf(missing !== undefined)(`zookeeper: ${title}`, () => {
     let ensemble: LocalService;
     let clients = 0;
-    /** Each client on a server of its own: what one writes another reads elsewhere. */
+    /** Each client uses a different server, so one client's writes are read on another server. */
     const open = (prefix: string) =>
       openService({ endpoints: [ensemble.endpoints[clients++ % servers] as string], prefix, timeoutMs: 20_000 });
     beforeAll(async () => {

@@ -1,4 +1,6 @@
-/** Connections that end, hang or never come to be: which error tells what, and that all goes on by itself. */
+/**
+ * Connections that end, hang or are never established: each gives the right error, and the client recovers by itself.
+ */
 import { createServer } from "node:net";
 import { lsn } from "@quipu/core";
 import type { ExternalLog, LogHead } from "@quipu/log";
@@ -32,7 +34,7 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
     return proxy;
   }
 
-  /** One client behind a proxy, and one that sees the truth. */
+  /** Opens one client behind a proxy, and one that is connected directly. */
   async function openBoth(timing: { readonly timeoutMs: number } = { timeoutMs }) {
     const proxy = await openProxy();
     const prefix = newPrefix();
@@ -70,11 +72,11 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
       () => service.registers.compareAndSet("r", 0, bytes("x")),
       () => service.registers.compareAndSet("r", 1, bytes("y")),
     ]) {
-      await log.head(); // There is a connection.
+      await log.head(); // Make sure that there is a connection.
       const sent = proxy.loseAnswerTo(opCode.multi);
       const failed = expect(call()).rejects.toMatchObject({ code: "LOG_APPEND_UNKNOWN", outcome: "unknown" });
       await sent;
-      await truth.head(); // By then the one server has done it.
+      await truth.head(); // By then the single server has executed the request.
       proxy.heal();
       await failed;
     }
@@ -133,7 +135,7 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
     });
     await expect(service.registers.get("a")).rejects.toMatchObject({ code: "NOQUORUM" });
     const back = openService({ endpoints: [endpoint, ensemble.endpoints[0] as string], prefix });
-    await back.createLog("a"); // One of two that is away is passed over.
+    await back.createLog("a"); // If one of two servers is down, the client skips it.
     expect(await (await back.openLog("a")).head()).toMatchObject({ nextBatch: 1 });
   });
 
@@ -162,7 +164,7 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
       [multi, () => log.seal()],
       [multi, () => service.removeLog("b")],
     ] as const) {
-      await log.head(); // There is a connection.
+      await log.head(); // Make sure that there is a connection.
       const sent = proxy.loseAnswerTo(operation);
       const done = call();
       await sent;
@@ -193,7 +195,8 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
 
     proxy.mode = "refuse";
     proxy.cut();
-    // The session ends some ticks after its timeout; only the server says when, and not while it is asked.
+    // The session expires a few ticks after its timeout. Only the server knows when, and asking it would keep the
+    // session alive.
     await new Promise((resolve) => setTimeout(resolve, 3 * sessionTimeoutMs));
     proxy.mode = "pass";
     await log.head();
@@ -206,7 +209,7 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
     const { log, truth } = await openBoth();
     let isSealed = false;
     const hint = new Promise<void>((resolve) => log.watch(() => isSealed && resolve()));
-    await log.head(); // Behind the watch: by now it stands.
+    await log.head(); // This request follows the watch, so the watch is set when it returns.
     isSealed = true;
     await truth.seal();
     await hint;

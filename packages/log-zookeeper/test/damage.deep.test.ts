@@ -1,4 +1,7 @@
-/** What is not as we left it, and what is not ours: found, named, never overwritten. Also: who may read it, and options. */
+/**
+ * Damaged and foreign nodes are detected, named in the error and never overwritten. Also tests access rights and
+ * options.
+ */
 import { lsn } from "@quipu/core";
 import type { ExternalLog, ExternalService, LogHead } from "@quipu/log";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
@@ -57,7 +60,7 @@ describe.skipIf(missing !== undefined)(`zookeeper, one server${missing === undef
 
   test("a trim removes what is below it, also what an interrupted one has left, in more than one transaction", async () => {
     const { log, at } = await newLog(...Array.from({ length: 350 }, (_, i) => `${i + 1}`));
-    // As if another trim had died between saying so and removing all of it.
+    // As if another trim had died after recording the trim point, but before removing all batches.
     await stranger.set(`${at}/trim`, "trim 220 219 1");
     await Promise.all([1, 2, 130].map((number) => stranger.remove(`${at}/e/${number}`)));
     await log.trim(220, lsn(219));

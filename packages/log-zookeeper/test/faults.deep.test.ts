@@ -1,6 +1,6 @@
 /**
- * Three servers, of which one after another is killed or stands still, and comes back, while three clients write: what was
- * acknowledged is there exactly once, what was refused is not, and nobody waits for ever.
+ * Three servers are killed or suspended in turn, and come back, while three clients write. Acknowledged records are in
+ * the log exactly once, refused ones are not, and no client waits forever.
  */
 import { lsn } from "@quipu/core";
 import type { Appended, ExternalLog, Loglet, MetadataStore } from "@quipu/log";
@@ -11,7 +11,7 @@ import { bytes, closeServices, engineOf, newPrefix, openService, text } from "./
 const missing = zooKeeperMissing();
 const sessionTimeoutMs = 1_500;
 
-/** What became of each append, by its text. */
+/** The outcome of each append, by its text. */
 interface Outcomes {
   readonly acknowledged: Map<string, number>;
   readonly refused: Set<string>;
@@ -44,7 +44,7 @@ describe.skipIf(missing !== undefined)(`zookeeper, three servers${missing === un
   afterEach(closeServices);
   afterAll(() => ensemble.stop());
 
-  /** The leader, then another: each is killed and started again, then one stands still and goes on. */
+  /** Kills and restarts the leader and then another server; then suspends and resumes one. */
   async function disturb(outcomes: Outcomes): Promise<void> {
     await untilMore(outcomes, 20);
     for (const which of ["leader", "other"] as const) {
@@ -176,7 +176,7 @@ describe.skipIf(missing !== undefined)(`zookeeper, three servers${missing === un
       for (let round = 0; round < 2; round++) {
         const leader = await untilLeader(ensemble);
         const others = ensemble.endpoints.filter((_, server) => server !== leader);
-        // Keeps its connection while the leader stands still.
+        // Keeps its connection while the leader is suspended.
         const patient = { sessionTimeoutMs: 10_000, timeoutMs: 20_000 };
         const old = openService({ endpoints: [ensemble.endpoints[leader] as string], prefix, ...patient });
         const service = openService({ endpoints: others, prefix, sessionTimeoutMs, timeoutMs: 20_000 });
@@ -192,7 +192,8 @@ describe.skipIf(missing !== undefined)(`zookeeper, three servers${missing === un
         if (head.nextBatch === 1) head = await log.append(head, bytes("new"), lsn(2));
         expect(head).toMatchObject({ nextBatch: 2 });
         await setRegister(service.registers, `register-${round}`, bytes("new"));
-        // These lie in front of it when it goes on. Its own `sync` would be answered then, before it has heard the news.
+        // These requests wait for the old leader when it resumes. It would answer its own `sync` then, before it learns
+        // that it was deposed.
         const seen = Promise.all([oldLog.head(), old.registers.get(`register-${round}`)]);
         ensemble.resume(leader);
         expect(await seen).toEqual([head, { version: 2, value: bytes("new") }]);
@@ -216,7 +217,10 @@ function follow(loglet: Loglet): Map<number, string> {
   return found;
 }
 
-/** Changes the register from version 1 to 2. An attempt may end as unknown: its connection goes when the followers elect. */
+/**
+ * Changes the register from version 1 to 2. An attempt may end as unknown, because its connection is lost when the
+ * followers hold an election.
+ */
 async function setRegister(registers: MetadataStore, key: string, value: Uint8Array): Promise<void> {
   await expect
     .poll(

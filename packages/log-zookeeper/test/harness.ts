@@ -8,7 +8,7 @@ import { type ZooKeeperOptions, zooKeeperService } from "../src/mod.ts";
 let prefixes = 0;
 const opened: ExternalService[] = [];
 
-/** With nothing below it. */
+/** Returns a new prefix with no nodes under it. */
 export function newPrefix(): string {
   return `/test-${prefixes++}`;
 }
@@ -34,7 +34,7 @@ export const realClock: Clock = {
   endOfTurn: (callback) => void setImmediate(callback),
 };
 
-/** Each with names and ids of its own, as on nodes of their own. */
+/** Creates an engine with its own log names and batch ids, as on a separate node. */
 export function engineOf(service: ExternalService): LogletEngine<Loglet> {
   return externalEngine({ service, clock: realClock, random: new SeededRandom(randomInt(2 ** 40)) });
 }
@@ -42,7 +42,7 @@ export function engineOf(service: ExternalService): LogletEngine<Loglet> {
 export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 export const text = (value: Uint8Array): string => new TextDecoder().decode(value);
 
-/** Somebody else, with another client: what damages nodes, and reads what we wrote. */
+/** An independent client from another library. It damages nodes, and reads what Quipu wrote. */
 export class Stranger {
   readonly #client: Client;
 

@@ -1,14 +1,14 @@
-/** A TCP proxy in front of one server: what it does with connections and bytes is up to the test. */
+/** A TCP proxy in front of one server. The test controls what happens to its connections and bytes. */
 import { connect, createServer, type Server, type Socket } from "node:net";
 
-/** The server's end of a connection: its bytes pass, are held back until they pass again, or the connection is refused. */
+/** The proxy's behaviour: it passes bytes, refuses connections, holds back requests, or drops answers. */
 export type ProxyMode = "pass" | "refuse" | "hold-requests" | "drop-answers";
 
 export class Proxy {
   mode: ProxyMode = "pass";
   /** Session numbers of the ConnectRequests that came by, 0 for a new session. */
   readonly sessions: bigint[] = [];
-  /** Code of the last operation that came by; 0: none. */
+  /** The code of the last operation that passed, or 0 if there was none. */
   lastOperation = 0;
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
@@ -31,7 +31,7 @@ export class Proxy {
       }
       let isFirst = true;
       client.on("data", (chunk) => {
-        // Length, version, last transaction and timeout stand in front of the session.
+        // Length, version, last transaction and timeout come before the session.
         if (isFirst && chunk.length >= 28) this.sessions.push(chunk.readBigInt64BE(20));
         if (!isFirst) this.#takeOperations(chunk);
         if (this.mode !== "hold-requests") server.write(chunk);
@@ -68,7 +68,7 @@ export class Proxy {
     for (const socket of this.#sockets) socket.destroy();
   }
 
-  /** All passes again; connections that had lost something begin anew. */
+  /** Lets everything pass again. Connections that have lost bytes start over. */
   heal(): void {
     this.mode = "pass";
     this.cut();
@@ -80,7 +80,7 @@ export class Proxy {
     await closed;
   }
 
-  /** Requests are small here: a chunk has whole ones. */
+  /** Requests are small here, so a chunk contains only whole ones. */
   #takeOperations(chunk: Buffer): void {
     for (let at = 0; at + 12 <= chunk.length; at += 4 + chunk.readInt32BE(at)) {
       const operation = chunk.readInt32BE(at + 8);

@@ -1,6 +1,6 @@
 /**
- * The loglet contract: what every engine (memory, local, raft, multi-paxos, ...) promises to its callers. The comments
- * are the specification; `logletConformance` in @quipu/log/testing checks them.
+ * The loglet contract: the promises of every engine (memory, local, raft, multi-paxos, ...) to its callers. The
+ * comments are the specification; `logletConformance` in @quipu/log/testing checks them.
  *
  * The interface follows Delos (Balakrishnan et al., OSDI 2020): append, check tail, read, trim, seal. Positions are log
  * sequence numbers (LSN): they start at 1 and strictly increase, but may have gaps.
@@ -8,7 +8,7 @@
 import type { Configuration } from "@quipu/consensus";
 import type { Lsn } from "@quipu/core";
 
-/** Where a log ends. */
+/** The end of a log. */
 export interface Tail {
   /** The first unwritten position: every acknowledged record lies below it. */
   readonly tail: Lsn;
@@ -22,7 +22,7 @@ export interface Appended {
   readonly last: Lsn;
 }
 
-/** What a reader receives, in log order. */
+/** One delivery to a reader. Deliveries arrive in log order. */
 export type LogDelivery =
   | {
       readonly type: "records";
@@ -40,7 +40,7 @@ export type LogDelivery =
 
 /** An active read. */
 export interface Subscription {
-  /** No delivery happens after this returns. Idempotent; may be called during a delivery. */
+  /** Ends the read: no delivery happens after this returns. Idempotent; may be called during a delivery. */
   close(): void;
 }
 
@@ -75,12 +75,12 @@ export interface Loglet {
    */
   append(records: readonly Uint8Array[]): Promise<Appended>;
 
-  /** Linearizable: covers every append that any caller got acknowledged before this call. */
+  /** Returns the tail linearizably: it covers every append that was acknowledged to any caller before this call. */
   tail(): Promise<Tail>;
 
   /**
-   * The same answer without I/O, on engines that can give it (one process), so that a read is answered in the same
-   * turn.
+   * Like {@link tail}, but without I/O, so that a read is answered in the same turn. Only on engines that run in one
+   * process.
    */
   tailNow?(): Tail;
 
@@ -102,16 +102,16 @@ export interface Loglet {
   /** Only on engines that replicate the log to several nodes. */
   readonly replication?: LogReplication;
 
-  /** True: the log approaches a limit of its service (an int32 version), and should soon get a successor. */
+  /** True if the log approaches a limit of its service (an int32 version), and should soon get a successor. */
   readonly wearsOut?: boolean;
 
   /**
-   * For a log on an external service: why the service has been unreachable for a while, as readable text. Undefined: it
-   * is reachable.
+   * For a log on an external service: the reason why the service has been unreachable for a while, as readable text.
+   * Undefined if it is reachable.
    */
   readonly problem?: string | undefined;
 
-  /** True: the replicas or the service have no leader, or are unreachable, so that appends and tails fail. */
+  /** True if the replicas or the service have no leader, or are unreachable, so that appends and tails fail. */
   readonly isLeaderless?: boolean;
 
   /** Releases resources; stored data stays. Appends in flight resolve, or fail with `SHUTTING_DOWN`. */
@@ -119,27 +119,28 @@ export interface Loglet {
 }
 
 /**
- * What engines with replicas on several nodes offer beyond the contract. State snapshots are transferred by the layer
+ * The additional operations of engines with replicas on several nodes. State snapshots are transferred by the layer
  * above the log: a node that lacks trimmed positions gets the state instead. On these engines {@link Loglet.trim} means
  * "the state up to here is durable on this node"; the engine trims what a majority of its members has reported.
  */
 export interface LogReplication {
   /**
-   * Describes how the log continues above a snapshot of exactly `position`; opaque to the caller. Undefined: the
-   * position was trimmed, or is not in the log yet.
+   * Describes how the log continues above a snapshot of exactly `position`; opaque to the caller. Returns undefined if
+   * the position was trimmed, or is not in the log yet.
    */
   startAt(position: Lsn): Uint8Array | undefined;
   /**
-   * A state snapshot of exactly the position for which `start` was made is durable on this node. The log restarts above
-   * it, unless it already reaches that position. Durable when it resolves. Rejects with LOG_CORRUPT if `start` does not
-   * decode. `isOwn`: this node has computed the state from this log, so the log keeps the records below it.
+   * Tells the log that a state snapshot of exactly the position for which `start` was made is durable on this node. The
+   * log restarts above it, unless it already reaches that position. Durable when it resolves. Rejects with LOG_CORRUPT
+   * if `start` does not decode. `isOwn` is true if this node has computed the state from this log; the log then keeps
+   * the records below it.
    */
   installed(start: Uint8Array, isOwn?: boolean): Promise<void>;
   /** The members that currently decide on this log, as far as this node knows. */
   configuration(): Configuration;
   /**
-   * A majority has the state up to here in synced snapshots, and no live member needs the log below it: a sealed log
-   * that ends here can be discarded.
+   * Returns the position up to which a majority has the state in synced snapshots, and no live member needs the log. A
+   * sealed log that ends there can be discarded.
    */
   agreedUpTo(): Lsn;
   /**
@@ -161,7 +162,7 @@ export interface ChainSegment extends LogletName {
 export interface LogletName {
   /** Name of the engine in the engine table. */
   readonly engine: string;
-  /** What the engine needs to find this loglet again; opaque to other layers. */
+  /** The data that the engine needs to find this loglet again; opaque to other layers. */
   readonly parameters: string;
 }
 
@@ -170,8 +171,8 @@ export interface Chain {
   readonly version: number;
   readonly segments: readonly ChainSegment[];
   /**
-   * A switch is in progress: this loglet is prepared, and follows the last segment once that is sealed. Any node that
-   * sees it may complete the switch: seal, read the final tail, extend the chain. All nodes arrive at the same chain.
+   * Present during a switch: the prepared loglet that follows the last segment once that is sealed. Any node that sees
+   * it may complete the switch: seal, read the final tail, extend the chain. All nodes arrive at the same chain.
    */
   readonly next?: LogletName;
 }
@@ -183,7 +184,7 @@ export interface VirtualLog {
    */
   append(records: readonly Uint8Array[]): Promise<Appended>;
   tail(): Promise<Tail>;
-  /** Undefined if the current engine cannot answer without I/O, or while the chain is changing. */
+  /** Returns the tail without I/O. Undefined if the current engine cannot do that, or while the chain is changing. */
   tailNow(): Tail | undefined;
   read(from: Lsn, onDelivery: (delivery: LogDelivery) => void): Subscription;
   trim(upTo: Lsn): Promise<void>;
@@ -197,8 +198,8 @@ export interface VirtualLog {
   /**
    * Seals the current segment and continues in a new one on `engine`, without interrupting service. `request` is passed
    * to the engine's {@link LogletEngine.prepare}. With `instead`, does nothing unless that is the current segment.
-   * Returns the resulting chain, which may come from another node that switched first. If this node has no part in the current
-   * segment, it only announces the new one (`next`), and a node that has completes the switch.
+   * Returns the resulting chain, which may come from another node that switched first. If this node has no replica of
+   * the current segment, it only announces the new one (`next`), and a node with a replica completes the switch.
    */
   reconfigure(engine: string, request?: string, instead?: LogletName): Promise<Chain>;
   /**
@@ -208,13 +209,13 @@ export interface VirtualLog {
   finishSealedChain(): Promise<void>;
   /** Removes leading segments that no node needs any more. Best effort. */
   dropTrimmed(): Promise<void>;
-  /** Whether the current segment approaches a limit of its service: see {@link Loglet.wearsOut}. */
+  /** True if the current segment approaches a limit of its service: see {@link Loglet.wearsOut}. */
   wearsOut(): boolean;
-  /** Of the current segment: see {@link Loglet.problem}. */
+  /** The current segment's {@link Loglet.problem}. */
   problem?(): string | undefined;
-  /** Of the current segment: see {@link Loglet.isLeaderless}. */
+  /** The current segment's {@link Loglet.isLeaderless}. */
   isLeaderless?(): boolean;
-  /** Times that the log moved to another engine while it was open here. */
+  /** The number of times that the log moved to another engine while it was open on this node. */
   readonly engineSwitches?: number;
   close(): Promise<void>;
 }
@@ -230,9 +231,12 @@ export interface LogletEngine<Opened extends Loglet | undefined = Loglet | undef
    * options for this engine, if any.
    */
   prepare(request?: string): Promise<string>;
-  /** Opens the loglet with these parameters, also after a restart. Undefined: this node has no replica of it. */
+  /**
+   * Opens the loglet with these parameters, also after a restart. Resolves to undefined if this node has no replica of
+   * it.
+   */
   open(parameters: string): Promise<Opened>;
-  /** The loglet is in no chain any more, or is completely trimmed: the engine may free its storage. */
+  /** Allows the engine to free the storage of a loglet that is no longer in any chain, or is completely trimmed. */
   discard(parameters: string): Promise<void>;
 }
 
@@ -243,14 +247,16 @@ export interface MetadataStore {
   get(key: string): Promise<Register | undefined>;
   /**
    * Sets `key` if its version is `expectedVersion` (0 = absent); the new version is one higher. Durable when it
-   * resolves to true. False: another writer was first, and nothing changed.
+   * resolves to true. Resolves to false if another writer was first; then nothing changed.
    *
-   * `unchanged`: another register, which must still be as {@link MetadataStore.known} has it at the call. Only for a store that has `known`.
+   * `unchanged` names another register, which must still have the version that {@link MetadataStore.known} returns at
+   * the call. Only for a store that has `known`.
    */
   compareAndSet(key: string, expectedVersion: number, value: Uint8Array, unchanged?: string): Promise<boolean>;
   /**
-   * What this node knows without asking other nodes. It may be outdated, but is never older than what the node returned
-   * before, even across restarts. Absent: the node knows only what {@link MetadataStore.get} returns.
+   * Returns the register as this node knows it, without asking other nodes. It may be outdated, but is never older than
+   * what the node returned before, even across restarts. Absent if the node knows only what {@link MetadataStore.get}
+   * returns.
    */
   known?(key: string): Register | undefined;
   /** Calls `onChange` when a register may have changed. Only a hint. */
@@ -259,7 +265,7 @@ export interface MetadataStore {
 }
 
 export interface Register {
-  /** From 1. */
+  /** Counts the writes of the register, from 1. */
   readonly version: number;
   readonly value: Uint8Array;
 }

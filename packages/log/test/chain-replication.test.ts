@@ -1,4 +1,4 @@
-/** Replication of a virtual log whose chain changes in between. */
+/** Replication of a virtual log whose chain changes concurrently. */
 import { lsn, QuipuError } from "@quipu/core";
 import { expect, test } from "vitest";
 import { ChainReplication } from "../src/virtual-log/chain-replication.ts";

@@ -1,4 +1,4 @@
-/** Every engine there is, by itself and under a virtual log, passes the contract. */
+/** Runs the loglet conformance suite on the engines of this package, alone and under a virtual log. */
 import { invariant } from "@quipu/core";
 import type { SimulatedDisk } from "@quipu/simulator";
 import {

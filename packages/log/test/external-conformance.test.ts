@@ -1,4 +1,4 @@
-/** External engines on a model of a service keep the contract, by themselves and under a virtual log. */
+/** Runs the loglet conformance suite on external engines with a simulated service, alone and under a virtual log. */
 import { openVirtualLog } from "../src/mod.ts";
 import { logletConformance } from "../src/testing/mod.ts";
 import { TestService } from "./external-harness.ts";
@@ -16,7 +16,7 @@ for (const delayMsMax of [0, 20]) {
     return {
       log,
       reopen: async () => {
-        // The node's death: what it has sent may still be carried out.
+        // Simulates a crash of the node: requests that it has sent may still be executed.
         await service.close();
         return test.engine().open(parameters);
       },

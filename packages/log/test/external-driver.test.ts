@@ -1,4 +1,7 @@
-/** The driver of external engines by itself, on a model service: batching, outcomes in outages, damage, limits, fairness. */
+/**
+ * The driver of external engines by itself, on a model service: batching, outcomes in outages, damage, limits,
+ * fairness.
+ */
 import { lsn, QuipuError, SeededRandom } from "@quipu/core";
 import { expect, test } from "vitest";
 import { batchBytesMax, checksumSeed, decodeBatch, drawId, encodeBatch } from "../src/engines/external/batch.ts";
@@ -93,7 +96,7 @@ test("in an outage, what may have left is unknown after the deadline, what never
   const cluster = new TestService({ faults: { delayMsMax: 1 } });
   const { log, texts } = await open(cluster, await cluster.engine().prepare());
   await log.append([record("before")]);
-  // Carried out, but nobody hears of it.
+  // Requests are executed, but their answers are lost.
   cluster.cluster.faults = { ...cluster.cluster.faults, answersLost: 1000 };
   const first = outcome(log.append([record("left")]));
   await untilTime(cluster, 50);
@@ -255,7 +258,7 @@ test("a node that appends alone neither reads its own batches nor waits for turn
   const [sinceMs, reads] = [cluster.clock.monotonicMs(), counted.reads];
   for (let i = 0; i < 100; i++) await log.append([record(`${i}`)]);
   expect(counted.appends).toBe(100);
-  // There and back are 10 ms in the mean.
+  // A round trip takes 10 ms on average.
   expect(cluster.clock.monotonicMs() - sinceMs).toBeLessThan(1300);
   expect(counted.reads - reads).toBeLessThan(10);
 });
@@ -275,7 +278,7 @@ test("a node that does nothing asks a few times in a second; one whose log is se
   expect(counted.heads + counted.reads).toBe(sealed);
 });
 
-/** The service, with what it shows changed on the way. */
+/** Wraps the service, and tampers with its answers. */
 function tampering(
   service: ExternalService,
   change: {

@@ -1,4 +1,7 @@
-/** Logs on a model of a coordination service, in real turns of the event loop: time stands still while nothing waits. */
+/**
+ * Creates logs on a simulated coordination service, in real turns of the event loop. Time stands still while nothing
+ * waits.
+ */
 import { type Clock, SeededRandom } from "@quipu/core";
 import { ModelEnsemble, type ModelServiceOptions } from "@quipu/simulator";
 import { onTestFinished } from "vitest";

@@ -1,4 +1,4 @@
-/** What a driver makes of heads that come in another order than they were written. */
+/** Tests the driver's handling of heads that arrive in a different order than they were written. */
 import { lsn } from "@quipu/core";
 import { expect, test } from "vitest";
 import { Heads } from "../src/engines/external/heads.ts";

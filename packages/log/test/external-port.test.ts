@@ -1,4 +1,7 @@
-/** The model of a coordination service keeps what the port of external engines promises, as the real ones do. */
+/**
+ * Runs the conformance suite of the port of external engines on the simulated service, which must behave like the real
+ * ones.
+ */
 import { externalServiceConformance } from "../src/testing/mod.ts";
 import { TestService } from "./external-harness.ts";
 

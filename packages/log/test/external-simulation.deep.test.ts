@@ -1,6 +1,6 @@
 /**
- * The driver of external engines on a model service that loses, repeats and delays requests, with nodes that die: what the
- * loglet contract promises holds for many seeds; and every deliberate bug of the driver is seen within a few.
+ * Runs the driver of external engines on a simulated service that loses, repeats and delays requests, with nodes that
+ * crash. The loglet contract holds for many seeds, and every failpoint of the driver is caught within a few.
  */
 import type { ExternalSimulationOptions } from "@quipu/simulator";
 import { runExternalSimulation } from "@quipu/simulator";
@@ -44,7 +44,7 @@ test("one seed, one run", async () => {
 
 const noLoss = { requestsLost: 0, answersLost: 0, requestsLate: 0 };
 
-/** Within how many seeds each is seen, and what makes it show. */
+/** Each failpoint, the number of seeds within which it must be caught, and the options that provoke it. */
 const failpoints: readonly (readonly [ExternalFailpoint, number, Partial<ExternalSimulationOptions>])[] = [
   ["unknown-taken-for-failure", 3, { faults: { answersLost: 100 } }],
   ["unknown-taken-for-success", 3, { faults: { requestsLost: 100 } }],
@@ -63,7 +63,7 @@ test.each(failpoints)("%s is seen within %d seeds", async (failpoint, seedsMax, 
       (error: unknown) => error,
     );
     if (failure !== undefined) return;
-    // Without the bug the same seed is a good run; so it is the bug that is seen.
+    // The same seed passes without the failpoint, so the failure comes from the failpoint.
     await runExternalSimulation({ seed, ...options });
   }
   expect.unreachable(`no seed of ${seedsMax} sees ${failpoint}`);

@@ -1,4 +1,4 @@
-/** Turns among several writers of one log: a ring of those who wrote lately, the next one first. */
+/** Turns among several writers of one log: recent writers form a ring, and the next one in it goes first. */
 import { expect, test } from "vitest";
 import { Turns } from "../src/engines/external/turns.ts";
 
@@ -14,12 +14,12 @@ test("alone a node never waits; behind another's batch the next in the ring goes
   turns.appended(id(c));
   turns.appended(id(a));
   expect(turns.waitMs(10)).toBe(0);
-  // Behind itself the two others come first, behind c only a.
+  // After its own batch both others come first; after c's only a does.
   turns.appended(id(b));
   expect(turns.waitMs(10)).toBe(20);
   turns.appended(id(c));
   expect(turns.waitMs(10)).toBe(10);
-  // Who lets its turn pass holds nobody up.
+  // A writer that misses its turn does not block the others.
   nowMs += 10;
   expect(turns.waitMs(10)).toBe(0);
 });

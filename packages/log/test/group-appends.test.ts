@@ -16,7 +16,7 @@ const outcome = (append: Promise<unknown>): Promise<string> =>
     (error: unknown) => (error instanceof QuipuError ? `${error.code} ${error.outcome}` : String(error)),
   );
 
-/** Every acknowledged text stands once, in the order of the calls; a refused one nowhere. */
+/** Checks that every acknowledged text is in the log once, in call order, and no refused one is. */
 function check(texts: readonly string[], outcomes: ReadonlyMap<string, string>): void {
   for (const [text, end] of outcomes) {
     const times = texts.filter((one) => one === text).length;
@@ -93,7 +93,7 @@ describe.each(bothEngines)("%s:", (engine) => {
       const cluster = await openAt({ engine, seed: 6 });
       const member = cluster.follower();
       for (const other of [...cluster.nodes.keys()]) if (other !== member) cluster.crash(other);
-      // What they sent before arrives: a leader may be heard of once more.
+      // Let messages in flight arrive: a leader may be heard once more.
       await cluster.forMs(100);
       await cluster.until(() => cluster.group(member).inspect().leader === undefined);
       const end = outcome(cluster.node(member).log.append([bytesOf("x")]));
@@ -237,7 +237,10 @@ describe.each(bothEngines)("%s:", (engine) => {
 describe("an append that another leader did not keep as it was", () => {
   const termOf = (value: number): Term => value as Term;
 
-  /** Of three records, placed at 5..7 in term 3; what stands there in the end is of these terms. `sealIn`: of that term is a seal at 4. */
+  /**
+   * Returns the outcome of an append of three records, placed at 5..7 in term 3, if the final entries there have these
+   * `terms`. With `sealIn`, there is a seal of that term at 4.
+   */
   async function settled(engine: GroupEngine, terms: readonly number[], sealIn?: number): Promise<string> {
     const view = { role: "leader", term: termOf(3), leader: undefined } as const;
     const delivery = { delivered: 4, sealedAt: undefined as LogIndex | undefined };

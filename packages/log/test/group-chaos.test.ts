@@ -1,6 +1,6 @@
 /**
- * The promises of the loglet contract under everything at once: crashes, isolation, loss, repetition, reordering, leadership
- * handed over, trims and snapshots, appends and tails on all members. What is checked is what the contract says of one log.
+ * Checks the loglet contract for one log under all faults at once: crashes, isolation, loss, repetition, reordering,
+ * leadership transfers, trims and snapshots, with appends and tails on all members.
  */
 import type { MemberId } from "@quipu/consensus";
 import { type Lsn, lsn, QuipuError, SeededRandom } from "@quipu/core";
@@ -9,7 +9,7 @@ import { describe, expect, test } from "vitest";
 import type { Loglet, Subscription } from "../src/mod.ts";
 import { bothEngines, bytesOf, TestCluster } from "./group-harness.ts";
 
-/** What an append came to. */
+/** The outcome of an append. */
 interface Ended {
   readonly caller: string;
   readonly text: string;
@@ -17,7 +17,10 @@ interface Ended {
   readonly first: number;
 }
 
-/** A replica of sorts: reads its member's log, has a durable state of what it read, fetches another's where there is a gap. */
+/**
+ * A minimal replica: it reads its member's log, keeps a durable state of what it read, and fetches another member's
+ * state after a gap.
+ */
 class Follower {
   readonly member: MemberId;
   /** By position; survives crashes, as a state store does. */
@@ -55,7 +58,7 @@ class Follower {
     this.#subscription?.close();
   }
 
-  /** From another's durable state. */
+  /** Installs another follower's durable state. */
   async install(from: Follower, source: Loglet): Promise<boolean> {
     const log = this.#log;
     const start = source.replication?.startAt(lsn(from.applied));
@@ -76,7 +79,7 @@ class Follower {
         if (delivery.trimmedUpTo > this.#applied) this.needs = Math.max(this.needs, delivery.trimmedUpTo);
         return;
       }
-      // What comes behind a gap waits for the state that closes it.
+      // Records after a gap wait for the state that closes it.
       if (this.needs > this.#applied) return;
       delivery.records.forEach((bytes, i) => {
         const position = delivery.first + i;
@@ -94,7 +97,7 @@ class Chaos {
   readonly #random: SeededRandom;
   readonly #followers: Map<MemberId, Follower> = new Map();
   readonly ended: Ended[] = [];
-  /** Calls in progress, with the life of the process that they were made in. */
+  /** Calls in progress, each with the incarnation of the process that made it. */
   readonly #open: Map<Promise<void>, { readonly alive: boolean }> = new Map();
   /** Highest acknowledged position so far. */
   #acknowledged = 0;
@@ -126,7 +129,7 @@ class Chaos {
     for (let steps = this.#random.below(30); steps > 0; steps--) await this.#cluster.step();
   }
 
-  /** Everything works again; resolves when every member has everything. */
+  /** Ends all faults; resolves when every member has the whole log. */
   async heal(): Promise<void> {
     this.#cluster.heal();
     this.#cluster.lossPercent = 0;
@@ -134,7 +137,7 @@ class Chaos {
     await this.#cluster.until(() => [...this.#open.values()].every(({ alive }) => !alive));
     // A candidate of Multi-Paxos may need a snapshot before it leads.
     for (let round = 0; round < 200 && this.#cluster.leader() === undefined; round++) await this.#installAll();
-    // Not any member: one that lacks a snapshot knows no tail yet.
+    // Ask the leader: a member that lacks a snapshot knows no tail yet.
     const last = await this.#cluster.until(this.#cluster.node(await this.#cluster.untilLeader()).log.tail());
     for (let round = 0; round < 200; round++) {
       await this.#installAll();
@@ -144,7 +147,7 @@ class Chaos {
     throw new Error(`not all got to ${last.tail - 1}: ${applied.join()}`);
   }
 
-  /** Whoever seals: the tail is final, and the same for all. */
+  /** Checks that the tail is final and the same on all members, whichever member seals. */
   async seal(): Promise<void> {
     const logs = [...this.#cluster.nodes.values()].map(({ log }) => log);
     const sealed = logs[this.#random.below(logs.length)] as Loglet;
@@ -170,7 +173,7 @@ class Chaos {
     this.#checkOrder(positions);
   }
 
-  /** What one life of a member appended stands in the order of the calls. */
+  /** Checks that the appends of one incarnation of a member are in the log in call order. */
   #checkOrder(positions: ReadonlyMap<string, readonly number[]>): void {
     const last = new Map<string, number>();
     for (const { caller, text } of this.ended.toSorted((a, b) => numberOf(a.text) - numberOf(b.text))) {
@@ -303,7 +306,8 @@ describe.each(bothEngines)("%s", (engine) => {
       repeatPercent: random.below(30),
       latePercent: 1 + random.below(20),
       delayMsMax: 1 + random.below(20),
-      // Sooner than the late ones, so that senders turn to a leader again and again within its term.
+      // The deadline is shorter than the delay of late frames, so that senders begin several streams to a leader within
+      // its term.
       settings: { appendDeadlineTicks: 6 + random.below(20), forwardWindow: 1 + random.below(8) },
     });
     const chaos = new Chaos(cluster, random);

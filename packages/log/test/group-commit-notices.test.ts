@@ -1,4 +1,4 @@
-/** Words of a commit position that wait for the end of the turn's work: which leave, when, and which never need to. */
+/** Commit notices wait for the end of the turn's work. Tests which are sent, when, and which are dropped. */
 import {
   type Entry,
   type Envelope,
@@ -172,7 +172,7 @@ describe("an acknowledgement that says what was said already", () => {
   test("is left out where one that says more leaves before", () => {
     const answers = new RepeatedAnswers(raftAdapter);
     answers.holds(accepted(two, 5));
-    // Of a message whose entries are on their way to the disk.
+    // The answer to a message whose entries are still being written.
     expect(answers.holds(accepted(two, 4))).toBe(true);
     expect(answers.holds(accepted(two, 6))).toBe(false);
     expect(answers.take()).toBeUndefined();

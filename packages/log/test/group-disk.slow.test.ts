@@ -1,4 +1,6 @@
-/** A consensus group on a disk that is full, or broken, or whose oldest segment is kept by a group that writes little. */
+/**
+ * A consensus group on a disk that is full, or broken, or whose oldest segment is kept by a group that writes little.
+ */
 import { lsn } from "@quipu/core";
 import { describe, expect, test } from "vitest";
 import { bothEngines, bytesOf, Reading, TestCluster } from "./group-harness.ts";
@@ -40,13 +42,13 @@ describe.each(bothEngines)("%s:", (engine) => {
     const { log } = cluster.node(leader);
     for (let i = 0; i < 30; i++) await cluster.until(log.append([large()]));
     await cluster.until(() => cluster.group(full).inspect().delivered >= 30);
-    // As much as it has by now, not a byte more.
+    // Limit the disk to little more than the space that the log uses by then.
     await cluster.forMs(1000);
     disk.capacityBytes = wal.sizeBytes + 512 * 1024;
     for (let i = 0; i < 60; i++) {
       await cluster.until(log.append([large()]));
       if (i % 10 !== 9) continue;
-      // Every member says what it has; the one with the full disk only what it could keep.
+      // Every member reports its state; the one with the full disk only as far as it could store the log.
       await cluster.forMs(500);
       for (const node of cluster.nodes.values()) {
         const position = cluster.group(node.member).inspect().delivered;

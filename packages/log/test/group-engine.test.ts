@@ -1,4 +1,6 @@
-/** The engines of a node as a whole: groups that come and go, their clock, a damaged disk, a reader that is broken. */
+/**
+ * The engines of a node as a whole: creating and discarding groups, their clock, a damaged disk, a reader that throws.
+ */
 import { type Entry, bootstrapConfiguration, type LogIndex, type MemberId, term } from "@quipu/consensus";
 import { lsn } from "@quipu/core";
 import { encodeGroupState } from "@quipu/protocol";

@@ -1,10 +1,10 @@
-/** Each deliberate bug of the consensus groups shows in the smallest scenario that it breaks: none is without effect. */
+/** Shows that each failpoint of the consensus groups has an effect, in the smallest scenario that it breaks. */
 import { lsn } from "@quipu/core";
 import { describe, expect, test } from "vitest";
 import type { GroupFailpoint } from "../src/mod.ts";
 import { bothEngines, bytesOf, type ClusterOptions, Reading, TestCluster } from "./group-harness.ts";
 
-/** What the scenario shows, without and with the bug. */
+/** Returns the scenario's result without and with the bug. */
 async function both<Shown>(
   failpoint: GroupFailpoint,
   scenario: (cluster: TestCluster) => Promise<Shown>,
@@ -76,7 +76,7 @@ describe.each(bothEngines)("%s:", (engine) => {
         await cluster.forMs(100);
         const { term } = cluster.group(member).inspect();
         cluster.isolate(member);
-        // Raft's core knows that entries of a term cannot be there before the term.
+        // Raft's core detects entries of a later term than its stored one.
         return cluster.restart(member).then(
           () => cluster.group(member).inspect().term === term,
           (error: Error) => error.name !== "InvariantViolation",
@@ -113,7 +113,7 @@ describe.each(bothEngines)("%s:", (engine) => {
   });
 });
 
-// A core of Multi-Paxos commits nothing behind a seal, whatever it accepts there.
+// A Multi-Paxos core commits nothing after a seal, whatever it accepts there.
 test("reader-passes-seal, once the core takes something behind the seal", async () => {
   const scenario = async (cluster: TestCluster): Promise<readonly string[]> => {
     const leader = await cluster.untilLeader();

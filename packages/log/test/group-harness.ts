@@ -1,6 +1,6 @@
 /**
- * A cluster of consensus groups in one process: virtual time, a network that delays, loses, repeats and reorders, a simulated
- * disk for each member. One seed, one course of events.
+ * A cluster of consensus groups in one process: virtual time, a network that delays, loses, repeats and reorders, a
+ * simulated disk for each member. A seed determines the whole run.
  */
 import {
   type LogIndex,
@@ -30,18 +30,18 @@ import {
 
 export interface ClusterOptions {
   readonly seed?: number;
-  /** Of 100 frames. */
+  /** The percentage of frames that are lost. */
   readonly lossPercent?: number;
   readonly repeatPercent?: number;
   readonly delayMsMax?: number;
-  /** Of 100 frames, those that arrive when nobody expects them any more: up to 4 s late. */
+  /** The percentage of frames that arrive very late: by up to 4 s. */
   readonly latePercent?: number;
   readonly settings?: Partial<GroupSettings>;
   readonly core?: Partial<RaftSettings>;
   readonly failpoint?: GroupFailpoint;
   readonly coreFailpoint?: RaftFailpoint;
   readonly multiPaxosFailpoint?: MultiPaxosFailpoint;
-  /** Of the first group; Raft, if absent. */
+  /** The engine of the first group. Default: Raft. */
   readonly engine?: GroupEngine;
   /** Initial members, by node number. */
   readonly initialMembers?: readonly number[];
@@ -65,7 +65,7 @@ export interface ClusterNode {
   disk: SimulatedDisk;
 }
 
-/** What both cores are held to. */
+/** The engines for tests that both cores must pass. */
 export const bothEngines: readonly GroupEngine[] = ["raft", "multi-paxos"];
 
 export function engineOf(engines: GroupEngines, engine: GroupEngine): LogletEngine {
@@ -89,7 +89,7 @@ export class TestCluster {
   nowMs = 0;
   /** Numbers of groups that were given out. */
   planned = 1;
-  /** Bootstrap voters of the groups that are prepared; those of the first, if absent. */
+  /** The initial voters of groups that are prepared. Default: those of the first group. */
   plannedMembers: readonly MemberId[] | undefined;
   /** Groups that a member has removed from its disk, as "member/group". */
   readonly #forgotten: Set<string> = new Set();
@@ -123,7 +123,7 @@ export class TestCluster {
     return group;
   }
 
-  /** Starts a member on what its disk holds; a new one makes its group. */
+  /** Starts a member from its disk; a new one creates its group. */
   async start(member: MemberId, bootstrap: "found" | "join" = "found"): Promise<ClusterNode> {
     const incarnation = { alive: true };
     const disk =
@@ -177,7 +177,7 @@ export class TestCluster {
     return node;
   }
 
-  /** Opens, on a member that runs, a group that it keeps a part of. */
+  /** Opens a group on a running member that has a replica of it. */
   async openGroup(member: MemberId, engine: GroupEngine, parameters: string): Promise<Loglet> {
     const loglet = await this.until(engineOf(this.node(member).engines, engine).open(parameters));
     invariant(loglet !== undefined, `member ${member} keeps no part of ${parameters}`);
@@ -198,7 +198,7 @@ export class TestCluster {
     return this.start(member);
   }
 
-  /** Nothing passes between these and the rest. */
+  /** Cuts all links between these members and the rest. */
   isolate(...members: readonly MemberId[]): void {
     for (const one of members) {
       for (const other of this.#handlers.keys()) {
@@ -284,7 +284,7 @@ export class TestCluster {
     await new Promise((resolve) => setImmediate(resolve));
   }
 
-  /** Time passes by itself from here on, for tests that know of no clock. */
+  /** Lets time pass by itself from here on, for tests that do not control a clock. */
   pump(): void {
     this.#isPumping = true;
     const go = async (): Promise<void> => {
@@ -335,7 +335,7 @@ export class TestCluster {
 
 export const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
 
-/** What one reader of a log was given, by position. */
+/** The records that one reader of a log received, by position. */
 export class Reading {
   readonly texts: Map<number, string> = new Map();
   readonly gaps: number[] = [];

@@ -1,6 +1,6 @@
 /**
- * The journal of a Multi-Paxos group: whatever is accepted, in whatever order, merged, refused, cut by crashes: what the
- * disk comes to is what the core had persisted. It begins later when it can.
+ * The journal of a Multi-Paxos group. The disk ends up with what the core persisted, in whatever order slots are
+ * accepted, and however writes are merged, refused or cut by crashes. The journal is trimmed when possible.
  */
 import {
   type Configuration,
@@ -33,7 +33,7 @@ const startAt = (index: number): LogStart => ({
 });
 const nothingPromised: HardState = { term: term(0), vote: undefined };
 
-/** What a group has: ballots by slot, above the start. */
+/** The content of a group: ballots by slot, above the start. */
 interface Picture {
   readonly promised: number;
   readonly start: number;
@@ -43,7 +43,7 @@ interface Picture {
 const above = (slots: ReadonlyMap<number, number>, start: number): [number, number][] =>
   [...slots].filter(([slot]) => slot > start).sort(([left], [right]) => left - right);
 
-/** A group on disk, by the words of GroupWrite. */
+/** A model of a group on disk, following the specification of GroupWrite. */
 class Disk {
   hardState: Uint8Array = encodeGroupState({ engine: "multi-paxos", hardState: nothingPromised, start: startAt(0) });
   first = 1;
@@ -66,7 +66,7 @@ class Disk {
     const { write, done } = this.pending ?? {};
     this.pending = undefined;
     if (write === undefined) return;
-    // A full disk takes what holds no record.
+    // A full disk accepts writes without records.
     const isRefused = code !== undefined && write.records !== undefined;
     if (!isRefused) this.#apply(write);
     done?.(isRefused ? new QuipuError(code, "full") : undefined);
@@ -217,7 +217,7 @@ class Source {
       case "restart":
         this.#begin(this.#start + action.ahead);
         return { restart: startAt(this.#start), append: this.entries };
-      // A core with a bug, which must be seen: it says nothing of what it holds above.
+      // A bug in the core that the test must detect: it does not repeat the slots that it holds above the snapshot.
       case "forget":
         this.#begin(this.#start + action.ahead);
         this.#slots.clear();
@@ -320,7 +320,7 @@ class Member {
   onDurable: (token: number) => void = () => undefined;
 }
 
-/** The log may begin later than it should by now: what makes room on a full disk goes first. */
+/** The log may be trimmed further than expected, because on a full disk trims overtake other writes. */
 function expectPicture(found: Picture, expected: Picture | undefined): void {
   invariant(expected !== undefined, "a token that nobody gave out");
   expect(found.start).toBeGreaterThanOrEqual(expected.start);
@@ -427,7 +427,7 @@ describe("a member that was switched off", () => {
       cluster.isolate(member);
       const { committed, term: now, role } = cluster.group(member).inspect();
       expect({ now, role }).toEqual({ now: promised, role: "follower" });
-      // What came since the last note is not known to be chosen.
+      // Slots after the last saved chosen position are not known to be chosen.
       expect(committed).toBeGreaterThanOrEqual(12);
       await cluster.until(() => cluster.group(member).inspect().delivered === committed);
     }

@@ -1,9 +1,9 @@
-/** Who belongs to a group: joining, taking the place of a lost disk, promotion, changes by hand. */
+/** Membership of a group: joining, replacing a member that lost its disk, promotion, manual changes. */
 import { type MemberId, memberOf } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
 import { bytesOf, Reading, TestCluster } from "./group-harness.ts";
 
-/** None while the configuration is joint. */
+/** Returns the voters, or none while the configuration is joint. */
 function votersOf(cluster: TestCluster, member: MemberId): readonly MemberId[] {
   const { voters, outgoing } = cluster.group(member).inspect().configuration;
   return outgoing.length === 0 ? voters : [];
@@ -35,7 +35,7 @@ describe("the keeper", () => {
       for (const member of cluster.nodes.keys()) sizes.add(cluster.group(member).inspect().configuration.voters.length);
       return votersOf(cluster, fourth).length === 5;
     });
-    // Both at once: never four.
+    // Both are promoted at once, so there are never four voters.
     expect(sizes.has(4)).toBe(false);
     await cluster.start(memberOf(6, 0), "join");
     await cluster.start(memberOf(7, 0), "join");
@@ -77,7 +77,7 @@ describe("the keeper", () => {
     await cluster.until(() => cluster.group(leader).inspect().configuration.learners.includes(fourth));
     const lost = cluster.follower();
     cluster.crash(lost);
-    // Long enough to fall asleep; the voter may still come back.
+    // Long enough to quiesce; the voter may still come back.
     await cluster.forMs(15_000);
     expect(votersOf(cluster, leader)).toContain(lost);
     await cluster.forMs(10_000);
@@ -138,7 +138,7 @@ describe("the keeper", () => {
     for (const member of cluster.nodes.keys()) {
       await cluster.until(() => !votersOf(cluster, member).includes(lost) && votersOf(cluster, member).length === 3);
     }
-    // With the third member gone, the new one is one of the two that it takes.
+    // With the third member gone, the new one is needed for the majority of two.
     const leader = await cluster.untilLeader();
     const other = [...cluster.nodes.keys()].find((member) => member !== leader && member !== replacement);
     if (other !== undefined) cluster.crash(other);
@@ -218,6 +218,6 @@ test("every member refuses to change the members of a Multi-Paxos group", async 
   const leader = await cluster.untilLeader();
   const change = cluster.group(leader).changeMembers(cluster.initialMembers.slice(0, 2), []);
   await expect(change).rejects.toMatchObject({ code: "INVALID_CONFIGURATION", outcome: "definite" });
-  // One that was never asked keeps no part of it, and is not let in.
+  // A member that was never named has no replica, and is not admitted.
   await expect(cluster.start(memberOf(4, 0))).rejects.toThrow("keeps no part of the log");
 });

@@ -1,4 +1,4 @@
-/** What a core wants persisted reaches the disk as if each were written by itself, whatever is merged or refused. */
+/** A core's persists reach the disk as if each were written by itself, even if they are merged or refused. */
 import {
   type Configuration,
   type Entry,
@@ -35,7 +35,7 @@ interface Picture {
   readonly terms: readonly (number | undefined)[];
 }
 
-/** The log may begin later than it should by now: what makes room on a full disk goes first. */
+/** The log may be trimmed further than expected, because on a full disk trims overtake other writes. */
 function expectPicture({ term: itsTerm, start, terms }: Picture, expected: Picture | undefined): void {
   invariant(expected !== undefined, "a token that nobody gave out");
   expect(start).toBeGreaterThanOrEqual(expected.start);
@@ -45,7 +45,7 @@ function expectPicture({ term: itsTerm, start, terms }: Picture, expected: Pictu
   });
 }
 
-/** A group on disk, by the words of GroupWrite. */
+/** A model of a group on disk, following the specification of GroupWrite. */
 class Model {
   hardState: Uint8Array = encodeGroupState({
     engine: "raft",
@@ -104,7 +104,7 @@ class Disk {
     const { write, done } = this.pending ?? {};
     this.pending = undefined;
     if (write === undefined) return;
-    // A full disk takes what holds no record.
+    // A full disk accepts writes without records.
     const isRefused = code !== undefined && write.records !== undefined;
     if (!isRefused) this.model.apply(write);
     done?.(isRefused ? new QuipuError(code, "full") : undefined);
@@ -214,7 +214,7 @@ class Source {
     }
   }
 
-  /** What is on its way to the disk says nothing of the entries that stand above `index` from here on. */
+  /** Writes in flight say nothing about the entries that replace those above `index`. */
   #replaced(index: number): void {
     this.durable = Math.min(this.durable, index);
     for (const [token, end] of this.#ends) this.#ends.set(token, Math.min(end, index));

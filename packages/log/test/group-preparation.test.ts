@@ -1,4 +1,7 @@
-/** Groups that are made while the cluster runs: announced, elected, opened, dropped again; members that were not there. */
+/**
+ * Groups that are created while the cluster runs: announcement, election, opening, dropping, and members that were
+ * absent.
+ */
 import { memberOf, type MemberId } from "@quipu/consensus";
 import type { GroupEngine } from "@quipu/protocol";
 import { describe, expect, test } from "vitest";

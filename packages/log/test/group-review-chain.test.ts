@@ -1,4 +1,7 @@
-/** The chain: what one node needs no more stays for the others where several keep a segment; damaged bytes. */
+/**
+ * The chain: a segment with several members stays for the others when one node no longer needs it. Also tests damaged
+ * bytes.
+ */
 import { emptyConfiguration } from "@quipu/consensus";
 import { lsn } from "@quipu/core";
 import { expect, test } from "vitest";

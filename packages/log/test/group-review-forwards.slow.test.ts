@@ -1,4 +1,4 @@
-/** Forwards that are very late: of an earlier life, or of a stream that its sender has given up. */
+/** Very late forwards: from an earlier incarnation, or from a stream that its sender has abandoned. */
 import type { MemberId } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import type { GroupEngine, PeerMessage } from "@quipu/protocol";

@@ -1,4 +1,4 @@
-/** What a peer sends is no reason to end: not even more than this node's write-ahead log takes at once. */
+/** No message from a peer ends the process, not even one that is too large for this node's write-ahead log. */
 import type { Entry, LogIndex, MemberId, PaxosMessage, RaftMessage, Term } from "@quipu/consensus";
 import type { GroupEngine, PeerMessage } from "@quipu/protocol";
 import { describe, expect, test } from "vitest";
@@ -65,7 +65,7 @@ function appendEntries(now: Term, last: LogIndex, lastTerm: Term, entries: reado
   return { type: "appendEntries", term: now, ...before, entries, commit: at(0), barrier: 0 };
 }
 
-/** Of a leader that found an empty group. */
+/** An accept message of a leader that found an empty group. */
 function accept(now: Term, freeFrom: number, entries: readonly Entry[]): PaxosMessage {
   return { type: "accept", ballot: now, freeFrom: at(freeFrom), entries, chosen: at(0), barrier: 0 };
 }

@@ -1,4 +1,6 @@
-/** Members that others speak for, and changes that nobody is left to make. */
+/**
+ * A live member is not replaced by one that claims to be its successor, and a closed group refuses membership changes.
+ */
 import { memberOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { expect, test } from "vitest";
@@ -8,7 +10,7 @@ test("a live member is not replaced, even if another one claims to be its succes
   const cluster = await TestCluster.open({ seed: 1 });
   const leader = await cluster.untilLeader();
   await cluster.until(cluster.node(leader).log.append([bytesOf("a")]));
-  // Late words of a generation that is gone, or a second process with the number of a node that runs.
+  // Simulates late messages of an earlier generation, or a second process with the number of a running node.
   for (const member of cluster.initialMembers) await cluster.start(memberOf(member, 77), "join");
   await cluster.forMs(5000);
   for (const member of cluster.initialMembers) {

@@ -1,4 +1,6 @@
-/** A process that is always late still has a time: elections, heartbeats and deadlines go on, slowly. */
+/**
+ * Time still advances in a process whose timers are always late: elections, heartbeats and deadlines continue, slowly.
+ */
 import { expect, test } from "vitest";
 import { startTicks } from "../src/engines/group/ticks.ts";
 

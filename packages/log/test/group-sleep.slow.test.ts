@@ -1,4 +1,4 @@
-/** Groups that have nothing to do sleep together, wake for whatever is asked of them, and miss nothing. */
+/** An idle group quiesces on all members, wakes for any request, and misses nothing. */
 import { memberOf } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
 import { encodeGroupParameters } from "../src/mod.ts";
@@ -37,7 +37,7 @@ describe.each(bothEngines)("%s:", (engine) => {
     await cluster.forMs(60_000);
     expect(sleeping(cluster)).toEqual([true, true, true]);
     expect(cluster.group(cluster.follower()).inspect()).toEqual(before);
-    // Three nodes, two others each; in two ticks of 50 ms a node heartbeat, and a word about whom each hears.
+    // Three nodes with two peers each. Every two ticks of 50 ms there is a node heartbeat and a link report.
     expect(cluster.framesSent - sent).toBeLessThanOrEqual(2 * 3 * 2 * 10 * 60 + 6);
   });
 
@@ -121,7 +121,7 @@ describe.each(bothEngines)("%s:", (engine) => {
   test("no member sleeps while one lacks entries", async () => {
     const cluster = await quiescedCluster({ engine });
     const follower = cluster.follower();
-    // Its disk answers no more.
+    // Its disk stops answering.
     cluster.node(follower).wal.write = () => undefined;
     await cluster.until(cluster.node(await cluster.untilLeader()).log.append([bytesOf("x")]));
     await cluster.forMs(20_000);

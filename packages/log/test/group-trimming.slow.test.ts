@@ -1,4 +1,4 @@
-/** When a group's log begins later, and how a member gets over what is gone; restarts of its members. */
+/** Trimming of a group's log, members that need trimmed entries, and restarts of members. */
 import { type MemberId } from "@quipu/consensus";
 import { lsn } from "@quipu/core";
 import { describe, expect, test } from "vitest";
@@ -27,7 +27,7 @@ describe.each(bothEngines)("%s:", (engine) => {
     expect([a, b, c].map((member) => startOf(cluster, member))).toEqual([0, 0, 0]);
     await cluster.until(cluster.node(b).log.trim(lsn(7)));
     await cluster.forMs(2000);
-    // c said nothing: its own snapshots do not reach there.
+    // c has not trimmed, because its own snapshots do not reach that far.
     expect([a, b, c].map((member) => startOf(cluster, member))).toEqual([7, 7, 0]);
     await cluster.until(cluster.node(c).log.trim(lsn(12)));
     await cluster.forMs(2000);
@@ -129,7 +129,7 @@ describe.each(bothEngines)("%s:", (engine) => {
     expect(reading.gaps).toEqual([position]);
     await cluster.until(() => reading.texts.has(last));
     expect([...reading.texts.keys()].filter((at) => at > position)).toEqual([last]);
-    // Again, and late: the log reaches there already.
+    // A late, repeated installation: the log already reaches that position.
     await cluster.until(replication?.installed(start as Uint8Array) as Promise<void>);
     expect(reading.gaps.length).toBe(1);
 

@@ -1,4 +1,6 @@
-/** Readers of the local engine below the in-memory window: out of the segment files, then live. */
+/**
+ * Readers of the local engine that start below the in-memory window: they read the segment files, then continue live.
+ */
 import { lsn } from "@quipu/core";
 import { expect, test } from "vitest";
 import { localEngine, type Loglet, type WriteAheadLogLimits } from "../src/mod.ts";

@@ -1,4 +1,4 @@
-/** Both metadata stores: compare-and-set; the file one also crashes, full disks and damage. */
+/** Compare-and-set on both metadata stores; crashes, full disks and damage for the file store. */
 import { describe, expect, test } from "vitest";
 import { fileMetadataStore, memoryMetadataStore, type MetadataStore } from "../src/mod.ts";
 import { makeDisk } from "./wal-harness.ts";
@@ -92,7 +92,7 @@ describe("metadata store: file, on a disk that fails", () => {
     expect(await store.get("key")).toEqual({ version: 1, value: bytes("old") });
     disk.fault = ({ type }) => (type === "sync" ? { type: "error", code: "EIO" } : undefined);
     await expect(store.compareAndSet("key", 1, bytes("new"))).rejects.toMatchObject({ code: "DISK_FAILED" });
-    expect(fatal).toHaveLength(1); // The owner is told: without the store a sealed log has no successor.
+    expect(fatal).toHaveLength(1); // `onFatal` is called, because without the store a sealed log gets no successor.
     disk.fault = undefined;
     await expect(store.get("key")).rejects.toMatchObject({ code: "DISK_FAILED" });
     expect(await (await fileMetadataStore(disk.crash(), ".")).get("key")).toEqual({ version: 1, value: bytes("old") });

@@ -15,7 +15,7 @@ import { nextMembers } from "../src/engines/group/next-members.ts";
 const members = Array.from({ length: 9 }, (_, i) => memberOf(i + 1, 0));
 const lagMax = 10;
 
-/** As the leader sees it: all members but those in `behind` have the whole log. */
+/** Returns the leader's view, in which all members except those in `behind` have the whole log. */
 function viewOf(leader: MemberId, configuration: Configuration, behind: readonly MemberId[]): CoreView {
   const index = (value: number): LogIndex => value as LogIndex;
   const { voters, learners } = configuration;
@@ -71,7 +71,7 @@ test("every move ends with the wanted voters, with as many that have all data at
           leader = step.to;
           continue;
         }
-        // No leader is taken out while it leads.
+        // A leader is never removed while it leads.
         expect(step.voters).toContain(leader);
         expect(step.voters.length).toBeGreaterThanOrEqual(least);
         configuration = bootstrapConfiguration(step.voters, step.learners);
@@ -89,7 +89,7 @@ test("a voter that is down never gets a vote that the others need", () => {
   const placement = { voters: 1, stays: (member: MemberId) => member === first, hasState: () => true };
   const next = (mayGo: readonly MemberId[], behind: readonly MemberId[]): unknown =>
     nextMembers(viewOf(first, configuration, behind), { ...placement, mayGo: (each) => mayGo.includes(each) }, lagMax);
-  // The second one is down, and not known to be gone yet: with the first one alone it would have to agree.
+  // The second voter is down but not yet known to be gone. Without the third, every majority would need it.
   expect(next([third], [second])).toBeUndefined();
   expect(next([second, third], [second])).toEqual({ type: "change", voters: [first, third], learners: [] });
   expect(next([third], [fourth])).toEqual({ type: "change", voters: [first, second], learners: [] });

@@ -1,4 +1,7 @@
-/** Frames in and out of one member: what is not sound, of this cluster and for this member is thrown away and counted. */
+/**
+ * Frames that one member sends and receives. Those that are damaged, from another cluster or for another member are
+ * dropped and counted.
+ */
 import { crc32 } from "node:zlib";
 import { logIndex, memberId } from "@quipu/consensus";
 import type { Network } from "@quipu/core";
@@ -6,7 +9,7 @@ import { decodePeerFrame, encodePeerFrame, type PeerMessage } from "@quipu/proto
 import { describe, expect, test } from "vitest";
 import { openPeerHub } from "../src/mod.ts";
 
-/** Of a frame: where its type stands. */
+/** The offset of the message type in a frame. */
 const typeAt = 26;
 
 const message: PeerMessage = { type: "checkpointed", group: 1, upTo: logIndex(5) };
@@ -70,7 +73,7 @@ describe("where two members cannot hear each other", () => {
 
   test("a third that reaches both is given what one says to the other, as long as that lasts", () => {
     const { hub, sent, arrive } = makeHub();
-    /** Also directly: it may be a matter of a moment. */
+    /** Frames are also sent directly, because the outage may be brief. */
     const wayTo = (to: number): number | undefined => {
       sent.length = 0;
       hub.send(memberId(to), message);
@@ -142,7 +145,7 @@ describe("where two members cannot hear each other", () => {
     arrive(2, frame(9, 3, 1));
     arrive(2, links(2, [1, 3], [1, 3]));
     arrive(2, frame(9, 3, 1));
-    // Who hears whom is never told by a third.
+    // Link reports are never accepted through a relay.
     arrive(2, links(3, [], []));
     expect(got).toEqual([3]);
     expect(hub.statistics().otherSender).toBe(2);

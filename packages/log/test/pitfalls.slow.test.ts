@@ -1,6 +1,6 @@
 /**
- * Mistakes that other implementations made, one test each, named by the case (research list P2, P12–P15, as far as they
- * concern the files of a log and the engine on them). P3–P11 are in the consensus package, the rest in counters and cluster.
+ * Known bugs of other implementations, one test each, as far as they concern the files of a log and the engine on them.
+ * Bugs of consensus cores are tested in the consensus package.
  */
 import type { MemberId } from "@quipu/consensus";
 import { type Lsn, lsn } from "@quipu/core";
@@ -19,7 +19,7 @@ const crashes = ["none", "all", "random"] as const;
 const numbers = (records: readonly Uint8Array[]): readonly number[] =>
   records.map((bytes) => new DataView(bytes.buffer, bytes.byteOffset).getUint32(0, true));
 
-/** Runs `work` until the power fails before operation `crashAt`; returns what the machine finds. */
+/** Runs `work` until the power fails before operation `crashAt`; returns the disk after the crash. */
 async function crashBefore(
   crashAt: number,
   disk: SimulatedDisk,
@@ -40,9 +40,12 @@ async function crashBefore(
   return after ?? disk.crash(keeps);
 }
 
-/** The upkeep of a log: a busy group that is trimmed, a quiet one that is written again at the head, snapshots. */
+/**
+ * The maintenance of a log: a busy group that is trimmed, a quiet one that is rewritten into the newest segment, and
+ * snapshots.
+ */
 class Upkeep {
-  /** What was acknowledged, and what would be there if the write in progress were. */
+  /** The acknowledged groups; `inProgress` has their state if the write in progress succeeds. */
   readonly settled: Map<number, ModelGroup> = new Map();
   readonly inProgress: Map<number, ModelGroup> = new Map();
   rewrites = 0;
@@ -94,7 +97,7 @@ describe("P2 etcd 14685 (defragmentation), 17780 (compaction): upkeep that a cra
       const whole = makeDisk();
       const upkeep = new Upkeep();
       await upkeep.run(whole);
-      // All of it has happened: the oldest files are gone, the quiet group stands in a newer one.
+      // All maintenance has run: the oldest files are gone, and the quiet group is in a newer one.
       expect(upkeep.rewrites).toBeGreaterThan(0);
       expect(whole.paths()).not.toContain(first);
       for (const crashAt of sweep(1, whole.operations)) {
@@ -104,7 +107,7 @@ describe("P2 etcd 14685 (defragmentation), 17780 (compaction): upkeep that a cra
           const before = settled.get(group) ?? emptyGroup;
           const found = await recoveredGroup(wal, group);
           expect([before, inProgress.get(group) ?? emptyGroup]).toContainEqual(found);
-          // No position that was told to anybody goes back.
+          // No reported position goes back.
           expect(wal.firstIndex(group)).toBeGreaterThanOrEqual(before.first);
           expect(wal.nextIndex(group)).toBeGreaterThanOrEqual(before.first + before.records.length);
         }
@@ -143,7 +146,7 @@ describe("P2 etcd 14685 (defragmentation), 17780 (compaction): upkeep that a cra
         let isDone = false;
         void upkeepOf(cluster, victim, last, operations).then(() => (isDone = true));
         await cluster.until(() => isDone || !isPowered);
-        // What goes on behind an acknowledgement: the rewrite, files that are unlinked or made ready.
+        // Cover the work that follows an acknowledgement: the rewrite, and files that are removed or prepared.
         const endMs = cluster.nowMs + 2_000;
         await cluster.until(() => cluster.nowMs >= endMs || !isPowered);
         isOver = isPowered;
@@ -190,8 +193,8 @@ describe("P2 etcd 14685 (defragmentation), 17780 (compaction): upkeep that a cra
 });
 
 /**
- * Three frames of one record, and one of several sectors that begins at `from`, whose sync has not returned. `noted`: the
- * frames took so long that the log has noted the end of those before it.
+ * Writes three frames of one record, and one of several sectors that begins at `from`, whose sync has not returned. If
+ * `noted`, the log has had time to record the synced end of the earlier frames.
  */
 async function withLastFrame(noted = true): Promise<{ disk: SimulatedDisk; from: number; to: number }> {
   const whole = makeDisk();
@@ -239,7 +242,7 @@ describe("P12 CTRL (FAST'18), etcd isTornEntry: what a crash tore, and what is c
         code: "LOG_CORRUPT",
         message: expect.stringMatching(frame),
       });
-      // Not repaired either: the next start, and whoever examines it, sees the same.
+      // The damage is not repaired either, so the next start and an operator see the same bytes.
       expect(Buffer.compare(damaged.bytes(first), before)).toBe(0);
       await expect(recordsOf(damaged)).rejects.toMatchObject({ code: "LOG_CORRUPT" });
     }
@@ -255,7 +258,7 @@ describe("P12 CTRL (FAST'18), etcd isTornEntry: what a crash tore, and what is c
   });
 
   test("cut off where a checksum fails, the log would forget acknowledged records and say nothing", async () => {
-    // Of frames this young the log has no note yet, which would catch the bug too.
+    // The log has not recorded a synced end for these frames yet, which would also catch the bug.
     const { disk } = await withLastFrame(false);
     disk.flipBit(first, (1024 + 100) * 8);
     await expect(recordsOf(disk.clone())).rejects.toMatchObject({ code: "LOG_CORRUPT" });
@@ -264,7 +267,9 @@ describe("P12 CTRL (FAST'18), etcd isTornEntry: what a crash tore, and what is c
 });
 
 describe("P13 fsync failure (ATC'20): the pages are clean, the next sync succeeds, the data are gone", () => {
-  /** One record is durable, the sync of the second fails once. Returns what was acknowledged, and what a restart finds. */
+  /**
+   * One record is durable, the sync of the second fails once. Returns what was acknowledged, and what a restart finds.
+   */
   async function failedSync(
     failpoint?: LogFailpoint,
   ): Promise<{ acknowledged: number[]; found: readonly number[]; fatal: number }> {
@@ -283,7 +288,7 @@ describe("P13 fsync failure (ATC'20): the pages are clean, the next sync succeed
     const failing = write(2);
     const waiting = write(3);
     await Promise.all([failing, waiting]);
-    // The disk is fine again, says the system.
+    // The system reports that the disk works again.
     for (const number of [4, 5]) await write(number);
     return { acknowledged, found: await recordsOf(disk.crash("all")), fatal: fatal.length };
   }
@@ -329,7 +334,7 @@ describe("P13 fsync failure (ATC'20): the pages are clean, the next sync succeed
   );
 });
 
-/** What the disk was asked, in order. */
+/** Records the operations on the disk, in order. */
 function recorded(disk: SimulatedDisk): DiskOperation[] {
   const operations: DiskOperation[] = [];
   disk.fault = (operation) => {
@@ -339,17 +344,20 @@ function recorded(disk: SimulatedDisk): DiskOperation[] {
   return operations;
 }
 
-/** What most of ALICE's 60 vulnerabilities break: two unsynced writes may change places, a name may be lost or too early. */
+/**
+ * Checks the rules that most of ALICE's 60 vulnerabilities break: two unsynced writes may be reordered, and a file name
+ * may be lost or become durable too early.
+ */
 function checkOrder(operations: readonly DiskOperation[], directory: string): void {
-  /** Where in each file the unsynced write is. */
+  /** The position of the unsynced write in each file. */
   const unsynced = new Map<string, number>();
   let renamed = false;
   for (const { type, path, position, number } of operations) {
     const where = `${type} of ${path}, operation ${number}`;
-    // What is opened by a name that a crash may lose must not get anything that counts.
+    // A file must not get important data while a crash could lose its name.
     if (type === "open") expect(renamed, `${where}: the directory is not synced`).toBe(false);
     else if (type === "write") {
-      // The note of the synced end may be written again in its place: two writes of one sector cannot change places.
+      // The synced end may be overwritten in place: two writes of one sector cannot be reordered.
       const isSamePlace = path === `${directory}/wal-synced` && unsynced.get(path) === position;
       expect(unsynced.has(path) && !isSamePlace, `${where}: another one before it is not synced`).toBe(false);
       unsynced.set(path, position);
@@ -430,8 +438,8 @@ describe("P14 ALICE (OSDI'14), etcd 6378: names that are not durable, writes tha
 
 describe("P15 no lease: a leader that was paused, or whose clock stands still or jumps, does not answer from the past", () => {
   /**
-   * The leader does not run, then runs again; its timers have told it as much of the pause as `clockSees` when it is asked
-   * for a tail. Meanwhile others have acknowledged a record.
+   * Suspends and resumes the leader, then asks it for a tail. By then its timers have seen as much of the pause as
+   * `clockSees` says. Meanwhile the others have acknowledged a record.
    */
   async function tailAfterPause(
     clockSees: "nothing" | "all of it at once",
@@ -447,7 +455,7 @@ describe("P15 no lease: a leader that was paused, or whose clock stands still or
     const schedule = cluster.schedule.bind(cluster);
     cluster.schedule = (delayMs, of, action) =>
       schedule(delayMs, of, () => (isPaused && of === incarnation ? void held.push(action) : action()));
-    // Timers set before the pause run once more, then nothing of it does.
+    // Timers set before the pause run once more; after that the leader does nothing.
     await cluster.forMs(100);
     cluster.isolate(paused);
     const follows = (): MemberId | undefined => (cluster.leader() === paused ? undefined : cluster.leader());

@@ -1,4 +1,4 @@
-/** A full disk while the next segment is prepared: whenever room is made, one preparation at a time. */
+/** A full disk while the next segment is prepared: only one preparation runs at a time, whenever space is freed. */
 import { SeededRandom } from "@quipu/core";
 import { SimulatedDisk } from "@quipu/simulator";
 import { expect, test } from "vitest";

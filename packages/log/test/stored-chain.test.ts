@@ -1,4 +1,4 @@
-/** Bootstrap the chain of a log: the first loglet is discarded only if the chain does not name it. */
+/** Bootstrapping the chain of a log: the first loglet is discarded only if the chain does not name it. */
 import { lsn } from "@quipu/core";
 import { expect, test } from "vitest";
 import { encodeChain, bootstrappedChain } from "../src/virtual-log/chain.ts";

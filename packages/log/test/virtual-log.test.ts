@@ -86,7 +86,7 @@ describe("reconfigure", () => {
       appends.push(log.append([record(`${i}`)]));
       if (i % 20 === 10) switches.push(log.reconfigure(i % 40 === 10 ? "other" : "memory"));
       if (i % 3 === 0) await Promise.resolve();
-      // Of two at once one would follow the other.
+      // Of two concurrent switches, one would only adopt the result of the other.
       if (i % 20 === 9) await switches.at(-1);
     }
     const positions = (await Promise.all(appends)).map(({ first }) => first as number);
@@ -143,7 +143,7 @@ describe("reconfigure", () => {
   });
 });
 
-/** What a sealer does before it dies. */
+/** Does the work of a node that seals the segment and then dies. */
 async function sealFirstSegment(setup: Setup, log: VirtualLog): Promise<void> {
   const loglet = await setup.engines["memory"]?.open(log.chain().segments[0]?.parameters ?? "");
   await loglet?.seal();
@@ -189,7 +189,7 @@ describe("a sealer that dies", () => {
       await dying.append([record("a")]);
       await expect(dying.reconfigure("other")).rejects.toThrow(dies);
       if (step === "announced") {
-        // Nothing is sealed yet: a watchdog carries on, or an operator's next switch.
+        // Nothing is sealed yet: a watchdog or an operator's next switch continues it.
         expect(await other.append([record("b")])).toEqual({ first: 2, last: 2 });
         await (isSwitched ? other.reconfigure("memory") : other.finishSealedChain());
         const engines = other.chain().segments.map(({ engine }) => engine);
@@ -264,7 +264,7 @@ test("a segment that is followed already is not followed by what was meant for i
   const log = await memorySetup().open();
   const [first] = log.chain().segments;
   const asked = log.reconfigure("other");
-  // As somebody who looked at the chain a moment ago.
+  // Acts like a node that read the chain a moment ago.
   await settle();
   await log.reconfigure("memory", undefined, first);
   await asked;
@@ -349,7 +349,7 @@ describe("failures", () => {
             : setup.metadata.compareAndSet(...change),
       },
     });
-    // The switch is announced, and that is all.
+    // The switch gets no further than its announcement.
     changesLeft = 1;
     await expect(log.reconfigure("other")).rejects.toThrow("down");
     await expect(log.append([record("a")])).rejects.toMatchObject({ code: "LOG_SEALED" });
@@ -458,7 +458,7 @@ describe("replication", () => {
     await log.reconfigure("other");
     expect(log.chain().segments.at(-1)?.base).toBe(4);
     expect(words(5)).toEqual(Uint8Array.of(2));
-    // Between two segments the later one speaks; further down, the one that holds the position.
+    // Between two segments the later one answers; below that, the one that holds the position.
     expect(words(3)).toEqual(Uint8Array.of(0));
     expect(words(2)).toEqual(Uint8Array.of(2));
     const [first, , last] = log.chain().segments;
@@ -466,10 +466,10 @@ describe("replication", () => {
     await log.replication?.()?.installed(encodeLogWords(told));
     expect(replicated.asked).toEqual(["installed 7"]);
     await expect(log.replication?.()?.installed(Uint8Array.of(7))).rejects.toMatchObject({ code: "LOG_CORRUPT" });
-    // A state that outlived its segment: what comes next needs to be told nothing.
+    // A state whose segment was dropped: the next segment needs no information.
     await log.replication?.()?.installed(encodeLogWords({ ...told, parameters: "nine" }));
     expect(replicated.asked).toEqual(["installed 7"]);
-    // Both of its loglets say it: that of the first segment counts only while somebody still reads there.
+    // Both loglets ask for a snapshot. The first segment's request counts only while a reader is still there.
     replicated.need(1);
     expect(needed).toEqual([[2, 4]]);
     log.read(lsn(2), () => undefined);

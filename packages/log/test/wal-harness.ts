@@ -16,8 +16,8 @@ export function makeDisk(seed = 1): SimulatedDisk {
 }
 
 /**
- * Runs `work` on `disk` and returns the disk as it was when `path` was synced for the last time, before that took effect:
- * what was written last is in the page cache, and the log has told nobody of it, nor noted it as synced.
+ * Runs `work` on `disk` and returns the disk as it was just before the last sync of `path` took effect. The last write
+ * is in the page cache, and the log has neither acknowledged it nor recorded it as synced.
  */
 export async function beforeLastSync(
   disk: SimulatedDisk,
@@ -37,7 +37,7 @@ export async function beforeLastSync(
 
 export interface OpenedLog {
   readonly wal: WriteAheadLog;
-  /** What onFatal was called with. */
+  /** The errors with which onFatal was called. */
   readonly fatal: unknown[];
 }
 
@@ -70,7 +70,7 @@ export const testClock = {
     this.timers.add(callback);
     return () => this.timers.delete(callback);
   },
-  /** All timers, as if their time had come. */
+  /** Fires all timers, as if they were due. */
   fire(): void {
     const due = [...this.timers];
     this.timers.clear();
@@ -103,7 +103,7 @@ export async function readAll(wal: WriteAheadLog, group: number): Promise<Uint8A
   return records;
 }
 
-/** A record that says which one it is, of the given size. */
+/** Returns a record of the given size that encodes its own number. */
 export function record(number: number, bytes = 16): Uint8Array {
   const record = new Uint8Array(bytes);
   new DataView(record.buffer).setUint32(0, number, true);

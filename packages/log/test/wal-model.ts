@@ -1,4 +1,7 @@
-/** What a write-ahead log should hold: groups after every queued write, and random writes that fit them. */
+/**
+ * A model of the write-ahead log: the expected groups after every queued write, and random writes that are valid for
+ * them.
+ */
 import type { Random } from "@quipu/core";
 import type { GroupWrite, WriteAheadLog } from "../src/mod.ts";
 import { record } from "./wal-harness.ts";
@@ -12,11 +15,11 @@ export interface ModelRecord {
 export interface ModelGroup {
   readonly hardState: number | undefined;
   readonly first: number;
-  /** Of index `first` and those that follow. */
+  /** The records from index `first` on. */
   readonly records: readonly ModelRecord[];
 }
 
-/** One queued write; "remove" is the group's end. */
+/** One queued write; "remove" removes the group. */
 export interface ModelWrite {
   readonly group: number;
   readonly hardState?: number;
@@ -58,7 +61,7 @@ export function randomRecords(random: Random, countMax: number, bytesMax: number
   }));
 }
 
-/** Any write that the group, as it would be when this one's turn comes, allows. */
+/** Returns a random write that is valid for the group's state after the writes queued before it. */
 export function randomWrite(random: Random, number: number, group: ModelGroup, bytesMax: number): ModelWrite {
   const records = randomRecords(random, 3, bytesMax);
   if (random.chance(1, 60)) return { group: number, remove: true, records: [] };
@@ -75,7 +78,7 @@ export function randomWrite(random: Random, number: number, group: ModelGroup, b
   return write;
 }
 
-/** What `write` asks of the log. */
+/** Converts a write of the model to a write of the log. */
 export function groupWrite(write: ModelWrite): GroupWrite {
   const { hardState, restartAt, trimUpTo, truncateFrom, records } = write;
   return {
@@ -94,7 +97,7 @@ export function queue(wal: WriteAheadLog, write: ModelWrite, done: (error: unkno
   else wal.write(write.group, groupWrite(write), done);
 }
 
-/** Nothing but a trim, of durable records. */
+/** True if the write is only a trim of durable records. */
 export function isTrim(wal: WriteAheadLog, write: ModelWrite): boolean {
   const { group, hardState, restartAt, trimUpTo, truncateFrom, records } = write;
   if (hardState !== undefined || restartAt !== undefined || truncateFrom !== undefined) return false;
@@ -114,7 +117,7 @@ export async function recoveredGroup(wal: WriteAheadLog, group: number): Promise
   return { hardState: wal.hardState(group)?.[0], first, records };
 }
 
-/** By `read`, each from its own index and so through every way-point. */
+/** Reads each record separately with `read`, so that every way-point is used. */
 export async function recordsOneByOne(wal: WriteAheadLog, group: number): Promise<ModelRecord[]> {
   const records: ModelRecord[] = [];
   for (let index = wal.firstIndex(group); index < wal.nextIndex(group); index++) {

@@ -1,4 +1,7 @@
-/** Reading where a group was replaced more than once in a frame, while it is replaced, and where frames hold very many records. */
+/**
+ * Reads of records that were replaced more than once in a frame, or are replaced during the read, and of frames with
+ * very many records.
+ */
 import { describe, expect, test } from "vitest";
 import type { GroupWrite } from "../src/mod.ts";
 import { crashAndOpen, makeDisk, openLog, type OpenedLog, readAll, record, smallLimits } from "./wal-harness.ts";

@@ -1,6 +1,6 @@
 /**
- * The write-ahead log against its disk: cuts, flips, short writes, errors, lost names, crashes anywhere.
- * Nothing acknowledged is lost, no frame is half there, damage is named with file and offset.
+ * The write-ahead log under disk faults: truncation, bit flips, short writes, errors, lost file names, crashes
+ * anywhere. Nothing acknowledged is lost, no frame is applied in part, and damage is reported with file and offset.
  */
 import { SeededRandom } from "@quipu/core";
 import { effort, stride, sweep } from "@quipu/processes/testing";
@@ -25,13 +25,13 @@ const first = "wal/wal-000000000001";
 /** Few sectors in all, so that every bit can be tried. */
 const tinyLimits = { segmentBytes: 32 * 1024, frameBytesMax: 8 * 1024, hardStateBytesMax: 8, groupsMax: 4 };
 
-/** Position behind the last non-zero sector. */
+/** Returns the position after the last non-zero sector. */
 function usedBytes(disk: SimulatedDisk, path: string): number {
   const last = disk.bytes(path).findLastIndex((byte) => byte !== 0);
   return Math.ceil((last + 1) / 512) * 512;
 }
 
-/** Compares as a whole: element by element is what would take the time of these tests. */
+/** Compares the bytes as a whole: an element-wise comparison would dominate the time of these tests. */
 function expectRecord(bytes: Uint8Array, number: number): void {
   expect(Buffer.compare(bytes, record(number, bytes.length))).toBe(0);
 }
@@ -54,7 +54,7 @@ async function reopen(disk: SimulatedDisk, limits = smallLimits): Promise<Reopen
     expectRecord(bytes, number);
     return number;
   });
-  // And it goes on, durably.
+  // The log accepts new records, durably.
   await append(opened.wal, 1, [record(999)]);
   expect(opened.fatal).toEqual([]);
   await opened.wal.close();
@@ -71,7 +71,7 @@ async function logWithLastBatch(
   const from = usedBytes(disk, first);
   await append(wal, 1, [record(4, 700), record(5, 700), record(6, 300)]);
   await wal.close();
-  // As a crash leaves it that comes before anything is known of the last frame.
+  // Simulates a crash before the synced end of the last frame was recorded.
   await disk.remove("wal/wal-synced");
   return { disk, from, to: usedBytes(disk, first) };
 }
@@ -88,7 +88,7 @@ describe("the last frame", () => {
       }
       const whole = kept === (1 << sectors) - 1;
       expect(await reopen(torn, tinyLimits)).toEqual({ records: whole ? [1, 2, 3, 4, 5, 6] : [1, 2, 3] });
-      // What was torn was wiped: nothing of it shows up later.
+      // The torn frame was wiped: nothing of it shows up later.
       expect(await reopen(torn, tinyLimits)).toEqual({ records: whole ? [1, 2, 3, 4, 5, 6, 999] : [1, 2, 3, 999] });
     }
   });
@@ -101,7 +101,7 @@ describe("the last frame", () => {
       const { records, refused } = await reopen(torn, tinyLimits);
       const zeroSector = cut <= to - 512;
       if (zeroSector && (cut === from || cut >= from + 48)) expect(records).toEqual([1, 2, 3]);
-      // No disk cuts a sector, so half a header is no tear. It may also have been cut into padding.
+      // A disk writes whole sectors, so half a header is not a torn write. The cut may also have hit only padding.
       else
         expect(refused).toMatchObject({
           code: "LOG_CORRUPT",
@@ -218,7 +218,7 @@ describe("errors", () => {
         await expect(outcome).rejects.toMatchObject({ code: "DISK_FAILED", outcome: "unknown" });
       }
       disk.fault = undefined;
-      // Never again: the page cache and the disk may differ now.
+      // The log never accepts writes again: the page cache and the disk may differ now.
       await expect(append(wal, 1, [record(4)])).rejects.toMatchObject({ code: "DISK_FAILED" });
       expect(fatal).toHaveLength(1);
       const { records } = await reopen(disk.crash());
@@ -265,7 +265,7 @@ describe("errors", () => {
     for (let i = 0; i < 300; i++) await Promise.resolve();
     await appendUntilRefused();
     expect(acknowledged).toBeGreaterThan(40);
-    // Room from elsewhere is noticed after a while.
+    // Space that was freed elsewhere is noticed after a while.
     disk.capacityBytes = 20 * smallLimits.segmentBytes;
     testClock.nowMs += 10_000;
     expect(await append(wal, 1, [record(acknowledged + 1, 9000)])).toBe(acknowledged + 1);
@@ -375,6 +375,6 @@ test("a crash at any I/O, any sectors and names lost, again and again: acknowled
       disk.fault = undefined;
     }
   }
-  // Some crash left a frame that was whole, though nobody had been told.
+  // Some crash left a complete frame that had not been acknowledged.
   expect(tears).toBeGreaterThan(0);
 });

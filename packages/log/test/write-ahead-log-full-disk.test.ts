@@ -1,6 +1,6 @@
 /**
- * Atomic writes of three groups on a disk that is full at times: each happens whole or is refused whole, nothing that
- * builds on a refused write happens, and what an owner learns is what the log, and a later start, holds.
+ * Atomic writes of three groups on a disk that is full at times. Each is applied or refused as a whole, no write that
+ * depends on a refused one is applied, and the outcomes that an owner gets match the log, also after a restart.
  */
 import { SeededRandom } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
@@ -26,19 +26,19 @@ const groups = [1, 2, 3];
 interface Queued {
   readonly write: ModelWrite;
   readonly queuedAt: number;
-  /** Whatever becomes of the writes before it. */
+  /** True if the write is valid whatever happens to the writes before it. */
   readonly independent: boolean;
   toldAt?: number;
   refused?: boolean;
 }
 
 class Owner {
-  /** What was acknowledged. */
+  /** The groups after all acknowledged writes. */
   readonly durable: Map<number, ModelGroup> = new Map(groups.map((group) => [group, emptyGroup]));
   refusals = 0;
   readonly #wal: WriteAheadLog;
   readonly #random: SeededRandom;
-  /** As it will be if nothing is refused. */
+  /** The groups after all queued writes, if none is refused. */
   #expected: Map<number, ModelGroup> = new Map();
   readonly #refused: Set<number> = new Set();
   #queued: Queued[] = [];
@@ -87,14 +87,14 @@ class Owner {
       expect(error).toMatchObject({ code: "DISK_FULL", outcome: "definite" });
       this.refusals++;
       this.#refused.add(group);
-      // An owner that tries again at once: behind everything, on what is durable.
+      // An owner that retries at once: its write is queued last, and builds on the durable state.
       if (this.#random.chance(1, 4)) this.#push({ group, records: randomRecords(this.#random, 2, 300) });
     };
     try {
       queue(this.#wal, write, done);
       this.#pending++;
     } catch (error) {
-      // Not taken, and nothing changed.
+      // The write was not accepted, and nothing changed.
       expect(error).toMatchObject({ code: "OVERLOADED", outcome: "definite" });
       return;
     }
@@ -103,8 +103,8 @@ class Owner {
   }
 
   /**
-   * Every state in which a crash may leave the group: of the writes that nobody was told of some first ones happened,
-   * and of those that stand by themselves any.
+   * Returns every state in which a crash may leave the group: any prefix of the unanswered writes may have happened,
+   * and any of the independent ones.
    */
   possible(group: number): readonly ModelGroup[] {
     const open = this.#queued.filter(({ write, toldAt }) => write.group === group && toldAt === undefined);
@@ -121,10 +121,11 @@ class Owner {
     return states;
   }
 
-  /** Of one group, in queue order. */
+  /** Checks the writes of one group, given in queue order. */
   #checkOrder(queued: readonly Queued[]): void {
     const bound = queued.filter(({ independent }) => !independent);
-    // When the owner heard of the refusal: what it queued before builds on it, what it queued since does not.
+    // The time at which the owner learned of the refusal. Writes queued before depend on the refused one; later writes
+    // do not.
     let heardAt = 0;
     bound.forEach((one, i) => {
       const before = bound[i - 1];

@@ -9,7 +9,7 @@ import { append, crashAndOpen, makeDisk, openLog, readAll, record, trim } from "
 const tinyLimits = { segmentBytes: 32 * 1024, frameBytesMax: 8 * 1024, hardStateBytesMax: 8, groupsMax: 8 };
 const groups = [1, 2, 3];
 
-/** What one group's user was told, and what it asked for. */
+/** The acknowledged and the requested state of one group. */
 interface GroupModel {
   attempted: number;
   acknowledged: number;
@@ -25,7 +25,7 @@ function saveState(wal: WriteAheadLog, group: number, version: number): Promise<
   });
 }
 
-/** Asks for something of a random group without waiting for what it asked for before. */
+/** Queues a write to a random group without waiting for earlier ones. */
 function step(wal: WriteAheadLog, random: SeededRandom, models: Map<number, GroupModel>): Promise<void> {
   const group = groups[random.below(groups.length)] ?? 1;
   const model = models.get(group);

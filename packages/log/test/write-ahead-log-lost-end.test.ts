@@ -1,4 +1,7 @@
-/** A disk that loses the end of the log after its sync: it comes back as zeroes, in sectors of 512 or blocks of 4096 bytes. */
+/**
+ * A disk that loses the end of the log after its sync, and returns zeros for it, in sectors of 512 or blocks of 4096
+ * bytes.
+ */
 import type { SimulatedDisk } from "@quipu/simulator";
 import { expect, test } from "vitest";
 import type { TornTail } from "../src/mod.ts";
@@ -20,7 +23,7 @@ const lengths = [100, 100, 3000, 700];
 
 test.each([
   [512, /wal-000000000001 at offset \d+: .*lost acknowledged changes/u],
-  // The first frames go with it, and what is behind them says so.
+  // The first frames are lost too, which the later frames reveal.
   [4096, /wal-000000000001 at offset \d+: /u],
 ])("after an orderly end, %i bytes: refused, with file and offset", async (bytes, message) => {
   for (let count = 1; count <= lengths.length; count++) {

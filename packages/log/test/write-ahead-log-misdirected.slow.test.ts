@@ -1,6 +1,6 @@
 /**
- * Frames that a disk wrote to the wrong place (Bairavasundaram et al., FAST 2008), and acknowledged: never a silent
- * loss while the frame's bytes stand anywhere else in the log's files, or a later frame does.
+ * Frames that a disk acknowledged but wrote to the wrong place (Bairavasundaram et al., FAST 2008). The loss is never
+ * silent if the frame's bytes are anywhere else in the log's files, or a later frame is.
  */
 import { sweep } from "@quipu/processes/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
@@ -41,7 +41,7 @@ async function writtenFrames(): Promise<{ disk: SimulatedDisk; frames: readonly 
   return { disk, frames };
 }
 
-/** How many records a start finds; "corrupt" if it is refused, naming file and offset. */
+/** Returns the number of records that a start finds, or "corrupt" if it is refused with file and offset. */
 async function recordsFound(disk: SimulatedDisk): Promise<number | "corrupt"> {
   try {
     const { wal } = await openLog(disk, tinyLimits);
@@ -117,7 +117,7 @@ describe("a frame whose bytes are nowhere in the log's files", () => {
     if (last === undefined) throw new Error("no frame");
     disk.overwrite(last.path, last.position, new Uint8Array(last.bytes.length));
     expect(await recordsFound(disk.clone())).toBe("corrupt");
-    // Without the note it looks as if it had never been written: peers alone know of it.
+    // Without the synced end, the frame looks as if it had never been written; only peers know of it.
     await disk.remove("wal/wal-synced");
     expect(await recordsFound(disk)).toBe(14);
   });

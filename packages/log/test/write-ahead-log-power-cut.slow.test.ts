@@ -1,6 +1,7 @@
 /**
- * The power fails at any operation, also soon after a process was killed and started again. The note of the synced end
- * survives or not, whatever the log beside it loses: a power cut is never taken for damage, and loses nothing acknowledged.
+ * The power fails at any operation, also soon after a process was killed and restarted. The file with the synced end
+ * may survive or not, independently of the log. A power cut is never mistaken for damage, and loses nothing
+ * acknowledged.
  */
 import { effort, stride } from "@quipu/processes/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
@@ -11,7 +12,7 @@ import { append, beforeLastSync, makeDisk, openLog, readAll, record, testClock, 
 const limits = { segmentBytes: 32 * 1024, frameBytesMax: 8 * 1024, hardStateBytesMax: 8, groupsMax: 4 };
 const note = "wal/wal-synced";
 
-/** What the state above relies on: the next index, as a start or an acknowledgement told it. */
+/** The next index that a start or an acknowledgement has reported, on which the state machine relies. */
 interface Told {
   next: number;
 }
@@ -25,7 +26,7 @@ async function work(disk: SimulatedDisk, told: Told, appends: number, failpoint?
     told.next = index + 1;
     if (i % 8 === 7) await trim(wal, 1, index - 2);
   }
-  // Commits pause: the note is written, then synced.
+  // Commits pause: the synced end is written, then synced.
   for (let i = 0; i < 3; i++) {
     testClock.fire();
     for (let turn = 0; turn < 20; turn++) await Promise.resolve();
@@ -33,7 +34,9 @@ async function work(disk: SimulatedDisk, told: Told, appends: number, failpoint?
   await wal.close();
 }
 
-/** Runs `action` on the disk as it is before operation `at`, and stops there; false: the work ended before. */
+/**
+ * Runs `action` on the disk as it is before operation `at`, and stops there. Returns false if the work ended earlier.
+ */
 async function interrupt(
   disk: SimulatedDisk,
   at: number,
@@ -44,7 +47,7 @@ async function interrupt(
     disk.fault = ({ number }) => {
       if (number !== at) return undefined;
       left = disk.clone();
-      // The process does no more: its disk answers nothing.
+      // The process stops: its disk no longer answers.
       disk.crash("none");
       resolve();
       return undefined;
@@ -54,7 +57,7 @@ async function interrupt(
   return left;
 }
 
-/** Everything unsynced is lost but what was written to the note. */
+/** Loses everything unsynced except the writes to the synced end. */
 function keepOnlyNote(disk: SimulatedDisk): SimulatedDisk {
   const bytes = disk.paths().includes(note) ? disk.bytes(note) : undefined;
   const after = disk.crash("none");
@@ -98,7 +101,9 @@ test("the process is killed at every operation, started again, and the power fai
   }
 });
 
-/** Runs `run`, whose sync number `at` fails, counted from 0; the process ends. False: there were not so many. */
+/**
+ * Runs `run`, whose sync number `at` fails, counted from 0; the process ends. Returns false if there were fewer syncs.
+ */
 async function failSync(disk: SimulatedDisk, at: number, run: () => Promise<unknown>): Promise<boolean> {
   let syncs = 0;
   disk.fault = ({ type }) => (type === "sync" && syncs++ === at ? { type: "error", code: "EIO" } : undefined);
@@ -107,7 +112,7 @@ async function failSync(disk: SimulatedDisk, at: number, run: () => Promise<unkn
   return syncs > at;
 }
 
-/** Whether acknowledged records survive a power cut soon after starts behind a failed sync. */
+/** Checks that acknowledged records survive a power cut soon after the starts that follow a failed sync. */
 async function survivesFailedSyncs(failpoint?: LogFailpoint): Promise<void> {
   // The bug shows only at a few operations, and ends the loop there.
   for (let at = 0; ; at += failpoint === undefined ? stride() : 1) {

@@ -1,4 +1,7 @@
-/** Replaced suffixes and restarts: no overwritten record is ever read, wherever it lies; what pins can be rewritten. */
+/**
+ * Replaced suffixes and restarts: no overwritten record is ever read, wherever it is, and a group that pins old
+ * segments can be rewritten.
+ */
 import { SeededRandom } from "@quipu/core";
 import type { SimulatedDisk } from "@quipu/simulator";
 import { describe, expect, test } from "vitest";
@@ -12,7 +15,10 @@ function write(wal: WriteAheadLog, group: number, groupWrite: GroupWrite): Promi
   });
 }
 
-/** The number of a record, which is whole. Compared as bytes: element by element would take the time of these tests. */
+/**
+ * Returns the number of a record, and checks that it is intact. Compares the bytes as a whole, because an element-wise
+ * comparison would dominate the time of these tests.
+ */
 function numberOf(bytes: Uint8Array): number {
   const number = new DataView(bytes.buffer, bytes.byteOffset).getUint32(0, true);
   expect(Buffer.compare(bytes, record(number, bytes.length))).toBe(0);
@@ -146,7 +152,7 @@ describe("a replaced suffix", () => {
       expect.objectContaining({ code: "OVERLOADED" }),
     );
     expect(await first).toBe(3);
-    // Nothing to write, and done in its turn all the same.
+    // A write without effect still completes in its turn.
     await Promise.all([append(wal, 1, [record(4)]), write(wal, 1, {}), write(wal, 1, { truncateFrom: 5 })]);
     await write(wal, 7, {});
     expect(await numbers(wal, 1)).toEqual([2, 3, 4]);

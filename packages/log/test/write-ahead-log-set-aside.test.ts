@@ -1,4 +1,6 @@
-/** A damaged log is renamed, durably, and a fresh one begins; a bounded number is kept; a crash anywhere does no harm. */
+/**
+ * A damaged log is renamed, durably, and a fresh one begins; a bounded number is kept; a crash anywhere does no harm.
+ */
 import type { SimulatedDisk } from "@quipu/simulator";
 import { expect, test } from "vitest";
 import { setAside } from "../src/mod.ts";
@@ -63,7 +65,7 @@ test("a crash at any step: the damaged log is under one name or the other, whole
       const found = after ?? disk.crash(keeps);
       const places = found.paths().filter((path) => Buffer.compare(found.bytes(path), damaged) === 0);
       expect(places).toHaveLength(1);
-      // Still there: again. Else a fresh log begins.
+      // If the damaged log is still there, set it aside again. Otherwise a fresh log begins.
       if (places[0] === first) await setAside(found, "wal", 2);
       const { wal } = await openLog(found);
       expect(wal.groups()).toEqual([]);

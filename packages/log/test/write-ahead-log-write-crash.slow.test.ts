@@ -1,6 +1,6 @@
 /**
- * One atomic write against its disk: every subset of its sectors, every byte, every bit, a crash at every operation.
- * It is there whole, with its hard state, its cut and its records, or nothing of it is.
+ * One atomic write under disk faults: every subset of its sectors, every byte, every bit, a crash at every operation.
+ * Either all of it survives (hard state, truncation and records), or none.
  */
 import { stride } from "@quipu/processes/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
@@ -14,7 +14,7 @@ const tinyLimits = { segmentBytes: 32 * 1024, frameBytesMax: 8 * 1024, hardState
 const records = (from: number, count: number, bytes: number): { number: number; bytes: number }[] =>
   Array.from({ length: count }, (_, i) => ({ number: from + i, bytes }));
 
-/** What a consensus engine asks for in its life: votes, entries, a conflict, a snapshot, a trim. */
+/** The typical writes of a consensus engine: votes, entries, a conflict, a snapshot, a trim. */
 const script: readonly ModelWrite[] = [
   { group: 1, hardState: 1, records: records(1, 5, 40) },
   { group: 2, hardState: 1, records: records(1, 3, 700) },
@@ -26,7 +26,7 @@ const script: readonly ModelWrite[] = [
 
 type Model = readonly [ModelGroup, ModelGroup];
 
-/** After each write of the script, the first of them after none. */
+/** The state before the script, and after each of its writes. */
 const states: readonly Model[] = script.reduce<Model[]>(
   (all, write) => {
     const [one, two] = all.at(-1) ?? [emptyGroup, emptyGroup];
@@ -46,7 +46,7 @@ async function run(disk: SimulatedDisk, count: number, onDone?: () => void): Pro
   await wal.close();
 }
 
-/** How many writes of the script a start finds, or that it is refused. */
+/** Returns the number of the script's writes that a start finds, or "corrupt" if it is refused. */
 async function found(disk: SimulatedDisk): Promise<number | "corrupt"> {
   let model: Model;
   try {
@@ -69,7 +69,9 @@ function usedBytes(disk: SimulatedDisk): number {
 }
 
 describe.each(script.map((_, i) => i + 1))("the last frame is write %i", (count) => {
-  /** `disk`: the frame is written, its sync has not returned. `synced`: after an orderly end. */
+  /**
+   * Returns two disks: `disk` has the frame written but its sync has not returned; `synced` is after a clean shutdown.
+   */
   async function lastFrame(): Promise<{ disk: SimulatedDisk; synced: SimulatedDisk; from: number; to: number }> {
     const before = makeDisk();
     await run(before, count - 1);

@@ -29,7 +29,7 @@ const emptyModel: Model = new Map(groups.map((group) => [group, emptyGroup]));
 
 /** Every state that a crash may leave, and how many writes were acknowledged. */
 interface History {
-  /** After no write, one, two, … in queue order. */
+  /** The states after zero, one, two, … writes, in queue order. */
   states: Model[];
   acknowledged: number;
 }
@@ -42,7 +42,7 @@ function sameModel(left: Model, right: Model): boolean {
   return groups.every((group) => sameGroup(left.get(group) ?? emptyGroup, right.get(group) ?? emptyGroup));
 }
 
-/** Throws unless the log holds what some allowed prefix left; takes it as the new beginning. */
+/** Throws unless the log holds the result of an allowed prefix of the writes, and makes that the new initial state. */
 async function check(wal: WriteAheadLog, history: History): Promise<void> {
   const recovered = await recoveredModel(wal);
   const found = history.states.findIndex((state, k) => k >= history.acknowledged && sameModel(state, recovered));
@@ -84,7 +84,9 @@ async function live(
   expect(fatal).toEqual([]);
 }
 
-/** Several lives with a crash at any I/O each; returns whether the oldest segment was unlinked in the end. */
+/**
+ * Runs several incarnations, each with a crash at any I/O. Returns true if the oldest segment was removed in the end.
+ */
 async function incarnations(seed: number, failpoint?: LogFailpoint): Promise<boolean> {
   const random = new SeededRandom(seed);
   const history: History = { states: [emptyModel], acknowledged: 0 };

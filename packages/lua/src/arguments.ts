@@ -5,7 +5,7 @@ import { type LuaError, typeName } from "./value.ts";
 
 type Values = readonly Value[];
 
-/** Arguments have numbers from 1, as in messages. */
+/** Reads and checks the arguments of one library function. Arguments are numbered from 1, as in error messages. */
 export class Arguments {
   readonly runtime: Runtime;
   readonly #function: string;
@@ -17,10 +17,10 @@ export class Arguments {
 
   error(number: number, text: string): LuaError {
     const { line } = this.runtime;
-    // Lua finds the name of a function at the place where it is called.
+    // Lua takes a function's name from the call site, so a call from a library has no name.
     const name = line === 0 ? "?" : this.#function;
     if (line < 0 && number === 1) return this.runtime.error(`calling '${name}' on bad self (${text})`);
-    // The object of a method does not count.
+    // In a method call, the object does not count as an argument.
     return this.runtime.error(`bad argument #${line < 0 ? number - 1 : number} to '${name}' (${text})`);
   }
 
@@ -40,15 +40,15 @@ export class Arguments {
     return value;
   }
 
-  /** Without its fraction. */
+  /** Reads a number argument, truncated to an integer. */
   integer(args: Values, number: number, otherwise?: number): number {
     if (otherwise !== undefined && args[number - 1] === undefined) return otherwise;
     const value = Math.trunc(this.number(args, number));
-    // C turns numbers that are too large into the lowest one.
+    // C converts numbers that are too large to the lowest 64-bit integer.
     return Math.abs(value) < 2 ** 63 ? value : -(2 ** 63);
   }
 
-  /** As {@link integer}, for functions that store it in a C `int`: only its last 32 bits count. */
+  /** Like {@link integer}, for functions that store the argument in a C `int`, so that only its low 32 bits count. */
   int(args: Values, number: number, otherwise?: number): number {
     const value = this.integer(args, number, otherwise);
     return value === (value | 0) ? value : Number(BigInt.asIntN(32, BigInt(value)));
@@ -78,12 +78,15 @@ export class Arguments {
 /** A function of a library, which reads its arguments with `read`. */
 export type LibraryFunction = (args: Values, read: Arguments) => Values;
 
-/** Steps of a call, besides those for its arguments and results. */
+/** The steps charged for a call, besides those for its arguments and results. */
 const callSteps = 20;
-/** Levels of the stack that a library function takes. They can call each other without a function of the script. */
+/**
+ * The stack levels that a library function takes. Library functions can call each other without a script function in
+ * between.
+ */
 const callDepth = 8;
 
-/** The functions as a table that scripts cannot change. */
+/** Returns the functions as a table that scripts cannot change. */
 export function libraryOf(
   runtime: Runtime,
   functions: Readonly<Record<string, LibraryFunction>>,

@@ -6,7 +6,7 @@ import type { Value } from "./table.ts";
 
 type Values = readonly Value[];
 
-/** `unpack` and similar ones return at most so many values (Lua's LUAI_MAXCSTACK). */
+/** The maximum number of values that `unpack` and similar functions return (Lua's LUAI_MAXCSTACK). */
 const resultsMax = 8_000;
 
 const next: LibraryFunction = (args, read) => {
@@ -27,7 +27,9 @@ const tonumber: LibraryFunction = (args, read) => {
 
 const unsignedMax = 2n ** 64n - 1n;
 
-/** As C's strtoul: negative numbers come around from the other end, and what is too high becomes the highest number. */
+/**
+ * Parses an integer like C's strtoul: negative numbers wrap around, and numbers that are too large become the maximum.
+ */
 function wholeNumber(text: string, base: number): number | undefined {
   const [, sign = "", digits = ""] =
     /^([-+]?)([\da-z]+)$/.exec(base === 16 ? text.replace(/^([-+]?)0x/, "$1") : text) ?? [];
@@ -76,7 +78,7 @@ const unpack: LibraryFunction = (args, read) => {
   const last = read.int(args, 3, table.length);
   if (last - first >= resultsMax) throw read.runtime.error("too many results to unpack");
   const values: Value[] = [];
-  // Counted from 0: from 2^53 on, `at++` changes nothing.
+  // Count from 0, because `at++` changes nothing from 2^53 on.
   for (let index = 0; index <= last - first; index++) values.push(read.runtime.field(table, first + index));
   return values;
 };
@@ -93,7 +95,7 @@ export const baseFunctions: Readonly<Record<string, LibraryFunction>> = {
     if (isTrue(read.any(args, 1))) return args;
     throw read.runtime.error(read.string(args, 2, "assertion failed!"));
   },
-  // Nothing to collect, and the memory in use differs between replicas.
+  // A stub: there is nothing to collect, and the memory in use would differ between replicas.
   collectgarbage: () => [0],
   error,
   getmetatable: (args, read) => {
@@ -108,7 +110,8 @@ export const baseFunctions: Readonly<Record<string, LibraryFunction>> = {
       () => read.runtime.callBack(called, args.slice(1)),
       (value) => {
         if (typeof value !== "object") return [value];
-        // In Redis, the error of a command is then only its text. For other tables, it leaves the field behind them.
+        // As in Redis, pcall returns only the text of a command's error. For other tables, it returns the table
+        // followed by its `err` field.
         const text = value.get("err");
         return typeof text === "string" || typeof text === "number" ? [text] : [value, text];
       },
@@ -137,7 +140,7 @@ export const baseFunctions: Readonly<Record<string, LibraryFunction>> = {
   },
 };
 
-/** The function that `ipairs` gives out runs for each item, so it takes fewer steps than other library functions. */
+/** Returns `ipairs`. Its iterator runs for each item, so it is charged fewer steps than other library functions. */
 export function ipairsOf(runtime: Runtime): LibraryFunction {
   const ofItem = new Arguments(runtime, "?");
   const nextItem = (args: Values): Values => {
@@ -148,7 +151,7 @@ export function ipairsOf(runtime: Runtime): LibraryFunction {
   return (args, read) => [nextItem, read.table(args, 1), 0];
 }
 
-/** `pairs` gives out `next`, which scripts may compare with the global one. */
+/** Returns `pairs`. Its iterator is `next`, which scripts may compare with the global one. */
 export function pairsOf(nextFunction: Value): LibraryFunction {
   return (args, read) => [nextFunction, read.table(args, 1), undefined];
 }

@@ -8,7 +8,7 @@ import type { Block, Expression, FunctionBody, Local, Statement, Target } from "
 import type { LuaFunction, Value } from "./table.ts";
 import { isTrue, noValues } from "./value.ts";
 
-/** How a statement ended. After `returned`, the frame has the values. */
+/** The completion of a statement. After `returned`, the frame has the return values. */
 type Ending = typeof wentOn | typeof broke | typeof returned;
 const wentOn = 0;
 const broke = 1;
@@ -17,14 +17,14 @@ const returned = 2;
 type Execute = (frame: Frame) => Ending;
 type Assign = (frame: Frame, value: Value) => void;
 
-/** Levels of the stack that a call takes besides those of its syntax tree. */
+/** The stack levels that a call takes besides those of its syntax tree. */
 const callDepth = 2;
-/** Levels of a statement in its block. */
+/** The stack levels that a statement takes in its block. */
 const statementDepth = 2;
 const loopDepth = 3;
 
 export class Compiler extends ExpressionCompiler {
-  /** A function that makes the function of Lua for the frame around it. */
+  /** Compiles a function body. The result creates the Lua function from its enclosing frame. */
   protected override closure(body: FunctionBody): (frame: Frame) => LuaFunction {
     const { outers } = body;
     const make = this.makerOf(body);
@@ -163,7 +163,7 @@ export class Compiler extends ExpressionCompiler {
     const prepares = targets.map((each) => this.#target(each));
     const all = this.list(values);
     return (frame) => {
-      // Tables and keys are known before the first assignment, as in `i, t[i] = i + 1, 20`.
+      // Evaluate all tables and keys before the first assignment, as `i, t[i] = i + 1, 20` requires.
       const assigns = prepares.map((prepare) => prepare(frame));
       const results = all(frame);
       for (let at = assigns.length - 1; at >= 0; at--) (assigns[at] as Assign)(frame, results[at]);
@@ -291,7 +291,7 @@ export class Compiler extends ExpressionCompiler {
   }
 }
 
-/** The script as a function of Lua. `runtime` runs it, and only one at a time. */
+/** Compiles a script to a Lua function. It runs on `runtime`, which runs only one script at a time. */
 export function compile(script: FunctionBody, runtime: Runtime, globals: ExpressionCompiler["globals"]): LuaFunction {
   return new Compiler(runtime, globals).makerOf(script)([]);
 }

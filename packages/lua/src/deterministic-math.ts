@@ -6,7 +6,7 @@
  * precision", 1971), and round once. The C library under Redis rounds about 999 of 1,000 results in the same way.
  */
 
-/** The sum of both. `high` is the nearest double. */
+/** A number represented as `high + low`, where `high` is the nearest double. */
 interface Pair {
   readonly high: number;
   readonly low: number;
@@ -14,7 +14,7 @@ interface Pair {
 
 const pairOf = (high: number): Pair => ({ high, low: 0 });
 
-/** `large + small`, where the first is not the smaller one. */
+/** Returns `large + small` as a pair. `large` must not be smaller in magnitude than `small`. */
 function joined(large: number, small: number): Pair {
   const high = large + small;
   return { high, low: small - (high - large) };
@@ -26,7 +26,7 @@ function plus(a: Pair, b: Pair): Pair {
   return joined(sum, a.high - (sum - part) + (b.high - part) + a.low + b.low);
 }
 
-/** The first 26 bits. */
+/** Returns the upper 26 bits of a double's significand, as a double. */
 function upperHalf(value: number): number {
   const shifted = value * 134_217_729;
   return shifted - (shifted - value);
@@ -69,7 +69,7 @@ function sumOf(series: readonly Pair[], x: Pair): Pair {
 
 const bits = new DataView(new ArrayBuffer(8));
 
-/** `2 ** exponent`, from -1022 to 1023. */
+/** Returns `2 ** exponent`, for exponents from -1022 to 1023. */
 function twoTo(exponent: number): number {
   bits.setUint32(0, (exponent + 1023) << 20);
   bits.setUint32(4, 0);
@@ -79,7 +79,7 @@ function twoTo(exponent: number): number {
 /** Fraction in [0.5, 1) and exponent, so that `value = fraction * 2 ** exponent`. */
 export function splitNumber(value: number): readonly [fraction: number, exponent: number] {
   if (value === 0 || !Number.isFinite(value)) return [value, 0];
-  // The smallest numbers have no leading bit.
+  // Subnormal numbers have no leading bit, so scale them up first.
   const shift = Math.abs(value) < 1e-300 ? 64 : 0;
   bits.setFloat64(0, value * twoTo(shift));
   const upper = bits.getUint32(0);
@@ -90,7 +90,7 @@ export function splitNumber(value: number): readonly [fraction: number, exponent
 /** `value * 2 ** exponent`, for a whole exponent. */
 export function scaleNumber(value: number, exponent: number): number {
   const [fraction, own] = splitNumber(value);
-  // More changes nothing: the result is infinite, or 0. Only the second product can round.
+  // Beyond this range, the result is infinite or 0 anyway. Only the second product can round.
   const all = Math.max(-1_200, Math.min(1_200, own + exponent));
   return fraction * twoTo(all >> 1) * twoTo(all - (all >> 1));
 }
@@ -100,7 +100,7 @@ function exponentialOf(value: Pair): number {
   return scaleNumber(sumOf(exponentialSeries, plus(value, times(ln2, pairOf(-twos)))).high, twos);
 }
 
-/** Beyond it, e^x is infinite or 0. */
+/** Beyond this magnitude of x, e^x is infinite or 0. */
 const logarithmMax = 750;
 
 export function exponential(value: number): number {
@@ -109,7 +109,7 @@ export function exponential(value: number): number {
   return exponentialOf(pairOf(value));
 }
 
-/** Of a finite number above 0. */
+/** Returns the natural logarithm of a finite positive number. */
 function logarithmOf(value: number): Pair {
   const [fraction, exponent] = splitNumber(value);
   const [near, twos] = fraction < Math.SQRT1_2 ? [2 * fraction, exponent - 1] : [fraction, exponent];
@@ -128,7 +128,10 @@ export function logarithm(value: number): number {
 /** log10(2) in two parts. The first has so few bits that its product with an exponent is exact. */
 const log10Of2 = { high: 0.30102999566361177, low: 3.694239077158931e-13 };
 
-/** Rounds three times, as the C library does, so that the last digit is that of Redis. Powers of ten are exact. */
+/**
+ * Returns the base-10 logarithm. Rounds three times, as the C library does, so that the last digit matches Redis.
+ * Powers of ten are exact.
+ */
 export function logarithm10(value: number): number {
   if (!(value > 0 && value < Infinity)) return logarithm(value);
   const [fraction, exponent] = splitNumber(value);
@@ -136,10 +139,13 @@ export function logarithm10(value: number): number {
   return twos * log10Of2.low + Math.LOG10E * logarithm(near) + twos * log10Of2.high;
 }
 
-/** Whole exponents up to this one are products, which are exact where a result lies just between two doubles. */
+/**
+ * Integer exponents up to this one are computed by multiplication, which rounds correctly even if the result lies
+ * exactly between two doubles.
+ */
 const productExponentMax = 64;
 
-/** As C's pow. */
+/** Returns `base` to the power of `exponent`, like C's pow. */
 export function power(base: number, exponent: number): number {
   if (exponent === 0 || base === 1) return 1;
   if (Number.isNaN(base) || Number.isNaN(exponent)) return NaN;

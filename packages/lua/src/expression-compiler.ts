@@ -8,22 +8,22 @@ import { isTrue, noValues } from "./value.ts";
 export type Evaluate = (frame: Frame) => Value;
 export type EvaluateAll = (frame: Frame) => readonly Value[];
 
-/** Steps of a new table. */
+/** The steps charged for a new table. */
 const tableSteps = 10;
 
-/** Levels of the stack that the closures of an expression take while its parts run. Others take one. */
+/** The stack levels that the closures of an expression take while its parts run, by type. Other types take one. */
 const depths: Readonly<Partial<Record<Expression["type"], number>>> = { concat: 3, table: 2, call: 0, method: 0 };
-/** The same for a call and the list of its arguments. */
+/** The stack levels that a call and its argument list take. */
 const argumentsDepth = 3;
 
 type Variant<Type extends Expression["type"]> = Extract<Expression, { readonly type: Type }>;
 
 export abstract class ExpressionCompiler {
   protected readonly runtime: Runtime;
-  /** Scripts cannot change them, but they get other KEYS and ARGV for each run. */
+  /** The global variables. Scripts cannot change them, but KEYS and ARGV are replaced for each run. */
   readonly globals: LuaTable;
 
-  /** Levels of the stack from the beginning of the function to the part that is being compiled, and the most so far. */
+  /** The stack levels from the start of the function to the part being compiled, and their maximum so far. */
   #depth = 0;
   #deepest = 0;
 
@@ -43,7 +43,7 @@ export abstract class ExpressionCompiler {
     return result;
   }
 
-  /** Compiles the body of a function. `depth`: the most levels of the stack that one call takes. */
+  /** Compiles the body of a function. The returned `depth` is the most stack levels that one call takes. */
   protected measured<Result>(compile: () => Result): { readonly result: Result; readonly depth: number } {
     const around = [this.#depth, this.#deepest] as const;
     [this.#depth, this.#deepest] = [0, 0];
@@ -52,7 +52,7 @@ export abstract class ExpressionCompiler {
     return measured;
   }
 
-  /** How error messages call the value. */
+  /** Returns the name that error messages use for the expression's value. */
   protected nameOf(expression: Expression): Named {
     switch (expression.type) {
       case "local":
@@ -72,7 +72,7 @@ export abstract class ExpressionCompiler {
     }
   }
 
-  /** The first value. */
+  /** Compiles an expression that yields only its first value. */
   protected one(expression: Expression): Evaluate {
     return this.deeper(depths[expression.type] ?? 1, () => this.#one(expression));
   }
@@ -123,7 +123,7 @@ export abstract class ExpressionCompiler {
     }
   }
 
-  /** All values of a call or of `...`. */
+  /** Compiles a call or `...` so that it yields all its values. */
   protected many(expression: OpenExpression): EvaluateAll {
     return this.deeper(argumentsDepth, () => this.#many(expression));
   }
@@ -150,7 +150,7 @@ export abstract class ExpressionCompiler {
     };
   }
 
-  /** Several expressions: one value of each, and all values of the last one. */
+  /** Compiles a list of expressions. It yields one value of each, and all values of the last one. */
   protected list(expressions: readonly Expression[]): EvaluateAll {
     const { runtime } = this;
     const last = expressions.at(-1);
@@ -214,7 +214,7 @@ export abstract class ExpressionCompiler {
         return (frame) => runtime.isLess(a(frame), b(frame), line);
       case "<=":
         return (frame) => runtime.isAtMost(a(frame), b(frame), line);
-      // Lua turns these around, and evaluates the left side first.
+      // Lua swaps the operands of `>` and `>=`, but still evaluates the left side first.
       case ">":
         return (frame) => {
           const value = a(frame);
@@ -253,7 +253,7 @@ export abstract class ExpressionCompiler {
       );
   }
 
-  /** Fields with a key come first, so that `{[1] = "a", "b"}` has "b". */
+  /** Compiles a table constructor. Fields with a key are set first, so that `{[1] = "a", "b"}` has "b". */
   #table({ fields, last, line }: Variant<"table">): Evaluate {
     const { runtime } = this;
     const items = fields.map(({ key, value }) => ({ key: key && this.one(key), value: this.one(value) }));

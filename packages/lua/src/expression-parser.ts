@@ -1,4 +1,4 @@
-/** Parses expressions, and has what the parser of statements needs besides. */
+/** Parses expressions, and provides the helpers that the statement parser needs. */
 import type { FunctionScope } from "./scope.ts";
 import type {
   BinaryOperator,
@@ -13,7 +13,7 @@ import type {
 import { syntaxError, type Token, Tokenizer } from "./tokens.ts";
 import type { LuaError } from "./value.ts";
 
-/** How strongly operators bind to the left and to the right (§2.5.6). */
+/** The left and right priority of each binary operator (§2.5.6). */
 const priorities: Readonly<Record<string, readonly [left: number, right: number]>> = {
   or: [1, 1],
   and: [2, 2],
@@ -33,7 +33,7 @@ const priorities: Readonly<Record<string, readonly [left: number, right: number]
 };
 const unaryPriority = 8;
 
-/** Lua's LUAI_MAXCCALLS. A deeper syntax tree could need more of the stack than there is. */
+/** The maximum depth of the syntax tree (Lua's LUAI_MAXCCALLS). A deeper tree could overflow the stack. */
 const nestingMax = 200;
 
 function isOpenExpression({ type }: Expression): boolean {
@@ -46,11 +46,11 @@ export abstract class ExpressionParser {
   protected token: Token;
   #ahead: Token | undefined;
   #scope: FunctionScope | undefined;
-  /** Level of the syntax tree at which the parser is. */
+  /** The parser's current depth in the syntax tree. */
   #nesting = 0;
   /** The deepest level within the innermost {@link ExpressionParser.nested}. */
   #deepest = 0;
-  /** Parts of the syntax tree so far. */
+  /** The number of nodes in the syntax tree so far. */
   protected parts = 0;
 
   constructor(source: string, chunk: string) {
@@ -128,7 +128,7 @@ export abstract class ExpressionParser {
     if (!this.take(text)) throw this.expected(text);
   }
 
-  /** Expects the end of what `opening` began in line `line`. */
+  /** Expects the token `text`, which closes the `opening` in line `line`. */
   protected close(text: string, opening: string, line: number): void {
     if (this.take(text)) return;
     if (line === this.token.line) throw this.expected(text);
@@ -217,7 +217,7 @@ export abstract class ExpressionParser {
     return { type: "varargs" };
   }
 
-  /** A variable or an expression in parentheses, with its fields and calls. */
+  /** Parses a variable or an expression in parentheses, with its fields and calls. */
   protected suffixed(): Expression {
     let expression = this.#primary();
     for (;;) {

@@ -2,8 +2,9 @@
 import type { Runtime } from "./runtime.ts";
 
 /**
- * Where `wanted` begins in `text` at or after `from`, or -1. The time grows with the sum of both lengths, by the algorithm of Knuth, Morris and
- * Pratt: `indexOf` can take the product of the lengths, which is minutes for some hundred kilobytes.
+ * Returns the first index of `wanted` in `text` at or after `from`, or -1. Uses the algorithm of Knuth, Morris and
+ * Pratt, whose time grows with the sum of both lengths. That of `indexOf` can grow with their product, which means
+ * minutes for some hundred kilobytes.
  */
 export function findText(runtime: Runtime, text: string, wanted: string, from: number): number {
   if (wanted.length < 2) {
@@ -23,7 +24,7 @@ export function findText(runtime: Runtime, text: string, wanted: string, from: n
   return -1;
 }
 
-/** For each beginning of the text: the length of its longest shorter beginning that is also its end. */
+/** For each prefix of the text, returns the length of its longest proper prefix that is also its suffix. */
 function bordersOf(text: string): Int32Array {
   const borders = new Int32Array(text.length);
   let length = 0;

@@ -12,15 +12,15 @@ interface Conversion {
   readonly letter: string;
 }
 
-/** Steps for each `%`. */
+/** The steps charged for each `%`. */
 const conversionSteps = 10;
-/** Steps for a number with many digits. */
+/** The steps charged for a number with many digits. */
 const longNumberSteps = 200;
 
-/** Lua gives shorter texts to C, for which they end at the first byte 0. */
+/** Lua passes strings shorter than this to C, where they end at the first NUL. */
 const longText = 100;
 
-/** At most two digits, as in Lua. */
+/** Matches a conversion. Width and precision have at most two digits, as in Lua. */
 const conversionPattern = /([-+ #0]*)(\d{0,2})(?:\.(\d{0,2}))?([\s\S]?)/y;
 
 export function format(args: readonly Value[], read: Arguments): string {
@@ -84,19 +84,22 @@ function convert(conversion: Conversion, args: readonly Value[], number: number,
   }
 }
 
-/** C turns numbers that do not fit into an `int` into its lowest one. */
+/** Converts a number to a byte. C converts numbers that do not fit into an `int` to the lowest `int`. */
 function byteOf(value: number): number {
   return Math.abs(value) < 2 ** 31 ? value & 0xff : 0;
 }
 
-/** Numbers from 2^63 to 2^64 stay what they are. C turns higher ones into 0. */
+/**
+ * Reads an argument as an unsigned 64-bit integer. Numbers from 2^63 to 2^64 keep their value, and C converts higher
+ * ones to 0.
+ */
 function unsignedOf(read: Arguments, args: readonly Value[], number: number): bigint {
   const value = read.number(args, number);
   if (value < 2 ** 63 || Number.isNaN(value)) return BigInt.asUintN(64, BigInt(read.integer(args, number)));
   return value < 2 ** 64 ? BigInt(value) : 0n;
 }
 
-/** `sign` and `body` with spaces or zeros up to the width. */
+/** Pads `sign` and `body` with spaces or zeros to the conversion's width. */
 function padded(body: string, { flags, width }: Conversion, sign: string = "", takesZeros: boolean = false): string {
   const missing = width - sign.length - body.length;
   if (missing <= 0) return sign + body;

@@ -10,19 +10,19 @@ export class Cell {
 }
 
 export interface Frame {
-  /** Its own variables. Those that inner functions use too are in cells. */
+  /** The function's local variables. Those that inner functions also use are in a {@link Cell}. */
   readonly places: (Value | Cell)[];
-  /** Variables of the functions around it. */
+  /** The variables of enclosing functions (upvalues). */
   readonly outers: readonly Cell[];
   readonly varargs: readonly Value[];
-  /** What it returns. */
+  /** The function's return values. */
   result: readonly Value[];
 }
 
 const noResult: readonly Value[] = [];
 
 export function newFrame(size: number, outers: readonly Cell[], varargs: readonly Value[]): Frame {
-  // Filled, because an array with holes is slower.
+  // Fill the array, because one with holes is slower.
   const places: (Value | Cell)[] = [];
   for (let at = 0; at < size; at++) places.push(undefined);
   return { places, outers, varargs, result: noResult };

@@ -1,6 +1,7 @@
 /**
- * Lua 5.1 for scripts that every replica runs: without clock and chance, within limits, and with the same order of `pairs` everywhere.
- * Scripts cannot change global variables, so nothing passes from one run to the next.
+ * Runs Lua 5.1 scripts deterministically, so that every replica gets the same result: without a clock or true
+ * randomness, within limits, and with the same order of `pairs` everywhere. Scripts cannot change global variables, so
+ * nothing passes from one run to the next.
  */
 import type { Budget } from "@quipu/core";
 import { type LibraryFunction, libraryOf } from "./arguments.ts";
@@ -20,7 +21,7 @@ export class Interpreter {
   readonly globals: LuaTable = new LuaTable();
   readonly #random = new RandomNumbers();
 
-  /** `chunk`: the name of scripts in messages. */
+  /** `chunk` is the name of scripts in error messages. */
   constructor(chunk: string, budget: Budget, limits: LuaLimits = luaLimits) {
     this.runtime = new Runtime(chunk, budget, limits);
     const { runtime, globals } = this;
@@ -50,12 +51,15 @@ export class Interpreter {
     this.globals.set(name, library);
   }
 
-  /** Throws LuaError if the script has a syntax error. */
+  /** Compiles a script. Throws LuaError if it has a syntax error. */
   compile(source: string): LuaFunction {
     return compile(parseScript(source, this.runtime.chunk), this.runtime, this.globals);
   }
 
-  /** `seed`: of random numbers, the same on every replica. Throws LuaError, LuaLimitError or OutOfSteps. */
+  /**
+   * Runs a compiled script. `seed` seeds its random numbers, and must be the same on every replica. Throws LuaError,
+   * LuaLimitError or OutOfSteps.
+   */
   run(script: LuaFunction, seed: number = 0): readonly Value[] {
     this.runtime.reset();
     this.#random.seed(seed);

@@ -1,12 +1,15 @@
-/** How much a script may take, besides steps (../budget.ts). Equal on all replicas, because they decide whether it fails. */
+/**
+ * The limits on a script besides its steps (`Budget` in core). They must be equal on all replicas, because they decide
+ * whether a script fails.
+ */
 export interface LuaLimits {
-  /** Length of all strings that it makes. */
+  /** The maximum total length of all strings that a script creates. */
   readonly bytes: number;
-  /** The host's stack that running calls may need, in levels of at most 140 bytes in code that is not optimized. */
+  /** The maximum JavaScript stack that running calls may need, in levels of at most 140 bytes in unoptimized code. */
   readonly depth: number;
 }
 
 export const luaLimits: LuaLimits = {
   bytes: 16 * 1024 * 1024, // Twice the longest reply.
-  depth: 2_400, // About 240 plain calls inside each other, and a third of the stack of a Node.js process.
+  depth: 2_400, // About 240 nested plain calls, and a third of the stack of a Node.js process.
 };

@@ -1,6 +1,6 @@
 /**
- * The library `math` (§5.6), without the trigonometric functions, whose last digits differ between JavaScript engines. The seed of
- * random numbers is given for each run, so every replica gets the same.
+ * The library `math` (§5.6), without the trigonometric functions, whose last digits differ between JavaScript engines.
+ * The seed of random numbers is given for each run, so every replica gets the same.
  */
 import type { LibraryFunction } from "./arguments.ts";
 import { exponential, logarithm, logarithm10, power, scaleNumber, splitNumber } from "./deterministic-math.ts";
@@ -42,7 +42,10 @@ function best(isBetter: (value: number, than: number) => boolean): LibraryFuncti
   };
 }
 
-/** C reads the second argument first, as error messages show. */
+/**
+ * Wraps a function of two numbers. It reads the second argument first, as the C code does; error messages show the
+ * order.
+ */
 function ofTwo(calculate: (first: number, second: number) => number): LibraryFunction {
   return (args, read) => {
     const second = read.number(args, 2);
@@ -50,7 +53,7 @@ function ofTwo(calculate: (first: number, second: number) => number): LibraryFun
   };
 }
 
-/** For functions that take as long as a power. */
+/** Wraps a function so that it is charged as many steps as a power. */
 function slow(run: LibraryFunction): LibraryFunction {
   return (args, read) => {
     read.runtime.spend(powerSteps);
@@ -60,7 +63,7 @@ function slow(run: LibraryFunction): LibraryFunction {
 
 const remainder = slow(ofTwo((value, divisor) => value % divisor));
 
-/** Both parts have the sign of the number, also if they are 0. */
+/** Splits a number into its whole part and its fraction. Both have the sign of the number, even if they are 0. */
 function splitFraction(value: number): readonly [whole: number, fraction: number] {
   const fraction = Math.abs(value) === Infinity ? 0 : Math.abs(value - Math.trunc(value));
   return [Math.trunc(value), value < 0 || Object.is(value, -0) ? -fraction : fraction];

@@ -1,22 +1,24 @@
-/** Numbers as text, as C's printf and strtod do it, because scripts compare and store such texts. */
+/**
+ * Converts between numbers and text exactly like C's printf and strtod, because scripts compare and store such texts.
+ */
 
 import { scaleNumber } from "./deterministic-math.ts";
 
 /** Spaces of C's isspace around the number are allowed. */
 const decimalPattern = /^[ \f\n\r\t\v]*([-+]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][-+]?\d+)?)[ \f\n\r\t\v]*$/;
-/** Longer texts are no numbers. The patterns would need much memory for them. */
+/** Longer texts are not treated as numbers, because the patterns would need much memory for them. */
 const digitsLengthMax = 10_000;
 const otherPattern =
   /^[ \f\n\r\t\v]*([-+]?)(?:0x(?=\.?[\da-f])([\da-f]*)(?:\.([\da-f]*))?(?:p([-+]?\d+))?|(inf|infinity|nan))[ \f\n\r\t\v]*$/i;
 
-/** The number that a text stands for; undefined: it is none. */
+/** Parses a number. Returns undefined if the text is not one. */
 export function numberOfText(text: string): number | undefined {
   if (text.length > digitsLengthMax) return undefined;
   const decimal = decimalPattern.exec(text);
   if (decimal !== null) return Number(decimal[1]);
   const other = otherPattern.exec(text);
   if (other === null) {
-    // For C, a text ends at the first byte 0.
+    // In C, a string ends at the first NUL.
     const end = text.indexOf("\0");
     return end < 0 ? undefined : numberOfText(text.slice(0, end));
   }
@@ -30,18 +32,20 @@ export function numberOfText(text: string): number | undefined {
   return sign === "-" ? -size : size;
 }
 
-/** True if Lua writes all its digits. */
+/** True for an integer that Lua writes with all its digits. */
 export function isShortInteger(value: number): boolean {
   return Number.isInteger(value) && value < 1e14 && value > -1e14;
 }
 
-/** `%.14g`: how Lua writes numbers. */
+/** Formats a number as Lua does, with `%.14g`. */
 export function textOfNumber(value: number): string {
   if (isShortInteger(value)) return Object.is(value, -0) ? "-0" : String(value);
   return formatGeneral(value, 14, false);
 }
 
-/** Infinite numbers and NaN; undefined for all others. glibc writes the NaN of 0/0 with a sign. */
+/**
+ * Returns the text of an infinite number or NaN, and undefined for all others. glibc writes the NaN of 0/0 with a sign.
+ */
 export function textOfSpecial(value: number): string | undefined {
   if (Number.isFinite(value)) return undefined;
   return Number.isNaN(value) ? "-nan" : value > 0 ? "inf" : "-inf";
@@ -86,8 +90,8 @@ function withoutZeros(text: string): string {
 const digitsMax = 100;
 
 /**
- * JavaScript rounds a number that is exactly between two texts up, C to the even digit. `write`: the number with so many digits
- * after the point.
+ * Formats a number with ties rounded to the even digit, as in C; JavaScript rounds them up. `write` formats the number
+ * with a given count of digits after the point.
  */
 function roundedToEven(digits: number, write: (digits: number) => string): string {
   const text = write(digits);

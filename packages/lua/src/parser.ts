@@ -6,7 +6,7 @@ import type { Block, Expression, FunctionBody, Local, Statement, Target } from "
 const one: Expression = { type: "constant", value: 1 };
 
 class Parser extends ExpressionParser {
-  /** The whole script: a function with variable arguments. */
+  /** Parses the whole script, as a function with variable arguments. */
   script(): FunctionBody {
     return this.inFunction(new FunctionScope(undefined, true), [], () => {
       const body = this.#statements();
@@ -116,7 +116,7 @@ class Parser extends ExpressionParser {
     });
   }
 
-  /** The condition sees the local variables of the body. */
+  /** Parses `repeat … until`. The condition sees the local variables of the body. */
   #repeat(line: number): Statement {
     return this.#loop(() => {
       this.scope.openBlock();
@@ -163,7 +163,7 @@ class Parser extends ExpressionParser {
     return { type: "assignment", targets: [target], values: [this.newFunction(isMethod, line)] };
   }
 
-  /** The function can call itself. */
+  /** Parses `local function`. The name is visible in the body, so the function can call itself. */
   #localFunction(line: number): Statement {
     const local = this.scope.create(this.name());
     this.show([local]);
@@ -196,7 +196,7 @@ class Parser extends ExpressionParser {
   }
 }
 
-/** `chunk`: the name of the script in messages. Throws LuaError. */
+/** Parses a script. `chunk` is its name in error messages. Throws LuaError. */
 export function parseScript(source: string, chunk: string): FunctionBody {
   return new Parser(source, chunk).script();
 }

@@ -2,13 +2,13 @@
 import type { Runtime } from "./runtime.ts";
 import type { Value } from "./table.ts";
 
-const capturesMax = 32; // LUA_MAXCAPTURES
-/** Nested calls of the matcher. Each part of a pattern that repeats takes one. */
+const capturesMax = 32; // The maximum number of captures (LUA_MAXCAPTURES).
+/** The maximum depth of nested calls of the matcher. Each repeating part of a pattern takes one. */
 const nestingMax = 200;
 
-/** A capture that is not closed yet. */
+/** Marks a capture that is not closed yet. */
 const isOpen = -1;
-/** `()`: the capture is its position. */
+/** Marks a position capture, `()`. */
 const isPosition = -2;
 
 interface Capture {
@@ -57,7 +57,7 @@ export class Matcher {
     this.#pattern = pattern;
   }
 
-  /** Where a match that begins at `at` ends, or -1. `from`: where the pattern begins. */
+  /** Matches the pattern from index `from` against the text at `at`. Returns the end of the match, or -1. */
   match(at: number, from: number): number {
     this.captures = [];
     this.#nesting = 0;
@@ -222,7 +222,7 @@ export class Matcher {
     return !this.#isInSet(before, part, end - 1) && this.#isInSet(here, part, end - 1);
   }
 
-  /** The same text as a capture. */
+  /** Matches a back reference such as `%1`: the same text as that capture. */
   #again(at: number, digit: string): number {
     const capture = this.captures[Number(digit) - 1];
     if (capture === undefined || capture.length === isOpen) throw this.#runtime.error("invalid capture index");
@@ -231,7 +231,7 @@ export class Matcher {
     return this.text.startsWith(text, at) ? at + text.length : -1;
   }
 
-  /** Capture `index`, from 0. Without captures, the first one is the whole match. */
+  /** Returns the capture `index`, counted from 0. If the pattern has no captures, capture 0 is the whole match. */
   capture(index: number, start: number, end: number): Value {
     const capture = this.captures[index];
     if (capture === undefined) {

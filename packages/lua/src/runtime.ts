@@ -1,4 +1,7 @@
-/** What running scripts do with values: calls, fields, operators, metatables (Lua 5.1 reference manual, §2.5 and §2.8). */
+/**
+ * The operations of running scripts on values: calls, fields, operators, metatables (Lua 5.1 reference manual, §2.5 and
+ * §2.8).
+ */
 import type { Budget } from "@quipu/core";
 import { power } from "./deterministic-math.ts";
 import type { LuaLimits } from "./limits.ts";
@@ -6,23 +9,23 @@ import { isShortInteger, numberOfText, textOfNumber } from "./number.ts";
 import { LuaTable, type Value } from "./table.ts";
 import { isTrue, LuaError, LuaLimitError, typeName } from "./value.ts";
 
-/** Names a value in an error message: `local 'x'`. Empty: it has no name. */
+/** The name of a value in an error message, such as `local 'x'`. Empty if it has no name. */
 export type Named = string;
 
-/** Steps of an error that is caught. JavaScript takes long to make one. */
+/** The steps charged for a caught error. JavaScript takes long to create one. */
 export const errorSteps = 500;
-/** Steps of the text of a number that is not a short integer. */
+/** The steps charged for formatting a number that is not a short integer. */
 export const fractionSteps = 60;
-/** Steps of a power or a logarithm. */
+/** The steps charged for a power or a logarithm. */
 export const powerSteps = 30;
-/** Steps of a number as the key of a table, outside its list. */
+/** The steps charged for a number as a table key outside the table's list. */
 const numberKeySteps = 6;
 /** Node.js hashes only the length of longer strings, so a table compares such a key with all others. */
 const hashedLength = 16_383;
-/** Longer strings take time where they are read. */
+/** The length above which reading a string is charged steps. */
 const shortLength = 64;
 
-/** A chain of `__index` or `__newindex` may not be longer (Lua's MAXTAGLOOP). */
+/** The maximum length of a chain of `__index` or `__newindex` (Lua's MAXTAGLOOP). */
 const metatablesMax = 100;
 
 const metamethods = { "+": "__add", "-": "__sub", "*": "__mul", "/": "__div", "%": "__mod", "^": "__pow" } as const;
@@ -36,15 +39,18 @@ export class Runtime {
   readonly strings: LuaTable = new LuaTable();
   readonly stringMetatable: LuaTable = new LuaTable();
   readonly #budget: Budget;
-  /** Keys above {@link hashedLength} that the script has added to tables. */
+  /** The number of keys longer than {@link hashedLength} that the script has added to tables. */
   #longKeys = 0;
   bytesLeft = 0;
   #depth = 0;
   /** Number of calls of the script's functions that are running. */
   #level = 0;
-  /** For each of them the line that it has reached; negative: it calls a method there; 0: it was called by a library. */
+  /**
+   * The current line of each running call. It is negative while a method is called there, and 0 for a call from a
+   * library.
+   */
   readonly #lines: number[] = [];
-  /** Tables and functions of which the script has seen the text, which contains a number. */
+  /** The numbers given to tables and functions that the script has converted to text, in place of addresses. */
   #numbered = new Map<Value, number>();
 
   constructor(chunk: string, budget: Budget, limits: LuaLimits) {
@@ -68,7 +74,10 @@ export class Runtime {
     this.#budget.spend(steps);
   }
 
-  /** Call this before a string is compared or searched, unless it is known to be short. */
+  /**
+   * Charges the steps for reading a string. Call it before a string is compared or searched, unless it is known to be
+   * short.
+   */
   readString(text: string): void {
     if (text.length > shortLength) this.spend(text.length >> 5);
   }
@@ -101,14 +110,14 @@ export class Runtime {
     this.spend(length >> 6);
   }
 
-  /** A function of the script begins. */
+  /** Called when a function of the script begins, with its cost in steps and its stack depth. */
   enter(cost: number, depth: number): void {
     this.spend(cost);
     this.descend(depth);
     this.#lines[++this.#level] = 0;
   }
 
-  /** Counts levels of the host's stack. After an error, {@link Runtime.protect} gives them back. */
+  /** Counts levels of the JavaScript stack. After an error, {@link Runtime.protect} restores the count. */
   descend(depth: number): void {
     if (this.#depth + depth > this.limits.depth) throw this.error("stack overflow");
     this.#depth += depth;
@@ -123,7 +132,7 @@ export class Runtime {
     this.#level--;
   }
 
-  /** Runs `body`, and returns to the present function of the script if there is an error. */
+  /** Runs `body`. If it raises a Lua error, unwinds to the current function of the script and calls `fail`. */
   protect<Result>(body: () => Result, fail: (value: Value) => Result): Result {
     const [depth, level, line] = [this.#depth, this.#level, this.#lines[this.#level] as number];
     this.#lines[level] = 0;
@@ -151,7 +160,7 @@ export class Runtime {
     return new LuaError(`${line === 0 ? "" : `${this.chunk}:${Math.abs(line)}: `}${text}`);
   }
 
-  /** Where the function is that runs (1), or that has called it (2), and so on: `user_script:3: `. */
+  /** Returns the position of the running function (1), its caller (2), and so on, as in `user_script:3: `. */
   place(up: number): string {
     const line = this.#lines[this.#level + 1 - up] ?? 0;
     return up < 1 || line === 0 ? "" : `${this.chunk}:${Math.abs(line)}: `;
@@ -175,7 +184,7 @@ export class Runtime {
     return method([callee, ...args]);
   }
 
-  /** Calls a function for a function that is not the script's. */
+  /** Calls a function on behalf of a library function. */
   callBack(callee: Value, args: readonly Value[]): readonly Value[] {
     return this.call(callee, args, Math.abs(this.line));
   }
@@ -234,7 +243,7 @@ export class Runtime {
     throw this.error("loop in settable", line);
   }
 
-  /** Without metatables. Library functions give no line. */
+  /** Sets a field, ignoring metatables. Library functions pass no line. */
   setField(table: LuaTable, key: Value, value: Value, line: number = 0): void {
     if (table.isReadOnly) throw this.error("Attempt to modify a readonly table", line);
     if (key === undefined) throw this.error("table index is nil", line);
@@ -247,7 +256,7 @@ export class Runtime {
     if (typeof key === "string" && key.length > hashedLength) this.#longKeys++;
   }
 
-  /** For operands of which one is not a number. */
+  /** The slow path of arithmetic, for when an operand is not a number. */
   arithmetic(operator: Arithmetic, left: Value, right: Value, line: number, names: readonly [Named, Named]): Value {
     const [a, b] = [this.numberOf(left), this.numberOf(right)];
     if (a !== undefined && b !== undefined) return calculate(operator, a, b);
@@ -288,7 +297,7 @@ export class Runtime {
     return method !== undefined && isTrue(this.call(method, [left, right], line)[0]);
   }
 
-  /** Comparisons need the same method on both sides (§2.8). */
+  /** Returns the metamethod that both operands share. Comparisons need the same one on both sides (§2.8). */
   #sharedMethod(left: Value, right: Value, name: string): Value {
     const method = this.metamethod(left, name);
     return method !== undefined && method === this.metamethod(right, name) ? method : undefined;
@@ -321,7 +330,7 @@ export class Runtime {
     throw this.error(a === b ? `attempt to compare two ${a} values` : `attempt to compare ${a} with ${b}`, line);
   }
 
-  /** From right to left, as `..` binds. */
+  /** Concatenates values from right to left, because `..` is right-associative. */
   concat(values: readonly Value[], line: number, names: (index: number) => Named): Value {
     let result = values.at(-1);
     for (let at = values.length - 2; at >= 0; at--) {
@@ -343,13 +352,13 @@ export class Runtime {
     return result;
   }
 
-  /** As {@link stringOf}, within a script. */
+  /** Like {@link stringOf}, for use in a running script. */
   textFrom(value: Value): string | undefined {
     if (typeof value === "number" && !isShortInteger(value)) this.spend(fractionSteps);
     return stringOf(value);
   }
 
-  /** As the function `tostring`. */
+  /** Converts a value to text, like the function `tostring`. */
   textOf(value: Value): Value {
     const method = this.metamethod(value, "__tostring");
     if (method !== undefined) return this.callBack(method, [value])[0];
@@ -358,7 +367,10 @@ export class Runtime {
     return this.textFrom(value) ?? this.#numberedText(value);
   }
 
-  /** Lua writes the address in memory, which would not be the same on every replica. */
+  /**
+   * Returns the text of a table or function, with a serial number. Lua writes the memory address, which would differ
+   * between replicas.
+   */
   #numberedText(value: Value): string {
     const number = this.#numbered.get(value) ?? this.#numbered.size + 1;
     this.#numbered.set(value, number);
@@ -366,7 +378,7 @@ export class Runtime {
   }
 }
 
-/** Strings and numbers as a string; undefined for all others. */
+/** Converts a string or a number to a string. Returns undefined for other values. */
 export function stringOf(value: Value): string | undefined {
   if (typeof value === "string") return value;
   return typeof value === "number" ? textOfNumber(value) : undefined;

@@ -1,4 +1,4 @@
-/** The local variables that the parser knows where it is, in the present function and those around it. */
+/** The local variables that are in scope at the parser's position, in the current function and those around it. */
 import type { Local, Outer, Target } from "./syntax.ts";
 
 /** Lua's LUAI_MAXUPVALUES and LUAI_MAXVARS. */
@@ -9,15 +9,15 @@ export class FunctionScope {
   readonly around: FunctionScope | undefined;
   readonly hasVarargs: boolean;
   readonly outers: Outer[] = [];
-  /** Visible ones, the newest last. */
+  /** The visible variables, the newest last. */
   readonly #visible: Local[] = [];
-  /** Those of this function and of all around it, by name: a search must not take longer if there are many. */
+  /** The visible variables of this function and all enclosing ones, by name, so that a lookup takes constant time. */
   readonly #byName: Map<string, { readonly local: Local; readonly scope: FunctionScope }[]>;
-  /** Places in {@link FunctionScope.outers}. */
+  /** The index of each variable in {@link FunctionScope.outers}. */
   readonly #outerPlaces = new Map<Local, number>();
   readonly #blocks: number[] = [];
   frameSize = 0;
-  /** Loops around the present statement. */
+  /** The number of loops around the current statement. */
   loops = 0;
 
   constructor(around: FunctionScope | undefined, hasVarargs: boolean) {
@@ -34,12 +34,12 @@ export class FunctionScope {
     for (const { name } of this.#visible.splice(this.#blocks.pop() ?? 0)) this.#byName.get(name)?.pop();
   }
 
-  /** The variable is visible from the next {@link show} on. */
+  /** Creates a variable. It becomes visible when it is passed to {@link show}. */
   create(name: string): Local {
     return { name, place: this.frameSize++, isShared: false };
   }
 
-  /** Undefined: there are too many. Otherwise the number of variables. */
+  /** Makes variables visible. Returns the number of visible variables, or undefined if there are too many. */
   show(locals: readonly Local[]): number | undefined {
     for (const local of locals) {
       this.#visible.push(local);
@@ -50,7 +50,10 @@ export class FunctionScope {
     return this.#visible.length > localsMax ? undefined : this.#visible.length;
   }
 
-  /** Undefined: it is a global variable. Null: the function uses too many variables of others. */
+  /**
+   * Resolves a name. Returns undefined for a global variable, and null if the function uses too many variables of
+   * enclosing functions.
+   */
   find(name: string): Extract<Target, { readonly type: "local" | "outer" }> | undefined | null {
     const found = this.#byName.get(name)?.at(-1);
     if (found === undefined) return undefined;
@@ -59,7 +62,9 @@ export class FunctionScope {
     return place === null ? null : { type: "outer", name, place };
   }
 
-  /** `owner`: a function around this one. Each function between them passes the variable on. */
+  /**
+   * Returns the index of a variable of `owner`, an enclosing function. Each function in between passes the variable on.
+   */
   #outerPlace(local: Local, owner: FunctionScope): number | null {
     const known = this.#outerPlaces.get(local);
     if (known !== undefined) return known;

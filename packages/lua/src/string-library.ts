@@ -12,10 +12,10 @@ type Values = readonly Value[];
 
 /** Most values that `byte` returns. */
 const bytesMax = 8_000;
-/** Steps of `gsub` and `gmatch` for a match, besides those of the pattern. */
+/** The steps that `gsub` and `gmatch` are charged for each match, besides those of the pattern. */
 const matchSteps = 10;
 
-/** A position from 1; negative ones count from the end. */
+/** Resolves a position that counts from 1. Negative positions count from the end. */
 function fromEnd(position: number, length: number): number {
   return position >= 0 ? position : Math.max(0, length + position + 1);
 }
@@ -29,7 +29,7 @@ function changed(change: (bytes: Uint8Array) => Uint8Array): LibraryFunction {
   };
 }
 
-/** Only ASCII letters, as in the locale of Redis. */
+/** Converts only ASCII letters, as in the locale of Redis. */
 const lower = (bytes: Uint8Array): Uint8Array => bytes.map((code) => (code >= 65 && code <= 90 ? code + 32 : code));
 const upper = (bytes: Uint8Array): Uint8Array => bytes.map((code) => (code >= 97 && code <= 122 ? code - 32 : code));
 
@@ -67,7 +67,7 @@ function sub(args: Values, read: Arguments): Values {
   return [last < first ? "" : text.slice(first - 1, last)];
 }
 
-/** `find` and `match`. */
+/** Implements `find` and `match`. */
 function search(args: Values, read: Arguments, isFind: boolean): Values {
   const [text, pattern] = [read.string(args, 1), read.string(args, 2)];
   const first = Math.min(text.length, Math.max(0, fromEnd(read.integer(args, 3, 1), text.length) - 1));
@@ -138,7 +138,7 @@ function gsub(args: Values, read: Arguments): Values {
   return [parts.join("") + text.slice(copied), count];
 }
 
-/** The text that takes the place of a match. */
+/** Returns the text that replaces a match. */
 type Replace = (matcher: Matcher, start: number, end: number) => string;
 
 function replacer(replacement: Value, read: Arguments): Replace {
@@ -167,11 +167,12 @@ function templateReplacer(template: string, { runtime }: Arguments): Replace {
     for (const part of parts) {
       const digit = part[1] ?? "";
       if (part[0] !== "%") text += part;
-      else if (part === "%") text += "\0"; // The end of the template, as C sees it.
+      else if (part === "%") text += "\0"; // After a `%` at the end of the template, C reads the terminating NUL.
       else if (digit < "0" || digit > "9") text += digit;
       else if (digit === "0") text += matcher.text.slice(start, end);
       else text += stringOf(matcher.capture(Number(digit) - 1, start, end)) ?? "";
-      // The caller counts the bytes, but a template can repeat a match until the host refuses the string.
+      // The caller counts the bytes, but check here too: a template can repeat a match until the string is too long for
+      // JavaScript.
       if (text.length > runtime.bytesLeft) runtime.makeString(text.length);
     }
     return text;

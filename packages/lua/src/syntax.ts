@@ -1,15 +1,18 @@
-/** The syntax tree of a script. Names are resolved: it says where each local variable is at run time. */
+/** The syntax tree of a script. Names are resolved, so the tree says where each local variable is at run time. */
 import type { Value } from "./table.ts";
 
-/** A local variable, in a place of its own in the frame of its function. */
+/** A local variable, which has its own place in the frame of its function. */
 export interface Local {
   readonly name: string;
   readonly place: number;
-  /** An inner function uses it too, so it lives in a {@link Cell}, a new one each time its declaration runs. */
+  /**
+   * True if an inner function uses the variable too. It then lives in a {@link Cell}, a new one each time its
+   * declaration runs.
+   */
   isShared: boolean;
 }
 
-/** Where a new function finds a variable of the functions around it. */
+/** The place where a new closure finds a variable of an enclosing function. */
 export interface Outer {
   readonly name: string;
   readonly from: "frame" | "outer";
@@ -19,7 +22,7 @@ export interface Outer {
 export type BinaryOperator = "+" | "-" | "*" | "/" | "%" | "^" | "==" | "~=" | "<" | "<=" | ">" | ">=" | "and" | "or";
 export type UnaryOperator = "-" | "not" | "#";
 
-/** A call or `...`: they can have several values. */
+/** An expression that can have several values: a call or `...`. */
 export type OpenExpression =
   | { readonly type: "varargs" }
   | { readonly type: "call"; readonly callee: Expression; readonly args: readonly Expression[]; readonly line: number }
@@ -42,7 +45,7 @@ export type Expression =
   | OpenExpression
   | { readonly type: "constant"; readonly value: Value }
   | { readonly type: "function"; readonly body: FunctionBody }
-  /** In parentheses: only the first value. */
+  /** An expression in parentheses, which yields only its first value. */
   | { readonly type: "first"; readonly inner: Expression }
   | { readonly type: "unary"; readonly operator: UnaryOperator; readonly operand: Expression; readonly line: number }
   | {
@@ -55,16 +58,16 @@ export type Expression =
   | { readonly type: "concat"; readonly parts: readonly Expression[]; readonly line: number }
   | {
       readonly type: "table";
-      /** Without a key: the next in the list. */
+      /** The fields in order. A field without a key is the next item of the list. */
       readonly fields: readonly { readonly key: Expression | undefined; readonly value: Expression }[];
-      /** Its values are the end of the list. */
+      /** A final call or `...`, all of whose values are appended to the list. */
       readonly last: OpenExpression | undefined;
       readonly line: number;
     };
 
 export type Block = readonly Statement[];
 
-/** `cost` of a loop: how many parts of the syntax tree one turn may run. */
+/** A statement. The `cost` of a loop is the number of syntax tree nodes that one iteration may run. */
 export type Statement =
   | { readonly type: "locals"; readonly locals: readonly Local[]; readonly values: readonly Expression[] }
   | { readonly type: "assignment"; readonly targets: readonly Target[]; readonly values: readonly Expression[] }
@@ -102,8 +105,8 @@ export interface FunctionBody {
   readonly hasVarargs: boolean;
   readonly body: Block;
   readonly outers: readonly Outer[];
-  /** Number of places in its frame. */
+  /** The number of places in the function's frame. */
   readonly frameSize: number;
-  /** How many parts of the syntax tree one call may run, without loops. */
+  /** The number of syntax tree nodes that one call may run, not counting loops. */
   readonly cost: number;
 }

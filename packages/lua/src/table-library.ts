@@ -47,7 +47,7 @@ const remove: LibraryFunction = (args, read) => {
   return [removed];
 };
 
-/** Levels of the stack below an order function: one for each halving of the longest list. */
+/** The stack levels that the sort takes below a comparison function: one for each halving of the longest list. */
 const sortDepth = 20;
 
 const sort: LibraryFunction = (args, read) => {

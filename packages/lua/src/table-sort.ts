@@ -1,6 +1,6 @@
 /**
- * `table.sort`: the quicksort of Lua 5.1 (ltablib.c), comparison by comparison. So items that are equal for the order end up in the
- * same places as in Redis, and a wrong order function has the same results and errors.
+ * `table.sort`: the quicksort of Lua 5.1 (ltablib.c), comparison by comparison. So items that compare equal end up in
+ * the same places as in Redis, and an invalid order function has the same results and errors.
  */
 import type { Runtime } from "./runtime.ts";
 import type { LuaTable, Value } from "./table.ts";
@@ -28,7 +28,7 @@ export class TableSort {
       if (!this.#swapIfLess(middle, low)) this.#swapIfLess(high, middle);
       if (high - low === 2) return;
       const border = this.#divide(low, high, middle);
-      // The smaller part goes down the stack, which then has only a few levels.
+      // Recurse into the smaller part, so that the stack stays shallow.
       if (border - low < high - border) {
         this.sort(low, border - 1);
         low = border + 1;
@@ -39,7 +39,9 @@ export class TableSort {
     }
   }
 
-  /** Moves what is less than the item at `middle` to the left of it. Returns its new place. */
+  /**
+   * Partitions the range around the item at `middle`, with smaller items to its left. Returns that item's new index.
+   */
   #divide(low: number, high: number, middle: number): number {
     const table = this.#table;
     const pivot = table.get(middle);

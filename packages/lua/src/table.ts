@@ -1,6 +1,6 @@
 /**
- * Tables of Lua: a list for the keys 1, 2, 3, …, and an index for all others. `pairs` goes through the list, and then through the
- * other keys in the order in which they were added, so that every replica sees the same order.
+ * Tables of Lua: a list for the keys 1, 2, 3, …, and an index for all others. `pairs` goes through the list, and then
+ * through the other keys in the order in which they were added, so that every replica sees the same order.
  */
 
 /**
@@ -12,38 +12,39 @@ export type Value = undefined | boolean | number | string | LuaTable | LuaFuncti
 /** Takes all arguments and returns all results. */
 export type LuaFunction = (args: readonly Value[]) => readonly Value[];
 
-/** The place of a key among the others. */
+/** The keys outside the list, with their values, in insertion order. */
 interface Others {
   readonly places: Map<Value, number>;
   readonly keys: Value[];
-  /** nil: the key was removed. It keeps its place, so that a loop over the table can remove keys. */
+  /** The values. A removed key has nil and keeps its place, so that a loop over the table can remove keys. */
   readonly values: Value[];
   removed: number;
-  /** All before this place were removed. */
+  /** All keys before this place were removed. */
   first: number;
 }
 
 /**
- * The key in the index. Node.js hashes strings with a secret, but numbers without one: a client could choose thousands of numbers with the
- * same hash, and each access would look at all of them. No string of Lua has the first character.
+ * Returns the key to use in the index. Node.js hashes strings with a secret, but numbers without one: a client could
+ * choose thousands of numbers with the same hash, and each access would scan all of them. So numbers become strings,
+ * with a first character that no Lua string has.
  */
 function placeKey(key: Value): Value {
   return typeof key === "number" ? `\u0100${key}` : key;
 }
 
 export class LuaTable {
-  /** Keys 1 to length. The last one is never nil. */
+  /** The values of the keys 1 to length. The last one is never nil. */
   readonly list: Value[];
   #others: Others | undefined;
   metatable: LuaTable | undefined;
-  /** Scripts cannot change it: the libraries, and the table of global variables. */
+  /** True if scripts cannot change the table, as for the libraries and the table of global variables. */
   isReadOnly = false;
-  /** Places of removed keys that the last {@link next} has passed. */
+  /** The number of removed keys that the last {@link next} has skipped. */
   passed = 0;
 
   /**
-   * How many keys Lua 5.1 would have in its array, which decides about the length of a list with nil in it. It is only
-   * exact for tables that have no other keys.
+   * The size that the array part would have in Lua 5.1, which determines the length of a list with nil in it. It is
+   * exact only for tables that have no other keys.
    */
   #arraySize: number;
   #hasHoles = false;
@@ -58,7 +59,7 @@ export class LuaTable {
   get length(): number {
     const { list } = this;
     if (!this.#hasHoles || list.length === this.#arraySize) return list.length;
-    // As luaH_getn: some place that has a value, and nil after it.
+    // Like luaH_getn, find any index that has a value and is followed by nil.
     let [some, none] = [0, this.#arraySize];
     while (none - some > 1) {
       const middle = (some + none) >> 1;
@@ -68,7 +69,7 @@ export class LuaTable {
     return some;
   }
 
-  /** Number of places, also of removed keys. */
+  /** The number of places, including those of removed keys. */
   get size(): number {
     return this.list.length + (this.#others?.keys.length ?? 0);
   }
@@ -85,7 +86,7 @@ export class LuaTable {
     return place === undefined ? undefined : this.#others.values[place];
   }
 
-  /** `key` is neither nil nor NaN. */
+  /** Sets or removes a key, which must be neither nil nor NaN. */
   set(key: Value, value: Value): void {
     if (typeof key === "number" && this.isInList(key)) {
       this.#setInList(key, value);
@@ -110,14 +111,14 @@ export class LuaTable {
     this.#setOther(key, undefined);
     if (value === undefined) return;
     this.#push(value);
-    // The next keys may have come before this one.
+    // The following keys may have been set before this one, so move them into the list.
     for (let next = this.get(list.length + 1); next !== undefined; next = this.get(list.length + 1)) {
       this.#setOther(list.length + 1, undefined);
       this.#push(next);
     }
   }
 
-  /** A full array grows to the next power of two. */
+  /** Appends to the list. As in Lua, a full array part grows to the next power of two. */
   #push(value: Value): void {
     const { list } = this;
     list.push(value);
@@ -149,7 +150,7 @@ export class LuaTable {
     others.values.push(value);
   }
 
-  /** Only when a key is added, which a loop over the table must not do. */
+  /** Frees the places of removed keys. Called only when a key is added, which a loop over the table must not do. */
   #forgetRemoved(others: Others): void {
     const keys = others.keys.splice(0);
     const values = others.values.splice(0);
@@ -164,7 +165,10 @@ export class LuaTable {
     }
   }
 
-  /** The key and value after `key`; nil begins. Null: the table has no such key. Undefined: it was the last one. */
+  /**
+   * Returns the key and value after `key`, or the first ones for nil. Returns null if the table has no such key, and
+   * undefined after the last key.
+   */
   next(key: Value): readonly [key: Value, value: Value] | undefined | null {
     let at = 0;
     this.passed = 0;

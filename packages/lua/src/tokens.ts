@@ -2,7 +2,7 @@
 import { numberOfText } from "./number.ts";
 import { LuaError } from "./value.ts";
 
-/** `text` of a name, keyword or symbol is itself; `raw`: what messages quote. */
+/** A token. For a name, keyword or symbol, `text` is its source text. `raw` is the text that error messages quote. */
 export type Token =
   | { readonly type: "name" | "keyword" | "symbol"; readonly text: string; readonly raw: string; readonly line: number }
   | { readonly type: "string"; readonly text: string; readonly raw: string; readonly line: number }
@@ -43,7 +43,7 @@ export class Tokenizer {
   #at = 0;
   #line = 1;
 
-  /** `chunk`: the name of the script in messages. */
+  /** `chunk` is the name of the script in error messages. */
   constructor(source: string, chunk: string) {
     this.#source = source;
     this.#chunk = chunk;
@@ -86,7 +86,7 @@ export class Tokenizer {
 
   #match(pattern: RegExp): string | undefined {
     pattern.lastIndex = this.#at;
-    // Not `exec`, which makes an array for each token.
+    // Use `test`, because `exec` allocates an array for each token.
     if (!pattern.test(this.#source)) return undefined;
     const start = this.#at;
     this.#at = pattern.lastIndex;

@@ -1,4 +1,4 @@
-/** What the parts of the interpreter need of values and errors. */
+/** The helpers for values and the error types that the parts of the interpreter share. */
 import type { Value } from "./table.ts";
 
 export const noValues: readonly Value[] = [];
@@ -30,12 +30,12 @@ export class LuaError extends Error {
   }
 }
 
-/** The script took more than it may. No pcall catches this. */
+/** Thrown if the script exceeds a limit. No pcall catches this. */
 export class LuaLimitError extends Error {
   override readonly name = "LuaLimitError";
 }
 
-/** What C sees of a string: its bytes before the first 0. */
+/** Returns a string as C sees it: its bytes before the first NUL. */
 export function textOfC(text: string): string {
   const end = text.indexOf("\0");
   return end < 0 ? text : text.slice(0, end);

@@ -1,22 +1,22 @@
-/** A change that the reader is about to make: its command line first, then a button, then what came of it. */
+/** A form for one change: it shows the equivalent command line, a button to confirm, and then the result. */
 import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { titleId } from "./dialogs.tsx";
 import { Command } from "./parts.tsx";
 
 export interface ActionProps {
-  /** What the button says. */
+  /** The label of the button. */
   readonly name: string;
   readonly title: string;
-  /** Undefined: something that it needs is not filled in yet. */
+  /** The equivalent command line. Undefined while a required field is not filled in. */
   readonly command: string | undefined;
-  /** Rejects with what the server says. Resolves to what has happened. */
+  /** Makes the change. Resolves to a description of the result, or rejects with the server's error. */
   readonly run: () => Promise<string>;
-  /** Fields, or what the change means. */
+  /** Input fields, or an explanation of the change. */
   readonly children?: ComponentChildren;
 }
 
-/** The content of a dialog. */
+/** The content of a dialog that confirms and makes one change. */
 export function Action({ name, title, command, run, children }: ActionProps): JSX.Element {
   const [state, setState] = useState<"asking" | "running" | { readonly text: string; readonly isError: boolean }>(
     "asking",

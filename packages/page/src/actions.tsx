@@ -1,4 +1,4 @@
-/** The changes that this page can make, each with the same command line in a terminal. */
+/** The changes that this page can make, each shown with its equivalent command line. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { Action } from "./action.tsx";
@@ -12,7 +12,7 @@ export function mayChange({ isAdmin, write }: UserSection, key: string): boolean
   return isAdmin || write.some((prefix) => key.startsWith(prefix));
 }
 
-/** For a terminal: how to send commands to the node that answers. */
+/** Returns a function that formats a `redis-cli` command line for the node that serves this page. */
 export function commandOf(
   { cluster, user }: Partial<Overview>,
   database: number,
@@ -21,7 +21,7 @@ export function commandOf(
     const address = {
       host: reachable(cluster?.respHost ?? location.hostname),
       port: cluster?.respPort ?? 7379,
-      // With TLS, the server wants it on every port.
+      // A server with TLS requires it on every port.
       isTls: location.protocol === "https:",
       user: hasToken() ? user?.name : undefined,
     };
@@ -31,7 +31,7 @@ export function commandOf(
 
 export interface ReleaseHoldProps {
   readonly hold: OpenHold;
-  /** The same in a terminal. */
+  /** Formats the equivalent command line. */
   readonly commandOf: (words: readonly string[]) => string;
   readonly onDone: (() => void) | undefined;
 }
@@ -61,7 +61,7 @@ interface Answer {
   readonly text: string;
 }
 
-/** `POST /v1/cluster/requests`, as `quipu cluster` and `quipu engine` do. */
+/** Sends a request to `POST /v1/cluster/requests`, as `quipu cluster` and `quipu engine` do. */
 const operate = async (request: object): Promise<string> =>
   (await ask<Answer>("POST", "/v1/cluster/requests", request)).text;
 
@@ -96,9 +96,9 @@ export function DrainNode({ name, isDrained }: DrainNodeProps): JSX.Element {
 const switchTitle = "Switch engine of the log";
 
 export interface SwitchEngineProps {
-  /** The engine of the log now. */
+  /** The current engine of the log. */
   readonly present: string;
-  /** Of several nodes. A single server has its log on its own disk, or in a service. */
+  /** True if there are several nodes. A single server has its log on its own disk, or in a service. */
   readonly isCluster: boolean;
 }
 

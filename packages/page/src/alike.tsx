@@ -1,4 +1,4 @@
-/** Counters that have a text somewhere in their name: for readers who do not know the whole name. */
+/** A search for counters whose name contains a text, for users who do not know the whole name. */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { integer } from "./format.ts";
@@ -8,7 +8,7 @@ import { ask } from "./server.ts";
 
 interface Found {
   readonly counters: readonly { readonly key: string; readonly value: string }[];
-  /** Where the search goes on. Empty: it has seen all names. */
+  /** The prefixes and cursors at which the search continues. Empty when all names have been searched. */
   readonly next: readonly Place[];
 }
 
@@ -25,7 +25,10 @@ export interface AlikeProps {
   readonly user: UserSection;
 }
 
-/** The node looks at a part of its names each time, and the reader says whether to go on. */
+/**
+ * Lists counters with similar names. Each request searches only a part of the names, and the user decides whether to
+ * continue.
+ */
 export function Alike({ database, text, user }: AlikeProps): JSX.Element {
   const [found, setFound] = useState<Found>({ counters: [], next: beginOf(user) });
   const [isSearching, setSearching] = useState(false);
@@ -69,7 +72,7 @@ export function Alike({ database, text, user }: AlikeProps): JSX.Element {
   );
 }
 
-/** Users may only search where they may read. */
+/** Returns the prefixes at which a search starts. Users may search only the prefixes that they may read. */
 function beginOf({ isAdmin, read, write }: UserSection): readonly Place[] {
   const prefixes = [...new Set([...read, ...write])];
   const isAll = isAdmin || prefixes.includes("");
@@ -82,7 +85,7 @@ async function searchOn(database: number, text: string, { counters, next }: Foun
   const query = new URLSearchParams({ database: String(database), prefix: place.prefix, contains: text });
   if (place.cursor !== null) query.set("cursor", place.cursor);
   const page = await ask<Pick<Found, "counters"> & Pick<Place, "cursor">>("GET", `/v1/counters?${query}`);
-  // A counter can come twice while others are added.
+  // A counter can be returned twice while others are being added.
   const all = new Map([...counters, ...page.counters].map((counter) => [counter.key, counter]));
   const rest = page.cursor === null ? later : [{ ...place, cursor: page.cursor }, ...later];
   return { counters: [...all.values()], next: rest };

@@ -1,4 +1,4 @@
-/** The frame of the page: who is signed in, the search, and the view that the address names. */
+/** The frame of the page: the signed-in user, the search field, and the view that the URL selects. */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { CounterView } from "./counter-view.tsx";
@@ -13,16 +13,16 @@ import { hasToken, rememberToken, RequestFailed } from "./server.ts";
 interface Connection {
   /** Sections arrive one by one. */
   readonly overview: Partial<Overview>;
-  /** Changes with the counter that is shown. */
+  /** Changes whenever the shown counter changes. */
   readonly counterNews: unknown;
   readonly problem: Error | undefined;
-  /** Since when the node does not answer. */
+  /** The time since which the node has not answered. Undefined while it answers. */
   readonly lostAtMs: number | undefined;
 }
 
 const nothing: Connection = { overview: {}, counterNews: undefined, problem: undefined, lostAtMs: undefined };
 
-/** The address after `#`. */
+/** Returns the current fragment of the URL, and renders again when it changes. */
 function useHash(): string {
   const [hash, setHash] = useState(location.hash);
   useEffect(() => {
@@ -36,7 +36,10 @@ function useHash(): string {
   return hash;
 }
 
-/** One connection for all that the page shows: a browser has six to one server. `attempt`: a change connects again. */
+/**
+ * Subscribes to everything that the page shows, over one connection, because a browser allows only six to one server.
+ * Changing `attempt` reconnects.
+ */
 function useOverview(shown: ReturnType<typeof linkedCounter>, attempt: number): Connection {
   const query = shown && `?database=${shown.database}&counter=${encodeURIComponent(shown.name)}`;
   const [connection, setConnection] = useState(nothing);

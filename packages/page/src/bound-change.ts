@@ -1,28 +1,31 @@
-/** What the reader wants of the bounds of a counter, as a command and as a request. */
+/** Converts the bounds that the user has entered to a command and to an HTTP request. */
 
-/** Of one end. */
+/** The user's input for one bound. */
 export interface BoundChoice {
-  /** Empty: as the rule for such counters says. */
+  /** The entered number. If it is empty, the counter's rule sets the bound. */
   readonly text: string;
-  /** No bound at all, whatever the rule says. */
+  /** True if the counter should have no bound, whatever its rule says. */
   readonly isNone: boolean;
 }
 
 export interface BoundsChoice {
   readonly min: BoundChoice;
   readonly max: BoundChoice;
-  /** Also if the present value is outside. */
+  /** True if the bounds are set even if the current value is outside them. */
   readonly isForced: boolean;
 }
 
 export interface BoundsChange {
-  /** Of `Q.BOUND`, after the name of the counter. */
+  /** The words of `Q.BOUND` after the name of the counter. */
   readonly words: readonly string[];
-  /** Of `POST /v1/counters/{key}:bound`. */
+  /** The body of `POST /v1/counters/{key}:bound`. */
   readonly body: Readonly<Record<string, string | boolean | null>>;
 }
 
-/** Undefined: nothing is different. Throws what the reader has to correct. Only what is different is in the change, so an untouched bound goes on following its rule. */
+/**
+ * Returns the change between two choices, or undefined if they are equal. Throws an error for the user if the input is
+ * invalid. The change has only the bounds that differ, so an untouched bound keeps following its rule.
+ */
 export function boundsChange(before: BoundsChoice, now: BoundsChoice): BoundsChange | undefined {
   const words: string[] = [];
   const body: Record<string, string | boolean | null> = {};
@@ -36,14 +39,17 @@ export function boundsChange(before: BoundsChoice, now: BoundsChoice): BoundsCha
   return now.isForced ? { words: [...words, "FORCE"], body: { ...body, force: true } } : { words, body };
 }
 
-/** null: none. */
+/** Returns the bound as digits or "RULE", or null for no bound. */
 function boundOf({ text, isNone }: BoundChoice): string | null {
   return isNone ? null : text.trim() === "" ? "RULE" : wholeNumber(text);
 }
 
 const [lowest, highest] = [-(2n ** 63n), 2n ** 63n - 1n];
 
-/** Accepts what this page shows: groups of digits, and the sign of a printed minus. Throws an error for the reader. */
+/**
+ * Parses an integer, also as this page shows it: with grouped digits and a typographic minus. Throws an error for the
+ * user if it is invalid.
+ */
 export function wholeNumber(text: string): string {
   const digits = text.replaceAll(/\s/g, "").replace(/^\u2212/, "-");
   if (!/^-?\d+$/.test(digits)) throw new Error(`"${text.trim()}" is no whole number; write it like 1000`);

@@ -1,4 +1,4 @@
-/** Changes the bounds of a counter. */
+/** The dialog that changes the bounds of a counter. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { Action } from "./action.tsx";
@@ -9,9 +9,9 @@ import { ask } from "./server.ts";
 export interface ChangeBoundsProps {
   readonly database: number;
   readonly name: string;
-  /** At the time when the dialog is opened. */
+  /** The bounds at the time when the dialog is opened. */
   readonly bounds: Omit<BoundsChoice, "isForced">;
-  /** The same in a terminal. */
+  /** Formats the equivalent command line. */
   readonly commandOf: (words: readonly string[]) => string;
   readonly onDone: () => void;
 }

@@ -7,7 +7,7 @@ import type { ClusterEvent } from "./overview.ts";
 import type { Point } from "./points.ts";
 
 export interface ChartProps {
-  /** Of the lines. */
+  /** The names of the lines. */
   readonly names: readonly string[];
   readonly points: readonly Point[];
   readonly events?: readonly ClusterEvent[];
@@ -15,14 +15,14 @@ export interface ChartProps {
 }
 
 const heightPx = 160;
-/** Custom properties of the style sheet, in the order of the lines; the legend has the same there. */
+/** The CSS custom properties with the colours of the lines, in order. The style sheet uses the same for the legend. */
 const colours = ["--accent", "--warning", "--good", "--faint"] as const;
 
 function figure(value: number): string {
   return new Intl.NumberFormat("en", { maximumSignificantDigits: 3, notation: "compact" }).format(value);
 }
 
-/** Changes when the reader switches between light and dark. */
+/** True in dark mode. Renders again when the user switches between light and dark. */
 function useScheme(): boolean {
   const query = "(prefers-color-scheme: dark)";
   const [isDark, setDark] = useState(matchMedia(query).matches);
@@ -41,7 +41,7 @@ export function Chart({ names, points, events = [], unit = "" }: ChartProps): JS
   const shownEvents = useRef(events);
   shownEvents.current = events;
   const isDark = useScheme();
-  /** Index of the point at which the reader points. */
+  /** The index of the point under the cursor. */
   const [pointed, setPointed] = useState<number | null>(null);
   const data = columnsOf(points, names.length);
   useEffect(() => {
@@ -88,7 +88,7 @@ function columnsOf(points: readonly Point[], lines: number): uPlot.AlignedData {
   return [times, ...Array.from({ length: lines }, (_, line) => points.map((point) => point[line + 1] ?? null))];
 }
 
-/** Points without neighbours, which no line shows. */
+/** Returns the indexes of isolated points, which no line segment would show. */
 function alone(plot: uPlot, line: number): number[] {
   const column = plot.data[line] ?? [];
   const isThere = (index: number): boolean => (column[index] ?? null) !== null;
@@ -104,7 +104,7 @@ function optionsOf(
   onPointed: (index: number | null) => void,
 ): uPlot.Options {
   const style = getComputedStyle(element);
-  // The properties hold light-dark(); a colour of an element is what it comes to.
+  // The properties contain light-dark(), so resolve each through the computed colour of an element.
   const colour = (name: string): string => {
     element.style.color = `var(${name})`;
     const found = style.color;
@@ -116,7 +116,7 @@ function optionsOf(
   return {
     width: element.clientWidth,
     height: heightPx,
-    // Half of the last time is beside the chart.
+    // Leave room for half of the last time label, which extends beyond the chart.
     padding: [null, 26, null, null],
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false } },
@@ -136,7 +136,7 @@ function optionsOf(
       {
         ...axis,
         grid: { show: false },
-        // One line of text; the default has room for two.
+        // Room for one line of text; the default has room for two.
         size: 30,
         space: 70,
         values: (_plot, ticks, _axis, _space, step) => ticks.map((atSeconds) => timeText(atSeconds, step)),

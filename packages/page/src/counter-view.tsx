@@ -1,4 +1,4 @@
-/** The page of one counter: its value, what is left of it, who holds it, which rules hold for it, and what has changed it. */
+/** The view of one counter: its value, available amount, holds, rules and history. */
 import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { commandOf, mayChange } from "./actions.tsx";
@@ -15,7 +15,7 @@ import type { DaySection, OpenHold, Overview } from "./overview.ts";
 import { Name, ReadAgain, Section } from "./parts.tsx";
 import { ask, RequestFailed } from "./server.ts";
 
-/** `GET /v1/counters/{key}/available`. */
+/** The reply of `GET /v1/counters/{key}/available`. */
 interface Amounts {
   readonly counter: {
     readonly value: string;
@@ -34,21 +34,21 @@ interface Amounts {
 /** Changes that come within this time are shown together. */
 const gatherMs = 200;
 
-/** Reads the counter again with each news of it. */
+/** Reads the counter, and again whenever `news` changes. Also returns a function that triggers a reload. */
 function useCounter(database: number, name: string, news: unknown): readonly [Amounts | Error | undefined, () => void] {
   const [amounts, setAmounts] = useState<Amounts | Error>();
   const changed = useRef<() => void>(() => undefined);
   useEffect(() => {
     const key = encodeURIComponent(name);
     if (name === "." || name === "..") {
-      // Browsers take them for folders.
+      // Browsers treat these names as directories in a URL.
       const line = `redis-cli${database === 0 ? "" : ` -n ${database}`} Q.INFO ${name}`;
       setAmounts(new Error(`no address can have the name "${name}". In a terminal: ${line}`));
       return undefined;
     }
     const load = (): Promise<void> =>
       ask<Amounts>("GET", `/v1/counters/${key}/available?database=${database}`).then(setAmounts, (error: unknown) => {
-        // The last state stays while the node does not answer.
+        // Keep showing the last state while the node does not answer.
         if (error instanceof RequestFailed) setAmounts(error);
       });
     const loads = gather(gatherMs, load);
@@ -68,7 +68,7 @@ export function CounterView({
   readonly database: number;
   readonly name: string;
   readonly overview: Partial<Overview>;
-  /** Changes with the counter. */
+  /** Changes whenever the counter changes. */
   readonly news: unknown;
 }): JSX.Element {
   const [amounts, changed] = useCounter(database, name, news);
@@ -130,7 +130,10 @@ function presentBound({ counter, rules }: Amounts, end: "min" | "max"): BoundCho
   return { text: counter[end] ?? "", isNone: own?.value === "NONE" };
 }
 
-/** Those that the overview has change by themselves. If there are more, the node looks at every one, so it does that only when asked. */
+/**
+ * The open holds of a counter. They update live if the overview has all holds. Otherwise the node has to scan every
+ * hold, so they are reloaded only on request.
+ */
 function CounterHolds({
   database,
   name,
@@ -173,17 +176,23 @@ interface ListedHold extends Omit<OpenHold, "database" | "openedAtMs" | "endsAtM
 
 async function listHolds(database: number, name: string): Promise<readonly OpenHold[]> {
   const path = `/v1/holds?database=${database}&counter=${encodeURIComponent(name)}`;
-  // The amounts are there all the same.
+  // If the list fails, the view still shows the amounts.
   const { holds } = await ask<{ readonly holds: readonly ListedHold[] }>("GET", path).catch(() => ({ holds: [] }));
   return holds.map((hold) => {
     return { ...hold, database, openedAtMs: Number(hold.openedAtMs), endsAtMs: Number(hold.endsAtMs) };
   });
 }
 
-/** What is missing at the beginning of a chart that is shorter than this is missing in the archive, or there is none. */
+/**
+ * A chart that spans at least this time counts as a whole day. A shorter one means that the archive lacks the earlier
+ * values, or that there is no archive.
+ */
 const wholeDayMs = 23.5 * 3_600_000;
 
-/** The node follows busy and scarce counters, and others from the first look at their page on. Earlier values come from the archive. */
+/**
+ * The chart of a counter's last day. The node tracks busy and scarce counters, and others from the first visit to their
+ * page. Earlier values come from the archive.
+ */
 function CounterCurve({
   database,
   name,
@@ -208,7 +217,7 @@ function CounterCurve({
   );
 }
 
-/** Before the first answer. */
+/** The state before the first answer. */
 const unread = { points: [], sinceMs: 0, isReading: false } as const;
 
 function Figure({ name, children }: { readonly name: string; readonly children: ComponentChildren }): JSX.Element {

@@ -1,4 +1,4 @@
-/** The load of the last day, where the time of a write goes, and what has happened to the cluster. */
+/** Charts of the last day: the load, the latency of a write by stage, and the cluster's events. */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { Chart } from "./chart.tsx";
@@ -8,12 +8,12 @@ import { Section } from "./parts.tsx";
 import { joinPoints, type Point, readAfter } from "./points.ts";
 import { ask } from "./server.ts";
 
-/** All points at first, and each new one when the node has it: `news` changes then. `path` ends in `?after=`. */
+/** Loads all points of a chart, and then the new ones whenever `news` changes. `path` ends in `?after=`. */
 export function usePoints(path: string, news: unknown): readonly Point[] {
   const [points, setPoints] = useState<readonly Point[]>([]);
   useEffect(() => {
     const afterMs = readAfter(points);
-    // Without it there is no chart; the overview says whether the node answers.
+    // On a failure there is no chart. The overview reports if the node does not answer.
     ask<{ readonly points: readonly Point[] }>("GET", `${path}${afterMs}`).then(
       (found) => setPoints((present) => joinPoints(present, found.points, afterMs)),
       () => undefined,
@@ -22,18 +22,21 @@ export function usePoints(path: string, news: unknown): readonly Point[] {
   return points;
 }
 
-/** `GET /v1/counters/{key}/curve`. */
+/** The reply of `GET /v1/counters/{key}/curve`. */
 export interface CounterPoints {
   readonly points: readonly Point[];
-  /** The node knows the values from then on. */
+  /** The time from which the node knows the values. */
   readonly sinceMs: number;
-  /** The node reads earlier values from the archive. */
+  /** True while the node reads earlier values from the archive. */
   readonly isReading: boolean;
 }
 
 const readingMs = 1_000;
 
-/** As usePoints, for a counter. While the node reads the archive, all points are asked for again, because earlier ones will be there. */
+/**
+ * Like `usePoints`, for a counter. While the node reads the archive, it reloads all points, because earlier ones will
+ * appear.
+ */
 export function useCounterPoints(path: string, news: unknown): CounterPoints | undefined {
   const [curve, setCurve] = useState<CounterPoints>();
   const [attempt, setAttempt] = useState(0);

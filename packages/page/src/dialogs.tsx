@@ -1,19 +1,19 @@
 /**
- * The open dialog. It stands outside the views, because what it does can remove the button that opened it, and the whole table with it: the
- * reader still has to see what came of it.
+ * Shows the open dialog. It is rendered outside the views, because its action can remove the button that opened it, or
+ * the whole table, and the user still has to see the result.
  */
 import { type ComponentChildren, createContext, type JSX } from "preact";
 import { useContext, useEffect, useRef, useState } from "preact/hooks";
 
 interface Shown {
   readonly content: JSX.Element;
-  /** Where the focus goes afterwards: the first of them that is still there. */
+  /** The candidates for the focus after the dialog closes. The first one that still exists gets it. */
   readonly places: readonly HTMLElement[];
 }
 
 const Show = createContext<(shown: Shown) => void>(() => undefined);
 
-/** Of its heading. */
+/** The element id of the dialog's heading. */
 export const titleId = "dialog-title";
 
 export function Dialogs({ children }: { readonly children: ComponentChildren }): JSX.Element {
@@ -25,7 +25,7 @@ export function Dialogs({ children }: { readonly children: ComponentChildren }):
     // Otherwise the button that copies the command would have the focus.
     dialog.current?.querySelector<HTMLElement>("input, select, .buttons button")?.focus();
     const close = (): void => dialog.current?.close();
-    // The reader went back to another view.
+    // Close the dialog if the user navigates to another view.
     window.addEventListener("hashchange", close);
     return () => window.removeEventListener("hashchange", close);
   }, [shown]);
@@ -47,7 +47,7 @@ export function Dialogs({ children }: { readonly children: ComponentChildren }):
 
 export interface DialogButtonProps {
   readonly name: string;
-  /** For readers who do not see where the button is. Begins with the name. */
+  /** The label for screen readers, whose users do not see the button's context. It begins with `name`. */
   readonly title: string;
   readonly dialog: JSX.Element;
 }
@@ -59,7 +59,7 @@ export function DialogButton({ name, title, dialog }: DialogButtonProps): JSX.El
     const own = button.current;
     return () => {
       if (own === null || document.activeElement !== own) return;
-      // The button goes. Whether its section goes too is known after the update.
+      // The focused button is being removed. Only after the update is it known if its section remains.
       const places = placesOf(own);
       queueMicrotask(() => focusFirst(places));
     };
@@ -74,7 +74,10 @@ export function DialogButton({ name, title, dialog }: DialogButtonProps): JSX.El
   );
 }
 
-/** The button, its section, the page: without them the keyboard would begin at the top again. */
+/**
+ * Returns the candidates for the focus: the button, its section and the page. Without them, keyboard navigation would
+ * restart at the top.
+ */
 function placesOf(button: HTMLElement): readonly HTMLElement[] {
   return [button, button.closest("section"), button.closest("main")].filter((each) => each !== null);
 }

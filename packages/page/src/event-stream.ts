@@ -1,21 +1,24 @@
 /**
- * Reads server-sent events. The browser's own EventSource cannot send a token. While the tab is hidden nothing is read, because a browser has
- * few connections to one server, and a hidden page needs none.
+ * Reads server-sent events. The browser's own EventSource cannot send a token. While the tab is hidden nothing is read,
+ * because a browser has few connections to one server, and a hidden page needs none.
  */
 import { readEvent } from "./event-text.ts";
 import { type Problem, request, RequestFailed } from "./server.ts";
 
 export interface StreamListener {
   readonly onEvent: (name: string, data: unknown) => void;
-  /** Undefined: events come. */
+  /** Called with an error when the stream fails, and with undefined when data arrives. */
   readonly onProblem: (problem: Error | undefined) => void;
 }
 
 const retryMs = 1_000;
-/** The server sends something every five seconds. A node whose machine is gone closes no connection. */
+/**
+ * The timeout of the stream. The server sends something every five seconds, and a dead machine does not close its
+ * connections.
+ */
 const silenceMsMax = 12_000;
 
-/** Returns what ends it. */
+/** Reads the events of `path`, and reconnects after failures. Returns a function that stops it. */
 export function watch(path: string, listener: StreamListener): () => void {
   let controller: AbortController | undefined;
   let timer: number | undefined;

@@ -1,6 +1,6 @@
-/** Numbers, times and commands as people read them. */
+/** Formats numbers, times, command lines and links for the user. */
 
-/** Digits in groups of three. Any size: it is a text. */
+/** Groups the digits of an integer in threes. It takes text, so the integer may have any size. */
 export function integer(text: string): string {
   return text.replace(/\B(?=(\d{3})+$)/g, "\u202f");
 }
@@ -12,22 +12,24 @@ const units: readonly (readonly [seconds: number, name: string])[] = [
   [1, "s"],
 ];
 
-/** The largest unit that fits, such as `12 min`. */
+/** Formats a duration in the largest unit that fits at least twice, such as `12 min`. */
 export function duration(ms: number): string {
   const seconds = Math.max(0, Math.round(ms / 1_000));
   const [size, name] = units.find(([each]) => seconds >= 2 * each) ?? ([1, "s"] as const);
   return `${Math.floor(seconds / size)} ${name}`;
 }
 
-/** `12:04:11` */
+/** Formats a time of day, such as `12:04:11`. */
 export function clock(atMs: number): string {
   return new Date(atMs).toLocaleTimeString("en-GB");
 }
 
-/** What terminals obey, and what nobody sees. */
+/** Matches control characters, which terminals interpret, and invisible characters. */
 const unseen = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/u;
 
-/** A command line for a shell, also if others have chosen the names in it: pasted into a terminal, it runs nothing else. */
+/**
+ * Quotes words for a shell, so that the pasted line runs nothing else, even if an attacker has chosen the names in it.
+ */
 export function commandLine(words: readonly string[]): string {
   return words.map(shellWord).join(" ");
 }
@@ -35,7 +37,8 @@ export function commandLine(words: readonly string[]): string {
 function shellWord(word: string): string {
   if (/^[\w@%+=:,./-]+$/.test(word)) return word;
   if (!unseen.test(word)) return `'${word.replaceAll("'", `'\\''`)}'`;
-  // Three octal digits for each byte mean the same in all shells that know $'', whatever follows, and in all languages.
+  // Three octal digits for each byte mean the same in all shells that support $'', whatever follows, and in all
+  // locales.
   const escaped = Array.from(word, (character) => {
     if (!unseen.test(character) && !/['\\!]/.test(character)) return character;
     return Array.from(new TextEncoder().encode(character), (byte) => `\\${byte.toString(8).padStart(3, "0")}`).join("");
@@ -43,18 +46,21 @@ function shellWord(word: string): string {
   return `$'${escaped.join("")}'`;
 }
 
-/** A command for the cluster of this page, which need not be the one that `quipu` asks by default. */
+/** Returns a `quipu` command line for the cluster of this page, which need not be the default endpoint. */
 export function quipuCommand(words: readonly string[]): string {
   return withEndpoint(commandLine(["quipu", ...words]), location.origin);
 }
 
-/** `command`: a line that asks the node of this page. */
+/** Adds `--endpoint` to a `quipu` command line, unless `origin` is the default endpoint. */
 export function withEndpoint(command: string, origin: string): string {
   const isDefault = origin === "http://127.0.0.1:7380" || origin === "http://localhost:7380";
   return isDefault ? command : `${command} ${commandLine(["--endpoint", origin])}`;
 }
 
-/** A server that listens on all addresses does not know its own, but it is often that of this page. */
+/**
+ * Replaces a wildcard listen address with the host of this page. A server that listens on all addresses does not know
+ * its own, but it is often that host.
+ */
 export function reachable(host: string): string {
   return host === "0.0.0.0" || host === "::" ? location.hostname.replace(/^\[(.*)\]$/, "$1") : host;
 }
@@ -63,11 +69,11 @@ export interface RedisAddress {
   readonly host: string;
   readonly port: number;
   readonly isTls: boolean;
-  /** Undefined: the server asks for no token. */
+  /** The user to log in as. Undefined if the server requires no token. */
   readonly user: string | undefined;
 }
 
-/** It asks for the token, so that this is in no history of a shell. */
+/** Returns a `redis-cli` command line. It prompts for the token, so that the token stays out of the shell's history. */
 export function redisCommand(address: RedisAddress, database: number, words: readonly string[]): string {
   const { host, port, isTls, user } = address;
   return commandLine([
@@ -81,14 +87,14 @@ export function redisCommand(address: RedisAddress, database: number, words: rea
   ]);
 }
 
-/** Undefined: the address names no counter. */
+/** Returns the counter that a URL fragment names, or undefined if it names none. */
 export function linkedCounter(hash: string): { readonly database: number; readonly name: string } | undefined {
   const [, key, database] = /^#\/counter\/([^?]+)(?:\?database=(\d+))?$/.exec(hash) ?? [];
   if (key === undefined) return undefined;
   return { database: Number(database ?? 0), name: decoded(key) };
 }
 
-/** People write addresses by hand, with a % that means itself. */
+/** Decodes percent-encoding, or returns the text unchanged: a URL typed by hand may have a literal %. */
 function decoded(text: string): string {
   try {
     return decodeURIComponent(text);

@@ -1,4 +1,4 @@
-/** Does something after changes: soon after the first one, however many follow, and never twice at once. */
+/** Coalesces changes: runs the work soon after the first change, however many follow, and never twice at once. */
 export interface Gathering {
   readonly changed: () => void;
   readonly end: () => void;

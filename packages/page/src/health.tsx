@@ -1,4 +1,4 @@
-/** One sentence on how the cluster is, and the commands that repair it. */
+/** One sentence on the cluster's health, and the commands that repair it. */
 import type { JSX } from "preact";
 import { withEndpoint } from "./format.ts";
 import type { HealthSection } from "./overview.ts";
@@ -6,7 +6,7 @@ import { Command } from "./parts.tsx";
 
 export interface HealthProps {
   readonly health: HealthSection;
-  /** The view has another heading. */
+  /** True if the view has its own heading, so that the sentence is shown as a paragraph. */
   readonly isBeside?: boolean;
 }
 

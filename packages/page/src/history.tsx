@@ -1,4 +1,4 @@
-/** What has changed a counter, from the archive. */
+/** The latest changes of a counter, from the archive. */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { integer } from "./format.ts";
@@ -19,7 +19,10 @@ interface Change {
 
 const changesShown = 20;
 
-/** A process of its own reads the archive, so it is read once, and again when the reader asks for it. */
+/**
+ * Shows a counter's history. The node starts a separate process to read the archive, so the history is read once, and
+ * again only on request.
+ */
 export function History({ database, name }: { readonly database: number; readonly name: string }): JSX.Element {
   const [found, setFound] = useState<readonly Change[] | Error>();
   const [attempt, setAttempt] = useState(0);

@@ -1,4 +1,4 @@
-/** A table of open holds, with the right to release them for those who have it. */
+/** A table of open holds, with a button to release each one that the user may release. */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { commandOf, mayChange, ReleaseHold } from "./actions.tsx";
@@ -6,7 +6,7 @@ import { duration, integer } from "./format.ts";
 import type { OpenHold, Overview, UserSection } from "./overview.ts";
 import { CounterName, Headings, Name } from "./parts.tsx";
 
-/** The present time, for ages that grow. */
+/** Returns the current time, updated every `everyMs`, so that ages keep growing. */
 function useNow(everyMs: number): number {
   const [nowMs, setNow] = useState(Date.now());
   useEffect(() => {
@@ -26,7 +26,7 @@ export function HoldTable({
 }: {
   readonly holds: readonly OpenHold[];
   readonly overview: Partial<Overview>;
-  /** Of those that do not change by themselves. */
+  /** Called after a release, so that a list that does not update live can reload. */
   readonly onReleased?: () => void;
 }): JSX.Element {
   const { user, cluster } = overview;

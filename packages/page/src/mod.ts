@@ -1,4 +1,4 @@
-/** The web page that every node serves. Other packages need the types of what it shows, and how to read them from a node. */
+/** The web page that every node serves. It exports the types of the overview, and helpers to read and show it. */
 export { clusterEngines } from "./engines.ts";
 export { readEvent } from "./event-text.ts";
 export { withEndpoint } from "./format.ts";

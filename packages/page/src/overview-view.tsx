@@ -1,4 +1,4 @@
-/** The first view: is all well, what is busy, what is running out, who holds what, and the nodes. */
+/** The first view: health, busy and scarce counters, open holds, nodes and shards. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { DrainNode, SwitchEngine } from "./actions.tsx";

@@ -1,40 +1,46 @@
-/** What the page of a node shows first. The node sends each section when it has changed (`GET /v1/overview`). */
+/** The data of a node's overview page. The node sends each section when it has changed (`GET /v1/overview`). */
 
 export interface Remedy {
-  /** When it helps, and where to run it. */
+  /** The situation in which the command helps, and where to run it. */
   readonly when: string;
   readonly command: string;
-  /** It asks a node, so it takes `--endpoint`. */
+  /** True if the command contacts a node, and so takes `--endpoint`. */
   readonly asksNode: boolean;
 }
 
 export interface HealthSection {
-  /** `good`: nothing to do. `warning`: it works, but something is wrong. `bad`: some changes are refused, or wait. */
+  /**
+   * `good`: nothing to do. `warning`: the cluster works, but something is wrong. `bad`: some changes are refused, or
+   * wait.
+   */
   readonly level: "good" | "warning" | "bad";
   readonly sentence: string;
   readonly remedies: readonly Remedy[];
 }
 
 export interface ClusterSection {
-  /** The node that answers. */
+  /** The name of the node that answers. */
   readonly name: string;
   readonly version: string;
   readonly engine: string;
   readonly keys: number;
   /** Port for Redis clients, for command lines. */
   readonly respPort: number;
-  /** The address on which it listens; 0.0.0.0 or ::, if on all. */
+  /** The address on which the node listens for Redis clients; 0.0.0.0 or :: for all addresses. */
   readonly respHost: string;
   readonly nodes: readonly NodeRow[];
   readonly shards: readonly ShardRow[];
 }
 
-/** What could be restored if all disks were gone. `off`: there is no archive. `unknown`: this node has not read it. */
+/**
+ * The state that could be restored if all disks were lost. `off`: there is no archive. `unknown`: this node has not
+ * read it.
+ */
 export type BackupSection =
   | { readonly state: "off" | "unknown" }
   | {
       readonly state: "read";
-      /** The last moment that can be restored, as read from the archive; null: there is none. */
+      /** The last moment that can be restored, as read from the archive. Null if there is none. */
       readonly restorableUntilMs: number | null;
       readonly lastBackupMs: number | null;
       readonly isBehind: boolean;
@@ -46,11 +52,11 @@ export interface NodeRow {
   readonly isReachable: boolean;
   readonly isReady: boolean;
   readonly standing: "voter" | "learner" | "none";
-  /** It gets no leaders and no replicas any more, because somebody wants to switch it off. */
+  /** True if the node gets no more leaders and replicas, because an operator wants to switch it off. */
   readonly isDrained: boolean;
-  /** Of the shards that it leads. */
+  /** The load of the shards that the node leads. */
   readonly commandsPerSecond: number;
-  /** Log positions behind the newest commit. */
+  /** The number of log positions by which the node is behind the newest commit. */
   readonly lag: number | null;
   readonly problem: string | null;
   readonly http: { readonly host: string; readonly port: number } | null;
@@ -69,9 +75,9 @@ export interface ShardRow {
 export interface BusyCounter {
   readonly database: number;
   readonly key: string;
-  /** null: no integer. */
+  /** The value in decimal. Null if it is not an integer. */
   readonly value: string | null;
-  /** Of the changes that this node sees, 0 to 1. */
+  /** The counter's share of the changes that this node sees, from 0 to 1. */
   readonly share: number;
 }
 
@@ -79,19 +85,19 @@ export interface ScarceCounter {
   readonly database: number;
   readonly key: string;
   readonly value: string;
-  /** Until `end`. */
+  /** The distance from the bound that `end` names. */
   readonly left: string;
-  /** `maximum`: it can still grow by `left`. */
+  /** The bound that is near. With `maximum`, the counter can still grow by `left`. */
   readonly end: "minimum" | "maximum";
 }
 
 export interface CountersSection {
   readonly busiest: readonly BusyCounter[];
-  /** Those with the least left, the least first. null: the node is still looking through its counters. */
+  /** The counters with the least left, in ascending order. Null while the node is still scanning its counters. */
   readonly scarce: readonly ScarceCounter[] | null;
-  /** Those with nothing left, the last change first. */
+  /** The counters with nothing left, the most recently changed first. */
   readonly empty: readonly ScarceCounter[];
-  /** Of all that the user may see. */
+  /** The number of all counters with nothing left that the user may see. */
   readonly emptyCount: number;
 }
 
@@ -105,11 +111,11 @@ export interface OpenHold {
 }
 
 export interface HoldsSection {
-  /** Of all users. */
+  /** The number of open holds of all users. */
   readonly open: number;
-  /** The oldest first: those of which the user may read the id and all counters. */
+  /** The holds whose id and counters the user may read, oldest first. */
   readonly oldest: readonly OpenHold[];
-  /** `oldest` has all that the user may see. */
+  /** True if `oldest` has all holds that the user may see. */
   readonly isWhole: boolean;
 }
 
@@ -117,7 +123,7 @@ export interface HoldsSection {
 export interface StuckTransaction {
   readonly id: string;
   readonly state: "prepared" | "committed";
-  /** Rounded down to 10 s. */
+  /** The age, rounded down to 10 s. */
   readonly ageMs: number;
   readonly shards: readonly number[];
 }
@@ -125,7 +131,7 @@ export interface StuckTransaction {
 export interface UserSection {
   readonly name: string;
   readonly isAdmin: boolean;
-  /** Prefixes of the keys that the user may read, besides those. */
+  /** Prefixes of the keys that the user may read, in addition to those in `write`. */
   readonly read: readonly string[];
   /** Prefixes of the keys that the user may change. */
   readonly write: readonly string[];
@@ -133,14 +139,14 @@ export interface UserSection {
 
 export interface ClusterEvent {
   readonly atMs: number;
-  /** Such as "n2 leads now". */
+  /** A description, such as "n2 leads now". */
   readonly text: string;
 }
 
 export interface DaySection {
-  /** Of the last point of the charts (`GET /v1/overview/day`); null: there is none yet. */
+  /** The time of the charts' last point (`GET /v1/overview/day`). Null if there is none yet. */
   readonly lastAtMs: number | null;
-  /** The newest first. */
+  /** The cluster's events, newest first. */
   readonly events: readonly ClusterEvent[];
 }
 
@@ -151,7 +157,7 @@ export interface Overview {
   readonly backup: BackupSection;
   readonly counters: CountersSection;
   readonly holds: HoldsSection;
-  /** The oldest first. Only admins see them. */
+  /** The stuck transactions, oldest first. Only admins see them. */
   readonly transactions: readonly StuckTransaction[];
   readonly day: DaySection;
 }

@@ -1,7 +1,7 @@
-/** The choice of owners above a table of holds. */
+/** The filter by owner above a table of holds. */
 import type { OpenHold } from "./overview.ts";
 
-/** null: holds without an owner. Undefined: all holds. */
+/** The selected owner. Null selects the holds without an owner, and undefined all holds. */
 export type ChosenOwner = string | null | undefined;
 
 export interface OwnerChoice {
@@ -11,7 +11,9 @@ export interface OwnerChoice {
 
 const choicesMax = 8;
 
-/** All first, then the owners with the most. The chosen one stays, also when it has no hold any more. */
+/**
+ * Returns the choices: "all" first, then the owners with the most holds. The selected owner stays, even without holds.
+ */
 export function ownerChoices(all: readonly OpenHold[], chosen: ChosenOwner): readonly OwnerChoice[] {
   const choices: readonly OwnerChoice[] = [...new Set(all.map(({ owner }) => owner))]
     .map((owner) => ({ owner, holds: all.filter((hold) => hold.owner === owner) }))

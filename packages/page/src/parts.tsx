@@ -26,7 +26,7 @@ export function Section({
   );
 }
 
-/** Of a table. Null: a column of buttons. */
+/** The column headings of a table. Null stands for a column of buttons. */
 export function Headings({
   columns,
 }: {
@@ -50,7 +50,7 @@ export function Headings({
   );
 }
 
-/** A command that the reader can copy. */
+/** A command that the user can copy. */
 export function Command({ text }: { readonly text: string }): JSX.Element {
   const [isCopied, setCopied] = useState(false);
   const copy = (): void => {
@@ -69,7 +69,7 @@ export function Command({ text }: { readonly text: string }): JSX.Element {
   );
 }
 
-/** Of something that clients have named. It runs in its own direction, and its spaces stay. */
+/** A name chosen by a client. Its text direction is isolated, and its spaces are preserved. */
 export function Name({ text }: { readonly text: string }): JSX.Element {
   return <bdi class="name">{visibleText(text)}</bdi>;
 }

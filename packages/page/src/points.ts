@@ -1,22 +1,31 @@
-/** The points of a chart, as an open page has them. */
+/** The points of a chart, which an open page loads incrementally. */
 
-/** ms since 1970, then one figure for each line; null: there was nothing to measure. */
+/**
+ * A time in milliseconds since the Unix epoch, then one value for each line. A value is null if there was nothing to
+ * measure.
+ */
 export type Point = readonly (number | null)[];
 
-/** The node has 540 of a day: every 10 s at the end, and every 4 min before. */
+/**
+ * The number of points at which the page reloads them all. The node has 540 for a day: every 10 s at the end, and every
+ * 4 min before.
+ */
 const pointsMax = 600;
 
 const timeOf = (point: Point | undefined): number => point?.[0] ?? 0;
 
-/** After which time the page asks for more. 0: for all of them, because those that came one by one are too close together by now. */
+/**
+ * Returns the time after which the page needs more points. Returns 0 to reload all, once the points added one by one
+ * are too dense.
+ */
 export function readAfter(present: readonly Point[]): number {
   return present.length >= pointsMax ? 0 : timeOf(present.at(-1));
 }
 
-/** `found`: those after `afterMs`. */
+/** Appends `found`, the points after `afterMs`, to the current ones. If `afterMs` is 0, they replace them. */
 export function joinPoints(present: readonly Point[], found: readonly Point[], afterMs: number): readonly Point[] {
   if (afterMs === 0) return found;
-  // An answer that was overtaken has points that are there already.
+  // An answer that arrives out of order has points that are already there.
   const endMs = timeOf(present.at(-1));
   return [...present, ...found.filter((point) => timeOf(point) > endMs)];
 }

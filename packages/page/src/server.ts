@@ -1,6 +1,6 @@
 /**
- * Requests to the node that served the page. The token is in a header that only this page sets, and in this tab only; there are no cookies, so
- * a page of another site cannot use it.
+ * Requests to the node that served the page. The token is stored in this tab only, and sent in a header that only this
+ * page sets. There are no cookies, so a page of another site cannot use it.
  */
 
 const tokenName = "quipu-token";
@@ -12,7 +12,7 @@ export function rememberToken(token: string | undefined): void {
 
 export const hasToken = (): boolean => sessionStorage.getItem(tokenName) !== null;
 
-/** What the server says about a failed request. */
+/** The server's description of a failed request. */
 export interface Problem {
   readonly code: string;
   readonly detail: string;
@@ -28,10 +28,10 @@ export class RequestFailed extends Error {
   }
 }
 
-/** Rejects with RequestFailed, or a TypeError if the node cannot be reached. */
+/** Sends a request. Rejects with RequestFailed, or a TypeError if the node cannot be reached. */
 export async function request(method: string, path: string, body?: unknown, signal?: AbortSignal): Promise<Response> {
   const token = sessionStorage.getItem(tokenName);
-  // Browsers cannot send others in a header, and no token has them.
+  // Browsers cannot send other characters in a header, and no token has them.
   if (token !== null && !/^[\x21-\x7e]+$/.test(token)) {
     throw new RequestFailed({ code: "UNAUTHENTICATED", detail: "it has characters that no token has" });
   }
@@ -52,7 +52,7 @@ export async function request(method: string, path: string, body?: unknown, sign
   throw new RequestFailed({ code, detail });
 }
 
-/** Longer than the slowest request, which reads a history for up to a minute. */
+/** The timeout of a request. It is longer than the slowest one, which reads a history for up to a minute. */
 const answerMsMax = 90_000;
 
 export async function ask<Reply>(method: string, path: string, body?: unknown): Promise<Reply> {

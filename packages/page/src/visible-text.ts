@@ -1,9 +1,15 @@
-/** Names are chosen by clients, and may have characters that nobody sees, or that turn the others around. */
+/**
+ * Makes names safe to show. Clients choose them, and they may contain characters that are invisible or reverse the text
+ * direction.
+ */
 
-/** Controls, format characters (such as U+202E, which reverses what follows), line ends, and what fonts leave out. */
+/**
+ * Matches control characters, format characters (such as U+202E, which reverses what follows), line separators, and
+ * characters that fonts do not draw.
+ */
 const unseen = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu;
 
-/** Unseen characters as `<U+202E>`: two names that differ also look different. */
+/** Replaces invisible characters with codes such as `<U+202E>`, so that different names look different. */
 export function visibleText(text: string): string {
   return text.replace(unseen, (character) => {
     const code = character.codePointAt(0) ?? 0;

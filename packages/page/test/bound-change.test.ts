@@ -1,4 +1,4 @@
-/** The dialog for bounds: what it asks of the server. */
+/** The requests that the dialog for bounds sends to the server. */
 import { expect, test } from "vitest";
 import { type BoundChoice, boundsChange, wholeNumber } from "../src/bound-change.ts";
 import { integer } from "../src/format.ts";

@@ -1,4 +1,4 @@
-/** Work after changes: soon, however many come, and never twice at once. */
+/** `gather` runs the work soon after changes, however many come, and never twice at once. */
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { gather } from "../src/gather.ts";
 

@@ -1,4 +1,4 @@
-/** The choice of owners above the open holds. */
+/** The filter by owner above the open holds. */
 import { expect, test } from "vitest";
 import type { OpenHold } from "../src/overview.ts";
 import { type ChosenOwner, ownerChoices } from "../src/owners.ts";

@@ -1,4 +1,4 @@
-/** The charts of a page that stays open. */
+/** The points of the charts on a page that stays open. */
 import { expect, test } from "vitest";
 import { joinPoints, type Point, readAfter } from "../src/points.ts";
 

@@ -1,6 +1,6 @@
 /**
- * Damages each file of a state store in turn. LevelDB must never return other values than were written, and never end the
- * process.
+ * Damages each file of a state store in turn. LevelDB must never return other values than were written, and never end
+ * the process.
  */
 import path from "node:path";
 import { cpSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";

@@ -1,10 +1,10 @@
-/** One text and its answer over a connection of its own, without a client library: for probes. */
+/** Probes of servers: each sends one text over a new connection and reads the answer, without a client library. */
 import { connect } from "node:net";
 
-/** A server that hangs has not answered; a probe is repeated. */
+/** The timeout for an answer from a server that hangs. It is short, because probes are repeated. */
 const answerTimeoutMs = 1_000;
 
-/** Resolves when the answer `isWhole`, or with what came when the server closes the connection. */
+/** Sends `text`, and resolves to the answer as soon as `isWhole` accepts it or the server closes the connection. */
 export function ask(port: number, text: string, isWhole: (answer: string) => boolean = () => false): Promise<string> {
   return new Promise((resolve, reject) => {
     let answer = "";
@@ -20,7 +20,7 @@ export function ask(port: number, text: string, isWhole: (answer: string) => boo
   });
 }
 
-/** Whether a server listens on the port. */
+/** Resolves to true if a server listens on the port. */
 export function accepts(port: number): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect(port, "127.0.0.1", () => {
@@ -31,7 +31,9 @@ export function accepts(port: number): Promise<boolean> {
   });
 }
 
-/** A Redis command whose reply is one line or one string of some kilobytes at most. */
+/**
+ * Sends a Redis command and resolves to the raw reply, which must be one line or one string of at most a few kilobytes.
+ */
 export function askRedis(port: number, command: string): Promise<string> {
   return ask(port, `${command}\r\n`, (answer) => {
     const end = answer.indexOf("\r\n");

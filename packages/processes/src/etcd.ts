@@ -1,4 +1,4 @@
-/** Debian's etcd on this machine: every write is synced by a majority of its members. */
+/** Starts Debian's etcd on this machine. Every write is synced by a majority of its members. */
 import { existsSync } from "node:fs";
 import path from "node:path";
 import { accepts } from "./ask.ts";
@@ -22,7 +22,10 @@ export function etcdMissing(): string | undefined {
   return missing("etcd", [program]);
 }
 
-/** For {@link etcdMissing} and its like: under CI no test may be skipped. */
+/**
+ * Returns undefined if all `files` exist, otherwise a message that `name` is not installed. Throws under CI, where no
+ * test may be skipped.
+ */
 export function missing(name: string, files: readonly string[]): string | undefined {
   if (files.every((file) => existsSync(file))) return undefined;
   const line = `${name} is not installed (see scripts/install-peers.sh)`;
@@ -30,7 +33,7 @@ export function missing(name: string, files: readonly string[]): string | undefi
   return line;
 }
 
-/** The endpoints are URLs. */
+/** Starts an etcd cluster. Its endpoints are URLs. */
 export async function startEtcd(options: EtcdOptions = {}): Promise<LocalService> {
   const { members = 1, tls } = options;
   const directory = new TemporaryDirectory("etcd");

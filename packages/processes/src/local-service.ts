@@ -3,18 +3,21 @@ import { type ProcessOptions, ServerProcess } from "./server-process.ts";
 import type { TemporaryDirectory } from "./temporary-directory.ts";
 
 export interface MemberOptions extends ProcessOptions {
-  /** With `isWhole`, all members were started together: it must also have found the others. */
+  /**
+   * Resolves to true if the member is ready. `isWhole` means that all members were started together, so this one must
+   * also have found the others.
+   */
   readonly isReady: (isWhole: boolean) => Promise<boolean>;
   /**
-   * Called if the member does not start with the data that a kill has left; `reason` contains what it printed. Returns true if
-   * it has repaired the data: then the member is started once more.
+   * Called if the member does not start with the data that a kill has left; `reason` contains what it printed. Returns
+   * true if it has repaired the data: then the member is started once more.
    */
   readonly repair?: (reason: string) => boolean;
 }
 
 export interface ServiceOptions {
   readonly name: string;
-  /** For clients; one for each member that they may use. */
+  /** The client ports: one for each member that clients may use. */
   readonly ports: readonly number[];
   /** Default: `127.0.0.1:port`. */
   readonly endpoints?: readonly string[];
@@ -25,13 +28,13 @@ export interface ServiceOptions {
   readonly stopSignal?: NodeJS.Signals;
 }
 
-/** For three JVMs on a busy machine. */
+/** The timeout for the start of a member: enough for three JVMs on a busy machine. */
 const startTimeoutMs = 90_000;
 
 export class LocalService {
   readonly name: string;
   readonly ports: readonly number[];
-  /** They stay the same after restarts. */
+  /** The addresses for clients. They stay the same after restarts. */
   readonly endpoints: readonly string[];
   readonly #options: ServiceOptions;
   readonly #running = new Map<number, ServerProcess>();
@@ -65,7 +68,7 @@ export class LocalService {
     return [...this.#running.values()].map(({ pid }) => pid);
   }
 
-  /** kill -9. Resolves when the process has ended. */
+  /** Kills a member with SIGKILL. Resolves when the process has ended. */
   async kill(member: number): Promise<void> {
     const server = this.#running.get(member);
     this.#running.delete(member);
@@ -94,7 +97,7 @@ export class LocalService {
     );
   }
 
-  /** SIGSTOP and SIGCONT: the member keeps its connections but does nothing. */
+  /** Pauses a member with SIGSTOP until `resume`. It keeps its connections but does nothing. */
   pause(member: number): void {
     this.#running.get(member)?.signal("SIGSTOP");
   }

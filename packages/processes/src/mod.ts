@@ -1,6 +1,6 @@
 /**
- * Servers on this machine, for `quipu dev`, demo, tests and benchmarks: free ports, child processes, etcd, ZooKeeper, Redis,
- * PostgreSQL, Swift, Prometheus.
+ * Servers on this machine, for `quipu dev`, demo, tests and benchmarks: free ports, child processes, etcd, ZooKeeper,
+ * Redis, PostgreSQL, Swift, Prometheus.
  */
 export { askRedis } from "./ask.ts";
 export { etcdMissing, type EtcdOptions, startEtcd } from "./etcd.ts";

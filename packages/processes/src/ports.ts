@@ -1,13 +1,13 @@
 /**
- * Chooses free TCP ports for servers on this machine. Several processes can use it at the same time without getting the same
- * port.
+ * Chooses free TCP ports for servers on this machine. Several processes can use it at the same time without getting the
+ * same port.
  */
 import { randomInt } from "node:crypto";
 import { createServer, type Server } from "node:net";
 
 /**
- * Below the range for outgoing connections (from 32768 on Linux). Otherwise a client that reconnects while its server is down
- * could take the server's port.
+ * The lowest port used. All ports are below the range for outgoing connections (from 32768 on Linux). Otherwise a
+ * client that reconnects while its server is down could take the server's port.
  */
 const firstPort = 10_000;
 const blockSize = 100;
@@ -18,8 +18,9 @@ let left: number[] = [];
 let taking: Promise<void> | undefined;
 
 /**
- * Returns a port on which no process listens, and which no other process that uses this function gets, even while the server
- * restarts. Each process takes its ports from its own blocks, and listens on the first port of each block until it ends.
+ * Returns a port on which no process listens, and which no other process that uses this function gets, even while the
+ * server restarts. Each process takes its ports from its own blocks, and listens on the first port of each block until
+ * it ends.
  */
 export async function freePort(): Promise<number> {
   for (;;) {

@@ -1,6 +1,6 @@
 /**
- * Debian's PostgreSQL on this machine: a single server, or a primary with a replica that must have each commit on its disk. And
- * PgBouncer, which shares few connections of a server among many clients.
+ * Starts Debian's PostgreSQL on this machine: a single server, or a primary with a replica that must have each commit
+ * on its disk. Also starts PgBouncer, which shares a few server connections among many clients.
  */
 import { execFile } from "node:child_process";
 import { chown, cp, mkdir, readFile, rm, writeFile } from "node:fs/promises";
@@ -15,7 +15,7 @@ export interface PostgresOptions {
   readonly hasReplica?: boolean;
   /** The primary does not wait for the replica. */
   readonly isAsynchronous?: boolean;
-  /** PEM texts: the servers accept TLS. */
+  /** The certificate and key as PEM texts. If set, the servers accept TLS. */
   readonly tls?: { readonly certificate: string; readonly key: string };
   /** Lines of `pg_hba.conf` that apply before all others, which let everyone in. */
   readonly access?: readonly string[];
@@ -30,10 +30,12 @@ export interface Postgres {
   /** `postgres://...` of the primary, then of the replica. */
   readonly endpoints: readonly string[];
   pids(): readonly number[];
-  /** Ends the primary (0) or the replica (1) as a crash does: it writes nothing more, and recovers when it starts again. */
+  /**
+   * Ends the primary (0) or the replica (1) as a crash does: it writes nothing more, and recovers when it starts again.
+   */
   kill(member: number): Promise<void>;
   restart(member: number): Promise<void>;
-  /** The replica accepts writes from now on. */
+  /** Promotes the replica, so that it accepts writes. */
   promote(): Promise<void>;
   /** Runs `meanwhile`, and then puts the primary back to the state that it had before, as a restored backup does. */
   goBackAfter(meanwhile: () => Promise<void>): Promise<void>;
@@ -62,7 +64,7 @@ export function pgBouncerMissing(): string | undefined {
   return findProgram(pgBouncer) === undefined ? "PgBouncer is not installed" : undefined;
 }
 
-/** Whoever runs the servers and has their files. */
+/** The system user that runs the servers and owns their files. */
 interface Owner {
   readonly prefix: readonly string[];
   readonly user: number;
@@ -75,7 +77,7 @@ async function findOwner(): Promise<Owner> {
   if (user !== 0) return { prefix: [], user, group };
   const ids = await Promise.all(["-u", "-g"].map(async (flag) => Number((await run("id", [flag, "postgres"])).stdout)));
   return {
-    // A new user clears the signal that ends a process with its parent. SIGINT: a fast shutdown.
+    // Changing the user clears the parent-death signal, so it is set again. SIGINT means a fast shutdown.
     prefix: ["/usr/bin/setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "--pdeathsig=INT"],
     user: ids[0] ?? 0,
     group: ids[1] ?? 0,
@@ -212,7 +214,10 @@ class Servers implements Postgres {
   }
 }
 
-/** In transaction mode, with two connections for all clients: consecutive statements of a client run in different sessions. */
+/**
+ * Starts PgBouncer in transaction mode, with two connections for all clients. Consecutive statements of a client can
+ * therefore run in different sessions.
+ */
 export async function startPgBouncer(postgresPort: number): Promise<PgBouncer> {
   const owner = await findOwner();
   const directory = new TemporaryDirectory("pgbouncer");

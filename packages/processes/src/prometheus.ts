@@ -1,4 +1,4 @@
-/** Debian's prometheus on this machine, which asks servers of ours for their metrics. */
+/** Starts Debian's Prometheus on this machine, to scrape the metrics of Quipu servers. */
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { missing } from "./etcd.ts";
@@ -14,7 +14,7 @@ export function prometheusMissing(): string | undefined {
 }
 
 export interface PrometheusOptions {
-  /** For its configuration and its data. */
+  /** The directory for the configuration and the data of Prometheus. */
   readonly directory: string;
   /** The configuration, in the form of prometheus.yml; JSON is YAML too. */
   readonly configuration: object;

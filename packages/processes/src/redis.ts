@@ -1,4 +1,4 @@
-/** Debian's redis-server on this machine: a single one, or a primary with replicas. */
+/** Starts Debian's redis-server on this machine: a single server, or a primary with replicas. */
 import { mkdirSync } from "node:fs";
 import path from "node:path";
 import { askRedis } from "./ask.ts";
@@ -15,7 +15,7 @@ export interface RedisOptions {
   readonly arguments?: readonly string[];
 }
 
-/** `ports` holds only the primary's, because replicas accept no writes. */
+/** Starts Redis. `ports` of the result has only the primary's port, because replicas accept no writes. */
 export async function startRedis(options: RedisOptions = {}): Promise<LocalService> {
   const { replicas = 0, isDurable = false } = options;
   const directory = new TemporaryDirectory("redis");
@@ -47,7 +47,10 @@ async function answers(port: number): Promise<boolean> {
   return /^(\+PONG|-NOAUTH)/.test(await askRedis(port, "PING"));
 }
 
-/** With all replicas online, not only connected: WAIT counts those that have their first copy. */
+/**
+ * Resolves to true if the primary is ready and all replicas are online, not just connected: WAIT counts only replicas
+ * that have finished their first sync.
+ */
 async function isComplete(port: number, replicas: number): Promise<boolean> {
   if (replicas === 0) return answers(port);
   return ((await askRedis(port, "INFO replication")).match(/state=online/g) ?? []).length === replicas;

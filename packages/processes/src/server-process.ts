@@ -1,4 +1,4 @@
-/** A server as a child process. It ends with its parent, and says why it did not start. */
+/** A server as a child process. It ends with its parent. If it fails to start, the error has its output. */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { accessSync, constants } from "node:fs";
@@ -13,8 +13,9 @@ export interface ProcessOptions {
   readonly arguments: readonly string[];
   readonly environment?: Readonly<Record<string, string>>;
   /**
-   * For programs of ours: an IPC channel tells the child that its parent has ended, and it stops in order. The child gets a
-   * process group of its own, so that Ctrl-C in the terminal reaches the parent only, which then stops its children.
+   * For Quipu's own programs: an IPC channel tells the child that its parent has ended, and it then stops gracefully.
+   * The child gets its own process group, so that Ctrl-C in the terminal reaches only the parent, which then stops its
+   * children.
    */
   readonly hasChannel?: boolean;
 }
@@ -26,7 +27,7 @@ export interface Exit {
   readonly stderr: string;
 }
 
-/** Of what a process prints, for messages and tests. */
+/** The number of most recent characters that are kept of each output stream, for messages and tests. */
 const outputCharactersKept = 100_000;
 const readyPollMs = 10;
 
@@ -99,17 +100,20 @@ export class ServerProcess {
     return this.#child.pid !== undefined && this.#child.exitCode === null && this.#child.signalCode === null;
   }
 
-  /** The last that it printed on standard output. */
+  /** The most recent text on the standard output of the process. */
   get stdout(): string {
     return this.#stdout;
   }
 
-  /** The last that it printed on standard error. */
+  /** The most recent text on the standard error of the process. */
   get stderr(): string {
     return this.#stderr;
   }
 
-  /** Waits until `isReady` says so; a check that throws says no. Kills the process if it takes too long. */
+  /**
+   * Polls `isReady` until it returns true; an exception counts as false. Rejects if the process ends first. After
+   * `timeoutMs`, kills the process and rejects.
+   */
   async untilReady(isReady: () => boolean | Promise<boolean>, timeoutMs: number): Promise<void> {
     const deadlineMs = performance.now() + timeoutMs;
     while (this.isRunning && performance.now() < deadlineMs) {
@@ -130,7 +134,7 @@ export class ServerProcess {
     throw new Error(`${this.name} ${reason}\n${stdout}${stderr}`);
   }
 
-  /** SIGSTOP, SIGCONT and the like: does not wait. */
+  /** Sends a signal, such as SIGSTOP or SIGCONT, without waiting for its effect. */
   signal(signal: NodeJS.Signals): void {
     this.#child.kill(signal);
   }
@@ -146,7 +150,7 @@ export class ServerProcess {
     if (!this.isRunning) throw new Error(`${this.name} is not running`);
     const answered = once(this.#child, "message");
     const ended = this.exited.then(({ code }) => Promise.reject(new Error(`${this.name} ended with code ${code}`)));
-    // The one that loses the race must not be an unhandled rejection.
+    // The promise that loses the race must not become an unhandled rejection.
     ended.catch(() => undefined);
     answered.catch(() => undefined);
     this.#child.send(message, () => undefined);

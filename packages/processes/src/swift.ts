@@ -1,4 +1,4 @@
-/** Debian's OpenStack Swift on this machine: an S3-compatible object store. */
+/** Starts Debian's OpenStack Swift, an S3-compatible object store, on this machine. */
 import { execFile } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { userInfo } from "node:os";
@@ -13,10 +13,10 @@ const run = promisify(execFile);
 
 const ringBuilder = "/usr/bin/swift-ring-builder";
 const programOf = (server: string): string => `/usr/bin/swift-${server}-server`;
-/** Accounts and containers are directories of objects. The proxy is what clients talk to. */
+/** The storage servers of Swift. Accounts and containers are directories of objects. Clients talk only to the proxy. */
 const storage = ["account", "container", "object"] as const;
 
-/** What clients need, as environment variables of the AWS tools. */
+/** The credentials for clients, as environment variables of the AWS tools. */
 export const swiftCredentials: Readonly<Record<string, string>> = {
   AWS_ACCESS_KEY_ID: "test:tester",
   AWS_SECRET_ACCESS_KEY: "testing",
@@ -28,7 +28,7 @@ export function swiftMissing(): string | undefined {
   return missing("Swift", [ringBuilder, ...["proxy", ...storage].map(programOf)]);
 }
 
-/** One copy of each object. The endpoint is that of its S3 interface. */
+/** Starts Swift with one copy of each object. The endpoint is its S3 interface. */
 export async function startSwift(): Promise<LocalService> {
   const directory = new TemporaryDirectory("swift");
   const [proxyPort = 0, ...ports] = await freePorts(1 + storage.length);
@@ -75,7 +75,7 @@ function storageSections(name: string, directory: string): readonly string[] {
   ];
 }
 
-/** The cache is required, but need not be there. */
+/** The configuration of the proxy. Swift requires the cache filter, but works without a reachable memcached. */
 const proxySections: readonly string[] = [
   ...["[pipeline:main]", "pipeline = cache listing_formats s3api tempauth slo proxy-server"],
   ...["[app:proxy-server]", "use = egg:swift#proxy", "account_autocreate = true"],

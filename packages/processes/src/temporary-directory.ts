@@ -1,4 +1,4 @@
-/** A directory in the system's temporary one, removed at the latest when this process ends. */
+/** A temporary directory that is removed at the latest when this process ends. */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -12,7 +12,7 @@ export class TemporaryDirectory {
     process.once("exit", this.#onExit);
   }
 
-  /** Does not wait, so that signal handlers can call it. */
+  /** Removes the directory synchronously, so that signal handlers can call it. */
   remove(): void {
     process.off("exit", this.#onExit);
     // Servers that were killed a moment ago may still write there.

@@ -1,4 +1,4 @@
-/** Debian's ZooKeeper on this machine: every write is synced by a majority (forceSync is its default). */
+/** Starts Debian's ZooKeeper on this machine. Every write is synced by a majority (forceSync is its default). */
 import { mkdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { ask } from "./ask.ts";
@@ -17,7 +17,10 @@ export interface ZooKeeperOptions {
 }
 
 const jar = "/usr/share/java/zookeeper.jar";
-/** Debian installs it with ZooKeeper, but not on its class path. Without it, ZooKeeper ends without giving a reason. */
+/**
+ * The logger of ZooKeeper. Debian installs it, but not on the class path. Without it, ZooKeeper ends without giving a
+ * reason.
+ */
 const loggerJar = "/usr/share/java/slf4j-simple.jar";
 const java = "/usr/bin/java";
 const javaForTests = [
@@ -30,7 +33,7 @@ export function zooKeeperMissing(): string | undefined {
   return missing("ZooKeeper", [java, jar, loggerJar]);
 }
 
-/** A JVM takes a second or two to start, so use one ensemble per test file. */
+/** Starts a ZooKeeper ensemble. A JVM takes a second or two to start, so use one ensemble per test file. */
 export async function startZooKeeper(options: ZooKeeperOptions = {}): Promise<LocalService> {
   const { members = 1, java: javaArguments = javaForTests, tickMs = 500 } = options;
   const directory = new TemporaryDirectory("zookeeper");
@@ -71,10 +74,10 @@ export async function startZooKeeper(options: ZooKeeperOptions = {}): Promise<Lo
 
 /**
  * A follower that joins a leader of a new epoch writes a snapshot of the leader's data, and then the epoch to the file
- * `currentEpoch`. After a kill -9 between the two, ZooKeeper refuses to start, although the data is whole. Writing the epoch
- * completes the interrupted step. Removing the member's data instead could lose acknowledged writes, if another member was
- * killed too. The epoch comes from ZooKeeper's message, because only ZooKeeper knows which snapshots are whole: a member with
- * an epoch that is newer than its data could win an election against members that have more.
+ * `currentEpoch`. After a kill -9 between the two, ZooKeeper refuses to start, although the data is whole. Writing the
+ * epoch completes the interrupted step. Removing the member's data instead could lose acknowledged writes, if another
+ * member was killed too. The epoch comes from ZooKeeper's message, because only ZooKeeper knows which snapshots are
+ * whole: a member with an epoch that is newer than its data could win an election against members that have more.
  */
 function repairEpoch(data: string, reason: string): boolean {
   const lastZxid = /The current epoch, [0-9a-f]+, is older than the last zxid, (\d+)/.exec(reason)?.[1];
@@ -84,13 +87,13 @@ function repairEpoch(data: string, reason: string): boolean {
   return true;
 }
 
-/** Which member leads; -1 if none does. */
+/** Returns the index of the member that leads, or -1 if none does. */
 export async function zooKeeperLeader(service: LocalService): Promise<number> {
   const modes = await Promise.all(service.ports.map((port) => modeOf(port).catch(() => undefined)));
   return modes.findIndex((mode) => mode === "leader" || mode === "standalone");
 }
 
-/** Undefined: the server does not accept requests yet. */
+/** Returns the server's mode (leader, follower or standalone), or undefined if it does not accept requests yet. */
 async function modeOf(port: number): Promise<string | undefined> {
   return /^Mode: (leader|follower|standalone)/m.exec(await ask(port, "srvr"))?.[1];
 }

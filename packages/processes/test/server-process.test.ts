@@ -1,4 +1,4 @@
-/** Child processes: why one did not start, and that none outlives its parent. */
+/** Tests child processes: the error says why one did not start, and none outlives its parent. */
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
@@ -50,7 +50,7 @@ test("SIGTERM ends it, and its output stays", async () => {
   expect(await server.stop("SIGTERM")).toEqual({ code: null, signal: "SIGTERM", stdout: "ready\n", stderr: "" });
 });
 
-/** A zombie has ended: it only waits for a parent that asks. */
+/** A zombie counts as ended: it only waits for its parent to collect its status. */
 function isAlive(pid: number): boolean {
   try {
     return !readFileSync(`/proc/${pid}/stat`, "latin1").includes(") Z ");

@@ -11,7 +11,7 @@ const doubleQuote = 34;
 const singleQuote = 39;
 const backslash = 92;
 
-/** Whether the line has quotes or escapes, so that it must be in writable memory. */
+/** True if the line contains a quote. It must then be in writable memory, because it is unescaped in place. */
 export function hasQuotes(bytes: Uint8Array, start: number, end: number): boolean {
   for (let at = start; at < end; at++) {
     const byte = bytes[at];
@@ -22,7 +22,7 @@ export function hasQuotes(bytes: Uint8Array, start: number, end: number): boolea
 
 /**
  * Splits [start, end) and calls `word` with the position of each word. Unescapes in place (a word never grows), so it
- * writes to `bytes` where {@link hasQuotes} is true. False: unbalanced quotes.
+ * writes to `bytes` if {@link hasQuotes} is true. Returns false if the quotes are unbalanced.
  */
 export function splitInline(
   bytes: Uint8Array,
@@ -105,7 +105,7 @@ function isSpace(byte: number): boolean {
   return byte === space || (byte >= tab && byte <= carriageReturn);
 }
 
-/** Outside quotes. Vertical tab and form feed do not end a word. NUL does, as in C. */
+/** True if the byte ends an unquoted word. Vertical tab and form feed do not. NUL does, as in C. */
 function endsWord(byte: number): boolean {
   return byte === space || byte === lineFeed || byte === carriageReturn || byte === tab || byte === 0;
 }

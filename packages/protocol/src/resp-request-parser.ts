@@ -38,7 +38,7 @@ const firstArguments = 16;
 const retainedArgumentsMax = 4096;
 
 export class RespRequestParser {
-  /** False: Redis' strict limits for unauthenticated clients apply. May change between two calls of next(). */
+  /** If false, Redis' strict limits for unauthenticated clients apply. May change between two calls of next(). */
   authenticated = true;
   /** Set once next() has returned `error`: `ERR Protocol error: …`. */
   errorText: string | undefined = undefined;
@@ -131,7 +131,7 @@ export class RespRequestParser {
       this.#commandStart = start;
       if (start >= window.end) return this.#more();
       if (window.bytes[start] !== asterisk) {
-        // Not as in Redis, which waits for the end of a line, and lets the client wait for its handshake.
+        // Redis would wait for the end of a line here, which leaves the client waiting for its handshake.
         if (window.bytes[start] === tlsHandshake) return this.#fail("the client uses TLS, and this port does not");
         const inline = this.#readInline(start);
         if (inline !== undefined) return inline;
@@ -179,7 +179,7 @@ export class RespRequestParser {
     return "command";
   }
 
-  /** Returns the size of the next argument; -1: more data is needed, or parsing failed. */
+  /** Returns the size of the next argument, or -1 if more data is needed or parsing failed. */
   #readBulkHeader(): number {
     const at = this.#position;
     const window = this.#window;

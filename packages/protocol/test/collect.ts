@@ -1,4 +1,4 @@
-/** Runs a parser over chunks and writes down everything it says, as plain values that tests compare. */
+/** Runs a parser over chunks and records all its events as plain values that tests can compare. */
 import { RespRequestParser, type RequestLimits } from "@quipu/protocol";
 
 /** One char per byte, so that any bytes compare and print well. */
@@ -17,7 +17,7 @@ export interface Requests {
   readonly error: string | undefined;
 }
 
-/** Every chunk is overwritten once it has been parsed: a parser that still looks at it is found out. */
+/** Parses requests. Each chunk is overwritten after it is parsed, to detect a parser that still reads it. */
 export function parseRequests(
   chunks: readonly Uint8Array[],
   options: { readonly limits?: RequestLimits; readonly authenticated?: boolean } = {},

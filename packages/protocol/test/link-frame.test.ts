@@ -1,4 +1,4 @@
-/** The stream between nodes: however it is cut, the same frames come out; and what is no stream is refused. */
+/** The stream between nodes yields the same frames however it is cut into chunks, and an invalid stream is refused. */
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import {

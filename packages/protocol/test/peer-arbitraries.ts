@@ -37,7 +37,7 @@ const u32 = fc.oneof(fc.nat(3), fc.integer({ min: 0, max: 0xffff_ffff }));
 const randomId = fc.oneof(fc.nat(3), fc.integer({ min: 0, max: randomIdEnd - 1 }));
 const data = fc.uint8Array({ maxLength: 40 });
 
-/** Draws for each member of a set where it stands, so that lists are ascending and disjoint where they must be. */
+/** Draws a role for each member of a set, so that the lists are ascending, and disjoint where they must be. */
 export const configurations: fc.Arbitrary<Configuration> = fc
   .uniqueArray(fc.tuple(member, fc.integer({ min: 1, max: 4 }), fc.boolean()), {
     maxLength: votersMax,

@@ -1,4 +1,4 @@
-/** Frames between nodes: every message comes back as it went; whatever else arrives is refused, whole. */
+/** Frames between nodes: every message survives encoding and decoding, and any other bytes are refused as a whole. */
 import { crc32 } from "node:zlib";
 import { type Entry, type LogIndex, type MemberId, type Term, membersMax } from "@quipu/consensus";
 import { InvariantViolation } from "@quipu/core";
@@ -25,7 +25,7 @@ const lengthAt = 8;
 const typeAt = 26;
 const bodyAt = 27;
 
-/** Puts in the length and the checksum that belong to the rest: what an attacker, or a broken encoder, would do. */
+/** Writes the correct length and checksum into a frame, as an attacker or a broken encoder would. */
 function sealed(bytes: Uint8Array): Uint8Array {
   const view = new DataView(bytes.buffer, bytes.byteOffset);
   view.setUint32(lengthAt, bytes.length, true);
@@ -43,7 +43,7 @@ function forged(type: number, body: Uint8Array): Uint8Array {
   return sealed(bytes);
 }
 
-/** Decodes; what is taken has this one encoding. Returns whether it was taken. */
+/** Returns true if the bytes decode, and then checks that they are the only encoding of their message. */
 function takenAsItIs(bytes: Uint8Array): boolean {
   const frame = decodePeerFrame(bytes);
   if (frame !== undefined) expect(encodePeerFrame(frame)).toEqual(bytes);
@@ -322,7 +322,7 @@ function acceptOf(slots: readonly number[]): PeerMessage {
   return { type: "paxos", group: 0, message: { type: "accept", entries: noops(slots), ...rest } };
 }
 
-/** Of slots 10 to 20. */
+/** A `promised` message that covers slots 10 to 20. */
 function promisedOf(slots: readonly number[]): PeerMessage {
   const zero = 0 as LogIndex;
   const places = { from: 10 as LogIndex, through: 20 as LogIndex, last: 20 as LogIndex, start: zero, chosen: zero };

@@ -1,4 +1,7 @@
-/** What lies in the write-ahead log of a group: entries, hard state with log start. One encoding each, and small. */
+/**
+ * The records of a group in the write-ahead log: entries, and the hard state with the log start. Each has one small
+ * encoding.
+ */
 import {
   type Configuration,
   type Entry,
@@ -127,7 +130,7 @@ describe("entries", () => {
     chunk.set(bytes, 1000);
     const kept = decodedFrom(chunk.subarray(1000, 1000 + bytes.length));
     expect(kept.buffer).not.toBe(chunk.buffer);
-    // What comes next in that chunk's place changes nothing.
+    // Reusing the chunk's memory must not change the result.
     chunk.fill(0);
     expect([...kept]).toEqual([...data]);
   });

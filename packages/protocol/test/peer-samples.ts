@@ -9,7 +9,7 @@ const raft = (message: RaftMessage): PeerMessage => ({ type: "raft", group: 7, m
 const paxos = (message: PaxosMessage): PeerMessage => ({ type: "paxos", group: 7, message });
 const text = (value: string): Uint8Array => new TextEncoder().encode(value);
 
-/** Of four voters, two leave: one for good, one to become a learner; 4 is new, 1025 listens. */
+/** Two of four voters leave: one for good, and one to become a learner. Member 4 is new, and 1025 is a learner. */
 export const jointConfiguration: Configuration = {
   voters: [id(1), id(2), id(4)],
   outgoing: [id(1), id(2), id(3), id(1027)],

@@ -1,4 +1,7 @@
-/** Replies: every type, any cut, what the writer writes is read back, hostile servers do no harm. */
+/**
+ * The reply parser reads every type from chunks of any size, reads back the writer's output, and withstands hostile
+ * servers.
+ */
 import { int64FromBigInt, int64Max, int64Min } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import {

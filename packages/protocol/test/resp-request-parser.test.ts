@@ -1,4 +1,7 @@
-/** Redis requests: however a stream is cut, the same commands; Redis' errors; hostile bytes do no harm. */
+/**
+ * The request parser yields the same commands however a stream is cut, gives Redis' errors, and withstands hostile
+ * bytes.
+ */
 import { effort } from "@quipu/processes/testing";
 import { appendCommand, encodeCommand, requestLimits, RespRequestParser, RespWriter } from "@quipu/protocol";
 import fc from "fast-check";

@@ -1,4 +1,4 @@
-/** Redis replies: the bytes of the RESP2 and RESP3 specifications; every integer; the buffer's life. */
+/** The reply writer: the bytes of the RESP2 and RESP3 specifications, every integer, and the reuse of its buffer. */
 import { int64Max, int64Min } from "@quipu/core";
 import { decodeUtf8, encodeUtf8, RespWriter, utf8Length } from "@quipu/protocol";
 import fc from "fast-check";

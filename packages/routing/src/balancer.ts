@@ -18,33 +18,33 @@ export const slowStartPercentMin = 10;
 const percent = 100;
 
 export interface EndpointTraits {
-  /** For `weighted`; an integer > 0. Default: 1. */
+  /** The weight for the policy `weighted`: an integer > 0. Default: 1. */
   readonly weight?: number;
-  /** For `locality`. */
+  /** The endpoint's zone, for the policy `locality`. */
   readonly zone?: string | undefined;
 }
 
 /**
- * Endpoints are identified by index, in the order in which they were added. All times are in ms, from one monotonic
- * clock.
+ * Chooses among endpoints, which are identified by index in the order in which they were added. All times are in ms,
+ * from one monotonic clock.
  */
 export interface Balancer {
-  /** @returns its index */
+  /** Adds an endpoint and returns its index. */
   add(traits?: EndpointTraits): number;
-  /** Whether requests can be sent to the endpoint at all. An endpoint that returns starts slowly. */
+  /** Sets whether requests can be sent to the endpoint at all. An endpoint that comes back gets a slow start. */
   setUp(index: number, up: boolean, nowMs: number): void;
   /**
-   * The endpoint for a request. Never one that is down or not `usable`, and an ejected one only if all are ejected.
-   * Undefined: there is none. `present`: the endpoint that the caller has used so far; some policies keep it unless
-   * another is better.
+   * Returns the endpoint for a request, or undefined if there is none. It is never down or not `usable`, and is an
+   * ejected one only if all are ejected. `present` is the endpoint that the caller has used so far; some policies keep
+   * it unless another is better.
    */
   pick(nowMs: number, usable?: (index: number) => boolean, present?: number): number | undefined;
-  /** A request was sent. */
+  /** Reports that a request was sent to the endpoint. */
   started(index: number): void;
   /**
-   * A request has ended; call it exactly once for each `started`. `failed`: there was no answer, or one that another
-   * endpoint might not have given. Omit the latency if it does not reflect speed, for example for a connection that was
-   * open for hours.
+   * Reports that a request has ended; call it exactly once for each `started`. `failed` means no answer, or an error
+   * that another endpoint might not have given. Omit the latency if it does not reflect speed, for example for a
+   * connection that was open for hours.
    */
   finished(index: number, result: "succeeded" | "failed", latencyMs: number | undefined, nowMs: number): void;
   isEjected(index: number, nowMs: number): boolean;

@@ -1,4 +1,4 @@
-/** What a balancer knows about one endpoint: its settings, and what requests have shown. */
+/** A balancer's record of one endpoint: its settings, and the load and latency measured from requests. */
 
 /**
  * Approximate half-life of a measured latency. Finagle's default: long enough to remember a slow period, short enough
@@ -7,8 +7,8 @@
 const latencyMemoryMs = 10_000;
 
 /**
- * The same for the usual latency: between equally busy endpoints, one call every few seconds checks whether a slower
- * one has become faster.
+ * Approximate half-life of the usual latency. Among equally busy endpoints, one call every few seconds then checks
+ * whether a slower one has become faster.
  */
 const usualMemoryMs = 5_000;
 
@@ -20,16 +20,16 @@ const unknownLatencyMs = 1000;
 
 export class EndpointLoad {
   readonly index: number;
-  /** > 0. */
+  /** The weight for the policy `weighted`; > 0. */
   readonly weight: number;
   readonly zone: string | undefined;
-  /** Whether requests can be sent to it at all, according to its owner. */
+  /** True if the balancer's owner says that requests can be sent to the endpoint. */
   up = true;
   /** Requests that have started and not finished; >= 0. */
   outstanding = 0;
   /** Failures since the last success. */
   consecutiveFailures = 0;
-  /** In the current window of success rates. */
+  /** The number of successes in the current window of success rates. `failures` counts the others. */
   successes = 0;
   failures = 0;
   /** The endpoint is ejected until this time. */
@@ -49,9 +49,10 @@ export class EndpointLoad {
   }
 
   /**
-   * Sensitive to peaks, like Finagle's `PeakEwma`: a higher latency counts at once and in full, a lower one only
-   * gradually. The weight of the past is memory / (memory + elapsed) instead of an exponential: many small steps give
-   * about the same result, and arithmetic without `exp` is identical on every machine.
+   * Records a latency. The estimate is sensitive to peaks, like Finagle's `PeakEwma`: a higher latency counts at once
+   * and in full, a lower one only gradually. The weight of the past is memory / (memory + elapsed) instead of an
+   * exponential: many small steps give about the same result, and arithmetic without `exp` is identical on every
+   * machine.
    */
   observe(latencyMs: number, nowMs: number): void {
     const past = this.#pastWeight(nowMs);
@@ -71,7 +72,7 @@ export class EndpointLoad {
     else this.#usualMs = Math.max(latencyMs, (usualMs / usualStep) * this.#pastWeight(nowMs, usualMemoryMs));
   }
 
-  /** A failure: a fast one says nothing about speed, a slow one does. */
+  /** Records the latency of a failure, but only if it was slow: a fast failure says nothing about speed. */
   observeFailure(latencyMs: number, nowMs: number): void {
     if (latencyMs > this.#latencyMs) this.observe(latencyMs, nowMs);
   }

@@ -1,6 +1,6 @@
 /**
- * Where a request goes: the slot of a key (as defined by Redis Cluster), and the choice between several endpoints.
- * Pure.
+ * Request routing: the slot of a key (as defined by Redis Cluster), the shard of a slot, and the choice among several
+ * endpoints. Pure.
  */
 export { type Balancer, type BalancerOptions, createBalancer, type EndpointTraits, slowStartMs } from "./balancer.ts";
 export { LatencyQuantile } from "./latency-quantile.ts";

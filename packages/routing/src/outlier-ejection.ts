@@ -4,10 +4,16 @@
  */
 import type { EndpointLoad } from "./endpoint-load.ts";
 
-/** This many consecutive failures are no accident, but few enough to leave a broken endpoint quickly. */
+/**
+ * The number of consecutive failures that eject an endpoint: too many to be chance, but few enough to leave a broken
+ * endpoint quickly.
+ */
 export const consecutiveFailuresMax = 5;
 
-/** Success rates are compared once per window, for endpoints with at least this many requests in it. */
+/**
+ * Success rates are compared once per window of this length, among endpoints with at least {@link rateRequestsMin}
+ * requests in it.
+ */
 export const rateWindowMs = 5000;
 export const rateRequestsMin = 20;
 
@@ -36,7 +42,7 @@ export class OutlierEjection {
   readonly #endpoints: readonly EndpointLoad[];
   #windowEndsMs: number | undefined = undefined;
 
-  /** The array may grow. */
+  /** The caller may add to `endpoints` later. */
   constructor(endpoints: readonly EndpointLoad[]) {
     this.#endpoints = endpoints;
   }

@@ -22,12 +22,12 @@ export const policyNames: readonly PolicyName[] = [
 ];
 
 /**
- * `candidates`: at least one, ascending by index. `present`: the endpoint that the caller uses now, if it is among them
- * and the policy considers it.
+ * Chooses one of `candidates`, which are at least one and sorted by index. `present` is the endpoint that the caller
+ * uses now, if it is among them; a policy may prefer it.
  */
 export type Choose = (candidates: readonly EndpointLoad[], nowMs: number, present?: EndpointLoad) => EndpointLoad;
 
-/** `zone`: the caller's own zone, for `locality`. */
+/** Creates the policy with this name. `zone` is the caller's own zone, for `locality`. */
 export function policy(name: PolicyName, random: Random, zone: string | undefined): Choose {
   switch (name) {
     case "random":
@@ -55,8 +55,8 @@ const outstanding = (endpoint: EndpointLoad): number => endpoint.outstanding;
 const equallyFastFactor = 1.25;
 
 /**
- * A caller that awaits each answer finds no endpoint busy. Then speed decides, if it differs clearly: in a cluster the
- * leader answers faster than the other nodes.
+ * Compares endpoints by their outstanding requests. A caller that awaits each answer finds none busy, so speed breaks a
+ * tie if it differs clearly: in a cluster, the leader answers faster than the other nodes.
  */
 function isLessBusy(one: EndpointLoad, other: EndpointLoad, nowMs: number): boolean {
   if (one.outstanding !== other.outstanding) return one.outstanding < other.outstanding;
@@ -122,7 +122,7 @@ function twoChoices(
   };
 }
 
-/** Endpoints in the caller's own zone, as long as there are any. */
+/** Restricts a policy to the endpoints in the caller's own zone, as long as there are any. */
 function nearest(zone: string | undefined, among: Choose): Choose {
   return (candidates, nowMs, present) => {
     const near = candidates.filter((endpoint) => endpoint.zone === zone);

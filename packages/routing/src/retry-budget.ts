@@ -35,12 +35,12 @@ export class RetryBudget {
     this.#filledAtMs = nowMs;
   }
 
-  /** A request was sent for the first time. */
+  /** Reports that a request was sent for the first time, which earns a share of a retry. */
   deposit(): void {
     this.#tokens = Math.min(this.#options.tokensMax, this.#tokens + this.#options.share);
   }
 
-  /** Whether this many retries are allowed now. */
+  /** True if this many retries are allowed now. */
   affords(retries: number, nowMs: number): boolean {
     const grown = (Math.max(0, nowMs - this.#filledAtMs) * this.#options.perSecond) / msPerSecond;
     this.#tokens = Math.min(this.#options.tokensMax, this.#tokens + grown);
@@ -48,7 +48,7 @@ export class RetryBudget {
     return this.#tokens >= retries;
   }
 
-  /** Uses one retry. False: it must wait. */
+  /** Uses one retry. Returns false if there is none, so that the retry must wait. */
   withdraw(nowMs: number): boolean {
     if (!this.affords(1, nowMs)) return false;
     this.#tokens--;

@@ -1,10 +1,10 @@
 /**
  * Maps slots to shards. A shard is a set of slot ranges with its own log; every slot belongs to exactly one shard. A
- * map is immutable: another division of the slots is a new map with a higher epoch.
+ * map is immutable: a change of the assignment gives a new map with a higher epoch.
  *
- * A shard is split in two steps. The split is announced first: from then on its number and slots are fixed. When the shard has
- * applied it, the map is divided (docs/decisions/0041-splits.md). Each node divides its own map when its own clients change over, so
- * a node may know of splits that its map does not show yet.
+ * A shard is split in two steps (decision 0041). First the split is announced, which fixes the new shard's number and
+ * slots. When the shard has applied the split, the map is updated ({@link ShardMap.divide}). Each node updates its own
+ * map when its own clients switch over, so a node may know of splits that its map does not show yet.
  */
 import { invariant } from "@quipu/core";
 import { slotCount } from "./slot.ts";
@@ -17,35 +17,35 @@ export interface SlotRange {
   readonly last: number;
 }
 
-/** Some slots of `shard` go to a new shard, `child`. */
+/** A split, which moves some slots of `shard` to a new shard, `child`. */
 export interface ShardSplit {
   readonly shard: number;
   readonly child: number;
-  /** Both shards have their slots since this epoch. */
+  /** The epoch that both shards have after the split. */
   readonly epoch: number;
   readonly leaving: SlotSet;
 }
 
-/** What a map has besides its ranges. */
+/** The parts of a map besides its ranges: epochs and splits. */
 export interface ShardHistory {
-  /** By shard: since when it has its slots. Missing: since the cluster was bootstrapped. */
+  /** By shard, the epoch since which it has had its slots. A shard without an entry has had them since bootstrap. */
   readonly epochs: ReadonlyMap<number, number>;
   /** The number of the next shard. Numbers are never reused. */
   readonly nextShard: number;
-  /** Announced splits that the map does not show yet, in their order. */
+  /** The announced splits that the ranges do not show yet, in order. */
   readonly splits: readonly ShardSplit[];
-  /** Those that it shows. */
+  /** The splits that the ranges already show. */
   readonly past: readonly ShardSplit[];
 }
 
-/** Each shard costs a log, and a table entry on every node; a node can hold some hundreds. */
+/** The maximum number of shards. Each costs a log, and a table entry on every node; a node can hold a few hundred. */
 export const shardsMax = 1_024;
 
 /** The epoch of a new cluster, and of its shards. */
 export const firstEpoch = 1;
 
 export class ShardMap implements ShardHistory {
-  /** Increases with every change of the division. */
+  /** The epoch of the map. It increases with every change of the ranges. */
   readonly epoch: number;
   /** Ordered by slot; together they cover every slot once. */
   readonly ranges: readonly SlotRange[];
@@ -82,7 +82,7 @@ export class ShardMap implements ShardHistory {
     invariant(this.nextShard > Math.max(...numbers), `shard ${this.nextShard} is not the next after ${numbers.join()}`);
   }
 
-  /** The first division of a cluster: shards 0 to `count` - 1, whose sizes differ by at most one slot. */
+  /** Returns the first map of a cluster: shards 0 to `count` - 1, whose sizes differ by at most one slot. */
   static even(count: number): ShardMap {
     invariant(Number.isInteger(count) && count >= 1 && count <= shardsMax, `not a number of shards: ${count}`);
     const firstOf = (shard: number): number => Math.ceil((shard * slotCount) / count);
@@ -94,7 +94,7 @@ export class ShardMap implements ShardHistory {
     return new ShardMap(firstEpoch, ranges);
   }
 
-  /** The same map as another object, for those who compare objects. */
+  /** Returns an equal map as a new object, for callers that detect changes by object identity. */
   copy(): ShardMap {
     return new ShardMap(this.epoch, this.ranges, this);
   }
@@ -111,7 +111,7 @@ export class ShardMap implements ShardHistory {
     return SlotSet.of(this.rangesOf(shard).map(({ first, last }) => [first, last]));
   }
 
-  /** Since when the shard has its slots. */
+  /** Returns the epoch since which the shard has had its slots. */
   epochOf(shard: number): number {
     return this.epochs.get(shard) ?? firstEpoch;
   }
@@ -121,13 +121,15 @@ export class ShardMap implements ShardHistory {
     return this.splits.find((split) => split.shard === shard);
   }
 
-  /** The split that has created, or is to create, the shard. Undefined: the cluster was bootstrapped with it. */
+  /**
+   * Returns the split that has created or will create the shard. Undefined if the shard has existed since bootstrap.
+   */
   birthOf(shard: number): ShardSplit | undefined {
     const isBirth = ({ child }: ShardSplit): boolean => child === shard;
     return this.past.find(isBirth) ?? this.splits.find(isBirth);
   }
 
-  /** Why these slots of the shard cannot get a shard of their own now. Undefined: they can. */
+  /** Returns the reason why these slots cannot be split off the shard now, or undefined if they can. */
   refusalOfSplit(shard: number, leaving: SlotSet): string | undefined {
     if (!this.shards.includes(shard)) return `there is no shard ${shard}`;
     if (this.splitOf(shard) !== undefined) return `shard ${shard} is being split already`;
@@ -142,14 +144,17 @@ export class ShardMap implements ShardHistory {
     return undefined;
   }
 
-  /** The map with a new split of the shard, which {@link ShardMap.refusalOfSplit} allows. */
+  /** Returns the map with a newly announced split. {@link ShardMap.refusalOfSplit} must allow the split. */
   announce(shard: number, leaving: SlotSet): ShardMap {
     const refusal = this.refusalOfSplit(shard, leaving);
     invariant(refusal === undefined, `a split that is not possible was announced: ${refusal}`);
     return this.#knowing([{ shard, child: this.nextShard, epoch: this.epochOf(shard) + 1, leaving }]);
   }
 
-  /** Knows of all splits of which `other` knows, and does not show them yet. The same map if there is none. */
+  /**
+   * Returns a map that has, as announced splits, all splits of `other` that this map does not know. Returns this map if
+   * there are none.
+   */
   learn(other: Pick<ShardMap, "past" | "splits">): ShardMap {
     const news = [...other.past, ...other.splits].filter(({ child }) => this.birthOf(child) === undefined);
     return news.length === 0 ? this : this.#knowing(news);
@@ -161,7 +166,7 @@ export class ShardMap implements ShardHistory {
     return new ShardMap(epoch, ranges, { epochs, nextShard, splits: [...this.splits, ...news], past });
   }
 
-  /** The map after the announced split that creates `child`. The same map if there is none: this one shows it already. */
+  /** Returns the map after the announced split that creates `child`. Returns this map if no such split is pending. */
   divide(child: number): ShardMap {
     const split = this.splits.find((each) => each.child === child);
     if (split === undefined) return this;

@@ -6,7 +6,7 @@ import { slotCount } from "./slot.ts";
 export type Slots = readonly [first: number, last: number];
 
 export class SlotSet {
-  /** In ascending order, with a gap between each two. So equal sets have equal ranges. */
+  /** The ranges in ascending order. They never touch, so equal sets have equal ranges. */
   readonly ranges: readonly Slots[];
   readonly size: number;
   /** One bit for each slot. */
@@ -23,7 +23,7 @@ export class SlotSet {
     this.size = size;
   }
 
-  /** The ranges may touch and overlap, in any order. */
+  /** Creates a set from ranges, which may touch, overlap and be in any order. */
   static of(ranges: Iterable<Slots>): SlotSet {
     const joined: [first: number, last: number][] = [];
     for (const [first, last] of [...ranges].sort((left, right) => left[0] - right[0])) {
@@ -46,7 +46,7 @@ export class SlotSet {
     );
   }
 
-  /** The slots that this set has and `other` has not. */
+  /** Returns the slots that are in this set but not in `other`. */
   without(other: SlotSet): SlotSet {
     const left: Slots[] = [];
     for (const [first, last] of this.ranges) {
@@ -61,13 +61,13 @@ export class SlotSet {
     return new SlotSet(left);
   }
 
-  /** Both sets together. */
+  /** Returns the union of both sets. */
   with(other: SlotSet): SlotSet {
     return SlotSet.of([...this.ranges, ...other.ranges]);
   }
 }
 
-/** True if these are the numbers of slots, in order. */
+/** True if `first` and `last` are valid slots and `first <= last`. */
 export function isRange(first: number, last: number): boolean {
   return Number.isInteger(first) && Number.isInteger(last) && first >= 0 && first <= last && last < slotCount;
 }

@@ -1,14 +1,14 @@
-/** Hash tags for slots: any name with `{tag}` in front is in that slot. */
+/** Finds a hash tag for each slot. Any key that begins with `{tag}` is in that slot. */
 import { keySlot, type Slot, slotCount } from "./slot.ts";
 
-/** By slot. Filled up to the last number that was tried. */
+/** The tags found so far, by slot. */
 const tags: (string | undefined)[] = [];
 let found = 0;
-/** One array for all numbers: more than 100,000 are tried, while a request waits. */
+/** A reused buffer for the digits, because more than 100,000 numbers may be tried while a request waits. */
 const digits = new Uint8Array(16);
 let next = 0;
 
-/** The smallest number whose digits hash to the slot. On average 16,384 numbers are tried for the first slots. */
+/** Returns the smallest number whose digits hash to the slot. The first calls try 16,384 numbers on average. */
 export function tagOfSlot(slot: Slot): string {
   for (; tags[slot] === undefined && found < slotCount; next++) {
     const tag = next.toString();

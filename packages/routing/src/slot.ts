@@ -21,14 +21,15 @@ export function slot(value: number): Slot {
 const openBrace = 0x7b;
 const closeBrace = 0x7d;
 
-// Where the tables begin for a byte with one, two and three zero bytes behind it.
+// The offsets of the tables for a byte that is followed by one, two and three zero bytes.
 const twoBytes = 256;
 const threeBytes = 512;
 const fourBytes = 768;
 
 /**
- * CRC of every single byte: polynomial x^16 + x^12 + x^5 + 1, most significant bit first. Then the same with one, two and three zero bytes
- * behind it, so that four bytes can be looked up at once (slicing-by-4: Kounavis and Berry, 2005).
+ * The CRC of every single byte: polynomial x^16 + x^12 + x^5 + 1, most significant bit first. Three more tables have
+ * the CRC of each byte followed by one, two and three zero bytes, so that four bytes can be looked up at once
+ * (slicing-by-4: Kounavis and Berry, 2005).
  */
 const crcOfByte: Uint16Array = /* @__PURE__ */ makeTables();
 

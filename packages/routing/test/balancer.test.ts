@@ -25,7 +25,7 @@ function make(policy: PolicyName, traits: readonly EndpointTraits[], seed = 1, z
 
 const plain = (count: number): EndpointTraits[] => Array.from({ length: count }, () => ({}));
 
-/** Fails it until it is ejected; true if it was. */
+/** Fails requests on the endpoint until it is ejected. Returns true if it was. */
 function fail(balancer: Balancer, index: number, nowMs: number): boolean {
   for (let failure = 0; failure < consecutiveFailuresMax; failure++) {
     balancer.started(index);
@@ -36,7 +36,7 @@ function fail(balancer: Balancer, index: number, nowMs: number): boolean {
 
 interface ModelServer {
   readonly latencyMs: number;
-  /** Of a hundred requests so many fail. */
+  /** The percentage of requests that fail. */
   readonly failing?: number;
 }
 
@@ -127,7 +127,7 @@ describe("fairness", () => {
   });
 });
 
-/** One caller who awaits each answer, for `seconds`; which share of the calls each server got. */
+/** Runs one caller that awaits each answer, for `seconds`. Returns each server's share of the calls. */
 function alone(policy: PolicyName, latenciesMs: readonly number[], seconds = 20): number[] {
   const balancer = make(policy, plain(latenciesMs.length));
   const random = new SeededRandom(3);

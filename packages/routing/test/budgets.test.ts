@@ -1,4 +1,4 @@
-/** The retry budget holds over every stretch of time; the quantile follows what is usual. */
+/** The retry budget holds over every period of time, and the quantile follows the usual latency. */
 import { SeededRandom } from "@quipu/core";
 import { LatencyQuantile, RetryBudget } from "@quipu/routing";
 import fc from "fast-check";
@@ -45,7 +45,7 @@ describe("RetryBudget", () => {
     expect(budget.withdraw(0)).toBe(true);
     expect(budget.withdraw(999)).toBe(false);
     expect(budget.withdraw(1000)).toBe(true);
-    // A clock that stands still or is read late gives nothing away.
+    // A clock that stands still or goes back earns no retries.
     expect(budget.withdraw(500)).toBe(false);
   });
 });

@@ -1,4 +1,7 @@
-/** Ends with 0 if the server in this container answers GET /healthz. For the HEALTHCHECK of images, which have no curl. */
+/**
+ * Exits with 0 if the server in this container answers GET /healthz. It is the HEALTHCHECK of the images, which have no
+ * curl.
+ */
 import http from "node:http";
 import https from "node:https";
 

@@ -1,4 +1,4 @@
-/** What an application imports from `quipudb`: a node in its own process, with the interface of the SDK. */
+/** The exports of `quipudb`: a node that runs inside the application's process, with the interface of the SDK. */
 export {
   type AddWithinOptions,
   type AddWithinResult,

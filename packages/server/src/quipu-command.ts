@@ -1,4 +1,4 @@
-/** Path of the `quipu` command, for processes that start others. */
+/** The path of the `quipu` command, for processes that start others. */
 import { fileURLToPath } from "node:url";
 
 /** The same relative path works from `src`, `dist` and `bundle`. */

@@ -1,4 +1,4 @@
-/** A node that joined and never served does not stay in the cluster for ever. */
+/** A node that joined and never served does not stay in the cluster forever. */
 import { QuipuError } from "@quipu/core";
 import { silentLog } from "@quipu/platform/process/log";
 import { expect, test } from "vitest";

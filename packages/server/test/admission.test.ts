@@ -1,4 +1,4 @@
-/** Which name and number a cluster gives to a node that joins, and which nodes it refuses. */
+/** Tests the name and number that a cluster gives to a joining node, and the nodes that it refuses. */
 import fc from "fast-check";
 import { ShardMap } from "@quipu/routing";
 import { describe, expect, test } from "vitest";

@@ -1,6 +1,6 @@
 /**
- * The alerts of deploy/prometheus, on a real Prometheus that watches real servers: each fault raises its alert. Only the times are
- * shorter than in the file.
+ * Tests the alerts of deploy/prometheus on a real Prometheus that watches real servers: each fault raises its alert.
+ * Only the durations are shorter than in the file.
  */
 import path from "node:path";
 import { execFileSync, spawnSync } from "node:child_process";
@@ -318,7 +318,10 @@ function startPrometheus(nodes: readonly string[], small: string): Promise<Prome
   });
 }
 
-/** Deletes a counter as a bug might: the hash of the state, by which the next start would notice, is that of the wrong state. */
+/**
+ * Deletes a counter as a bug might: the hash of the state, by which the next start would notice, is that of the wrong
+ * state.
+ */
 async function loseCounter(directory: string, name: string): Promise<void> {
   const store = await LevelStore.open(directory);
   const change = store.batch();

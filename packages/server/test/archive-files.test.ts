@@ -1,4 +1,6 @@
-/** What a restore takes of an archive: pieces that overlap, gaps, and the moment up to which all shards are complete. */
+/**
+ * Tests how a restore reads an archive: overlapping pieces, gaps, and the moment up to which all shards are complete.
+ */
 import path from "node:path";
 import { randomBytes } from "node:crypto";
 import { type ArchiveReach, type BackupDescription, ChunkBuilder, recordsOf, type StoredBackup } from "@quipu/backup";

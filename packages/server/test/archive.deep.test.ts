@@ -1,4 +1,7 @@
-/** The worst day: a cluster under load archives its logs, loses a leader, and then every disk. Only the archive is left. */
+/**
+ * The worst case: a cluster under load archives its logs, loses a leader, and then loses every disk. Only the archive
+ * is left.
+ */
 import path from "node:path";
 import { rmSync } from "node:fs";
 import { SeededRandom } from "@quipu/core";

@@ -1,4 +1,4 @@
-/** What a node says of its shards before it has opened them. */
+/** Tests what a node reports about its shards before it has opened them. */
 import { ClusterNode } from "@quipu/cluster";
 import { expect, test } from "vitest";
 import { isLedBy } from "../src/cluster/backup-source.ts";

@@ -1,6 +1,6 @@
 /**
- * Backups from the command line: of a cluster of three real nodes under load, to a directory and to an S3-compatible store. Each is
- * restored into a single server, which other nodes could join.
+ * Backups from the command line: of a cluster of three real nodes under load, to a directory and to an S3-compatible
+ * store. Each is restored into a single server, which other nodes could join.
  */
 import path from "node:path";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";

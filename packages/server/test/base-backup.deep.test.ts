@@ -1,4 +1,4 @@
-/** A server with --archive makes sure that there is a backup of its own cluster, with which its archive begins. */
+/** A server with --archive ensures that there is a base backup of its own cluster. */
 import path from "node:path";
 import { cpSync, rmSync } from "node:fs";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";

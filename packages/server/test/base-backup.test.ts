@@ -1,4 +1,4 @@
-/** When a server with --archive makes a backup by itself, and that no failure of the place ends it. */
+/** Tests when a server with --archive makes a backup by itself, and that it survives failures of the store. */
 import path from "node:path";
 import { rmSync } from "node:fs";
 import { type BackupSource, ChunkBuilder } from "@quipu/backup";
@@ -21,11 +21,14 @@ const key = Buffer.from("a key of more than thirty-two characters");
 interface Looked {
   readonly base: BaseBackup;
   readonly warnings: readonly string[];
-  /** How often it began to make a backup. */
+  /** The number of backups that the server began. */
   readonly made: number;
 }
 
-/** What a server of cluster 7 does at its start. The server itself cannot be read, so each backup that it begins ends with a warning. */
+/**
+ * Runs the base backup check of a starting server of cluster 7. That server cannot be read, so each backup that it
+ * begins ends with a warning.
+ */
 async function lookAt(blobs: BlobStore, options: Partial<BaseBackupOptions> = {}): Promise<Looked> {
   const warnings: string[] = [];
   let made = 0;

@@ -1,4 +1,4 @@
-/** A renewal that fails half-way leaves the old certificates in use, with an error in the log. */
+/** A certificate renewal that fails half-way leaves the old certificates in use, with an error in the log. */
 import path from "node:path";
 import { generateKeyPairSync } from "node:crypto";
 import { cpSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";

@@ -1,4 +1,4 @@
-/** The real replica with some members replaced, also getters. */
+/** Wraps a real replica and replaces some of its members, including getters. */
 import type { ReplicaHandler } from "@quipu/shard";
 
 export function changedReplica(replica: ReplicaHandler, changes: Partial<ReplicaHandler>): ReplicaHandler {

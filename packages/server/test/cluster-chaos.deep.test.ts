@@ -1,4 +1,7 @@
-/** A short version of `npm run chaos`: real processes, a fixed series of faults, exact counts and linearizable histories. */
+/**
+ * A short version of `npm run chaos`: real processes, a fixed series of faults, exact counts and linearizable
+ * histories.
+ */
 import { checkHistory } from "@quipu/simulator";
 import { runChaos } from "@quipu/testkit/chaos/chaos";
 import { type Fault, faults } from "@quipu/testkit/chaos/faults";

@@ -15,7 +15,7 @@ const program: readonly [string, string] = [
   fileURLToPath(new URL("../../testkit/dist/fault-node.js", import.meta.url)),
 ];
 
-/** How far log time is ahead of this machine's clock, measured by a lifetime of a thousand seconds. */
+/** Measures how far log time is ahead of this machine's clock, using a lifetime of a thousand seconds. */
 async function aheadMs({ respPort }: ChildServer): Promise<number> {
   const lifetimeMs = 1_000_000;
   const beforeMs = Date.now();

@@ -1,6 +1,6 @@
 /**
- * Damages the files of a stopped node of a real cluster, one after another. The node must start each time and have every counter
- * again.
+ * Damages the files of a stopped node of a real cluster, one after another. The node must start each time and have
+ * every counter again.
  */
 import path from "node:path";
 import { readdirSync, rmSync } from "node:fs";

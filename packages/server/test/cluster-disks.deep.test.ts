@@ -1,6 +1,6 @@
 /**
- * Disks of a real cluster: a single server's directory becomes that of the first node, a damaged log is repaired, a full disk
- * recovers.
+ * Disks of a real cluster: a single server's directory becomes that of the first node, a damaged log is repaired, a
+ * full disk recovers.
  */
 import path from "node:path";
 import { closeSync, openSync, readdirSync, readFileSync, writeSync } from "node:fs";

@@ -1,4 +1,6 @@
-/** A node is killed while it receives the state from another node, and again while it replaces its own state with it. */
+/**
+ * A node is killed while it receives the state from another node, and again while it replaces its own state with it.
+ */
 import path from "node:path";
 import { randomBytes } from "node:crypto";
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -54,7 +56,7 @@ async function killAt(server: ChildServer, store: string, name: string): Promise
   await started;
 }
 
-/** What the store has beside the state. */
+/** Returns the names in the store that are not part of the state. */
 async function namesBeside(directory: string): Promise<ReadonlySet<string>> {
   const store = await LevelStore.open(directory);
   const names = new Set<string>();

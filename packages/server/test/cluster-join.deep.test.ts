@@ -1,6 +1,6 @@
 /**
- * Clusters of real processes that grow by `--join`: from one node to five while clients write, without a list of nodes anywhere. What does not
- * fit is refused in one clear line, and the cluster stays as it was.
+ * Clusters of real processes that grow by `--join`: from one node to five while clients write, without a list of nodes
+ * anywhere. A node that does not fit is refused with one clear line, and the cluster stays as it was.
  */
 import path from "node:path";
 import { randomBytes } from "node:crypto";

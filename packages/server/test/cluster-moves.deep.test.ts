@@ -1,4 +1,7 @@
-/** Real clusters whose nodes have other addresses than in the node registry, and a node that was replaced while it was away. */
+/**
+ * Real clusters whose nodes have different addresses from those in the node registry, and a node that was replaced
+ * while it was down.
+ */
 import { cpSync, rmSync } from "node:fs";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -39,8 +42,8 @@ async function whenStatus(
 }
 
 /**
- * The leader of a new cluster stores the node registry shortly after it starts to serve; until then, operators are told that there is
- * none.
+ * The leader of a new cluster stores the node registry shortly after it starts to serve; until then, operators are told
+ * that there is none.
  */
 async function whenRegistryIsWritten({ name, server }: LocalNode): Promise<void> {
   await operate(server.httpUrl, "promote", name);
@@ -70,8 +73,8 @@ test(
     const [first] = after.nodes as readonly [LocalNode];
     const old = before.nodes.map(({ peerPort }) => `127.0.0.1:${peerPort}`);
     const started: Promise<void>[] = [];
-    // Start the nodes one after another, while each still has the old registry. Once the last one runs, the cluster may store the
-    // new addresses at any moment.
+    // Start the nodes one after another, while each still has the old registry. Once the last one runs, the cluster may
+    // store the new addresses at any moment.
     for (const node of after.nodes) {
       started.push(node.server.restart());
       if (node === after.nodes.at(-1)) break;

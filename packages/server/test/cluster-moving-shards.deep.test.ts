@@ -1,4 +1,6 @@
-/** Real processes: shards move from node to node while clients write through all nodes, and nodes are killed meanwhile. */
+/**
+ * Real processes: shards move from node to node while clients write through all nodes, and nodes are killed meanwhile.
+ */
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";

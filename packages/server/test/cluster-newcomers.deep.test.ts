@@ -1,6 +1,6 @@
 /**
- * Real clusters whose leader is unknown to another node, because that node's settings and disk are older than the leader's
- * membership. The node must still find its way back to the cluster.
+ * Real clusters whose leader is unknown to another node, because that node's settings and disk are older than the
+ * leader's membership. The node must still find its way back to the cluster.
  */
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";

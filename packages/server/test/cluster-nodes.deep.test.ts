@@ -1,6 +1,6 @@
 /**
- * One cluster of three real processes: clients can use every node, nodes tolerate pauses, and a leader that was paused returns
- * no stale data.
+ * One cluster of three real processes: clients can use every node, nodes tolerate pauses, and a leader that was paused
+ * returns no stale data.
  */
 import { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
@@ -84,7 +84,8 @@ test(
     const before = await agreed();
     const stopped = await follower();
     stopped.server.signal("SIGSTOP");
-    // Longer than any election timeout: when the node continues, its timer is overdue, and heartbeats are waiting to be read.
+    // Longer than any election timeout: when the node continues, its timer is overdue, and heartbeats are waiting to be
+    // read.
     await new Promise((resolve) => setTimeout(resolve, 2_500));
     stopped.server.signal("SIGCONT");
     // The node takes part again: a linearizable read on it needs an answer of the leader.
@@ -114,7 +115,8 @@ test("a leader that was paused steps down and returns no stale reads", { timeout
     (await ask(others[0] as LocalNode, "SET", "sleeper", "2")) === "OK" ? true : undefined,
   );
   leader.server.signal("SIGCONT");
-  // The read that was sent before the end of the write may return either value; a read that is sent now must see the write.
+  // The read that was sent before the end of the write may return either value; a read that is sent now must see the
+  // write.
   const [now, then] = await Promise.all([ask(leader, "GET", "sleeper"), early]);
   expect(["1", "2"]).toContain(then);
   expect(now).toBe("2");

@@ -1,6 +1,6 @@
 /**
- * Real processes, shards on some nodes only: the log of each moves to another engine and back while clients write; then three of five
- * machines are lost for good, and the two that remain have every shard together.
+ * Real processes, shards on some nodes only: the log of each moves to another engine and back while clients write; then
+ * three of five machines are lost for good, and the two that remain have every shard together.
  */
 import { rmSync } from "node:fs";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";

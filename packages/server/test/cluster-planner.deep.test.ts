@@ -1,6 +1,6 @@
 /**
- * The planner in a cluster of real processes: nodes that join get their part of the shards by themselves, one that dies is replaced, while
- * clients count through every node, and each count is exact.
+ * The planner in a cluster of real processes: joining nodes get their share of the shards automatically, and a dead
+ * node is replaced. Meanwhile clients count through every node, and each count is exact.
  */
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";

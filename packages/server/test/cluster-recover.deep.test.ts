@@ -1,5 +1,6 @@
 /**
- * Lost majority, with real processes: two of three machines are lost for good, and the data of the third becomes a new cluster.
+ * Lost majority, with real processes: two of three machines are lost for good, and the data of the third becomes a new
+ * cluster.
  */
 import path from "node:path";
 import { rmSync } from "node:fs";

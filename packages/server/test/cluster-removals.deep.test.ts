@@ -82,7 +82,8 @@ test("the node that leads the cluster is drained and removed like any other", { 
   await operate(leaving, "drain", leaving.name);
   const { code, stderr } = await runCli(["cluster", "remove", leaving.name, "--endpoint", leaving.server.httpUrl]);
   expect(stderr).not.toMatch(/leads|led the cluster/);
-  // The cluster ends its links to a removed node, perhaps before the answer has reached it. Then another node has to be asked.
+  // The cluster ends its links to a removed node, perhaps before the answer has reached it. Then another node has to be
+  // asked.
   if (code !== 0) await operate(staying, "remove", leaving.name);
   await leaving.server.stop("SIGKILL");
   expect(await addToAll(staying)).toEqual(keys.map(() => 2));

@@ -1,4 +1,4 @@
-/** Which addresses requests may contain, because nodes connect to them. */
+/** Tests the validation of addresses in operators' requests, which matters because nodes connect to them. */
 import { expect, test } from "vitest";
 import { clusterRequestSchema } from "../src/api/cluster-requests.ts";
 

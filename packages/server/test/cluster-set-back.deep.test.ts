@@ -1,4 +1,4 @@
-/** Real processes. The data directory of one node is replaced by an older copy while another node is away. */
+/** Real processes. The data directory of one node is rolled back to an older copy while another node is down. */
 import path from "node:path";
 import { cpSync, rmSync } from "node:fs";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";

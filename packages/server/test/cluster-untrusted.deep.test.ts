@@ -1,4 +1,7 @@
-/** Processes that do not belong to a cluster connect to its peer ports, and processes of clusters are stopped at unusual moments. */
+/**
+ * Processes that do not belong to a cluster connect to its peer ports, and processes of clusters are stopped at unusual
+ * moments.
+ */
 import path from "node:path";
 import { spawn } from "node:child_process";
 import { once } from "node:events";

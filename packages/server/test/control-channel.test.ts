@@ -1,4 +1,4 @@
-/** Requests between nodes, if the other node may die before it answers. */
+/** Tests requests between nodes when the receiver may die before it answers. */
 import type { QuipuError } from "@quipu/core";
 import type { PeerStatus } from "@quipu/platform/peers/peer-status";
 import { expect, test } from "vitest";

@@ -1,6 +1,6 @@
 /**
- * Damages each file in the data directory of a stopped single server in turn. Each start must either have every counter, or
- * be refused with the name of the file. It must never return wrong values.
+ * Damages each file in the data directory of a stopped single server in turn. Each start must either have every
+ * counter, or be refused with the name of the file. It must never return wrong values.
  */
 import path from "node:path";
 import { readdirSync, rmSync, statSync, truncateSync } from "node:fs";

@@ -1,4 +1,7 @@
-/** deploy/: what the files say about Quipu is true. Whether Docker, Kubernetes and systemd accept them, their own tools say. */
+/**
+ * Checks that the files in deploy/ agree with Quipu. Their validity for Docker, Kubernetes and systemd is left to those
+ * tools.
+ */
 import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { expect, test } from "vitest";

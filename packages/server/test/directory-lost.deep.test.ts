@@ -1,6 +1,6 @@
 /**
- * Removes the data directory of real processes while they run. A single server rejects changes; a node of a cluster exits and
- * can return.
+ * Removes the data directory of real processes while they run. A single server rejects changes; a node of a cluster
+ * exits and can return.
  */
 import path from "node:path";
 import { renameSync, rmSync } from "node:fs";

@@ -1,6 +1,6 @@
 /**
- * The data directory or a part of it disappears while the process runs. No change may be acknowledged that the next start
- * would not find.
+ * The data directory or a part of it disappears while the process runs. No change may be acknowledged that the next
+ * start would not find.
  */
 import path from "node:path";
 import { cpSync, existsSync, mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";

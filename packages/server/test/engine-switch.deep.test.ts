@@ -1,6 +1,6 @@
 /**
- * Live engine switches of a cluster of real processes: under load, with kills during a switch, to etcd and ZooKeeper, and
- * refused ones.
+ * Live engine switches of a cluster of real processes: under load, with kills during a switch, to etcd and ZooKeeper,
+ * and refused ones.
  */
 import { existsSync } from "node:fs";
 import { startEtcd } from "@quipu/processes";

@@ -1,4 +1,6 @@
-/** The main promise, with the real server process: counts are exact whatever happens to the connection or the process. */
+/**
+ * The main promise, with the real server process: counts are exact whatever happens to the connection or the process.
+ */
 import path from "node:path";
 import { SeededRandom } from "@quipu/core";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -69,7 +71,8 @@ test("repeated kill -9 under load: every acknowledged addition survives, and eve
     const work = addMany(client, 7, 16, 400).finally(() => (done = true));
     let kills = 0;
     while (!done && kills < 6) {
-      // Do some work between two kills: wait for progress, not for time, so that the speed of the machine does not matter.
+      // Do some work between two kills: wait for progress, not for time, so that the speed of the machine does not
+      // matter.
       const before = await client.counter("progress").add();
       while (!done && (await client.counter("progress").add()) < before + 40n);
       await server.stop("SIGKILL");

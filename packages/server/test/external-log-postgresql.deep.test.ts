@@ -1,4 +1,6 @@
-/** Nodes that store their log in a real PostgreSQL: either side is killed under load, and a log moves there and back. */
+/**
+ * Nodes that store their log in a real PostgreSQL: either side is killed under load, and a log moves there and back.
+ */
 import path from "node:path";
 import pg from "pg";
 import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes";

@@ -1,4 +1,7 @@
-/** The start of a node in front of an etcd, in this process: while the etcd is away, and on the directory of another kind of node. */
+/**
+ * Tests the start of an external-log node on etcd, in this process: while etcd is down, and on the directory of another
+ * kind of node.
+ */
 import path from "node:path";
 import { silentLog } from "@quipu/platform/process/log";
 import { freePort } from "@quipu/processes";

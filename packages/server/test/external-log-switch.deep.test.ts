@@ -1,4 +1,4 @@
-/** Logs that move to another service while clients write, of nodes on a service and of a single server. */
+/** The log of external-log nodes, or of a single server, moves to another service while clients write. */
 import path from "node:path";
 import { etcdMissing, type LocalService, startEtcd, startZooKeeper, zooKeeperMissing } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";

@@ -1,4 +1,7 @@
-/** The checks of the generated test see deliberate bugs, its failures are shrunk, and its list of differences is true. */
+/**
+ * Tests the fuzzer itself: its checks find deliberate bugs, its failures are shrunk, and its list of differences is
+ * accurate.
+ */
 import { readFileSync } from "node:fs";
 import type { CounterFailpoint } from "@quipu/state";
 import { hasRedis } from "@quipu/testkit/fixtures/has-redis";

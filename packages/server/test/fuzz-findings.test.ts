@@ -1,4 +1,4 @@
-/** Scenarios in which the generated test has found a fault, shrunk. They run with all its checks. */
+/** Shrunk scenarios in which the fuzzer has found a bug. They run with all its checks. */
 import { expect, test } from "vitest";
 import { plain, type Request, type Step } from "./fuzz/request.ts";
 import { runScenario } from "./fuzz/run.ts";

@@ -1,4 +1,4 @@
-/** The guides that need a real Redis or PostgreSQL happen as they are written, for a user with prefixes on several shards. */
+/** The guides that need a real Redis or PostgreSQL work as written, for a user with prefixes on several shards. */
 import path from "node:path";
 import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";

@@ -1,4 +1,4 @@
-/** The HTTP port is open before the server behind it is loaded. */
+/** The HTTP port is open before the HTTP server is loaded. */
 import { once } from "node:events";
 import { connect as connectSocket } from "node:net";
 import { QuipuError } from "@quipu/core";

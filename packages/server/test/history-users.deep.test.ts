@@ -1,4 +1,4 @@
-/** A running server with two users: the history says which of them made each change, whichever way it came. */
+/** A running server with two users: the history names the user of each change, whichever protocol it came through. */
 import path from "node:path";
 import { once } from "node:events";
 import { createConnection } from "node:net";

@@ -1,4 +1,7 @@
-/** Histories of a running server: over HTTP, Redis protocol and on the command line, for users with rights on some keys only. */
+/**
+ * Histories of a running server: over HTTP, Redis protocol and on the command line, for users with rights on some keys
+ * only.
+ */
 import path from "node:path";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";

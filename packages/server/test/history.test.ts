@@ -25,7 +25,7 @@ class Shard {
   #number = 0;
   #pending: (readonly [position: number, record: Uint8Array])[] = [];
   #archived: number;
-  /** Who sends the next commands. */
+  /** The user that sends the next commands. */
   user: string | undefined;
 
   constructor(place: Place, shard: number = 0, machine: CounterMachine = new CounterMachine()) {

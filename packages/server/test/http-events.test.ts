@@ -5,7 +5,7 @@ import { EventStream } from "./event-stream.ts";
 import { adminSecret, openSecured, type SecuredServer } from "./secured-server.ts";
 
 let server: SecuredServer;
-/** Where a reader was in the log of the first server. */
+/** A reader's position in the log of the first server. */
 let elsewhere = "";
 beforeEach(async () => {
   server = await openSecured();

@@ -1,4 +1,7 @@
-/** Locks and fenced requests over HTTP, with one shard and with several. All their rules are tested over the Redis protocol. */
+/**
+ * Locks and fenced requests over HTTP, with one shard and with several. All their rules are tested over the Redis
+ * protocol.
+ */
 import { testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";

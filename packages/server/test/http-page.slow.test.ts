@@ -1,4 +1,6 @@
-/** The files of the page, and what it reads: `GET /v1/overview` and the amounts of a counter, on a real node with users. */
+/**
+ * The files of the page, and what it reads: `GET /v1/overview` and the amounts of a counter, on a real node with users.
+ */
 import type { ClusterSection, CountersSection, HoldsSection, Overview } from "@quipu/page";
 import { until } from "@quipu/testkit/fixtures/until";
 import { beforeEach, expect, test } from "vitest";

@@ -1,6 +1,6 @@
 /**
- * One idempotency key over both protocols: HTTP returns the reply of a request that `Q.ONCE` has executed, without executing
- * it again, and the other way round.
+ * One idempotency key over both protocols: HTTP returns the reply of a request that `Q.ONCE` has executed, without
+ * executing it again, and the other way round.
  */
 import { type HttpReply, testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
 import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
@@ -42,7 +42,7 @@ const sale = (delta: string): Request => ({
   },
 });
 
-/** The same request in both protocols, the reply of each, and the value of `a` afterwards. */
+/** One request in both protocols, the reply of each, and the value of `a` afterwards. */
 const requests: readonly {
   readonly command: string;
   readonly reply: string;

@@ -1,4 +1,4 @@
-/** The numbers that `/metrics` shows are those of what happened; and what docs and deploy/ say of metrics is true. */
+/** The numbers in `/metrics` match what happened, and the docs and deploy/ describe the metrics correctly. */
 import path from "node:path";
 import { readdirSync, readFileSync } from "node:fs";
 import { errorCatalogue } from "@quipu/core";
@@ -62,7 +62,8 @@ test("commands, errors, logins, disk and the stages of a write are counted", asy
   expect(value("quipu_disk_free_bytes")).toBeLessThan(value("quipu_disk_size_bytes"));
   expect(value('quipu_disk_used_bytes{part="wal"}')).toBeGreaterThan(0);
   expect(value('quipu_log_engine_info{shard="0",engine="local"}')).toBe(1);
-  // The settings, 50 INCR, one SET, two that were refused when they were applied, and the read over HTTP goes another way.
+  // The settings, 50 INCR, one SET, two that were refused when they were applied, and the read over HTTP goes another
+  // way.
   for (const stage of ["queue", "commit"]) {
     expect(value(`quipu_write_stage_duration_seconds_count{stage="${stage}"}`)).toBe(54);
     expect(value(`quipu_write_stage_duration_seconds_bucket{stage="${stage}",le="+Inf"}`)).toBe(54);

@@ -1,4 +1,4 @@
-/** Long answers over HTTP: a client may take its time between two pieces, but a server that sends nothing is given up. */
+/** Long answers over HTTP: a client may take its time between two pieces, but a silent server causes a timeout. */
 import { createServer, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { afterEach, expect, test, vi } from "vitest";

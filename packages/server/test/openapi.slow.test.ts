@@ -1,6 +1,6 @@
 /**
- * `/openapi.json` is true: each of its operations is called on a real node, with a request that the document allows, and the reply is
- * what the document says. An operation without an example here fails the test.
+ * `/openapi.json` is true: each of its operations is called on a real node, with a request that the document allows,
+ * and the reply is what the document says. An operation without an example here fails the test.
  */
 import path from "node:path";
 import { readFileSync } from "node:fs";

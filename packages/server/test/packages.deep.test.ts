@@ -1,4 +1,7 @@
-/** The two npm packages as users get them: packed, installed outside of the repository, and tried with the examples of their READMEs. */
+/**
+ * The two npm packages as users get them: packed, installed outside of the repository, and tried with the examples of
+ * their READMEs.
+ */
 import path from "node:path";
 import { execFile, type ExecFileOptions } from "node:child_process";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
@@ -136,7 +139,8 @@ test("the examples for HTTP run", async () => {
   expect(commands.length).toBeGreaterThan(1);
   await redisCli(0, "MSET stock 10 stock:7 5");
   for (const block of commands) {
-    // The Redis sessions have a hold with the same id, and an id is used once. They had the lock, so its next token is another one.
+    // The Redis sessions have a hold with the same id, and an id is used once. They had the lock, so its next token is
+    // another one.
     const own = block
       .replaceAll("curl ", "curl --fail-with-body ")
       .replaceAll("cart:17:a", "cart:18:a")

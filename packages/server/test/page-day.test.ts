@@ -1,4 +1,4 @@
-/** What a node remembers for its page: curves in bounded memory, and events. */
+/** Tests the data that a node records for its web page: curves in bounded memory, and events. */
 import { type Replica, type WatchedShards, WriteTimes } from "@quipu/shard";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { expect, test } from "vitest";

@@ -1,4 +1,4 @@
-/** What the page costs the node, and that it shows nothing old. */
+/** Tests that the web page costs the node little, and shows nothing stale. */
 import { clusterEngines, type Overview } from "@quipu/page";
 import { WriteTimes } from "@quipu/shard";
 import type { CounterMachine, Operation } from "@quipu/state";

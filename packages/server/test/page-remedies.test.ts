@@ -1,4 +1,4 @@
-/** Which commands the page advises when something is wrong. */
+/** Tests the commands that the web page suggests when something is wrong. */
 import { expect, test } from "vitest";
 import { healthSection } from "../src/page/remedies.ts";
 import type { NodeStatus } from "../src/status/node-status.ts";

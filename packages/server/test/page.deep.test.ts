@@ -1,4 +1,7 @@
-/** The page of a node in a real browser: each view, each action, a dead node, a wrong token, and a page of another site that tries to change something. */
+/**
+ * The page of a node in a real browser: each view, each action, a dead node, a wrong token, and a page of another site
+ * that tries to change something.
+ */
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
@@ -93,7 +96,8 @@ test("find the counter that runs out, see who holds it, give one hold back, and 
   await dialog.getByRole("button", { name: "Release", exact: true }).click();
   await dialog.getByRole("status").waitFor();
   expect(await ask("Q.AVAILABLE", "stock:shirt")).toBe(4);
-  // The row goes, and its button with it; what came of it stays until the reader closes it, and the keyboard goes on near there.
+  // The row goes, and its button with it; what came of it stays until the reader closes it, and the keyboard goes on
+  // near there.
   await until(async () => /Available\s+4\s/.test(await figures.innerText()), timeoutMs);
   await row(page, "Holds", "cart:1").waitFor({ state: "detached" });
   expect(await dialog.getByRole("status").innerText()).toBe("One counter has its amount back.");

@@ -1,4 +1,4 @@
-/** Which addresses a node uses for others if the node registry and its own list differ. */
+/** Tests the addresses that a node uses for its peers when the node registry and its own list differ. */
 import { beforeEach, describe, expect, test } from "vitest";
 import type { NodeRegistry } from "../src/api/node-registry.ts";
 import { PeerAddresses } from "../src/cluster/peer-addresses.ts";

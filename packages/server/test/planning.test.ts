@@ -1,4 +1,4 @@
-/** What the planner is told of the nodes' reports, and what it refuses to operators. */
+/** Tests the planner's view of the nodes' reports, and the operators' requests that it refuses. */
 import type { ClusterNode } from "@quipu/cluster";
 import { memberOf } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";

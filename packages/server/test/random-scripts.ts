@@ -1,7 +1,7 @@
 /**
- * Small random scripts, for comparing Quipu with Redis. They keep away from what differs on purpose, or cannot be equal (docs/resp.md,
- * Scripts): keys that are not in KEYS, the order of `pairs`, addresses in the text of tables, the length of tables that get nil in
- * the middle, the constant -0, which Lua takes for the constant 0 if a script has both.
+ * Small random scripts, for comparing Quipu with Redis. They keep away from what differs on purpose, or cannot be equal
+ * (docs/resp.md, Scripts): keys that are not in KEYS, the order of `pairs`, addresses in the text of tables, the length
+ * of tables that get nil in the middle, the constant -0, which Lua takes for the constant 0 if a script has both.
  */
 import type { Random } from "@quipu/core";
 
@@ -79,7 +79,10 @@ const formats =
     " ",
   );
 
-/** What differs in the calls of scripts: the command and the kinds of its words. k: key, n: number, s: text, f: field, e: expiry. */
+/**
+ * The commands that scripts call, each with the kinds of its arguments. k: key, n: number, s: text, f: field, e:
+ * expiry.
+ */
 const commands = (
   "GET:k SET:ks SET:kn INCR:k DECR:k INCRBY:kn DECRBY:kn INCRBY:ks APPEND:ks STRLEN:k DEL:kk EXISTS:kkk MGET:kkk TYPE:k SETNX:kn GETSET:ks " +
   "GETDEL:k MSET:kskn MSETNX:ksks TTL:k PTTL:k PERSIST:k EXPIRE:ke PEXPIRE:ks SETEX:kes HGET:hf HSET:hfn HSET:hfnfs HINCRBY:hfn HDEL:hff HEXISTS:hf " +

@@ -1,6 +1,6 @@
 /**
- * Unmodified Redis Cluster clients with a cluster of three real processes. They discover every node from one, continue after the
- * leader dies, and get host names, as with `--bind 0.0.0.0`.
+ * Unmodified Redis Cluster clients with a cluster of three real processes. They discover every node from one, continue
+ * after the leader dies, and get host names, as with `--bind 0.0.0.0`.
  */
 import path from "node:path";
 import { execFile, execFileSync, spawn } from "node:child_process";

@@ -1,6 +1,7 @@
 /**
- * Redis Cluster clients with nodes that listen for clients on their own machine only, while the other nodes know them by an address of the
- * network. So a client learns of one node, which forwards the commands of shards that it has no replica of.
+ * Redis Cluster clients with nodes that listen for clients on their own machine only, while the other nodes know them
+ * by an address of the network. So a client learns of one node, which forwards the commands of shards that it has no
+ * replica of.
  */
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";

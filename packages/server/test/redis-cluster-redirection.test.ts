@@ -1,4 +1,4 @@
-/** Where the port for Redis Cluster clients sends a client whose slot has no replica on this node, while shards move. */
+/** Tests where the Redis Cluster port redirects a client whose slot has no replica on this node, while shards move. */
 import type { Clock } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import { expect, test } from "vitest";
@@ -9,7 +9,7 @@ const nodes: readonly RedisClusterNode[] = ["a", "b", "c"].map((name, port) => {
   return { name, id: name, host: "127.0.0.1", port, isOnline: true, position: 1 };
 });
 
-/** What a node of this name sees; it changes with `servedBy`. */
+/** Returns the Redis Cluster port of the node `self`. Its view changes with `servedBy`. */
 function portOf(self: string, servedBy: () => readonly string[], clock: { nowMs: number }): ClusterPort {
   const view = (): RedisClusterView => ({
     self,

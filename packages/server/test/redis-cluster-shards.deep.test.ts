@@ -1,6 +1,6 @@
 /**
- * Redis Cluster clients with a cluster of several shards, whose leaders are spread: there are several masters, and each key is
- * reported once.
+ * Redis Cluster clients with a cluster of several shards, whose leaders are spread: there are several masters, and each
+ * key is reported once.
  */
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { Cluster } from "ioredis";

@@ -1,4 +1,4 @@
-/** What Redis Cluster clients see of a cluster, according to the reports of its nodes. */
+/** Tests the view of a cluster that Redis Cluster clients get from the reports of its nodes. */
 import { memberOf } from "@quipu/consensus";
 import type { PeerStatus } from "@quipu/platform/peers/peer-transport";
 import { expect, test } from "vitest";

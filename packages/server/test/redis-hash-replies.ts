@@ -1,4 +1,4 @@
-/** What Redis 7.0.15 answers to commands on hashes: see redis-replies.ts. */
+/** The replies of Redis 7.0.15 to commands on hashes; see redis-replies.ts. */
 export const hashReplies: readonly (readonly [command: string, reply: string])[] = [
   ["HSET h f 1 g 2", ":2\r\n"],
   ["HSET h f 3 i x", ":1\r\n"],

@@ -1,4 +1,7 @@
-/** Packages from npm that were written for Redis run unchanged, with exact counts when many requests come at once (docs/guides/packages.md). */
+/**
+ * Packages from npm that were written for Redis run unchanged, with exact counts when many requests come at once
+ * (docs/guides/packages.md).
+ */
 import fastifyRateLimit from "@fastify/rate-limit";
 import KeyvRedis from "@keyv/redis";
 import fastify from "fastify";
@@ -14,7 +17,7 @@ import { createClient } from "redis";
 import { Mutex } from "redis-semaphore";
 import { expect, test } from "vitest";
 
-/** Of the keys that the packages use. They run as a user that has no others, on several shards. */
+/** The prefixes of the keys that the packages use. They run as a user that has no others, on several shards. */
 const prefixes = ["rlflx:", "rl:", "fastify-rate-limit-", "{customer:", "{job}", "mutex:", "sess:", "cache:"];
 
 /** Several connections, as of several servers of an application. */

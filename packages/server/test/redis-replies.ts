@@ -1,10 +1,10 @@
 /**
- * What Redis 7.0.15 answers, recorded byte for byte: inline commands, each conversation on a fresh connection
- * behind a FLUSHALL. `N` stands for the client id. resp-redis-replies.test.ts compares us with this table, and
- * the table with a real redis-server where one is installed.
+ * The replies of Redis 7.0.15, recorded byte for byte: inline commands, with each conversation on a fresh connection
+ * after a FLUSHALL. `N` stands for the client id. resp-redis-replies.test.ts compares Quipu with this table, and the
+ * table with a real redis-server if one is installed.
  *
- * Left out, because we differ on purpose: exact decimals of INCRBYFLOAT, an expiry that is refused before the key
- * is looked up (GETEX), tips in COMMAND INFO, settings and commands that we do not have.
+ * Left out, because Quipu differs on purpose: exact decimals of INCRBYFLOAT, an expiry that is refused before the key
+ * is looked up (GETEX), tips in COMMAND INFO, and settings and commands that Quipu does not have.
  */
 import { hashReplies } from "./redis-hash-replies.ts";
 import { scriptReplies } from "./script-replies.ts";

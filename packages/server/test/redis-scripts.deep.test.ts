@@ -13,7 +13,10 @@ import { SlowClock } from "./slow-clock.ts";
 const seed = Number(process.env["SEED"] ?? 1);
 const scriptsCount = Number(process.env["SCRIPTS"] ?? 4_000);
 
-/** What cannot be equal, found by the reply of Redis. docs/resp.md has the differences that RandomScripts keeps away from. */
+/**
+ * The cases that cannot be equal, recognized by the reply of Redis. docs/resp.md lists the differences that
+ * RandomScripts avoids.
+ */
 const knownDifferences: readonly { readonly reason: string; readonly reply: RegExp }[] = [
   { reason: "JavaScript does not show the sign of NaN, which Lua writes", reply: /nan/i },
   {

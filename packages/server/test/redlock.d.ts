@@ -1,4 +1,4 @@
-/** What the tests use of redlock 4, which brings no types. */
+/** Types for the parts of redlock 4 that the tests use. The package has none. */
 declare module "redlock" {
   export default class Redlock {
     constructor(clients: readonly unknown[], options: { retryCount: number; retryDelay: number; retryJitter: number });

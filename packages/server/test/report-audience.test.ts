@@ -1,4 +1,4 @@
-/** Which nodes hear how another one is: all of a small cluster at once, those of a large one in turn. */
+/** Tests the receivers of a node's report: all nodes in a small cluster, and a rotating few in a large one. */
 import { expect, test } from "vitest";
 import { reportAudience } from "../src/cluster/report-audience.ts";
 

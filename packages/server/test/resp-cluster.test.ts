@@ -1,4 +1,6 @@
-/** The port for Redis Cluster clients: the replies of Redis 7, MOVED, and the view of a node with some of the shards. */
+/**
+ * The port for Redis Cluster clients: the replies of Redis 7, MOVED, and the view of a node with some of the shards.
+ */
 import { freePort } from "@quipu/processes";
 import { keySlot, slotCount } from "@quipu/routing";
 import { hasRedis, startRedis } from "@quipu/testkit/fixtures/real-redis";

@@ -1,4 +1,7 @@
-/** Everything is bounded (P9): slow readers, half-open clients, malformed input, queues, keys, an overloaded replica. */
+/**
+ * Every resource of a connection is bounded: slow readers, half-open clients, malformed input, queues, keys, an
+ * overloaded replica.
+ */
 import { ClientSlots } from "@quipu/platform/connections/client-slots";
 import type { ReplicaHandler } from "@quipu/shard";
 import { openTestServer } from "@quipu/testkit/fixtures/resp-server";

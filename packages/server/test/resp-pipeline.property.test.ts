@@ -1,4 +1,6 @@
-/** A pipeline, split anywhere and with random delays of the log and the tails, gets the same replies as single commands. */
+/**
+ * A pipeline, split anywhere and with random delays of the log and the tails, gets the same replies as single commands.
+ */
 import fc from "fast-check";
 import { effort } from "@quipu/processes/testing";
 import { openTestServer } from "@quipu/testkit/fixtures/resp-server";

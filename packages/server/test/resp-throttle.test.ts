@@ -1,4 +1,7 @@
-/** CL.THROTTLE over the Redis protocol: exact when many clients ask at once, and in scripts and transactions. Its rules are tested in counters. */
+/**
+ * CL.THROTTLE over the Redis protocol: exact when many clients ask at once, and in scripts and transactions. Its rules
+ * are tested in packages/state.
+ */
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { Redis } from "ioredis";
 import { expect, test } from "vitest";

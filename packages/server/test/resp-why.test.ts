@@ -1,4 +1,7 @@
-/** `Q.WHY` and the SDK's `history()`: what clients get, in which order, and who has to wait. `history.deep.test.ts` has the real archive. */
+/**
+ * `Q.WHY` and the SDK's `history()`: what clients get, in which order, and who has to wait. `history.deep.test.ts` has
+ * the real archive.
+ */
 import { QuipuError } from "@quipu/core";
 import { testApplication } from "@quipu/testkit/fixtures/http-application";
 import { afterTest, openTestServer, type TestServer } from "@quipu/testkit/fixtures/resp-server";

@@ -1,4 +1,4 @@
-/** What a restore takes if a place has several backups, also of several clusters or with wrong dates. */
+/** Tests the choice of a restore among several backups, including those of several clusters or with wrong dates. */
 import path from "node:path";
 import { ChunkBuilder } from "@quipu/backup";
 import { lsn } from "@quipu/core";

@@ -1,4 +1,4 @@
-/** A node reads from the archive up to when its cluster can be restored, whichever node has archived it. */
+/** A node reads its cluster's latest restorable moment from the archive, whichever node has written it. */
 import path from "node:path";
 import { ChunkBuilder } from "@quipu/backup";
 import { lsn, QuipuError } from "@quipu/core";

@@ -1,4 +1,6 @@
-/** Long scripts go to the log one after another, so that the commands of other clients wait for one of them, not for all. */
+/**
+ * Long scripts go to the log one at a time, so that the commands of other clients wait for one of them, not for all.
+ */
 import { expect, test } from "vitest";
 import { MemoryNode } from "./fuzz/memory-node.ts";
 import type { Words } from "./fuzz/request.ts";
@@ -19,7 +21,7 @@ async function started(requestBytesMax = 20_000): Promise<MemoryNode> {
   return node;
 }
 
-/** How much each record from now on adds to the key `n`. */
+/** Collects the amount that each further record adds to the key `n`. */
 function additionsByRecord(node: MemoryNode): readonly number[] {
   const counts: number[] = [];
   const [machine] = node.machines;

@@ -1,7 +1,8 @@
 /**
- * What Redis 7.0.15 answers to scripts: another conversation of redis-replies.ts.
+ * The replies of Redis 7.0.15 to scripts: another conversation of redis-replies.ts.
  *
- * Left out, because we differ on purpose: what a script has changed before it fails, keys that are not in KEYS, RESP3 inside scripts.
+ * Left out, because Quipu differs on purpose: changes that a script has made before it fails, keys that are not in
+ * KEYS, and RESP3 inside scripts.
  */
 
 export const scriptReplies: readonly (readonly [command: string, reply: string])[] = [

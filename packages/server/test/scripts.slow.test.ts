@@ -1,4 +1,4 @@
-/** EVAL and its relatives, where we promise more than Redis, or something else. */
+/** Tests EVAL and related commands where Quipu promises more than Redis, or something different. */
 import { createHash } from "node:crypto";
 import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";

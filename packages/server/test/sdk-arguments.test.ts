@@ -1,4 +1,7 @@
-/** The SDK as a user with prefixes on several shards: wrong arguments fail their own call, and holds work with their defaults. */
+/**
+ * The SDK as a user with prefixes on several shards: wrong arguments fail their own call, and holds work with their
+ * defaults.
+ */
 import { keySlot } from "@quipu/routing";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { openSecuredShards } from "@quipu/testkit/fixtures/sharded-server";
@@ -19,7 +22,7 @@ test("numbers are words of a command", async () => {
   await expect(client.run(["SET", "stock:a", 2 ** 60])).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
 });
 
-/** What JavaScript can pass where the types forbid it. */
+/** Values that JavaScript can pass although the types forbid them. */
 const values = [
   undefined,
   null,

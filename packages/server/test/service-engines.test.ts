@@ -1,4 +1,6 @@
-/** Which addresses the engines etcd and zookeeper use, and what callers see if no server answers. */
+/**
+ * Tests the addresses that the engines etcd and zookeeper use, and the errors that callers get if no server answers.
+ */
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import type { Clock } from "@quipu/core";

@@ -1,4 +1,4 @@
-/** Which warning is sent next: in the order of each counter, and none is forgotten. */
+/** Tests the choice of the next warning to send: each counter's warnings go in order, and none is forgotten. */
 import { lsn } from "@quipu/core";
 import type { Position, Warning } from "@quipu/state";
 import fc from "fast-check";

@@ -1,4 +1,4 @@
-/** Whole nodes take over the settings of their cluster, or are refused. */
+/** Complete nodes adopt the settings of their cluster, or refuse to start. */
 import path from "node:path";
 import { cpSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";

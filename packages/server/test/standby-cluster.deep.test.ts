@@ -1,4 +1,6 @@
-/** A server follows a cluster, is killed and started again, and takes over when every node of the cluster is lost. */
+/**
+ * A standby follows a cluster, is killed and restarted, and is promoted when every node of the primary cluster is lost.
+ */
 import path from "node:path";
 import { readdir, writeFile } from "node:fs/promises";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";

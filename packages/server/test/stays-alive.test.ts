@@ -1,6 +1,6 @@
 /**
- * A real server whose log output is not read, and which gets the signals of log rotation. It must continue, and stop when
- * requested.
+ * A real server whose log output is not read, and which gets the signals of log rotation. It must continue, and stop
+ * when requested.
  */
 import path from "node:path";
 import { execFileSync, spawn } from "node:child_process";

@@ -1,4 +1,4 @@
-/** The window of a connection follows the time that its requests take, whatever the log takes besides. */
+/** The window of a connection adapts to the time that its requests take, independently of the log's latency. */
 import { expect, test } from "vitest";
 import { StepWindow } from "../src/resp/base/step-window.ts";
 

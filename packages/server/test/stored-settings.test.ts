@@ -1,4 +1,4 @@
-/** Which settings a cluster has after the start of a node, and which nodes it refuses. */
+/** Tests the settings that a cluster has after the start of a node, and the nodes that it refuses. */
 import path from "node:path";
 import { writeFileSync } from "node:fs";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";

@@ -1,4 +1,4 @@
-/** When a replica takes the first cluster for lost, and what it keeps of its files if a renewal fails. */
+/** Tests when a standby considers the primary cluster lost, and which of its files it keeps if a renewal fails. */
 import path from "node:path";
 import type { BackupSource } from "@quipu/backup";
 import { type Clock, QuipuError } from "@quipu/core";

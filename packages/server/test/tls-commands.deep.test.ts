@@ -1,6 +1,6 @@
 /**
- * TLS from an operator's view: `quipu certificates create`, a server with these certificates, and commands that trust their
- * authority.
+ * TLS from an operator's view: `quipu certificates create`, a server with these certificates, and commands that trust
+ * their authority.
  */
 import path from "node:path";
 import { spawn } from "node:child_process";

@@ -1,4 +1,6 @@
-/** The bundled server gives its spans to an SDK that was loaded with `node --import`, as docs/monitoring.md describes. */
+/**
+ * The bundled server gives its spans to an SDK that was loaded with `node --import`, as docs/monitoring.md describes.
+ */
 import path from "node:path";
 import { readFileSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";

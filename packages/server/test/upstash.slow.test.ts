@@ -1,4 +1,7 @@
-/** The REST protocol of Upstash: its SDK and its rate limiter unchanged, with exact counts, and what the protocol itself says. */
+/**
+ * The REST protocol of Upstash: its SDK and its rate limiter unchanged, with exact counts, and what the protocol itself
+ * says.
+ */
 import { testApplication } from "@quipu/testkit/fixtures/http-application";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { Ratelimit } from "@upstash/ratelimit";

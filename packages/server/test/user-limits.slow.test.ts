@@ -42,7 +42,7 @@ class World {
   readonly clock = new HandClock();
   readonly replica: RequestHandler;
   readonly users: Users;
-  /** How often the keys of the second shard were counted. */
+  /** The number of times that the keys of the second shard were counted. */
   keySearches = 0;
   /** Such a search ends when this does. */
   keySearchEnd: () => Promise<void> = () => Promise.resolve();

@@ -1,4 +1,7 @@
-/** Users are kept apart: none reaches the idempotency keys and sessions of another, or takes what the others need (decision 0077). */
+/**
+ * Users are kept apart: none reaches the idempotency keys and sessions of another, or takes what the others need
+ * (decision 0077).
+ */
 import { silentLog } from "@quipu/platform/process/log";
 import { defaultLimits } from "@quipu/state";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";

@@ -1,4 +1,4 @@
-/** Users whose long scripts wait in the line of a node. */
+/** Tests users whose long scripts wait in a node's queue. */
 import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { openTestServer, type TestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";

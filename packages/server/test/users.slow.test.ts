@@ -1,4 +1,7 @@
-/** Users: every way to a counter, for each right; changes while connections are open; what the other doors of a node leave open. */
+/**
+ * Tests users: every way to access a counter, for each right; changes while connections are open; and what the node's
+ * other ports allow.
+ */
 import path from "node:path";
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
@@ -175,7 +178,7 @@ function argumentsFor(all: readonly CommandArgument[], prefix: string): readonly
 /** The hash of `return 1`. */
 const knownScript = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 
-/** Where the generated arguments are not valid, or do not use the right that the command is about. */
+/** Arguments for the commands whose generated ones are invalid, or do not need the right that is being tested. */
 const samples: Readonly<Record<string, string>> = {
   getex: "KEY PERSIST",
   "q.transaction": "ADD KEY 1",

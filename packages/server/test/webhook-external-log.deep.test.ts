@@ -1,4 +1,7 @@
-/** Two servers that keep their log in a real etcd, and have a webhook: one sends the warnings, and the other goes on when it is gone. */
+/**
+ * Two servers that keep their log in a real etcd, and have a webhook: one sends the warnings, and the other goes on
+ * when it is gone.
+ */
 import path from "node:path";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";

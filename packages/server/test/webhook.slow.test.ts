@@ -1,4 +1,7 @@
-/** Warnings of rules reach a webhook: signed, in order, at least once, through failures of the receiver and restarts of the server. */
+/**
+ * Warnings of rules reach a webhook: signed, in order, at least once, through failures of the receiver and restarts of
+ * the server.
+ */
 import { createHmac } from "node:crypto";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -80,7 +83,7 @@ async function openReceiver(): Promise<Receiver> {
   return receiver;
 }
 
-/** What the receiver has taken of a counter, each id once. */
+/** Returns the warnings of a counter that the receiver has accepted, each id once. */
 const textsOf = ({ received }: Receiver, key: string): readonly string[] => [
   ...new Map(received.filter(({ text }) => text.startsWith(key)).map(({ id, text }) => [id, text])).values(),
 ];
@@ -159,7 +162,7 @@ test("of servers that share a log in a service, one sends at a time, and another
   const turns = clocks.map((clock) => new SendingTurn(replica, { monotonicMs: () => clock.nowMs }));
   const [first, second] = turns as [SendingTurn, SendingTurn];
   const [firstClock, secondClock] = clocks as [{ nowMs: number }, { nowMs: number }];
-  /** What was asked for before has its answer, and that was dealt with. */
+  /** Resolves when all earlier requests have been answered, and their answers handled. */
   const answered = async (): Promise<void> => {
     await submit(replica, { type: "add", database: 0, key: Buffer.from("x"), delta: 1 });
     await setImmediate();

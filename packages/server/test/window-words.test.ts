@@ -1,4 +1,4 @@
-/** Windows in words, and the time zones of Node.js as data. */
+/** Tests the parsing and formatting of windows, and the offsets read from the time zones of Node.js. */
 import { type Window, WindowTimes } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { formatDuration, parseDuration } from "../src/rules/durations.ts";

@@ -1,4 +1,4 @@
-/** The data plane: replicas of shards, their checkpoints and snapshots, and the way of a request to its shard. */
+/** The data plane: replicas of shards, their checkpoints and snapshots, and the routing of requests to shards. */
 export type { DivergenceReport } from "./agreement/agreement.ts";
 export { Checkpointer, type CheckpointSettings, type ViewedState } from "./checkpoint/checkpointer.ts";
 export { loadLogStart, putLogStart } from "./checkpoint/log-start.ts";

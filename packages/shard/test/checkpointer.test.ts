@@ -89,7 +89,7 @@ class World {
   readonly machine = new CounterMachine();
   readonly fatal: unknown[] = [];
   readonly givenUp: QuipuError[] = [];
-  /** What the log says of how it goes on; undefined: its next segment is not open yet. */
+  /** The log start that the log reports. Undefined if its next segment is not open yet. */
   logStart: Uint8Array | undefined = Uint8Array.of(1);
   readonly checkpointer = new Checkpointer({
     store: this.store,

@@ -1,6 +1,6 @@
 /**
- * A server that was off for a weekend: its clock is days ahead of the log, and is trusted after a minute. New keys must not
- * expire early because of that.
+ * A server that was off for a weekend: its clock is days ahead of the log, and is trusted after a minute. New keys must
+ * not expire early because of that.
  */
 import { type Command, CounterMachine, type ExpiryChange } from "@quipu/state";
 import { beforeEach, expect, test } from "vitest";

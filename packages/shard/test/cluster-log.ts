@@ -1,6 +1,6 @@
 /**
- * A log in memory that several nodes share. Positions have gaps, as in Raft (no-ops, configurations). The test can disconnect
- * or trim the handle of each node separately. It implements the interfaces of a replicating engine.
+ * A log in memory that several nodes share. Positions have gaps, as in Raft (no-ops, configurations). The test can
+ * disconnect or trim the handle of each node separately. It implements the interfaces of a replicating engine.
  */
 import { type Configuration, bootstrapConfiguration, memberId } from "@quipu/consensus";
 import { type Lsn, lsn, QuipuError } from "@quipu/core";

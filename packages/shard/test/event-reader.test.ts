@@ -1,4 +1,4 @@
-/** What waits for one reader of events: never more than a limit, and nothing twice. */
+/** The queue of an event reader never exceeds its limit, and delivers no event twice. */
 import { lsn } from "@quipu/core";
 import type { SplitCommand } from "@quipu/state";
 import { SlotSet } from "@quipu/routing";

@@ -1,4 +1,7 @@
-/** Installing a snapshot: if the power fails at any moment, the store contains the old or the new state, never a mixture. */
+/**
+ * Installing a snapshot: if the power fails at any moment, the store contains the old or the new state, never a
+ * mixture.
+ */
 import { lsn, QuipuError, SeededRandom } from "@quipu/core";
 import { isFullEffort, stride } from "@quipu/processes/testing";
 import { SimulatedKeyValueStore } from "@quipu/simulator";
@@ -81,7 +84,7 @@ function emptyStore(
   return new SimulatedKeyValueStore({ random: new SeededRandom(1), complete: power.complete, pageEntries: 9, fault });
 }
 
-/** What the store has beside the state. */
+/** Returns the names of the metadata keys beside the state. */
 async function namesBeside(store: SimulatedKeyValueStore, power: Power): Promise<readonly string[]> {
   const names: string[] = [];
   const reading = (async (): Promise<void> => {

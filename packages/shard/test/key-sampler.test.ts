@@ -1,4 +1,4 @@
-/** Which counters are the busiest, from samples of records. */
+/** The key sampler finds the busiest counters from samples of records. */
 import { RecordBuilder } from "@quipu/state";
 import { expect, test } from "vitest";
 import { KeySampler } from "../src/replica/key-sampler.ts";

@@ -1,4 +1,7 @@
-/** The name of a caller's user reaches the log on every way: through the router, transactions, splits and guests. */
+/**
+ * The name of a caller's user reaches the log on every path: through the router, transactions, splits and remote
+ * shards.
+ */
 import { lsn, SeededRandom } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import { type Command, CounterMachine, KeyHistory, type Operation } from "@quipu/state";

@@ -1,4 +1,7 @@
-/** Several shards in memory: one replica each, on a log that the test can delay, all on one clock that the test controls. */
+/**
+ * Several shards in memory: one replica each, on a log that the test can delay, all on one clock that the test
+ * controls.
+ */
 import { ShardMap, type SlotSet } from "@quipu/routing";
 import { CounterMachine, type MachineOptions } from "@quipu/state";
 import { Replica, type ReplicaLimits, type ShardSet } from "../src/mod.ts";
@@ -18,7 +21,7 @@ export interface MemoryShards extends ShardSet {
   handler(shard: number): Replica;
   /** Appends a split of the shard to its log. */
   split(shard: number, leaving: SlotSet): void;
-  /** The router: gets what was on its way when a shard was split. */
+  /** Set by the router. Gets the requests that were in flight when a shard was split. */
   sendAgain: (takenBack: readonly TakenBack[], slots: SlotSet) => void;
 }
 
@@ -29,7 +32,7 @@ export interface MemoryShardsOptions {
   readonly isShared?: boolean;
 }
 
-/** Keeps what comes before there is a replica. */
+/** Buffers the requests that arrive before there is a replica. */
 class WaitingHandler {
   readonly #waiting: (() => void)[] = [];
   #replica: Replica | undefined;

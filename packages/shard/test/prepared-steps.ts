@@ -1,4 +1,7 @@
-/** The steps of a transaction over shards that another node coordinates, for tests that choose when it is prepared and finished. */
+/**
+ * The steps of a transaction over shards that another node coordinates, for tests that choose when it is prepared and
+ * finished.
+ */
 import type { Operation, TransactionStep } from "@quipu/state";
 
 const idOf = (number: number) => ({ primarySlot: 0, node: 9, incarnation: 1, number }) as const;

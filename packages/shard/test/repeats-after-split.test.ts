@@ -1,4 +1,7 @@
-/** A request that is repeated under its idempotency key after its shard was split gets the reply of the first time, and changes nothing. */
+/**
+ * A request that is repeated under its idempotency key after its shard was split gets the reply of the first time, and
+ * changes nothing.
+ */
 import { createHash } from "node:crypto";
 import { SeededRandom } from "@quipu/core";
 import { keySlot, SlotSet } from "@quipu/routing";

@@ -1,12 +1,15 @@
-/** Two groups of waiting clients merge into one: a record waits briefly for the clients that the previous one has answered. */
+/**
+ * Two groups of waiting clients merge into one: a record waits briefly for the clients that the previous one has
+ * answered.
+ */
 import { expect, test } from "vitest";
 import type { ReplicaLimits } from "../src/mod.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
 import { world } from "./replica-world.ts";
 
 /**
- * Number of records that two callers need for four rounds each. Each repeats its request at once after a reply; one starts
- * later.
+ * Number of records that two callers need for four rounds each. Each repeats its request at once after a reply; one
+ * starts later.
  */
 async function recordsOf(limits: Partial<ReplicaLimits>, recordMs: number): Promise<number> {
   const { clock, add, log } = await world({ recordsInFlightMax: 1, ...limits });

@@ -1,4 +1,6 @@
-/** What a replica must tolerate on a log to which several nodes write: gaps, no quorum, clocks of other nodes. */
+/**
+ * A replica on a log to which several nodes write must tolerate gaps, a missing quorum, and the clocks of other nodes.
+ */
 import { QuipuError } from "@quipu/core";
 import { CounterMachine } from "@quipu/state";
 import { describe, expect, test } from "vitest";

@@ -263,7 +263,8 @@ describe("start", () => {
 
   test("on a disk that was set back, it writes with an incarnation that is not in the log", async () => {
     const log = new ScriptedLog();
-    // Written by runs that this disk has forgotten, with the incarnation that would come next here, and with a later one.
+    // Written by runs that this disk has forgotten, with the incarnation that would come next here, and with a later
+    // one.
     log.insert([recordOf(2), recordOf(7)]);
     const raised: number[] = [];
     const raiseIncarnation = (above: number): Promise<{ node: number; incarnation: number }> => {

@@ -1,4 +1,7 @@
-/** A linearizable read waits for the transactions that were prepared before it, so it never misses a part of one that another read has seen. */
+/**
+ * A linearizable read waits for the transactions that were prepared before it, so it never misses a part of one that
+ * another read has seen.
+ */
 import { createHash } from "node:crypto";
 import { lsn } from "@quipu/core";
 import { keySlot, SlotSet } from "@quipu/routing";

@@ -1,4 +1,7 @@
-/** Which commands of a caller wait for its Q.RELEASE. The test plays the coordinator, and decides when a release is done. */
+/**
+ * Checks which commands of a caller wait for its Q.RELEASE. The test plays the coordinator, and decides when a release
+ * is done.
+ */
 import { keySlot } from "@quipu/routing";
 import { type Command, type Operation } from "@quipu/state";
 import { describe, expect, test } from "vitest";
@@ -12,7 +15,10 @@ const text = (value: string): Uint8Array => new TextEncoder().encode(value);
 const add = (key: string): Command => ({ type: "add", database: 0, key: text(key), delta: 1 });
 const release = (id: string): Operation => ({ type: "release", database: 0, key: text(id), parts: 0 });
 
-/** Makes holds, each on one counter. `hasReplicas` false: the router cannot look into the shards, as on a guest. */
+/**
+ * Makes holds, each on one counter. If `hasReplicas` is false, the router cannot read the shards' state, as on a
+ * forwarding node.
+ */
 async function world(hasReplicas: boolean, holds: Readonly<Record<string, string>>) {
   const shards = await memoryShards(4);
   const logged = (slot: number): ShardHandler => shards.handler(shards.map.shardOf(slot));

@@ -1,6 +1,6 @@
 /**
- * Random pipelines of several callers over several shards get the same replies as from a single machine that runs them one
- * after another.
+ * Random pipelines of several callers over several shards get the same replies as from a single machine that runs them
+ * one after another.
  */
 import { SeededRandom } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
@@ -33,8 +33,9 @@ class Steps {
   #number = 0;
 
   /**
-   * `only`: in a cluster whose number of shards changes. "keys": several keys in a command, and each transaction has one operation. "whole":
-   * commands on whole databases, and no transactions over shards, for which they would have to wait.
+   * `only`: in a cluster whose number of shards changes. "keys": several keys in a command, and each transaction has
+   * one operation. "whole": commands on whole databases, and no transactions over shards, for which they would have to
+   * wait.
    */
   constructor(random: SeededRandom, database: number, only?: "keys" | "whole") {
     this.#random = random;
@@ -227,7 +228,7 @@ test.each(Array.from({ length: 2 * seeds }, (_, seed) => seed))("splits, seed %i
   transactions.close();
 });
 
-/** As doors ask for reads. */
+/** Turns an EXISTS or MGET that was drawn as a write into a read, as the protocol servers submit it. */
 function readsInOrder(step: Step): Step {
   const { command } = step.type === "write" ? step : { command: undefined };
   return command?.type === "exists" || command?.type === "getMany" ? { type: "read", operation: command } : step;

@@ -1,7 +1,7 @@
 /**
- * Replaces the coordinators of transactions in tests of the router: reads the keys from their shards, runs the command on an
- * empty machine with these keys, and writes them back. Correct only for callers without common keys, because it is not
- * atomic.
+ * Replaces the coordinators of transactions in tests of the router: reads the keys from their shards, runs the command
+ * on an empty machine with these keys, and writes them back. Correct only for callers without common keys, because it
+ * is not atomic.
  */
 import { ByteReader, ByteWriter, lsn, type QuipuError } from "@quipu/core";
 import {

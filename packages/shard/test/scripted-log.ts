@@ -1,6 +1,6 @@
 /**
- * A VirtualLog in memory. The test decides the result of each append and tail, so it can be the worst log that the contract
- * allows.
+ * A VirtualLog in memory. The test decides the result of each append and tail, so it can be the worst log that the
+ * contract allows.
  */
 import { type Lsn, lsn, QuipuError } from "@quipu/core";
 import type { Appended, Chain, LogDelivery, Subscription, Tail, VirtualLog } from "@quipu/log";
@@ -21,7 +21,7 @@ export class ScriptedLog implements VirtualLog {
   readonly pending: PendingAppend[] = [];
   /** While true, every append succeeds in a microtask. */
   automatic = true;
-  /** Whether tailNow returns a tail. If not, reads wait for {@link releaseTails}. */
+  /** True if tailNow returns a tail. If not, reads wait for {@link releaseTails}. */
   knowsTail = true;
   #tailWaiters: (() => void)[] = [];
   #readers: { from: number; onDelivery: (delivery: LogDelivery) => void }[] = [];

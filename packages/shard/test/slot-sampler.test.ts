@@ -1,4 +1,4 @@
-/** Which slot of a shard is the busiest, from samples of its records. */
+/** The slot sampler finds the busiest slot of a shard from samples of its records. */
 import { keySlot } from "@quipu/routing";
 import { RecordBuilder } from "@quipu/state";
 import { expect, test } from "vitest";

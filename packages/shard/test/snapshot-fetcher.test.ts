@@ -28,7 +28,7 @@ class Wire {
   /** Returns how many times and after which delays a message arrives. */
   fate: (from: number, to: number, message: PeerMessage) => readonly number[] = () => [1];
   makes = 0;
-  /** What the fetcher has stored of the last snapshot. */
+  /** The chunks of the last snapshot that the fetcher has stored. */
   chunks: readonly Uint8Array[] = [];
 
   constructor(sources: readonly number[], settings: Partial<SnapshotSettings> = {}) {

@@ -1,5 +1,6 @@
 /**
- * Callers whose commands wait for a transaction over several shards: they are answered later, in order, and never forgotten.
+ * Callers whose commands wait for a transaction over several shards: they are answered later, in order, and never
+ * forgotten.
  */
 import { type Command, decodeStepAnswer, type Operation, type OutcomeValue, type TransactionStep } from "@quipu/state";
 import { expect, test } from "vitest";

@@ -1,31 +1,31 @@
-/** The simulated clocks: the wall clock of the machine, which jumps, and the monotonic one of each process. */
+/** The simulated clocks: the wall clock of a machine, which can jump, and the monotonic clock of each process. */
 import type { Clock, Random } from "@quipu/core";
 import type { ProcessIncarnation, Scheduler } from "./scheduler.ts";
 
-/** 2025-06-01: any date after 2020 will do. */
+/** The wall time at the start of a run: 2025-06-01. Any date after 2020 will do. */
 export const wallOriginMs = 1_748_736_000_000;
-/** A look at the clock costs this much, so that loops which watch the time end. */
+/** The virtual time that one read of the clock costs, so that loops which poll the time end. */
 const lookUs = 1;
-/** Log time approaches a wall clock that was set by one part in this many. */
+/** After a wall clock was set, log time approaches it at a rate of one part in this many. */
 const slewDivisor = 10;
 /** Timers are late by up to this much; they are never early. */
 const timerLatenessUsMax = 400;
 
-/** Longest time for which a clock strays: shorter than what makes a clock believed. */
+/** The longest time for which a wall clock strays: shorter than the time after which a replica trusts a clock. */
 export const strayUsMax: number = 20_000_000;
-/** How far: beyond every retention and lifetime. */
+/** The error of a wall clock that strays: larger than every retention and lifetime. */
 export const strayMs: number = 2 * 86_400_000;
 
-/** What the operating system shows. Survives the process. */
+/** The wall clock of a machine's operating system. It survives the process. */
 export class WallClock {
   readonly #scheduler: Scheduler;
-  /** How fast this machine's crystal runs, of real time. */
+  /** The speed of this machine's clock, relative to real time. */
   readonly #rate: number;
   #offsetMs = wallOriginMs;
-  /** What it shows beside the truth for a moment, and whether it ever did. */
+  /** The current temporary error of the clock, from {@link stray}. */
   #strayMs = 0;
   #hasStrayed = false;
-  /** The highest time that log time may have reached: it follows jumps forward and never goes back. */
+  /** The highest offset that log time may have reached. It follows jumps forward and never goes back. */
   #highestOffsetMs = wallOriginMs;
 
   constructor(scheduler: Scheduler, rate: number = 1) {
@@ -42,7 +42,9 @@ export class WallClock {
     this.#highestOffsetMs = Math.max(this.#highestOffsetMs, this.#offsetMs);
   }
 
-  /** Shows another time for so long, as before a time server has answered. Log time may not follow. */
+  /**
+   * Makes the clock wrong by `byMs` for `forUs`, as before a time server has answered. Log time must not jump with it.
+   */
   stray(byMs: number, forUs: number): void {
     this.#hasStrayed = true;
     this.#strayMs += byMs;
@@ -51,9 +53,12 @@ export class WallClock {
     });
   }
 
-  /** No record may bear a later stamp than this, nor any that a process `fastest` times as fast has made of it since. */
+  /**
+   * Returns the latest timestamp that a record may have, if the fastest clock that advances log time has the rate
+   * `fastest`.
+   */
   latestStampMs(fastest: number = this.#rate): number {
-    // A clock that strays draws log time after it, but slowly.
+    // A clock that strays pulls log time towards it, but slowly.
     const drawnMs = this.#hasStrayed ? this.#scheduler.nowUs / 1000 / slewDivisor : 0;
     return this.#highestOffsetMs + (this.#scheduler.nowUs * fastest) / 1000 + drawnMs;
   }

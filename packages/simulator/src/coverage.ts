@@ -1,10 +1,13 @@
-/** Which faults were met in which states: a fault that never strikes while checkpointing proves nothing there. */
+/**
+ * Counts which faults hit in which states. A fault that never hits during a checkpoint proves nothing about
+ * checkpoints.
+ */
 
 export class CoverageTable<State extends string> {
   readonly #states: readonly State[];
   readonly #counts = new Map<string, number>();
 
-  /** The columns of the table, in this order. */
+  /** `states` are the columns of the table, in order. */
   constructor(states: readonly State[]) {
     this.#states = states;
   }

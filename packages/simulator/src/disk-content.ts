@@ -4,7 +4,7 @@ import { FileContent } from "./file-content.ts";
 
 type DiskNode = DiskDirectory | FileContent;
 
-/** Names set (or, undefined, removed) by one operation: a rename takes effect whole or not at all. */
+/** The names that one operation sets, or removes (undefined). They change together, so a rename is atomic. */
 type NameChange = readonly (readonly [string, DiskNode | undefined])[];
 
 export class DiskDirectory {
@@ -12,7 +12,7 @@ export class DiskDirectory {
   readonly #durable: Map<string, DiskNode> = new Map();
   /** Changes since the last sync, oldest first. */
   #unsynced: NameChange[] = [];
-  /** Changes ever made. */
+  /** The number of changes ever made. */
   changes = 0;
 
   get(name: string): DiskNode | undefined {
@@ -29,7 +29,7 @@ export class DiskDirectory {
     this.changes++;
   }
 
-  /** The first `upTo` changes ever made become durable. */
+  /** Makes the first `upTo` changes ever made durable. */
   sync(upTo: number): void {
     const count = Math.max(0, upTo - (this.changes - this.#unsynced.length));
     for (const change of this.#unsynced.slice(0, count)) apply(this.#durable, change);
@@ -86,7 +86,7 @@ function apply(names: Map<string, DiskNode>, change: NameChange): void {
   }
 }
 
-/** By code units, as everywhere: a locale's order would differ between machines. */
+/** Compares names by code units, because a locale's order would differ between machines. */
 function byName(left: readonly [string, unknown], right: readonly [string, unknown]): number {
   return left[0] < right[0] ? -1 : left[0] > right[0] ? 1 : 0;
 }

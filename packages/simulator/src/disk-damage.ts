@@ -1,14 +1,17 @@
-/** What a disk does to bytes that were synced: bits flip, and the last write is lost although it was confirmed. */
+/** Damage to synced data: bits flip, or the last write is lost although it was acknowledged. */
 import type { Random } from "@quipu/core";
 import type { SimulatedDisk } from "./disk.ts";
 
 export interface Damage {
   readonly name: string;
-  /** For people: what was damaged. */
+  /** A description of the damage, for the trace. */
   readonly text: string;
 }
 
-/** Mostly where something is written. Returns what was done; undefined: there was no such file. */
+/**
+ * Flips a bit in a random target file, mostly in its used part. Returns a description, or undefined if there is no such
+ * file.
+ */
 export function flipSomeBit(
   disk: SimulatedDisk,
   random: Random,
@@ -25,7 +28,10 @@ export function flipSomeBit(
   return `flipped bit ${bit} of ${path}`;
 }
 
-/** The last sector, or the last block of 4 KiB, that holds anything of the log in `directory` reads as zeroes. */
+/**
+ * Zeroes the last used sector or 4 KiB block of the log in `directory`. Returns a description, or undefined if the log
+ * is empty.
+ */
 export function loseEnd(disk: SimulatedDisk, random: Random, directory: string): string | undefined {
   const segments = disk.paths().filter((path) => path.startsWith(`${directory}/`) && /\d$/u.test(path));
   const path = segments.findLast((each) => disk.bytes(each).some((byte) => byte !== 0));

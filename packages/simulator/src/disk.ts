@@ -1,8 +1,8 @@
 /**
- * A disk that forgets, deterministically. Written bytes stand in a page cache until synced; names stand in
- * the cached directory until the directory is synced; a crash keeps any subset of both.
+ * A deterministic disk that loses unsynced data. Written bytes stay in a page cache until the file is synced, and names
+ * stay in a cached directory until the directory is synced. A crash keeps any subset of both.
  *
- * Granularity is the 512-byte sector, the unit that hardware writes whole or not at all.
+ * The granularity is the 512-byte sector, which hardware writes atomically.
  */
 import { type Disk, DiskError, type DiskFile, invariant, type Random } from "@quipu/core";
 import { DiskDirectory } from "./disk-content.ts";
@@ -12,15 +12,15 @@ import { FileContent } from "./file-content.ts";
 export interface DiskOperation {
   readonly type: "open" | "read" | "write" | "sync" | "list" | "makeDirectory" | "rename" | "remove" | "syncDirectory";
   readonly path: string;
-  /** For reads and writes; else 0. */
+  /** The file offset of a read or write, otherwise 0. */
   readonly position: number;
-  /** For reads and writes; else 0. */
+  /** The number of bytes of a read or write, otherwise 0. */
   readonly length: number;
-  /** Operations on this disk before this one. */
+  /** The number of earlier operations on this disk. */
   readonly number: number;
 }
 
-/** What goes wrong. A failed sync leaves its pages clean and lost (Rebello et al., ATC 2020). */
+/** A fault of one disk operation. A failed sync marks its pages clean and loses them (Rebello et al., ATC 2020). */
 export type DiskFault =
   | { readonly type: "error"; readonly code: "EIO" | "ENOSPC" }
   | { readonly type: "shortWrite"; readonly bytes: number }
@@ -31,15 +31,15 @@ export interface SimulatedDiskOptions {
   readonly random: Random;
   /** Runs `action` when the I/O completes: at once, in a microtask, or when the simulator says. */
   readonly complete: (action: () => void) => void;
-  /** Asked before every operation; undefined lets it pass. */
+  /** Called before every operation. Returns the fault to inject, or undefined for none. */
   readonly fault?: (operation: DiskOperation) => DiskFault | undefined;
-  /** Told that a file's sync begins; what it returns is called when the bytes are durable. */
+  /** Called when a file's sync begins. The function that it returns is called when the bytes are durable. */
   readonly onSync?: (path: string) => (() => void) | undefined;
   /** Room for file contents; writes that grow a file past it are short, then ENOSPC. */
   readonly capacityBytes?: number;
 }
 
-/** Which unsynced sectors and names a crash keeps. */
+/** The unsynced sectors and names that a crash keeps: a random subset, all or none. */
 export type CrashKeeps = "random" | "all" | "none";
 
 export class SimulatedDisk implements Disk {
@@ -71,8 +71,8 @@ export class SimulatedDisk implements Disk {
   }
 
   /**
-   * Power off. This disk answers nothing any more, not even what was in progress; the returned one, without
-   * faults, is what the machine finds when it comes up again.
+   * Cuts the power. This disk completes no more operations, not even those in progress. Returns the disk that the
+   * machine finds when it starts again, without a fault rule.
    */
   crash(keeps: CrashKeeps = "random"): SimulatedDisk {
     this.#crashed = true;
@@ -92,14 +92,14 @@ export class SimulatedDisk implements Disk {
     return new SimulatedDisk({ random, complete, capacityBytes: this.#capacityBytes, ...observer }, root);
   }
 
-  // For tests: looking at and damaging what is stored, cached and durable alike.
+  // For tests: inspecting and damaging the contents, both cached and durable.
 
   /** A copy of the file as a reader would see it. */
   bytes(path: string): Uint8Array {
     return this.#file(path, "look at").bytes();
   }
 
-  /** The file as a crash right now would leave it at least; undefined: it may be gone. */
+  /** Returns the file as a crash that keeps nothing unsynced would leave it, or undefined if it would be gone. */
   durable(path: string): Uint8Array | undefined {
     const parts = partsOf(path);
     const name = parts.pop() ?? "";
@@ -198,7 +198,7 @@ export class SimulatedDisk implements Disk {
     ).then(() => undefined);
   }
 
-  // What SimulatedFile needs.
+  // For SimulatedFile.
 
   /**
    * Runs `effect` now (unless a fault says otherwise) and settles the promise when the scheduler completes
@@ -241,7 +241,7 @@ export class SimulatedDisk implements Disk {
     });
   }
 
-  /** Returns what to call when it is over. */
+  /** Reports that a sync begins. Returns the function to call when it has completed. */
   syncBegun(path: string): (() => void) | undefined {
     return this.#options.onSync?.(path);
   }

@@ -1,6 +1,6 @@
 /**
  * Counts what really happened in simulated runs. An effect is counted when the cluster has committed it or a client has
- * checked it, never when somebody only asked for it.
+ * checked it, never when it was only requested.
  */
 
 export type Effect =

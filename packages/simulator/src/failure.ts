@@ -1,6 +1,6 @@
-/** What a run ends with when a check does not hold: the name of the check, and what was seen. */
+/** The error that ends a run when a check fails. It has the name of the check and what was seen. */
 
-/** Every check of the simulator, so that tables and failpoints name them alike. */
+/** The names of all checks of the simulator, as tables and failpoints use them. */
 export type CheckName =
   | "acknowledged-lost"
   | "applied-too-often"
@@ -20,7 +20,7 @@ export type CheckName =
   | "fatal-without-fault"
   | "not-live"
   | "threw"
-  // Of a cluster: what Raft promises, seen from outside.
+  // The guarantees of consensus in a cluster, checked from outside.
   | "election-safety"
   | "log-matching"
   | "leader-completeness"
@@ -48,7 +48,7 @@ export type CheckName =
   | "hash"
   | "script-forgotten"
   | "events"
-  // Of transactions over shards.
+  // Cross-shard transactions.
   | "transaction-torn"
   | "serializability";
 
@@ -61,6 +61,7 @@ export class SimulationFailure extends Error {
   }
 }
 
+/** Throws a {@link SimulationFailure} for the check `name` unless `holds`. `message` is called only then. */
 export function check(holds: boolean, name: CheckName, message: () => string): asserts holds {
   if (!holds) throw new SimulationFailure(name, message());
 }

@@ -1,9 +1,9 @@
-/** Faults of disk and store, drawn before each operation, as the swarm configuration has them. */
+/** Draws the faults of the disk and the store before each operation, at the rates of the swarm. */
 import { DiskError, type Random } from "@quipu/core";
 import { sectorBytes } from "./file-content.ts";
 import type { DiskFault, DiskOperation } from "./disk.ts";
 
-/** Chances per 10,000 operations of each kind; 0 = off in this run. */
+/** The chances of faults per 10,000 operations of each kind; 0 turns a fault off. */
 export interface FaultRates {
   readonly ioLatencyUsMax: number;
   readonly shortWrites: number;
@@ -11,40 +11,43 @@ export interface FaultRates {
   readonly diskFull: number;
   readonly syncErrors: number;
   readonly slowIo: number;
-  /** The power fails during this operation of disk or store. */
+  /** The chance that the power fails during an operation of the disk or the store. */
   readonly crashAtEffect: number;
-  /** Batches of the state store: the batch fails and changes nothing. */
+  /** The chance that a batch of the state store fails and changes nothing. */
   readonly storeErrors: number;
 }
 
 export interface FaultOptions {
   readonly random: Random;
   readonly swarm: FaultRates;
-  /** False while faults are healed, or must not strike. */
+  /** False during healing, and whenever else no fault may be injected. */
   readonly faulty: () => boolean;
   readonly met: (fault: string) => void;
-  /** The power goes: at once, or when the present event is over and the effect has reached the cache. */
+  /**
+   * Cuts the power: at once ("before"), or when the current event is over and the effect has reached the cache
+   * ("after").
+   */
   readonly crash: (when: "before" | "after") => void;
 }
 
-/** A slow disk: what an overloaded or dying one does. */
+/** The longest stall of a slow operation, as on an overloaded or dying disk. */
 const stallUsMax = 2_000_000;
 const perTenThousand = 10_000;
-/** Part of the name of the one file that grows: all others have their room already and cannot meet ENOSPC. */
+/** Part of the name of the only file that grows. All others are preallocated and cannot get ENOSPC. */
 const growingFile = "unfinished";
 
 export class Faults {
   readonly #options: FaultOptions;
-  /** True once an operation failed in this life: from there on a fatal end is expected. */
+  /** True once an operation has failed in this incarnation. The process is then expected to end with a fatal error. */
   failed = false;
-  /** True once there was no room in this life: a first start may be refused for it. */
+  /** True once the disk was full in this incarnation. A first start may then fail. */
   full = false;
 
   constructor(options: FaultOptions) {
     this.#options = options;
   }
 
-  /** The rule for {@link SimulatedDisk}. */
+  /** The fault rule for {@link SimulatedDisk}. */
   onDisk(operation: DiskOperation): DiskFault | undefined {
     const { random, swarm, faulty, met } = this.#options;
     if (!faulty()) return undefined;
@@ -109,8 +112,8 @@ export class Faults {
 }
 
 /**
- * A kernel copies into its cache page by page, so a short write ends on a page, and for writes of whole sectors on a
- * sector. Shorter ones would tear a sector, which nobody could tell from damage.
+ * Returns the granularity of a short write. A kernel copies into its cache page by page, so a short write of whole
+ * sectors ends on a sector boundary. Otherwise it would tear a sector, which could not be told from damage.
  */
 function unitOf(length: number): number {
   return length % sectorBytes === 0 ? sectorBytes : 1;

@@ -1,19 +1,19 @@
 /**
- * A file on a simulated disk: its bytes as the cache shows them, and as a crash would leave them. Sectors are never changed in
- * place, so that a synced one, a copy of the disk and the disk after a crash share them.
+ * A file on a simulated disk: its bytes as the cache shows them, and as a crash would leave them. Sectors are never
+ * changed in place, so that a synced one, a copy of the disk and the disk after a crash share them.
  */
 import type { Random } from "@quipu/core";
 
-/** What hardware writes whole or not at all. */
+/** The unit that hardware writes atomically. */
 export const sectorBytes = 512;
 
-/** Of a sector that was never written, and of most of a segment that was only filled with zeros. */
+/** The shared content of all sectors that were never written, or only with zeros, as most of a new segment. */
 const zeros: Uint8Array = new Uint8Array(sectorBytes);
 
 export class FileContent {
-  /** What a reader sees. Bytes past #size are zero, absent sectors too. */
+  /** The sectors that a reader sees. Bytes past #size are zero, and so are absent sectors. */
   #cached: Uint8Array[] = [];
-  /** What a crash is sure to keep. */
+  /** The sectors that a crash is certain to keep. */
   #durable: Uint8Array[] = [];
   #size = 0;
   #durableSize = 0;
@@ -25,7 +25,7 @@ export class FileContent {
     return this.#size;
   }
 
-  /** Writes so far, to say which of them a sync covers. */
+  /** The number of writes so far. It identifies the writes that a sync covers. */
   get writes(): number {
     return this.#writes;
   }
@@ -68,7 +68,7 @@ export class FileContent {
     }
   }
 
-  /** Sectors last touched by write `upTo` or earlier become durable, and the size. */
+  /** Makes the size durable, and all sectors last touched by write `upTo` or earlier. */
   sync(upTo: number): void {
     for (const [sector, write] of this.#dirty) {
       if (write <= upTo) {
@@ -79,7 +79,7 @@ export class FileContent {
     this.#durableSize = this.#size;
   }
 
-  /** A failed sync: the pages are marked clean, readers still see them, a crash loses them. */
+  /** Models a failed sync: the pages are marked clean, so readers still see them but a crash loses them. */
   loseDirtyPages(): void {
     this.#dirty.clear();
   }
@@ -101,7 +101,10 @@ export class FileContent {
     this.#durableSize = Math.min(this.#durableSize, size);
   }
 
-  /** Any subset of the dirty sectors, and any size between the durable and the cached one. */
+  /**
+   * Returns the file after a crash: with any subset of the dirty sectors, and any size between the durable and the
+   * cached one.
+   */
   afterCrash(keep: () => boolean, random: Random): FileContent {
     const after = new FileContent();
     after.#cached = this.#durable.slice();
@@ -130,7 +133,7 @@ export class FileContent {
   }
 }
 
-/** Without holes, which would make the array slow. */
+/** Sets a sector, and fills any holes before it, which would make the array slow. */
 function setSector(sectors: Uint8Array[], sector: number, bytes: Uint8Array): void {
   while (sectors.length < sector) sectors.push(zeros);
   sectors[sector] = bytes;
@@ -142,7 +145,7 @@ function withPart(before: Uint8Array, part: Uint8Array, from: number): Uint8Arra
   return after;
 }
 
-/** What lies behind `size` is zero. */
+/** Zeroes or removes everything beyond `size`. */
 function cutSectors(sectors: Uint8Array[], size: number): void {
   const from = size % sectorBytes;
   const last = (size - from) / sectorBytes;

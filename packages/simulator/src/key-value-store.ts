@@ -1,6 +1,6 @@
 /**
- * A key-value store that forgets, deterministically: batches are atomic and ordered; a crash loses any
- * suffix of the unsynced ones (LevelDB's promise, and no more than that).
+ * A deterministic key-value store that loses unsynced data. Batches are atomic and ordered, and a crash loses any
+ * suffix of the unsynced ones. LevelDB promises exactly that.
  */
 import { invariant, type KeyValueBatch, type KeyValueStore, type KeyValueView, type Random } from "@quipu/core";
 
@@ -8,21 +8,24 @@ export interface SimulatedKeyValueStoreOptions {
   readonly random: Random;
   /** Runs `action` when the I/O completes. */
   readonly complete: (action: () => void) => void;
-  /** Asked before every batch and read; an error it returns rejects that operation, which changes nothing. */
+  /** Called before every batch and read. If it returns an error, the operation rejects with it and changes nothing. */
   readonly fault?: (operation: "get" | "write" | "entries") => Error | undefined;
   /** Entries per page of `entries`. */
   readonly pageEntries?: number;
 }
 
-/** Undefined: deleted. */
+/** One change of a batch. An undefined value deletes the key. */
 type Change = readonly [key: string, value: Uint8Array | undefined];
 
-/** Which unsynced batches a crash keeps: always a prefix. */
+/** The unsynced batches that a crash keeps: a random prefix, all or none. */
 export type KeyValueCrashKeeps = "random" | "all" | "none";
 
 export class SimulatedKeyValueStore implements KeyValueStore {
   readonly #options: SimulatedKeyValueStoreOptions;
-  /** What is sure to survive, then the batches written since the last synced one, oldest first. */
+  /**
+   * The entries that are certain to survive a crash. `#unsynced` has the batches written since the last synced one,
+   * oldest first.
+   */
   readonly #durable: Map<string, Uint8Array>;
   #unsynced: (readonly Change[])[] = [];
   readonly #current: Map<string, Uint8Array>;
@@ -38,17 +41,20 @@ export class SimulatedKeyValueStore implements KeyValueStore {
     this.#current = new Map(contents);
   }
 
-  /** Batches that a crash may lose. */
+  /** The number of batches that a crash may lose. */
   get unsyncedBatches(): number {
     return this.#unsynced.length;
   }
 
-  /** What a crash is sure to keep under `key`. */
+  /** Returns the value of `key` that a crash is certain to keep. */
   durable(key: Uint8Array): Uint8Array | undefined {
     return this.#durable.get(keyOf(key));
   }
 
-  /** Power off: this store answers nothing any more; the returned one is what the machine finds. */
+  /**
+   * Cuts the power. This store completes no more operations. Returns the store that the machine finds when it starts
+   * again.
+   */
   crash(keeps: KeyValueCrashKeeps = "random"): SimulatedKeyValueStore {
     this.#crashed = true;
     const all = this.#unsynced.length;
@@ -58,12 +64,15 @@ export class SimulatedKeyValueStore implements KeyValueStore {
     return new SimulatedKeyValueStore(this.#options, contents);
   }
 
-  /** An independent store that holds what this one would after an orderly end. */
+  /** Returns an independent store with the contents that this one would have after a graceful stop. */
   clone(): SimulatedKeyValueStore {
     return new SimulatedKeyValueStore(this.#options, this.#current);
   }
 
-  /** Changes a bit of a value, or takes an entry away, and no read fails for it: so LevelDB treats damaged files. */
+  /**
+   * Flips a bit of a value or removes an entry, without making any read fail, as LevelDB does with damaged files.
+   * Returns a description, or undefined if the store is empty.
+   */
   damage(random: Random): string | undefined {
     const keys = [...this.#durable.keys()].sort();
     const key = keys[random.below(Math.max(1, keys.length))];
@@ -160,7 +169,7 @@ export class SimulatedKeyValueStore implements KeyValueStore {
       },
       () => {
         if (!sync) return;
-        // This batch and all before it; a sync that completed earlier may have taken some already.
+        // Sync this batch and all before it. A sync that completed earlier may have covered some already.
         const upTo = this.#unsynced.indexOf(changes) + 1;
         invariant(upTo <= batches, `a batch moved back from ${batches} to ${upTo}`);
         for (const earlier of this.#unsynced.splice(0, upTo)) applyChanges(this.#durable, earlier);
@@ -168,7 +177,10 @@ export class SimulatedKeyValueStore implements KeyValueStore {
     );
   }
 
-  /** `effect` now, the answer and `atCompletion` when the scheduler says; a crash in between loses both. */
+  /**
+   * Runs `effect` at once, and `atCompletion` and the answer when the scheduler completes the operation. A crash in
+   * between loses both.
+   */
   #operate<Result>(
     operation: "get" | "write" | "entries",
     effect: () => Result,
@@ -192,7 +204,7 @@ export class SimulatedKeyValueStore implements KeyValueStore {
   }
 }
 
-/** One character per byte, so that strings compare as unsigned bytes do. */
+/** Converts bytes to a string with one character per byte, so that strings compare as unsigned bytes do. */
 function keyOf(bytes: Uint8Array): string {
   let key = "";
   for (const byte of bytes) key += String.fromCharCode(byte);

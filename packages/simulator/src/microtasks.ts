@@ -1,8 +1,8 @@
 /** The one place where the simulator touches the real event loop; no result depends on it. */
 
 /**
- * Immediates asked for at once. Node.js leaves no microtask behind between two of them, and a turn of its event loop, which asks
- * the kernel for I/O, costs as much as a simulated event.
+ * The number of immediates that are scheduled at once. Node.js runs all microtasks between two of them, while a whole
+ * turn of its event loop, which polls the kernel for I/O, costs as much as a simulated event.
  */
 const immediatesPerTurn = 64;
 

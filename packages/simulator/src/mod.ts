@@ -1,4 +1,4 @@
-/** Deterministic simulation: a replica on a faulty disk and clock, a cluster of whole nodes on a faulty network. */
+/** Deterministic simulation of whole nodes on faulty disks, clocks and networks. */
 export {
   type CrashKeeps,
   type DiskFault,

@@ -1,17 +1,17 @@
 /**
- * Virtual time: a queue of events, taken one by one. Among events that are due together the seed chooses, so
- * that no order which reality does not promise is ever relied upon.
+ * Virtual time: a queue of events that run one by one. The seed chooses among events that are due together, so that no
+ * code can rely on an order that reality does not promise.
  */
 import { invariant, type Random } from "@quipu/core";
 
-/** The life of one process. Once it is dead its events never happen. */
+/** One run of a process. Once it is dead, its events never happen. */
 export interface ProcessIncarnation {
   alive: boolean;
-  /** Only while the process is paused: what fell due meanwhile. */
+  /** The events that fell due while the process is paused. Undefined if it is not paused. */
   held?: HeldEvent[] | undefined;
 }
 
-/** An event that waits for its process to go on; for {@link Scheduler.resume} alone. */
+/** An event that waits for its process to resume. Only for {@link Scheduler.resume}. */
 export type HeldEvent = ScheduledEvent;
 
 interface ScheduledEvent {
@@ -40,17 +40,20 @@ export class Scheduler {
     return this.#nowUs;
   }
 
-  /** Events that have happened. */
+  /** The number of events that have run. */
   get events(): number {
     return this.#events;
   }
 
-  /** The processor is busy: time passes inside an event. */
+  /** Advances the time inside an event, as a busy processor does. */
   spend(us: number): void {
     this.#nowUs += us;
   }
 
-  /** `incarnation` undefined: the event belongs to the world outside and survives every crash. Returns how to cancel. */
+  /**
+   * Schedules `action`, and returns a function that cancels it. Without an `incarnation`, the event belongs to the
+   * outside world and survives every crash.
+   */
   schedule(delayUs: number, incarnation: ProcessIncarnation | undefined, action: () => void): () => void {
     invariant(delayUs >= 0, `an event in the past: ${delayUs} us`);
     const event: ScheduledEvent = {
@@ -66,22 +69,25 @@ export class Scheduler {
     };
   }
 
-  /** The present event is one of this process. */
+  /** Attributes the current event to this process. */
   enter(incarnation: ProcessIncarnation): void {
     this.#lastIncarnation = incarnation;
   }
 
-  /** The process of the last event; undefined: it may have changed several. */
+  /** The process of the last event. Undefined if that event may have changed several processes. */
   get lastIncarnation(): ProcessIncarnation | undefined {
     return this.#lastIncarnation;
   }
 
-  /** The process stands still (SIGSTOP, a long collection, a suspended machine): its events pile up. */
+  /** Pauses a process, like SIGSTOP, a long garbage collection or a suspended machine. Its events pile up. */
   pause(incarnation: ProcessIncarnation): void {
     incarnation.held ??= [];
   }
 
-  /** It goes on: timers, messages and completions that fell due meanwhile come all at once, in an order drawn anew. */
+  /**
+   * Resumes a process. The timers, messages and completions that fell due meanwhile come all at once, in a new random
+   * order.
+   */
   resume(incarnation: ProcessIncarnation): void {
     const held = incarnation.held ?? [];
     incarnation.held = undefined;

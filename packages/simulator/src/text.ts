@@ -1,9 +1,9 @@
-/** Commands and replies as text: what the simulator compares and prints. */
+/** Helpers for the names and bytes that the simulator compares. */
 import { bytesOf } from "@quipu/state/testing";
 
 export { bytesOf, commandText, replyText as outcomeText, textOf } from "@quipu/state/testing";
 
-/** The counter that the model calls `database/key`. */
+/** Parses the model's name of a counter, `database/key`. */
 export function counterNamed(name: string): { readonly database: number; readonly key: Uint8Array } {
   const slash = name.indexOf("/");
   return { database: Number(name.slice(0, slash)), key: bytesOf(name.slice(slash + 1)) };

@@ -1,6 +1,6 @@
 /**
- * The trace: one line for everything that happens in a run. Always hashed, so that two runs of one seed can be
- * compared byte for byte (promise P10); kept as text only where somebody wants to read it.
+ * The trace of a run: one line for everything that happens. It is always hashed, so that tests can check that one seed
+ * gives the same run byte for byte. The text is kept only on request.
  */
 
 export class Trace {
@@ -32,7 +32,9 @@ export class Trace {
     this.#sink?.(line);
   }
 
-  /** Something frequent, as numbers: hashed like a line, but shown only where somebody reads. */
+  /**
+   * Adds a frequent event cheaply: only the numbers are hashed, and `text` is called only if lines are kept or printed.
+   */
   addNumbers(what: number, a: number, b: number, text: () => string): void {
     if (this.#keepLines || this.#sink !== undefined) {
       const line = text();
@@ -52,7 +54,7 @@ export class Trace {
     return this.#count;
   }
 
-  /** 16 hex digits over every line so far. */
+  /** Returns the hash of all lines so far, as 16 hex digits. */
   hash(): string {
     return hex(this.#high) + hex(this.#low);
   }

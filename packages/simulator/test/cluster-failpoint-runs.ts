@@ -1,5 +1,6 @@
 /**
- * Defines the tests of deliberate bugs, which several files share out: the check that is named for each must catch it.
+ * Defines the failpoint tests, which are divided among four files. The check that is named for each failpoint must
+ * catch it.
  */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
@@ -12,7 +13,7 @@ const files = 4;
 const text = readFileSync(new URL("../testdata/failpoint-seeds.json", import.meta.url), "utf8");
 const storedSeeds = JSON.parse(text) as Readonly<Record<string, number>>;
 
-/** Every fourth case, from `file` (0 to 3) on. */
+/** Defines a test for every fourth case, starting at `file` (0 to 3). */
 export function clusterFailpointTests(file: number): void {
   test.each(clusterFailpointCases.filter((_, i) => i % files === file))(
     "$name is caught by $check",

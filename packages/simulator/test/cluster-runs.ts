@@ -10,7 +10,7 @@ import {
   type ClusterSwarm,
 } from "../src/mod.ts";
 
-/** `npm run test:all` runs so many times more fresh seeds. */
+/** The factor by which `npm run test:all` runs more fresh seeds. */
 const allFactor = env["TEST_ALL"] === "1" ? 20 : 1;
 
 export async function expectClusterToHold(
@@ -29,11 +29,14 @@ export interface FreshSeries {
   readonly name: string;
   readonly seeds: number;
   readonly swarm?: Partial<ClusterSwarm>;
-  /** Faults that prove nothing unless they meet a node in these states. */
+  /** The faults that the series must inject, each with the state in which it must hit a node. */
   readonly faults: readonly (readonly [fault: string, state: ClusterState])[];
 }
 
-/** Every run must pass. The series goes on until it has met all its faults, at most ten times as long. */
+/**
+ * Runs a series of fresh seeds, all of which must pass. It continues until all its faults have hit, for at most ten
+ * times as many seeds.
+ */
 export async function expectFreshSeedsToHold({ name, seeds, swarm, faults }: FreshSeries): Promise<void> {
   const coverage = new ClusterCoverage();
   const missing = (): FreshSeries["faults"] => faults.filter(([fault, state]) => coverage.get(fault, state) === 0);

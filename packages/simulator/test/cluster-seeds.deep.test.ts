@@ -6,7 +6,10 @@ import { expectClusterToHold } from "./cluster-runs.ts";
 
 const text = readFileSync(new URL("../testdata/cluster-seeds.txt", import.meta.url), "utf8");
 
-/** Whether a run repeats itself depends on the code, not on the seed: three with all kinds of engines are enough. */
+/**
+ * The number of seeds that run twice. Determinism depends on the code, not on the seed, so three with all kinds of
+ * engines are enough.
+ */
 const runTwice = 3;
 
 test.each(parseStoredSeeds(text).map((stored, index) => ({ ...stored, index })))(

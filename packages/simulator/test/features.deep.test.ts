@@ -8,7 +8,7 @@ import { expectClusterToHold } from "./cluster-runs.ts";
 const runsMin = 3;
 /** A feature that happens in a smaller share of the runs that draw it is hardly tested. */
 const shareMin = 1 / 3;
-/** So many that bad luck does not fail the test. Nearly always a few runs are enough. */
+/** The limit on runs: enough that bad luck does not fail the test. A few runs nearly always suffice. */
 const runsMax = 60;
 const drawsMax = 10_000;
 

@@ -1,4 +1,4 @@
-/** Nodes that are alone on fresh seeds, with whatever features the seeds draw. */
+/** Single nodes on fresh seeds, with whatever features the seeds draw. */
 import { test } from "vitest";
 import { expectFreshSeedsToHold } from "./cluster-runs.ts";
 

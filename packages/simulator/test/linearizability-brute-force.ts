@@ -1,18 +1,22 @@
 /**
- * The judge of the checkers: tries every order of a small history, one operation after another, with a counter of its
- * own. And where such histories come from: true ones, drawn together with the order that explains them, then spoiled.
+ * The reference for the linearizability checkers: it tries every order of a small history on its own model of a
+ * counter. Also generates such histories: it draws linearizable ones together with the order that explains them, and
+ * then corrupts them.
  */
 import { int64FromBigInt, type Int64, type Random } from "@quipu/core";
 import type { HistoryOperation, HistoryValue } from "../src/linearizability/history.ts";
 
 export interface Judge {
-  /** Orders must follow the positions; what has none and is of unknown outcome may stand between any two places. */
+  /**
+   * True if orders must follow the positions. An operation with an unknown outcome and no position may come between any
+   * two places.
+   */
   readonly byPosition?: boolean;
   readonly initial: HistoryValue;
   readonly maximum?: number;
 }
 
-/** Whether any order explains the history of one key. Factorial. */
+/** True if some order explains the history of one key. Takes factorial time. */
 export function hasLinearization(history: readonly HistoryOperation[], judge: Judge): boolean {
   const tryNext = (left: readonly HistoryOperation[], value: HistoryValue, lastLsn: number): boolean => {
     if (left.every((one) => one.returnedAt === undefined && !(judge.byPosition && one.position !== undefined)))
@@ -71,16 +75,16 @@ function answer(value: HistoryValue, one: HistoryOperation, judge: Judge): Answe
 export interface Drawing {
   readonly judge: Judge;
   readonly operationsMax: number;
-  /** Draws what is asked. */
+  /** Draws a request. */
   readonly ask: (random: Random) => HistoryOperation;
-  /** Whether an answered operation is told its result. */
+  /** Decides whether an answered operation gets its result. */
   readonly isTold: (random: Random, one: HistoryOperation) => boolean;
   readonly unknownPercent: number;
-  /** How far an interval may reach to either side of its point; by default up to the whole history. */
+  /** The furthest that an interval may reach to either side of its point; by default, over the whole history. */
   readonly reachMax?: number;
 }
 
-/** An operation that asks, before it has times. */
+/** Returns an operation for a request, without its times yet. */
 export function asked(call: Pick<HistoryOperation, "kind"> & { argument?: unknown }): HistoryOperation {
   return {
     argument: undefined,
@@ -120,7 +124,7 @@ export function drawTrue(random: Random, drawing: Drawing): readonly HistoryOper
     .toSorted((a, b) => a.invokedAt - b.invokedAt);
 }
 
-/** A third is true, the rest are spoiled in up to five places, or in so many that little is left of the truth. */
+/** Draws a history. A third are linearizable; the rest are corrupted in up to five places, or almost everywhere. */
 export function draw(random: Random, drawing: Drawing): readonly HistoryOperation[] {
   let history = drawTrue(random, drawing);
   const places = random.chance(1, 3) ? 0 : 1 + random.below(random.chance(1, 6) ? 3 * history.length : 5);

@@ -1,4 +1,7 @@
-/** Histories in the formats of Knossos and Porcupine get their known verdicts: small ones by hand, long ones by construction. */
+/**
+ * Histories in the formats of Knossos and Porcupine get their known verdicts: small ones by hand, long ones by
+ * construction.
+ */
 import { SeededRandom } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
@@ -65,7 +68,8 @@ interface Call {
 
 /**
  * Records five clients of one key. Each call takes effect at one moment between its two events, so `good` is
- * linearizable. In `bad`, one read returns a value that was overwritten before the read began; no value is written twice.
+ * linearizable. In `bad`, one read returns a value that was overwritten before the read began; no value is written
+ * twice.
  */
 function record(store: Store, random: SeededRandom): { readonly good: string[]; readonly bad: string[] } {
   const [read, write, change] = store === "register" ? ["read", "write", "cas"] : ["get", "put", "append"];

@@ -1,4 +1,7 @@
-/** The picture of a failing history, where it stops being linearizable, and the reading of EDN. */
+/**
+ * Tests the timeline of a failing history, the search for the time at which it stops being linearizable, and the EDN
+ * parser.
+ */
 import { SeededRandom } from "@quipu/core";
 import { expect, test } from "vitest";
 import { findBreak } from "../src/linearizability/beginnings.ts";
@@ -23,7 +26,7 @@ const registers = `; Value is 0, then we concurrently write 4, read 3.
 const search = (history: readonly HistoryOperation[]): ReturnType<typeof searchLinearization> =>
   searchLinearization(history, { model: keyModel({ initial: 0 }) });
 
-/** Throws unless every element is closed in order and every attribute quoted; answers the names of elements. */
+/** Returns the names of the elements. Throws unless every element is closed in order and every attribute is quoted. */
 function elementsOf(svg: string): readonly string[] {
   const open: string[] = [];
   const names: string[] = [];
@@ -53,7 +56,7 @@ test("a failing history is drawn: lanes, bars, what contradicts, the order found
   const svg = drawTimeline(history, { title: `<"&'>\u0000\ud800`, verdict, brokenAt: 9 });
   const elements = elementsOf(svg);
   expect(elements.filter((name) => name === "title")).toHaveLength(history.length);
-  expect(elements.filter((name) => name === "path")).toHaveLength(1); // The open one.
+  expect(elements.filter((name) => name === "path")).toHaveLength(1); // The open-ended bar.
   expect(svg).toContain("&lt;&quot;&amp;'&gt;\ufffd\ufffd</text>");
   for (const process of [0, 1, 2, 3, 6]) expect(svg).toContain(`>client ${process}</text>`);
   expect(svg).toMatch(/stroke="#c62828" stroke-width="2.5"\/>\n<text [^>]*>read -&gt; 3<\/text>/);

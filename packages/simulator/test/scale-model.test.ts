@@ -1,4 +1,7 @@
-/** The model of docs/scale.md: each part of a write is counted where it happens, and the cluster keeps the rules of a real one. */
+/**
+ * The model of docs/scale.md: each part of a write is counted where it happens, and the cluster keeps the rules of a
+ * real one.
+ */
 import { describe, expect, test } from "vitest";
 import type { ScaleCosts } from "../src/scale/costs.ts";
 import { evenOutAfterLoss } from "../src/scale/evening-out.ts";
@@ -101,7 +104,7 @@ test("the planner makes each replica of a lost node anew, once, on nodes that co
   const lost = placeEvenly(10, 100, 3).filter((nodes, shard) => shard !== 0 && nodes.includes(0)).length;
   expect(copies).toBe(lost);
   expect(waitedSeconds).toBe(600);
-  // Nine nodes share the copies, and the planner looks every second.
+  // Nine nodes share the copies, and the planner runs every second.
   expect(repairedSeconds).toBeGreaterThanOrEqual(lost / 9);
   expect(repairedSeconds).toBeLessThan(20);
   expect(evenSeconds).toBeGreaterThanOrEqual(repairedSeconds);

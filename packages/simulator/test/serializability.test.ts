@@ -76,7 +76,9 @@ describe("strict serializability", () => {
   });
 });
 
-/** Up to four transactions on two keys, whose reads and replaced values are drawn from what somebody writes. */
+/**
+ * Draws up to four transactions on two keys. Their reads and replaced values are drawn from the values that they write.
+ */
 function randomHistory(random: SeededRandom): readonly RegisterTransaction[] {
   const count = 2 + random.below(3);
   const keys = ["x", "y"];

@@ -1,4 +1,4 @@
-/** Short runs of a node that is alone, on fresh seeds: a model checks every reply, also under rules and on hashes. */
+/** Short runs of a single node, on fresh seeds: a model checks every reply, also under rules and on hashes. */
 import { freshSeed } from "@quipu/processes/testing";
 import { test } from "vitest";
 import { noFeatures } from "../src/mod.ts";

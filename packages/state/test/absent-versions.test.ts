@@ -1,4 +1,6 @@
-/** A watch of a key that is not there: every removal of this key breaks it, that of another one hardly ever. */
+/**
+ * Tests watches of missing keys: every removal of the key breaks the watch, and removals of other keys hardly ever do.
+ */
 import { lsn } from "@quipu/core";
 import { describe, expect, test } from "vitest";
 import type { Position } from "../src/common/keys.ts";
@@ -18,14 +20,14 @@ const set = (key: string, database = 0): Operation => ({
 const remove = (key: string, database = 0): Operation => ({ type: "delete", database, keys: [bytes(key)] });
 
 class WatchBench extends Bench {
-  /** What WATCH reads. */
+  /** Returns the version that WATCH reads. */
   version(): Position {
     const text = this.read({ type: "versionOf", database: 0, key: bytes(watched) }) as string;
     const [position = 0, index = 0] = text.split("-").map(Number);
     return { lsn: lsn(position), index };
   }
 
-  /** EXEC behind that WATCH. */
+  /** Runs EXEC after a WATCH that read `version`. */
   execute(version: Position): "done" | "refused" {
     const watches = [{ database: 0, key: bytes(watched), version }];
     const command: TransactionCommand = {

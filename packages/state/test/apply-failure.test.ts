@@ -1,4 +1,7 @@
-/** An exception in apply names its command, leaves a machine that stores nothing, and is passed by voiding the command. */
+/**
+ * Tests exceptions in apply: the error names the command, the machine stores nothing more, and voiding the command gets
+ * past it.
+ */
 import { lsn } from "@quipu/core";
 import { replyText } from "@quipu/state/testing";
 import { expect, test } from "vitest";

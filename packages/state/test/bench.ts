@@ -80,7 +80,7 @@ export class Bench {
     return outcomes;
   }
 
-  /** Between the last command of a record and its end. */
+  /** A hook that runs between the last command of a record and its end. */
   protected behindRecord(): void {}
 
   /** One command in a record of its own. */
@@ -89,7 +89,7 @@ export class Bench {
     return this.applyAll()[0] as Plain;
   }
 
-  /** An empty record: time goes on. */
+  /** Applies an empty record, to advance log time. */
   tick(ms: number): void {
     this.timeMs += ms;
     this.applyAll();

@@ -25,7 +25,7 @@ function itemsOf(outcome: OutcomeValue | undefined): readonly OutcomeValue[] {
 const feedOf = (requestStepsMax: number): Feed => new Feed(new CounterMachine({ requestStepsMax }));
 
 describe("a request", () => {
-  /** Takes 4,000 steps, about. */
+  /** Takes about 4,000 steps. */
   const counting = script("redis.call('INCR', KEYS[1]) for i = 1, 3000 do end");
 
   test("shares its steps among its scripts; a refused one changes nothing", () => {
@@ -174,7 +174,7 @@ describe("steps follow the work", () => {
 
   test("Q.HOLDS finds the holds of a counter behind thousands that look alike", () => {
     const feed = new Feed();
-    // With so many counters, the summary of a hold fits every counter.
+    // With this many counters, the summary of a hold matches every counter.
     const others = Array.from({ length: 40 }, (_, index) => `other:${index}`);
     const hold = (id: string, keys: readonly string[]): Operation => {
       const amounts = keys.map((key) => ({ key: bytesOf(key), delta: -1 }));

@@ -1,4 +1,6 @@
-/** Byte strings in slabs beside plain ones: whatever is done, both hold the same, and have the same hash. */
+/**
+ * Compares byte strings in slabs with plain ones: after any operations, both have the same content and the same hash.
+ */
 import fc from "fast-check";
 import { effort } from "@quipu/processes/testing";
 import { expect, test } from "vitest";

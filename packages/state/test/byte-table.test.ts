@@ -1,4 +1,7 @@
-/** The key table against a Map: insertions, removals, keys of every way of storage, growth past many splits. */
+/**
+ * Compares the key table with a Map: insertions, removals, keys in every kind of storage, and growth past many bucket
+ * splits.
+ */
 import fc from "fast-check";
 import { effort } from "@quipu/processes/testing";
 import { describe, expect, test } from "vitest";
@@ -13,7 +16,7 @@ const key = fc
     return { bytes, space };
   });
 
-/** Sought first, as insert asks for. */
+/** Looks the key up first, as `insert` requires. */
 function insert(table: ByteTable, bytes: Uint8Array): number {
   expect(table.find(0, bytes, 0, bytes.length)).toBe(-1);
   return table.insert(0, bytes, 0, bytes.length);

@@ -1,4 +1,4 @@
-/** Frozen changes and snapshots: what is written is the state at the freeze, whatever is applied meanwhile. */
+/** Tests frozen changes and snapshots: they write the state at the freeze, whatever is applied meanwhile. */
 import fc from "fast-check";
 import { QuipuError } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";

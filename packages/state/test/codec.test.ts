@@ -1,4 +1,7 @@
-/** The codec: every command and outcome survives the way through bytes; nothing hostile gets past, or breaks it. */
+/**
+ * Tests the codec: every command and outcome survives encoding and decoding, and malformed input is rejected without
+ * other errors.
+ */
 import fc from "fast-check";
 import { ByteReader, ByteWriter, DecodeError, type Int64, int64Max, int64Min } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
@@ -23,7 +26,7 @@ import { opcodes } from "../src/record/opcodes.ts";
 import { anyCommand, anyInt64, anyOutcome, bytesOf } from "./support/arbitraries.ts";
 
 function written(write: (writer: ByteWriter) => void): Uint8Array {
-  const writer = new ByteWriter(1); // Grows on every occasion.
+  const writer = new ByteWriter(1); // Starts at one byte, so that it has to grow often.
   write(writer);
   return writer.copy();
 }

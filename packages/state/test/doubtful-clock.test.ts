@@ -1,4 +1,4 @@
-/** Records that say what their writer's clock shows while log time does not go by it: lifetimes count from there. */
+/** Tests records whose writer's clock is ahead of log time and not trusted yet: lifetimes count from that clock. */
 import { beforeEach, describe, expect, test } from "vitest";
 import { firstFeatureLevel } from "../src/common/feature-level.ts";
 import { readRecordId, recordHeaderBytes, withoutCommands } from "../src/common/record-header.ts";

@@ -104,7 +104,7 @@ describe("keys", () => {
     const before = bench.machine.stateHash();
     expect(set(bench, Number.MAX_SAFE_INTEGER)).toBe("INVALID_ARGUMENT");
     expect(bench.read({ type: "timeToLive", database: 0, key, unit: "ms", absolute: true })).toBe("1100");
-    expect(bench.machine.stateHash()).not.toBe(before); // The writer's number went on …
+    expect(bench.machine.stateHash()).not.toBe(before); // The writer's record number has changed …
     expect(bench.read({ type: "versionOf", database: 0, key })).toBe("1-1"); // … and nothing else.
   });
 

@@ -1,8 +1,8 @@
 /**
- * The properties can see: every deliberate bug (failpoint.ts) makes them fail, and without one they hold.
+ * Proves that the properties detect bugs: every failpoint (failpoint.ts) makes them fail, and without one they hold.
  *
- * One property in place of all of machine.property.test.ts: records against the model, faults of the log in between,
- * a restart from a snapshot half way.
+ * One property stands in for all of machine.property.test.ts: it compares records with the model, with faults of the
+ * log in between and a restart from a snapshot halfway.
  */
 import fc from "fast-check";
 import { lsn } from "@quipu/core";
@@ -38,7 +38,7 @@ const commands = fc.oneof(
   { weight: 1, arbitrary: tameSession },
 );
 
-/** Other rules every few writes, so that counters meet those after the ones they remember. */
+/** The rules change every few writes, so that counters have cached rules that are out of date. */
 const underRules = fc.oneof({ weight: 6, arbitrary: tameOperation }, { weight: 1, arbitrary: tameRules });
 
 function holds(steps: readonly Step[], given: MachineOptions): boolean {
@@ -84,7 +84,10 @@ test("no failpoint: the property holds", () => {
   expect(check({}, 120, lockCommand).failed).toBe(false);
 });
 
-/** Exhaustive: a new failpoint does not compile until it is here, in transactions/, or in the simulator. The value: what to draw. */
+/**
+ * Exhaustive: a new failpoint does not compile until it is here, in transactions/, or in the simulator. The value: what
+ * to draw.
+ */
 const failpoints: Readonly<
   Record<
     Exclude<

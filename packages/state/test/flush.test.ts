@@ -1,4 +1,4 @@
-/** FLUSHDB and FLUSHALL hide the keys at once. When a replica sweeps them must not show. */
+/** Tests that FLUSHDB and FLUSHALL hide the keys at once, and that clients cannot tell when a replica sweeps them. */
 import fc from "fast-check";
 import { lsn } from "@quipu/core";
 import { SlotSet, slotCount } from "@quipu/routing";

@@ -1,4 +1,4 @@
-/** Runs in closed form against adds one by one, in BigInt, near every edge there is. */
+/** Compares runs in closed form with additions made one by one in BigInt, near every edge of the integer ranges. */
 import fc from "fast-check";
 import { assertInt64, type Int64, int64FromBigInt } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";

@@ -98,7 +98,7 @@ test("equal to the definition", () => {
 test("a hostile pattern takes at most pattern × text steps", () => {
   const pattern = "a*".repeat(200) + "b";
   const text = "a".repeat(20_000);
-  expect(matches(pattern, text)).toBe(false); // Exponential matching would never come back.
+  expect(matches(pattern, text)).toBe(false); // Exponential matching would not finish.
   expect(matches(pattern, `${text}b`)).toBe(true);
 });
 

@@ -1,6 +1,6 @@
 /**
- * Hashes against the naive model while deleted ones still have fields, because records remove few of them; and machines that continue from
- * snapshots taken at such moments.
+ * Hashes against the naive model while deleted ones still have fields, because records remove few of them; and machines
+ * that continue from snapshots taken at such moments.
  */
 import fc from "fast-check";
 import { lsn } from "@quipu/core";

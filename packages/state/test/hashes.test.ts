@@ -1,4 +1,7 @@
-/** Hashes: large ones go in steps, rules hold for their fields, and scripts may delete and create one under the same key. */
+/**
+ * Tests hashes: large ones are removed in steps, rules apply to their fields, and scripts may delete and create one
+ * under the same key.
+ */
 import { keySlot, slotCount, tagOfSlot, slot } from "@quipu/routing";
 import { replyText } from "@quipu/state/testing";
 import { expect, test } from "vitest";

@@ -1,4 +1,4 @@
-/** Holds on keys that do not exist: they take from the name, and create no counter before they are settled. */
+/** Tests holds on missing keys: they reserve under the name, and create no counter before they are settled. */
 import type { Int64 } from "@quipu/core";
 import { expect, test } from "vitest";
 import type { Operation } from "../src/operations/operations.ts";

@@ -1,4 +1,4 @@
-/** Commands that once killed each replica that applied them, also when it applied the log again after a restart. */
+/** Regression tests for commands on holds that could crash every replica, again at each replay of the log. */
 import { describe, expect, test, vi } from "vitest";
 import type { Operation } from "../src/operations/operations.ts";
 import type { Command } from "../src/record/command.ts";
@@ -70,7 +70,7 @@ test("a settle books nothing on an expired counter that is still in the tables, 
 describe("a late command for a hold whose end and whose hour afterwards are over, while many others end first", () => {
   const count = 12;
 
-  /** `endsItself`: the holds expire. Otherwise they were released. */
+  /** If `endsItself`, the holds expire; otherwise they are released. */
   function twoHoursLater(endsItself: boolean): Bench {
     const bench = new Bench({ expiriesPerRecordMax: 2 });
     bench.run(set("stock", "100"));

@@ -1,4 +1,6 @@
-/** Holds against the naive model, with so few ids and counters that they always meet, and over hours. */
+/**
+ * Compares holds with the naive model over hours of log time, with so few ids and counters that they always collide.
+ */
 import fc from "fast-check";
 import { isFullEffort } from "@quipu/processes/testing";
 import { Model, replyText } from "@quipu/state/testing";
@@ -17,8 +19,8 @@ function kindOf(operation: Operation, reply: string): string {
 }
 
 /**
- * Replies, reads and restored snapshots are the model's. Returns the kinds of replies. `aheadMs`: how far the clock of each record is ahead of
- * log time.
+ * Replies, reads and restored snapshots are the model's. Returns the kinds of replies. `aheadMs`: how far the clock of
+ * each record is ahead of log time.
  */
 function compareWithModel(
   drawn: fc.Arbitrary<Operation>,

@@ -1,4 +1,7 @@
-/** Holds where several shards, replicas or many ends at once are concerned. The rest is in holds.property.slow.test.ts. */
+/**
+ * Tests holds on several shards, on several replicas, and when many expire at once. The rest is in
+ * holds.property.slow.test.ts.
+ */
 import { lsn } from "@quipu/core";
 import { describe, expect, test } from "vitest";
 import { CounterMachine } from "../src/machine/machine.ts";

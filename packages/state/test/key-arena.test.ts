@@ -1,4 +1,4 @@
-/** Where short keys and outcomes lie. */
+/** Tests the slabs that store short keys and outcomes. */
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { expect, test } from "vitest";
@@ -20,8 +20,8 @@ test("sizes that come into use one after another do not each hold the memory of 
     const references = Array.from({ length: 10_000 }, () => arena.store(words, size));
     for (const reference of references) arena.release(reference, size);
   }
-  // Of one size it is a megabyte. V8 gives the memory of arrays back a little later than it collects them.
+  // The keys of one size take a megabyte. V8 frees the memory of arrays a little after it collects them.
   await expect.poll(() => heldBytes() - before, { timeout: 4_000 }).toBeLessThan(2 ** 20);
-  // Which also keeps the arena itself from being collected before.
+  // This also keeps the arena itself from being collected earlier.
   expect(arena.store(words, 20)).toBe(0);
 });

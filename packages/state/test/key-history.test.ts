@@ -1,4 +1,7 @@
-/** The history of one key: from commands that matter for its slot only, against a machine that has applied everything. */
+/**
+ * Compares the history of one key, replayed from the commands for its slot only, with a machine that has applied
+ * everything.
+ */
 import fc from "fast-check";
 import { type Lsn, lsn } from "@quipu/core";
 import { isFullEffort } from "@quipu/processes/testing";

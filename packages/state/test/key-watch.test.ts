@@ -1,4 +1,4 @@
-/** Which keys a record has changed: compared with what clients read before and after it. */
+/** Compares the changes that a watch reports for a record with the reads of clients before and after it. */
 import fc from "fast-check";
 import { lsn } from "@quipu/core";
 import { expect, test } from "vitest";
@@ -77,7 +77,7 @@ test.each([
 const valuesOf = (view: View): Map<string, WatchedValue> =>
   new Map([...view].map(([name, { value }]) => [name, value]));
 
-/** What a reader knows who has seen `view`, and then gets what has changed since. */
+/** Returns the view of a reader that has seen `view`, and then catches up on the changes since. */
 function afterAbsence(machine: CounterMachine, view: View, since: number): Map<string, WatchedValue> {
   const known = valuesOf(view);
   const search = new ChangeSearch({

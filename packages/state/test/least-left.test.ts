@@ -1,4 +1,4 @@
-/** Which counters of a shard have the least left before a bound stops them. */
+/** Tests the search for the counters of a shard that are closest to a bound. */
 import { expect, test } from "vitest";
 import type { Operation } from "../src/operations/operations.ts";
 import { LeastLeftSearch, type LeftOfCounter } from "../src/searches/least-left.ts";

@@ -1,4 +1,7 @@
-/** Locks: who has to wait, and until when; what splits, transactions and restores do to them. The rest is compared with the model. */
+/**
+ * Tests waiting for locks, and the effects of splits, transactions and restores on them. The rest is compared with the
+ * model.
+ */
 import { keySlot, SlotSet, slotCount } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
 import type { SplitCommand } from "../src/common/split-command.ts";

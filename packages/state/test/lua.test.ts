@@ -217,7 +217,10 @@ describe("limits of Lua", () => {
     expect(ofTable).toBeLessThan(Math.max(200, ofMap / 2));
   });
 
-  /** A step takes some ten nanoseconds. These took seconds to hours, because something in them cost too few steps, or none. */
+  /**
+   * A step takes some ten nanoseconds. These took seconds to hours, because something in them cost too few steps, or
+   * none.
+   */
   const slow = [
     "local s, x = ('a'):rep(1e6), ('a'):rep(2e5) return s:find(x .. 'b' .. x, 1, true)",
     "return #('aA'):rep(5e6):upper()",

@@ -1,7 +1,7 @@
 /**
- * What commands do and answer: the machine against the naive model, batched and folded, and refused.
+ * Compares the effects and replies of commands with the naive model, also when they are batched, folded or refused.
  *
- * TEST_EFFORT=50 looks longer. fast-check prints the seed and the smallest counterexample.
+ * TEST_EFFORT=50 runs longer. fast-check prints the seed and the smallest counterexample.
  */
 import fc from "fast-check";
 import { lsn } from "@quipu/core";
@@ -212,7 +212,7 @@ describe("refusals", () => {
     sessionsMax: 1,
     sessionRepliesMax: 2,
   };
-  /** Of the idempotency keys here. */
+  /** The longest idempotency key in this test. */
   const idBytesMax = 8;
   /** Under an idempotency key these refuse the request itself; any other error is an outcome, and is stored. */
   const refusesOnce = new Set(["OVERLOADED", "IDEMPOTENCY_MISMATCH", "IDEMPOTENCY_EXPIRED"]);
@@ -230,7 +230,7 @@ describe("refusals", () => {
               OutcomeValue,
             ];
             const refused = outcome.type === "error" && (command.type !== "once" || refusesOnce.has(outcome.code));
-            // The twin never hears of what was refused: it gets a record of nothing.
+            // The twin gets an empty record in place of a refused command.
             twin.apply(lsn(number), buildRecord(refused ? [] : [command], { number, stampMs }).record);
             if (twin.stateHash() !== machine.stateHash())
               expect.fail(`${shown(command)} answered ${replyText(outcome)}`);

@@ -56,7 +56,7 @@ describe("runs", () => {
   test("many open runs are told apart", () => {
     const bench = new Bench();
     const keys = Array.from({ length: 5_000 }, (_, index) => bytes(`key-${index}`));
-    // Some folding first, or the builder would take it that it does not pay here.
+    // Fold some additions first; otherwise the builder would give up folding.
     for (let add = 0; add < 50; add++) expect(bench.builder.add(0, bytes("hot"), 0, 3, 1)).toBe(0);
     for (let round = 0; round < 3; round++) {
       keys.forEach((key, index) => expect(bench.builder.add(0, key, 0, key.length, 1)).toBe(index + 1));

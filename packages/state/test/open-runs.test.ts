@@ -7,7 +7,7 @@ test("after 2^31 ends no run of an older generation comes back, and every key st
   const find = (key: string): number => runs.find(0, bytes(key), 0, key.length);
   expect(find("hot")).toBe(-1);
   runs.open(1, 0, 0, 0);
-  for (let add = 0; add < 50; add++) runs.raise(find("hot")); // Folding pays: it is not given up below.
+  for (let add = 0; add < 50; add++) runs.raise(find("hot")); // Fold enough that folding is not given up below.
   runs.end();
   for (let generation = 0; generation < 4; generation++) {
     for (let index = 0; index < 500; index++) {

@@ -1,4 +1,7 @@
-/** What one logged command may answer: a few bytes of reads must not ask for gigabytes, and at every start again. */
+/**
+ * Tests the size limit for the outcome of a logged command: a few bytes of reads must not ask for gigabytes, again at
+ * every start.
+ */
 import { describe, expect, test } from "vitest";
 import type { Operation, ReadOperation } from "../src/operations/operations.ts";
 import { Bench, bytes, type Plain } from "./bench.ts";

@@ -1,4 +1,4 @@
-/** More keys end at once than one record removes: to every command and read they are gone already. */
+/** Tests keys that expire in greater numbers than one record removes: every command and read treats them as gone. */
 import fc from "fast-check";
 import { lsn } from "@quipu/core";
 import { replyText } from "@quipu/state/testing";
@@ -192,8 +192,8 @@ test("a replica restored in the middle of a storm sees what the others see", () 
 });
 
 test("a storm in parts of one gives the replies of one that goes at once", () => {
-  // Positions tell the parts apart, DBSIZE counts what is still in the tables, a reply may be remembered for longer, and
-  // what was held comes back in parts.
+  // Positions tell the parts apart, DBSIZE counts what is still in the tables, a reply may be remembered for longer,
+  // and what was held comes back in parts.
   const command = tameCommand.filter((drawn) => !/"once"|"databaseSize"|"version"|"hold"/.test(shown(drawn)));
   fc.assert(
     fc.property(schedule(command), (steps) => {

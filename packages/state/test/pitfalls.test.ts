@@ -1,6 +1,6 @@
 /**
- * Mistakes that other implementations made, one test each, named by the case (research list P1, P16, as far as they concern
- * the state machine). P3–P11 are in the consensus package, P2 and P12–P15 in log, and whole nodes in cluster.
+ * Tests for mistakes that other implementations made in their state machines, one test each, named by the case. Similar
+ * tests are in the packages consensus, log and cluster.
  */
 import { describe, expect, test } from "vitest";
 import { CounterMachine, type MachineOptions } from "../src/machine/machine.ts";
@@ -10,17 +10,20 @@ import { type Entry, restoreFrom } from "./support/memory-store.ts";
 
 const add = (delta = 1): Operation => ({ type: "add", database: 0, key: bytes("k"), delta });
 
-/** Takes a machine's place and goes on where it was. */
+/** Returns a bench that continues from `from` with another machine. */
 function goingOn(machine: CounterMachine, from: Bench): Bench {
   const bench = Object.assign(new Bench(), { lsn: from.lsn, number: from.number, timeMs: from.timeMs });
   return Object.assign(bench, { machine });
 }
 
 const textOf = (key: Uint8Array): string => String.fromCharCode(...key);
-/** Position, log time and record ids: what says how far the rest has come. */
+/** True for the entries with position, log time and record ids, which say how far the log is applied. */
 const saysHowFar = ({ key }: Entry): boolean => key[0] === "m".charCodeAt(0) || key[0] === "w".charCodeAt(0);
 
-/** What a store would hold that got position and state of two moments in two batches, and not both of them. */
+/**
+ * Returns a torn store, with the position of one moment and the state of another, as if only one of two batches was
+ * written.
+ */
 function torn(position: readonly Entry[], state: readonly Entry[]): Entry[] {
   const entries = [...position.filter(saysHowFar), ...state.filter((entry) => !saysHowFar(entry))];
   return entries.sort((left, right) => (textOf(left.key) < textOf(right.key) ? -1 : 1));
@@ -93,7 +96,7 @@ const batchOf = (bench: Bench, number: number, session = "s", expiresAtMs = born
   bench.run({ type: "session", session: bytes(session), expiresAtMs, number, lowestOpen: 1, operations: [add()] });
 
 describe("P16 tigerbeetle on_client_eviction, dragonboat LRU: a session that is gone must not be taken for a new one", () => {
-  /** The machine itself, one started from its store, one from a snapshot: what a node may have lived through. */
+  /** Returns the machine itself, one started from its store, and one started from a snapshot. */
   function lives(bench: Bench): readonly Bench[] {
     const entries = [...bench.machine.snapshot()];
     return [goingOn(restoreFrom(entries), bench), goingOn(restoreFrom(entries, "snapshot"), bench), bench];

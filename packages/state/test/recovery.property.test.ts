@@ -1,7 +1,7 @@
 /**
- * What survives: snapshots, checkpoints, crashes, and a log with duplicates, gaps and hostile bytes.
+ * Tests that the state survives snapshots, checkpoints, crashes, and a log with duplicates, gaps and hostile bytes.
  *
- * TEST_EFFORT=50 looks longer. fast-check prints the seed and the smallest counterexample.
+ * TEST_EFFORT=50 runs longer. fast-check prints the seed and the smallest counterexample.
  */
 import fc from "fast-check";
 import { type Lsn, lsn, QuipuError } from "@quipu/core";
@@ -164,7 +164,8 @@ describe("the log's faults", () => {
               for (const broken of [
                 record.slice(0, recordHeaderBytes - 1),
                 record.with(0, 9),
-                // A time that was heard from other nodes, but no time. (With a time, the last command might be taken for one.)
+                // A time that was heard from other nodes, but no time. (With a time, the last command might be taken
+                // for one.)
                 record.with(1, 2),
                 new Uint8Array(0),
               ]) {

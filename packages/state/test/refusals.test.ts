@@ -1,4 +1,7 @@
-/** What a bound or a condition refused may be tried again under the same idempotency key after a minute; what was done never is. */
+/**
+ * Tests that a request refused by a bound or a condition can be retried under the same idempotency key after a minute,
+ * and that an applied one is never applied again.
+ */
 import { describe, expect, test } from "vitest";
 import { CounterMachine } from "../src/machine/machine.ts";
 import type { Operation } from "../src/operations/operations.ts";

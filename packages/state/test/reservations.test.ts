@@ -1,4 +1,4 @@
-/** What transactions have reserved to add narrows the bounds of its counter, and leaves every other key alone. */
+/** Tests that an addition reserved by a transaction narrows the bounds of its counter, and affects no other key. */
 import { ByteWriter, type Int64, int64Max, int64Min } from "@quipu/core";
 import { expect, test } from "vitest";
 import { maximumEnd, minimumEnd } from "../src/common/counter-entry.ts";

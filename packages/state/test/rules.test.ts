@@ -1,4 +1,4 @@
-/** Rules: each property from the longest prefix, for counters that exist, that come, and that come back. */
+/** Tests rules: each property comes from the longest prefix, for existing, new and recreated counters. */
 import fc from "fast-check";
 import type { Int64 } from "@quipu/core";
 import { describe, expect, test } from "vitest";

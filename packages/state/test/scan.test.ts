@@ -1,4 +1,6 @@
-/** SCAN stops within a slot, and goes on from there on any replica, whatever came and went meanwhile. */
+/**
+ * Tests that SCAN can stop within a slot and continue on any replica, whatever keys were added or removed meanwhile.
+ */
 import { SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
 import { keySlot } from "@quipu/routing";

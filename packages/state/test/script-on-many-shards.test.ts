@@ -1,4 +1,7 @@
-/** A script is loaded on all shards of a node at the same moment, so compiling it for each of them would stop the node for seconds. */
+/**
+ * A script is loaded on all shards of a node at the same moment, so compiling it for each of them would stop the node
+ * for seconds.
+ */
 import { Interpreter } from "@quipu/lua";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { sha1 } from "../src/scripts/sha1.ts";

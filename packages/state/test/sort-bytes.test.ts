@@ -1,11 +1,17 @@
-/** The order of KEYS and SCAN is stored with some commands, so it has to be that of the bytes, whatever the keys have in common. */
+/**
+ * The order of KEYS and SCAN is stored with some commands, so it has to be that of the bytes, whatever the keys have in
+ * common.
+ */
 import fc from "fast-check";
 import { effort } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
 import { sortBytes } from "../src/common/sort-bytes.ts";
 import { compareBytes } from "../src/common/store-key.ts";
 
-/** Few different bytes, the lowest and the highest among them: many strings begin alike, end within each other, or are equal. */
+/**
+ * Few different bytes, the lowest and the highest among them: many strings begin alike, end within each other, or are
+ * equal.
+ */
 const piece = fc.uint8Array({ maxLength: 4 }).map((bytes) => bytes.map((byte) => [0, 1, 97, 255][byte % 4] as number));
 const string = fc
   .tuple(fc.constantFrom("", "{tag}", "{tag}customer:"), fc.array(piece, { maxLength: 6 }))

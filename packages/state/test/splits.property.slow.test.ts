@@ -59,7 +59,7 @@ function divide(machine: CounterMachine, slice: number): Feed {
   return feed;
 }
 
-/** Whether all keys are in these slots. Commands without keys are on no half: a router combines their replies. */
+/** True if all keys are in these slots. Commands without keys are on no half: a router combines their replies. */
 function isOn(command: Command, slots: SlotSet): boolean {
   let count = 0;
   let areAll = true;
@@ -74,7 +74,7 @@ function isOn(command: Command, slots: SlotSet): boolean {
   return areAll && count > 0;
 }
 
-/** The same commands to machine and model. */
+/** Applies the same commands to the machine and the model. */
 function follow(feed: Feed, model: Model, commands: readonly Command[], stampMs: number): OutcomeValue[] {
   const built = buildRecord(commands, { number: ++feed.number, stampMs, epoch: feed.machine.epoch });
   const outcomes = feed.applyBuilt(built.record);
@@ -99,7 +99,7 @@ const cut: fc.Arbitrary<Cut> = fc.record({
   ahead: fc.constantFrom(0, 1, 1_000),
 });
 
-/** Both halves do what the model does that was split at the same place. */
+/** Checks that both halves behave like a model that was split at the same place. */
 function compareHalves(steps: readonly Step[], { at: splitAt, slice, leaving, ahead }: Cut): void {
   const feed = new Feed();
   const model = new Model(refusalRetentionMs);
@@ -150,7 +150,7 @@ describe("both halves go on as the model's", () => {
   });
 });
 
-/** What the naive model of a split and the state machine might both have misunderstood. */
+/** This catches mistakes that the naive model of a split and the state machine might share. */
 test("clients of either half see what they would see without the split", () => {
   const command = fc
     .oneof(tameOnce, tameOperation)

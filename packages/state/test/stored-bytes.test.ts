@@ -1,4 +1,7 @@
-/** The limit of all bytes stored (promise P9): what would add to them is refused whole, what frees them never is. */
+/**
+ * Tests the limit on stored bytes: a command that would exceed it is refused as a whole, and one that frees bytes is
+ * never refused.
+ */
 import fc from "fast-check";
 import { effort } from "@quipu/processes/testing";
 import { expect, test } from "vitest";

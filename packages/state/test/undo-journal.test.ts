@@ -76,7 +76,7 @@ function transaction(atomicity: "all" | "each", operations: readonly Operation[]
   return { type: "transaction", watches: [], conditions: [], atomicity, operations };
 }
 
-/** What clients can see, but for versions. */
+/** Returns everything that clients can see, except versions. */
 function seen(bench: ShardBench): Plain {
   return [
     ...keys.map((key) => [

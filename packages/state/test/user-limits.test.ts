@@ -1,4 +1,7 @@
-/** No user can take all of a pool of the state, and a user that has exhausted a resource gets no more of it (decision 0077). */
+/**
+ * No user can take all of a pool of the state, and a user that has exhausted a resource gets no more of it (decision
+ * 0077).
+ */
 import { createHash } from "node:crypto";
 import { lsn } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
@@ -65,7 +68,7 @@ const lock = (name: string): Operation => ({
 const codeOf = (outcome: OutcomeValue | undefined): string => (outcome?.type === "error" ? outcome.code : "done");
 const feedWith = (limits: Partial<MachineLimits>): Feed => new Feed(new CounterMachine(limits));
 
-/** How many of the commands are done. The others must be refused as OVERLOADED. */
+/** Returns the number of commands that succeed. The others must be refused as OVERLOADED. */
 function countDone(feed: Feed, count: number, command: (index: number) => Command): number {
   const codes = feed
     .apply(
@@ -321,7 +324,7 @@ describe("a user that has exhausted a resource", () => {
     expect(outcomes.map(codeOf)).toEqual(["OVERLOADED", "done", "done"]);
   });
 
-  /** What a RENAME from another shard does here. */
+  /** Returns the command that a RENAME from another shard applies here. */
   const arrival = (key: string, value: string): Command => {
     return { type: "putEntry", ...at(key), value: bytesOf(value), minimum: null, maximum: null, expiresAtMs: -1 };
   };

@@ -44,7 +44,7 @@ const berlin = {
 
 const local = (text: string): number => time(`${text}Z`);
 
-/** When the window ends in which `at` lies. */
+/** Returns the end of the window that contains `at`. */
 function endOf(window: Window, at: string): string {
   return new Date(new WindowTimes(window).at(time(at)).endMs).toISOString().replace(":00.000Z", "Z");
 }
@@ -275,7 +275,7 @@ test("a counter whose old window ends with a later one of the new rule ends with
   expect([bench.run(settleHold("h")), bench.get("new")]).toEqual([["SETTLED", "1"], "1"]);
 });
 
-/** A node's part: it names the counters that lack a window, and then says that there are none. */
+/** Returns the commands of a node that lists the counters without a window, and then reports that none are left. */
 function settling(feed: Feed): readonly Command[] {
   const search = new WindowSearch();
   while (feed.machine.search(search));
@@ -287,8 +287,8 @@ function settling(feed: Feed): readonly Command[] {
 }
 
 /**
- * A key that has ended is removed when it is named, so only then its watchers see a change (overdue.ts). The version of this removal is also
- * that of a counter that a hold creates next. So versions are not compared.
+ * A key that has ended is removed when it is named, so only then its watchers see a change (overdue.ts). The version of
+ * this removal is also that of a counter that a hold creates next. So versions are not compared.
  */
 const reads = readsOfKeys.filter(({ type }) => type !== "versionOf");
 

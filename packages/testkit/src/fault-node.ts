@@ -1,6 +1,6 @@
 /**
- * Runs `quipu start` with faults that its parent process switches on and off over the channel of node:child_process. For
- * tests only, as the program of a `ChildServer`. It answers each command with "done" when it has been carried out.
+ * Runs `quipu start` with faults that its parent process switches on and off over the channel of node:child_process.
+ * For tests only, as the program of a `ChildServer`. It answers each command with "done" when it has been carried out.
  */
 import { describeError, exitCodeOf } from "@quipu/cli/commands/exit";
 import { runStart } from "@quipu/cli/commands/run-start";
@@ -43,7 +43,9 @@ function carryOut(ports: FaultPorts, command: FaultCommand): void {
   }
 }
 
-/** The key of the failpoint. One from the environment counts from the start, so also in the replay. */
+/**
+ * The key on which commands throw. A key from the environment applies from the start, and so also during the replay.
+ */
 let poison = process.env["FAILPOINT_KEY"];
 
 function beforeApply(command: Command): void {

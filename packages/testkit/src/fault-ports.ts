@@ -5,8 +5,8 @@ import { NodeDisk, type WatchedDisk } from "@quipu/platform/ports/node-disk";
 import type { NodePorts } from "@quipu/platform/ports/node-ports";
 
 /**
- * `full`: every operation that needs new space fails with ENOSPC; writes within existing files succeed. `failing`: the next
- * sync fails with EIO, which must end the process. The next process has a good disk.
+ * The state of a node's disk. `full`: every operation that needs new space fails with ENOSPC; writes within existing
+ * files succeed. `failing`: the next sync fails with EIO, which must end the process. The next process has a good disk.
  */
 export type DiskState = "good" | "full" | "failing";
 
@@ -34,7 +34,7 @@ export class FaultClock implements Clock {
     this.#ownSinceMs = this.#innerSinceMs;
   }
 
-  /** `rate`: milliseconds of this clock per real millisecond. */
+  /** Sets the offset of the wall clock, and the `rate` in milliseconds of this clock per real millisecond. */
   shift(offsetMs: number, rate: number): void {
     this.#ownSinceMs = this.monotonicMs();
     this.#innerSinceMs = this.#inner.monotonicMs();

@@ -1,4 +1,7 @@
-/** An archive of many additions, as a busy server with one shard writes it, but without the server: for benchmarks of histories. */
+/**
+ * An archive of many additions, as a busy server with one shard writes it, but without the server: for benchmarks of
+ * histories.
+ */
 import { ChunkBuilder } from "@quipu/backup";
 import { lsn } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
@@ -10,20 +13,22 @@ export interface GeneratedArchive {
   readonly additions: number;
   /** This key is in each record. */
   readonly hotKey: string;
-  /** It was changed so often, at even distances. */
+  /** This key is changed `rareChanges` times, at even intervals. */
   readonly rareKey: string;
   readonly rareChanges: number;
 }
 
 const otherKeys = 1_000_000;
 const additionsPerRecord = 250;
-/** Five seconds of a server with 20,000 additions in a second. */
+/** The records of one piece: five seconds of a server with 20,000 additions per second. */
 const recordsPerPiece = 400;
 const pieceMs = 5_000;
-/** 0.618 of the keys: neighbours in time are far from each other, and all keys come equally often. */
+/** The step from one key to the next: 0.618 of all keys. Consecutive keys are far apart, and all come equally often. */
 const keyStep = 618_033;
 
-/** `additions`: a multiple of 100,000. Returns the size of the archive in bytes. */
+/**
+ * Writes an archive to `directory`, and returns its size in bytes. `archive.additions` must be a multiple of 100,000.
+ */
 export async function generateArchive(directory: string, archive: GeneratedArchive): Promise<number> {
   let bytes = 0;
   const store = new DirectoryStore(directory);
@@ -45,7 +50,7 @@ export async function generateArchive(directory: string, archive: GeneratedArchi
   const builder = new RecordBuilder();
   const records = additions / additionsPerRecord;
   const recordsPerRareChange = Math.floor(records / rareChanges);
-  // The archive reaches to now.
+  // The archive ends at the current time.
   const firstMs = Date.now() - (records / recordsPerPiece) * pieceMs;
   let key = 0;
   for (let after = 0; after < records; after += recordsPerPiece) {

@@ -34,7 +34,7 @@ export class RawConnection {
     socket.on("close", () => this.#lose("the connection ended"));
   }
 
-  /** Rejects with RawLoss. */
+  /** Connects to a port. Rejects with {@link RawLoss} if that fails. */
   static async open(port: number): Promise<RawConnection> {
     const socket = connect({ port, host: "127.0.0.1", noDelay: true });
     await new Promise<void>((resolve, reject) => {
@@ -58,7 +58,10 @@ export class RawConnection {
     return this.#isLost;
   }
 
-  /** Rejects with RawLoss. */
+  /**
+   * Sends a request and resolves to its reply. Rejects with {@link RawLoss} if the connection ends or the reply times
+   * out.
+   */
   ask(...words: readonly string[]): Promise<RawReply> {
     return new Promise((resolve, reject) => {
       if (this.#isLost) return reject(new RawLoss("the connection has ended"));

@@ -16,8 +16,8 @@ export function openEtcd(ports: readonly number[], mode: "lock" | "retry"): Coun
     for (;;) {
       const found = (await client.get(key).exec()).kvs[0];
       const next = String(BigInt(found === undefined ? "0" : found.value.toString()) + 1n);
-      // The client returns errors for writes that were applied, so after an error we only read again. The condition prevents a
-      // late write from undoing another one.
+      // The client returns errors for writes that were applied, so after an error we only read again. The condition
+      // prevents a late write from undoing another one.
       const { succeeded } = await changing(() =>
         client
           .if(key, "Mod", "==", found?.mod_revision ?? 0)

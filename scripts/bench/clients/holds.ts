@@ -1,7 +1,7 @@
 /**
- * Each increment is a hold that is settled at once: two round trips, each acknowledged by itself. In Redis with two Lua scripts
- * and in PostgreSQL with two statements, which do what applications write by hand: check what is left, remember the hold with its
- * end, and book it.
+ * Clients for which each increment is a hold that is settled at once: two round trips, each acknowledged separately.
+ * Redis uses two Lua scripts and PostgreSQL two statements, as applications would write them by hand: check what is
+ * available, store the hold with its expiry, and settle it.
  */
 import { Redis } from "ioredis";
 import { Pool } from "pg";
@@ -15,14 +15,17 @@ const connectionsMax = 32;
 let lastHold = 0;
 const newId = (): string => `${process.pid}-${Date.now().toString(36)}-${(lastHold += 1)}`;
 
-/** The keys of the benchmark begin with the name of its client. */
+/**
+ * Opens a client for holds in Quipu. Its rule has the prefix "holds", because the benchmark's keys begin with the name
+ * of the client.
+ */
 export async function openQuipuHolds(ports: readonly number[]): Promise<CountingClient> {
   const redis = new Redis({ port: ports[0] ?? 0, host: "127.0.0.1", enableAutoPipelining: true });
   await redis.call("Q.RULE", "SET", "holds", "MAX", valueMax);
   return {
     increment: (key) =>
       changing(async () => {
-        // As the SDK does: a hold in the shard of its counter.
+        // Like the SDK, use a hash tag to put the hold in the shard of its counter.
         const id = `{${key}}${newId()}`;
         await redis.call("Q.HOLD", id, holdMs, "ADD", key, 1);
         await redis.call("Q.SETTLE", id);

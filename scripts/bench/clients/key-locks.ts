@@ -1,6 +1,6 @@
 /**
- * A lock for each key, in order of arrival, within this process. It replaces a distributed lock around a read and a write, which
- * favours the store: a real lock needs additional round trips.
+ * A lock for each key, in order of arrival, within this process. It replaces a distributed lock around a read and a
+ * write, which favours the store: a real lock needs additional round trips.
  */
 export class KeyLocks {
   readonly #last = new Map<string, Promise<void>>();

@@ -1,7 +1,7 @@
 /**
- * Each increment takes a lock, changes a variable that only the owner may change, and releases the lock. The variables are read back at the
- * end: with two owners at a time, increments would be lost. The SDK's lock; etcd's own lock service; ZooKeeper's recipe for locks, in which
- * each waiter watches only the one before it.
+ * Each increment takes a lock, changes a variable that only the owner may change, and releases the lock. The variables
+ * are read back at the end: with two owners at a time, increments would be lost. The SDK's lock; etcd's own lock
+ * service; ZooKeeper's recipe for locks, in which each waiter watches only the one before it.
  */
 import { setImmediate as nextTurn } from "node:timers/promises";
 import zookeeper, { type Client } from "node-zookeeper-client";

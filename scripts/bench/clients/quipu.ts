@@ -1,4 +1,4 @@
-/** The SDK: one client, sessions, batches. */
+/** Quipu through one client of the SDK, with sessions and batches. */
 import { connect, QuipuError } from "quipudb-client";
 import { quipuAddress } from "../peers/quipu-cluster.ts";
 import { type CountingClient, UnknownOutcome } from "./counting-client.ts";

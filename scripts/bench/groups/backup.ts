@@ -1,4 +1,7 @@
-/** Group `backup`: a backup of a server with ten million counters while clients write, what they notice of it, and its restore. */
+/**
+ * Group `backup`: a backup of a server with ten million counters while clients write, its effect on them, and its
+ * restore.
+ */
 import path from "node:path";
 import { readdir, rm, stat } from "node:fs/promises";
 import { setTimeout as pause } from "node:timers/promises";
@@ -15,7 +18,7 @@ import { type Latencies, SteadyLoad } from "../steady-load.ts";
 
 const countersStored = 10_000_000;
 const countersInUse = 1_000;
-/** Of the load without a backup. */
+/** The duration of the load without a backup. */
 const calmMs = 10_000;
 const startTimeoutMs = 600_000;
 const extraArguments = ["--log-level", "warn"];
@@ -27,7 +30,7 @@ export async function benchmarkBackup({ pairs, scale }: BenchOptions): Promise<v
   const server = await ChildServer.start({ dataDirectory: at("data"), extraArguments, startTimeoutMs });
   try {
     await fill(server.respPort, counters, (index) => `INCR ${sixteenByteKey(index)}\r\n`);
-    // So that the checkpoints of all these new counters are over.
+    // Restart the server, so that the checkpoints of the new counters do not affect the measurement.
     await server.stop("SIGTERM");
     await server.restart();
     print(`\n### Backup and restore of ${counters.toLocaleString("en")} counters: median (range)\n`);
@@ -46,7 +49,7 @@ export async function benchmarkBackup({ pairs, scale }: BenchOptions): Promise<v
   }
 }
 
-/** Clients write alone and during a backup, in turns. The last backup stays. */
+/** Runs the load without and with a backup, in turns. The last backup is kept. */
 async function createUnderLoad(server: ChildServer, place: string, pairs: number): Promise<readonly CommandRun[]> {
   const client = await connect(server.url, { requestTimeoutMs: 60_000 });
   const load = new SteadyLoad(client, "counter", countersInUse);

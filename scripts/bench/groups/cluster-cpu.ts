@@ -1,6 +1,6 @@
 /**
- * Group `cluster-cpu`: CPU seconds of all servers and their children, without the client, per million acknowledged increments. All
- * stores get the same callers. CPU time that a server uses while it waits for them counts, too.
+ * Group `cluster-cpu`: CPU seconds of all servers and their children, without the client, per million acknowledged
+ * increments. All stores get the same callers. CPU time that a server uses while it waits for them counts, too.
  */
 import type { ClientKind } from "../clients/open-client.ts";
 import { runLoad } from "../load-report.ts";

@@ -1,6 +1,7 @@
 /**
- * Group `cluster-failover`: the time without a successful write when the leader or a follower is killed with SIGKILL, or the
- * leadership is transferred. One SDK client counts meanwhile. At the end, its counter must equal the acknowledged increments.
+ * Group `cluster-failover`: the time without a successful write when the leader or a follower is killed with SIGKILL,
+ * or the leadership is transferred. One SDK client counts meanwhile. At the end, its counter must equal the
+ * acknowledged increments.
  */
 import { setTimeout as pause } from "node:timers/promises";
 import { FailoverLoad } from "../failover-load.ts";

@@ -1,6 +1,7 @@
 /**
- * Group `cluster`: redis-benchmark on the leader and on a follower of our cluster, beside a single redis-server that syncs its AOF on
- * every write. After every run of increments, the counters must have grown by the number of answered requests.
+ * Group `cluster`: redis-benchmark on the leader and on a follower of our cluster, beside a single redis-server that
+ * syncs its AOF on every write. After every run of increments, the counters must have grown by the number of answered
+ * requests.
  */
 import { Redis } from "ioredis";
 import { interleaved } from "../pairs.ts";
@@ -11,12 +12,12 @@ import { rate } from "./single-servers.ts";
 
 const keysOfRandomLoad = 100_000;
 const keysPerRead = 1_000;
-/** One run takes two to four seconds. */
+/** The number of requests for each pipeline depth, so that one run takes two to four seconds. */
 const requestsAt: Readonly<Record<number, number>> = { 1: 100_000, 16: 600_000, 64: 1_500_000 };
 
 interface ServerLoad {
   readonly depth: number;
-  /** 1 means redis-benchmark's own key. */
+  /** The number of keys. 1 means redis-benchmark's own key. */
   readonly keys: number;
   readonly target: string;
 }
@@ -83,7 +84,7 @@ async function servers(cluster: QuipuCluster): Promise<readonly { readonly name:
     : [leaderHandler, { name: "a follower's server", port: cluster.port(follower) }];
 }
 
-/** A multiple of the pipeline depth, because redis-benchmark sends only complete pipelines. */
+/** Returns a multiple of the pipeline depth, because redis-benchmark sends only complete pipelines. */
 function requestsOf(depth: number, scale: number): number {
   return Math.max(1, Math.round(((requestsAt[depth] ?? 0) * scale) / depth)) * depth;
 }

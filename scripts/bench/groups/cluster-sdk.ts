@@ -1,7 +1,7 @@
 /**
- * Groups `cluster-sdk` and `cluster-postgres`: the SDK on a cluster beside etcd, ZooKeeper and redis with replicas, and beside
- * PostgreSQL, each through one Node.js process. The runs are interleaved, only one of the other services runs at a time,
- * and all counters are checked after every run.
+ * Groups `cluster-sdk` and `cluster-postgres`: the SDK on a cluster beside etcd, ZooKeeper and redis with replicas, and
+ * beside PostgreSQL, each through one Node.js process. The runs are interleaved, only one of the other services runs at
+ * a time, and all counters are checked after every run.
  */
 import { type ClientLoad, runLoad } from "../load-report.ts";
 import { interleaved, spread } from "../pairs.ts";

@@ -1,6 +1,6 @@
 /**
- * Group `engine-switch`: the time without a successful write while the log moves to another engine. One SDK client counts
- * meanwhile. At the end, its counter must equal the acknowledged increments.
+ * Group `engine-switch`: the time without a successful write while the log moves to another engine. One SDK client
+ * counts meanwhile. At the end, its counter must equal the acknowledged increments.
  */
 import { setTimeout as pause } from "node:timers/promises";
 import { FailoverLoad } from "../failover-load.ts";
@@ -8,7 +8,7 @@ import { type Engine, type QuipuCluster, startCluster } from "../peers/quipu-clu
 import { startEtcd, startZooKeeper } from "../peers/services.ts";
 import { type BenchOptions, print } from "../report.ts";
 
-/** Switches between Raft and Multi-Paxos; a fifth as many to and from services. */
+/** The number of switches between Raft and Multi-Paxos. There are a fifth as many to and from external services. */
 const repetitions = 100;
 /** Pause before and after each switch, so that the gap belongs to this switch. */
 const quietMs = 500;

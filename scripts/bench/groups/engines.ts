@@ -1,6 +1,7 @@
 /**
- * The SDK on clusters with different engines: Multi-Paxos beside Raft; a log on etcd and on ZooKeeper beside a client that uses a
- * lock per key on the same service; and one on PostgreSQL beside a row there. The runs are interleaved, and all counters are checked.
+ * The SDK on clusters with different engines: Multi-Paxos beside Raft; a log on etcd and on ZooKeeper beside a client
+ * that uses a lock per key on the same service; and one on PostgreSQL beside a row there. The runs are interleaved, and
+ * all counters are checked.
  */
 import { type ClientLoad, runLoad } from "../load-report.ts";
 import { interleaved } from "../pairs.ts";
@@ -18,7 +19,10 @@ export async function benchmarkServices(options: BenchOptions): Promise<void> {
   await besideLocks("zookeeper", startZooKeeper, "zookeeper-lock", options);
 }
 
-/** Group `engine-postgresql`: one node that stores its log in PostgreSQL beside `UPDATE … RETURNING` of a row on the same server. */
+/**
+ * Group `engine-postgresql`: one node that stores its log in PostgreSQL beside `UPDATE … RETURNING` of a row on the
+ * same server.
+ */
 export async function benchmarkPostgresql(options: BenchOptions): Promise<void> {
   const peer = await startPostgresWithReplica();
   const front = await startCluster(1, { name: "postgresql", ports: peer.ports });

@@ -1,6 +1,6 @@
 /**
- * Group `forwarding`: increments through a node without a replica of the shard, beside the same through nodes that have one. The CPU time is that of
- * the node that clients use, and of all other nodes together.
+ * Group `forwarding`: increments through a node without a replica of the shard, compared with increments through nodes
+ * that have one. CPU time is measured for the node that clients use, and for all other nodes together.
  */
 import { runLoad } from "../load-report.ts";
 import { spread } from "../pairs.ts";
@@ -40,7 +40,7 @@ export async function benchmarkForwarding({ pairs, scale }: BenchOptions): Promi
     print("|---|---|--:|--:|--:|--:|");
     for (const load of loads) {
       const samples = entryNodes.map((): Sample[] => []);
-      // In turns, so that all have the same conditions; the first round is a warm-up.
+      // The variants take turns, so that all have the same conditions. The first round is a warm-up.
       for (let round = 0; round <= pairs; round++) {
         for (const [at, { name }] of entryNodes.entries()) {
           const sample = await measure(cluster, name, load, secondsPerRun * scale);

@@ -1,6 +1,6 @@
 /**
- * Group `growth`: what it costs to move a shard with a million counters, and how long a cluster takes until a node that joins has its share of the
- * work.
+ * Group `growth`: the cost of moving a shard with a million counters, and the time until a new node has its share of
+ * the work.
  */
 import { setTimeout as pause } from "node:timers/promises";
 import { TemporaryDirectory } from "@quipu/processes";
@@ -14,10 +14,10 @@ import { type Latencies, SteadyLoad } from "../steady-load.ts";
 const countersMoved = 1_000_000;
 /** Counters that are written at the same time while a cluster is filled. */
 const batch = 10_000;
-/** Of the load without a move. */
+/** The duration of the load without a move. */
 const calmMs = 5_000;
 const shardsToShare = 16;
-/** Each node has so much more or less than the average. */
+/** The cluster counts as balanced if each node is within this share of the average. */
 const evenShare = 0.2;
 const joinMsMax = 300_000;
 const pollMs = 50;
@@ -32,17 +32,17 @@ async function benchmarkMove({ pairs, scale }: BenchOptions): Promise<void> {
   const cluster = await startCluster(4, undefined, 2);
   try {
     await cluster.moveShard(1, ["n1", "n2", "n3"]);
-    // The planner would give the busy slot a shard of its own, and move that.
+    // Pause the planner, which would otherwise split off the busy slot and move that.
     await cluster.settle(3);
     const client = await connect(quipuAddress(cluster.ports), { requestTimeoutMs: 60_000 });
-    // All have the same slot, which is in shard 1.
+    // All counters have the same slot, which is in shard 1.
     await fill(client, counters, (number) => `{a}${number}`);
     const seconds: number[] = [];
     const loads = [new SteadyLoad(client, "{a}moved"), new SteadyLoad(client, "{b}stays")] as const;
     const calm = loads.map((): Latencies[] => []);
     const moving = loads.map((): Latencies[] => []);
     const note = (to: readonly Latencies[][]): void => loads.forEach((load, at) => to[at]?.push(load.take()));
-    // Until the checkpoints of all these new counters are over.
+    // Wait until the checkpoints of the new counters are done.
     await pause(3 * calmMs);
     for (let round = 0; round < pairs; round++) {
       loads.forEach((load) => load.take());
@@ -102,7 +102,7 @@ async function secondsToEven(): Promise<number> {
   }
 }
 
-/** All shards but the first are on some nodes, and no node has many more of them than others. */
+/** True if all shards but the first are placed, and no node has many more of them than the others. */
 async function isEven(cluster: LocalCluster): Promise<boolean> {
   const found = (await cluster.status())?.cluster;
   if (found === null || found === undefined) return false;

@@ -1,11 +1,14 @@
-/** Group `history`: how long `quipu history` takes for a counter that changes rarely and for one that changes all the time. */
+/**
+ * Group `history`: the duration of `quipu history` for a counter that changes rarely and for one that changes all the
+ * time.
+ */
 import { TemporaryDirectory } from "@quipu/processes";
 import { generateArchive } from "@quipu/testkit/generated-archive";
 import { columnsOf, commandColumns, type CommandRun, runCommand } from "../command-run.ts";
 import { type BenchOptions, print } from "../report.ts";
 
 const additions = 100_000_000;
-/** An archive has whole pieces. */
+/** The number of additions is rounded up to a multiple of this, so that the archive has whole pieces. */
 const additionsPerStep = 1_000_000;
 const [hotKey, rareKey] = ["hot", "rare"];
 

@@ -1,6 +1,7 @@
 /**
- * Group `holds`: 64 callers hold one piece and settle it, on one counter and on 10,000. A single process beside the same in Redis
- * with Lua scripts, and a cluster beside two statements in PostgreSQL with a synchronous replica. Every counter is read back.
+ * Group `holds`: 64 callers each hold one unit and settle it, on one counter and on 10,000. Compares a single process
+ * with Lua scripts in Redis, and a cluster with two statements in PostgreSQL with a synchronous replica. Every counter
+ * is read back.
  */
 import type { ClientKind } from "../clients/open-client.ts";
 import { runLoad } from "../load-report.ts";

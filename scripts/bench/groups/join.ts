@@ -1,4 +1,4 @@
-/** Group `join`: the memory of a node that joins a cluster with many counters, at its highest and afterwards. */
+/** Group `join`: the peak and final memory of a node that joins a cluster with many counters. */
 import path from "node:path";
 import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";

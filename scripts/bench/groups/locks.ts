@@ -1,6 +1,7 @@
 /**
- * Group `locks`: callers take a lock and release it, with 1,000 locks that are nearly always free, and with a single one that is handed from
- * one waiting caller to the next. A cluster beside etcd's lock service and ZooKeeper's recipe, three processes each.
+ * Group `locks`: callers take a lock and release it, with 1,000 locks that are nearly always free, and with a single
+ * one that is handed from one waiting caller to the next. A cluster beside etcd's lock service and ZooKeeper's recipe,
+ * three processes each.
  */
 import type { ClientKind } from "../clients/open-client.ts";
 import { runLoad } from "../load-report.ts";

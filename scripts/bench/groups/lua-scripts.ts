@@ -4,7 +4,7 @@ import { interleaved } from "../pairs.ts";
 import { heading, row } from "../report.ts";
 import { rate, requestsOf, type SingleServers } from "./single-servers.ts";
 
-/** As the limiters of npm: count, set the expiry of a new window, and reply with both. */
+/** Works like the rate limiters on npm: counts, sets the expiry of a new window, and replies with both. */
 const limiter =
   "local n = redis.call('INCRBY', KEYS[1], ARGV[1]) local ttl = redis.call('PTTL', KEYS[1]) " +
   "if ttl < 0 then redis.call('EXPIRE', KEYS[1], ARGV[2]) ttl = 1000 * ARGV[2] end return {n, ttl}";

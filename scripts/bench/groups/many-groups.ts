@@ -1,6 +1,6 @@
 /**
- * Group `groups`: the cost of consensus groups. CPU time of three nodes with many idle groups, and appends to twelve groups
- * beside appends to one.
+ * Group `groups`: the cost of consensus groups. CPU time of three nodes with many idle groups, and appends to twelve
+ * groups beside appends to one.
  */
 import type { GroupEngine } from "@quipu/protocol";
 import { GroupsCluster } from "../groups-cluster.ts";
@@ -9,7 +9,7 @@ import { type BenchOptions, print, thousands, withRange } from "../report.ts";
 
 const engines: readonly GroupEngine[] = ["raft", "multi-paxos"];
 const idleGroups = 1000;
-/** Groups fall asleep a few seconds after their last work. */
+/** The wait before measuring idle groups, which quiesce a few seconds after their last work. */
 const settleMs = 12_000;
 const idleMs = 5_000;
 const busyGroups = 12;

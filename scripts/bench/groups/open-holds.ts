@@ -11,7 +11,10 @@ const holdsPerRecord = 10_000;
 const addsPerRecord = 100_000;
 const rounds = 31;
 
-/** Two machines with the same counters, one with open holds; their additions take turns, so that both meet the same load. */
+/**
+ * Compares two machines with the same counters, one with open holds. Their additions take turns, so that both have the
+ * same conditions.
+ */
 export function benchmarkOpenHolds(): void {
   const encoder = new TextEncoder();
   const add = (name: string, delta: number): Operation => ({
@@ -41,7 +44,10 @@ export function benchmarkOpenHolds(): void {
   );
 }
 
-/** A state machine, as the function that applies one record to it and returns the milliseconds that this took. */
+/**
+ * Creates a state machine. Returns a function that applies one record to it and returns the milliseconds that this
+ * took.
+ */
 function measuredMachine(): (operations: Iterable<Operation>) => number {
   const machine = new CounterMachine();
   let number = 0;

@@ -1,6 +1,6 @@
 /**
- * Group `outbox`: how soon a counter follows a transaction in PostgreSQL, and how many rows `quipu outbox` runs in a second. Without
- * and with a synchronous replica of the database.
+ * Group `outbox`: the delay between a transaction in PostgreSQL and the change of its counter, and the rows per second
+ * that `quipu outbox` executes. It runs without and with a synchronous replica of the database.
  */
 import path from "node:path";
 import * as processes from "@quipu/processes";
@@ -54,14 +54,14 @@ export async function benchmarkOutbox({ scale }: BenchOptions): Promise<void> {
   }
 }
 
-/** From the end of a transaction until a reader of events has the new value, in ms, sorted. */
+/** Returns the sorted times in ms from the end of a transaction until a reader of events has the new value. */
 async function latenciesOf(pool: pg.Pool, client: Client, count: number): Promise<readonly number[]> {
   const latencies: number[] = [];
   await client.counter("single").set(0n);
   let committedMs = 0;
   for await (const event of client.watch({ key: "single" })) {
     if (event.type !== "change") throw new Error("events are missing");
-    // The first one is the present value.
+    // The first event only has the initial value.
     if (committedMs > 0) latencies.push(performance.now() - committedMs);
     if (latencies.length === count) break;
     await pool.query("INSERT INTO quipu_outbox (command) VALUES ('INCR single')");
@@ -70,7 +70,7 @@ async function latenciesOf(pool: pg.Pool, client: Client, count: number): Promis
   return latencies.sort((one, other) => one - other);
 }
 
-/** As after an outage. */
+/** Returns the rows per second at which a backlog is worked off, as after an outage. */
 async function waitingPerSecond(pool: pg.Pool, count: number): Promise<number> {
   const insert = `INSERT INTO quipu_outbox (command) SELECT 'DECR stock:' || n % ${counters} FROM generate_series(1, ${count}) AS n`;
   await pool.query(insert);
@@ -79,7 +79,7 @@ async function waitingPerSecond(pool: pg.Pool, count: number): Promise<number> {
   return (count / (performance.now() - startedMs)) * 1000;
 }
 
-/** Until the last counter has followed. */
+/** Returns the orders per second, counting the time until the last counter has changed. */
 async function ordersPerSecond(pool: pg.Pool, seconds: number): Promise<number> {
   // Opens all connections first: PostgreSQL starts a process for each.
   await Promise.all(Array.from({ length: callers }, () => pool.query("SELECT pg_sleep(1)")));

@@ -1,6 +1,7 @@
 /**
- * The second part of group `steps`: how long one client's large requests keep the INCR of another client waiting, on a real server. Times
- * are processor time of the server's main thread, so they include parsing and replies, but neither the disk nor other processes.
+ * The second part of group `steps`: how long one client's large requests keep the INCR of another client waiting, on a
+ * real server. Times are processor time of the server's main thread, so they include parsing and replies, but neither
+ * the disk nor other processes.
  */
 import { readFileSync } from "node:fs";
 import { connect, type Socket } from "node:net";
@@ -11,12 +12,12 @@ type Words = readonly (string | number)[];
 
 interface Case {
   readonly name: string;
-  /** Not measured. */
+  /** The requests that prepare the case. They are not measured. */
   readonly before?: () => Iterable<readonly Words[]>;
   readonly requests: () => readonly Words[];
   /** The number of connections that send the requests at the same time. Default: 1. */
   readonly clients?: number;
-  /** How long the server may work on it after the replies. */
+  /** The time for which the server may keep working on the requests after it has replied. */
   readonly afterMs?: number;
 }
 
@@ -24,7 +25,7 @@ const many = <Item>(count: number, itemOf: (index: number) => Item): Item[] =>
   Array.from({ length: count }, (_, index) => itemOf(index));
 const multi = (commands: readonly Words[]): Words[] => [["MULTI"], ...commands, ["EXEC"]];
 
-/** Nearly as many as a request may name. */
+/** Nearly the maximum number of keys in one request. */
 const keyCount = 16_000;
 const keys = (prefix: string): string[] => many(keyCount, (index) => `${prefix}${index}`);
 const pairs = (prefix: string): Words => keys(prefix).flatMap((key) => [key, 1]);
@@ -130,7 +131,7 @@ class Connection {
   }
 }
 
-/** The longest wait of an INCR, and the end of the replies to the requests. */
+/** Returns the longest wait of an INCR, and the end of the replies to the requests. */
 async function measure(port: number, pid: number, each: Case): Promise<readonly [ms: number, tail: string]> {
   const processorMs = (): number => parseInt(readFileSync(`/proc/${pid}/task/${pid}/schedstat`, "utf8"), 10) / 1e6;
   const other = new Connection(port);

@@ -1,8 +1,10 @@
 /**
- * Group `scale`: clusters of one, three and five processes beside what the model of docs/scale.md predicts for them. All of a cluster shares the two
- * cores of this machine, so more nodes are slower here; the question is whether the model knows by how much.
+ * Group `scale`: compares clusters of one, three and five processes with the predictions of the model of docs/scale.md.
+ * All nodes share this machine's cores, so more nodes are slower here; the test is whether the model predicts by how
+ * much.
  *
- * The model gets its costs in the same run, from one, three and four nodes with other numbers of callers. It has never seen five nodes.
+ * The model's costs are calibrated in the same run, on one, three and four nodes with other numbers of callers. Five
+ * nodes are not used for that.
  */
 import { tmpdir } from "node:os";
 import { runModelCluster } from "@quipu/simulator";
@@ -17,9 +19,9 @@ const replicas = 3;
 const keys = 10_000;
 const cores = 2;
 const compared: readonly number[] = [1, 3, 5];
-/** Callers of the loads that are predicted; the same number for each node. */
+/** The numbers of callers of the predicted loads. Each node gets an equal share. */
 const predicted = [60, 180, 480] as const;
-/** By number of nodes: callers of the loads that give the costs. With 0, the cluster is idle. */
+/** The numbers of callers of the calibration loads, by number of nodes. With 0, the cluster is idle. */
 const calibrating = new Map<number, readonly number[]>([
   [1, [1, 15, 120, 300, 0]],
   [3, [90, 300, 720, 0]],
@@ -27,12 +29,15 @@ const calibrating = new Map<number, readonly number[]>([
   [5, []],
 ]);
 const secondsPerRun = 1.5;
-/** V8 needs that long to compile what matters, and all nodes do it on the same cores. Before, a cluster does a third of what it can. */
+/**
+ * The warm-up time per node: V8 needs this long to compile the hot code, and all nodes share the cores. A cold cluster
+ * reaches only a third of its throughput.
+ */
 const warmUpSecondsPerNode = 25;
-/** With more, the machine was not free for the test. */
+/** If other programs use a larger share of the machine, it was too busy for the test. */
 const othersShareMax = 0.05;
 
-/** By number of callers, one for each round. */
+/** The measurements by number of callers, one for each round. */
 type Windows = Map<number, Window[]>;
 
 export async function benchmarkScale(options: BenchOptions): Promise<void> {
@@ -50,7 +55,10 @@ export async function benchmarkScale(options: BenchOptions): Promise<void> {
   for (const callers of predicted) report(callers, measured, calibration);
 }
 
-/** By number of nodes. The clusters take turns, so that all have the same conditions; the others are suspended meanwhile. */
+/**
+ * Returns the measurements by number of nodes. The clusters take turns, so that all have the same conditions; the
+ * others are suspended meanwhile.
+ */
 async function measureClusters({ pairs, scale }: BenchOptions): Promise<ReadonlyMap<number, Windows>> {
   const clusters = new Map<number, QuipuCluster>();
   const measured = new Map<number, Windows>([...calibrating.keys()].map((nodes) => [nodes, new Map()]));

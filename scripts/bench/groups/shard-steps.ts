@@ -1,6 +1,6 @@
 /**
- * Groups `shard-steps` and `large-split`: the time without a successful write of a counter while its shard is split, or moves to other nodes. At the end, the counter
- * must equal the acknowledged increments.
+ * Groups `shard-steps` and `large-split`: the time without a successful write of a counter while its shard is split, or
+ * moves to other nodes. At the end, the counter must equal the acknowledged increments.
  */
 import { setTimeout as pause } from "node:timers/promises";
 import { keySlot } from "@quipu/routing";
@@ -11,17 +11,20 @@ import { type BenchOptions, print } from "../report.ts";
 import { fill } from "./growth.ts";
 
 const repetitions = 10;
-/** Other counters, in all shards: they have to be divided, or copied. */
+/** The number of other counters, spread over all shards. They give splits and moves data to copy. */
 const counters = 100_000;
-/** Before and after each step, so that the silence belongs to it. */
+/** The pause before and after each step, so that a gap can be attributed to the step. */
 const quietMs = 500;
-/** In the second of two shards. */
+/** The measured counter. It is in the second of two shards. */
 const key = "{a}steps";
 
-/** In the shard of `--only large-split`. */
+/** The number of counters in the shard of `--only large-split`. */
 const manyCounters = 2_000_000;
 
-/** A single server, so that the two cores are enough for what a node does. One counter stays, and one leaves. */
+/**
+ * Measures a large split with one counter that stays and one that leaves. It uses a single server, so that two cores
+ * are enough.
+ */
 export async function benchmarkLargeSplit({ pairs, scale }: BenchOptions): Promise<void> {
   const count = Math.round(manyCounters * scale);
   print(`\n### Time without a successful write, ms: half of ${count} counters leave their shard\n`);
@@ -38,7 +41,7 @@ export async function benchmarkLargeSplit({ pairs, scale }: BenchOptions): Promi
       const silences = async (step: () => Promise<unknown>): Promise<number[]> => {
         for (const load of loads) load.mark();
         await step();
-        // The checkpoints of both halves belong to it.
+        // Keep measuring, because the checkpoints of both halves are part of the split.
         await pause(20 * quietMs);
         return loads.map((load) => Math.round(load.longestGapMs));
       };

@@ -1,6 +1,6 @@
 /**
- * Group `standby-lag`: how long after its acknowledgement a change can be read in a cluster that follows. The first cluster gets half of the most that
- * it can do without a follower.
+ * Group `standby-lag`: the time from the acknowledgement of a change until it can be read on a standby. The primary
+ * cluster runs at half of its peak throughput without a standby.
  */
 import { once } from "node:events";
 import { connect } from "node:net";
@@ -16,15 +16,15 @@ import { type BenchOptions, print, thousands, withRange } from "../report.ts";
 const keys = 100_000;
 const peakRequests = 1_500_000;
 const secondsPerRun = 10;
-/** The load comes in such steps, whether the server has answered or not. */
+/** The load is sent at this interval, whether the server has answered or not. */
 const stepMs = 2;
-/** Between two changes of the counter that is watched, and between two reads of it in the other cluster. */
+/** The interval between two changes of the watched counter, and between two reads of it on the standby. */
 const probeMs = 10;
 const readMs = 2;
 const probeKey = "probe";
 
 interface Lag {
-  /** That the first cluster has answered. */
+  /** The requests per second that the primary cluster has answered. */
   readonly perSecond: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
@@ -94,7 +94,7 @@ async function sendEvenly(port: number, perSecond: number, endMs: number): Promi
   return answered;
 }
 
-/** Counts up a counter in the first cluster. Resolves to the time that each value needed to the other one. */
+/** Increments a counter in the primary cluster. Resolves to the time that each value took to reach the standby. */
 async function probe(port: number, replica: ChildServer, endMs: number): Promise<readonly number[]> {
   const [writer, reader] = await Promise.all([RawConnection.open(port), RawConnection.open(replica.respPort)]);
   await reader.ask("Q.READMODE", "stale");

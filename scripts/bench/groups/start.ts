@@ -1,4 +1,6 @@
-/** Group `start`: the sizes of the two npm packages, and how long the packed server takes to answer its first command. */
+/**
+ * Group `start`: the sizes of the two npm packages, and how long the packed server takes to answer its first command.
+ */
 import path from "node:path";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -11,7 +13,10 @@ import { fill, sixteenByteKey } from "../sizes.ts";
 
 const root = path.resolve(import.meta.dirname, "../../..");
 const release = path.join(root, "release");
-/** A busy machine lets a refused connection come back at once; this leaves it some time for the server. */
+/**
+ * The pause between connection attempts. A refused connection fails immediately, so this leaves the server some
+ * processor time.
+ */
 const retryMs = 2;
 const startMsMax = 60_000;
 const counters = 100_000;
@@ -42,7 +47,7 @@ export async function benchmarkStart({ pairs }: BenchOptions): Promise<void> {
   }
 }
 
-/** Milliseconds until the first reply. Calls `use` then, and stops the server. */
+/** Starts the server, calls `use` after its first reply, and stops it. Returns the milliseconds until that reply. */
 async function start(data: string, use?: (port: number) => Promise<void>): Promise<number> {
   const [resp = 0, http = 0, cluster = 0] = await freePorts(3);
   const ports = ["--resp-port", `${resp}`, "--http-port", `${http}`, "--cluster-port", `${cluster}`];

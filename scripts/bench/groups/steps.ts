@@ -22,7 +22,7 @@ const values: readonly string[] = [
 const many = "local function many() return ('x'):rep(7999):byte(1, -1) end";
 const locals = Array.from({ length: 190 }, (_, index) => `v${index}`).join(",");
 
-/** Parts of the language, as what comes before a loop and what is in it. */
+/** Features of the language, each as the code before a loop and the body of the loop. */
 const loops: readonly (readonly [before: string, body: string])[] = [
   ...["x + y", "x ^ y", "x ^ 63", "x .. y", "x % y", "'1e300' + x", "{}", "{k = x}", "function() return x end"].map(
     (value) => ["local x, y = 1.1, 1e15", `local z = ${value}`] as const,
@@ -84,7 +84,7 @@ class Bench {
     return this;
   }
 
-  /** The shorter of two runs: the processor time of a process includes its compiler and its collector. */
+  /** Returns the shorter time of two runs, because processor time includes the compiler and the garbage collector. */
   time(commandOf: (run: number) => Command): number {
     return Math.min(this.apply([commandOf(0)]), this.apply([commandOf(1)]));
   }
@@ -101,7 +101,7 @@ function multi(operation: Operation): Command {
   return { type: "transaction", watches: [], conditions: [], atomicity: "each", operations };
 }
 
-/** Calls of each library function with drawn arguments. Returns the slowest of each. */
+/** Calls each library function with random arguments. Returns the slowest call of each. */
 function searchCalls(tries: number): readonly string[] {
   const bench = new Bench(30_000);
   const draw = (): string => values[Math.floor(Math.random() * values.length)] as string;

@@ -1,6 +1,6 @@
 /**
- * Group `transaction-costs`: the cost of the commit protocols beside a transaction on one shard, and of a counter to which every
- * transaction adds. Latency with one caller, throughput and CPU time with 64.
+ * Group `transaction-costs`: the cost of the commit protocols beside a transaction on one shard, and of a counter to
+ * which every transaction adds. Latency with one caller, throughput and CPU time with 64.
  */
 import { spread } from "../pairs.ts";
 import { startCluster } from "../peers/quipu-cluster.ts";

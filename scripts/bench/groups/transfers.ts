@@ -1,6 +1,6 @@
 /**
- * Group `transfers`: 64 callers move money between two of 1,000 accounts. Twelve shards beside etcd's transactions and PostgreSQL with a
- * synchronous replica; a single process beside redis' MULTI.
+ * Group `transfers`: 64 callers move money between two of 1,000 accounts. Twelve shards beside etcd's transactions and
+ * PostgreSQL with a synchronous replica; a single process beside redis' MULTI.
  */
 import { interleaved } from "../pairs.ts";
 import { startCluster } from "../peers/quipu-cluster.ts";
@@ -10,7 +10,7 @@ import { runTransfers, type TransferLoad } from "../transfers/run-transfers.ts";
 
 const secondsPerRun = 4;
 const shards = 12;
-/** Duration of a run. */
+/** The scale of the warm-up run, which sets its duration. */
 const warmUpScale = 8;
 
 async function perSecond(load: TransferLoad, { scale }: Pick<BenchOptions, "scale">): Promise<number> {
@@ -21,7 +21,8 @@ export async function benchmarkTransfers(options: BenchOptions): Promise<void> {
   const cluster = await startCluster(options.nodes, undefined, shards);
   const ours: TransferLoad = { client: "sdk", peer: cluster };
   try {
-    // The others are compiled; a transfer over shards runs much code on three nodes, which Node.js has to compile first.
+    // Only Quipu needs this warm-up: a cross-shard transfer runs much code on three nodes, which Node.js has to compile
+    // first.
     await perSecond(ours, { scale: warmUpScale });
     heading(`Transfers between two of 1,000 accounts on ${cluster.name}, ${shards} shards, 64 callers`, "the other");
     const peers = [

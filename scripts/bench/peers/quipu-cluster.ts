@@ -9,7 +9,7 @@ import type { Peer } from "./services.ts";
 const wholeTimeoutMs = 60_000;
 const lookPauseMs = 50;
 
-/** Where a cluster stores its log. */
+/** The engine that stores a cluster's log. */
 export interface Engine {
   readonly name: "raft" | "multi-paxos" | "etcd" | "zookeeper" | "postgresql";
   /** Client ports of the service. */
@@ -29,7 +29,7 @@ function serviceEndpointsOf(engine: Engine["name"], ports: readonly number[]): s
   return engine === "postgresql" ? `postgres://postgres@127.0.0.1:${ports[0]}/postgres` : endpointsOf(ports);
 }
 
-/** `nodes` of 1: a server without peers. `settings`: further arguments of each node. */
+/** Starts a cluster, or a server without peers if `nodes` is 1. `settings` are further arguments for each node. */
 export async function startCluster(
   nodes = 3,
   engine?: Engine,
@@ -54,7 +54,7 @@ export async function startCluster(
   const name = nodes === 1 ? `quipu, a single process${on}` : `quipu, ${nodes} nodes${on}`;
   const cluster = new QuipuCluster(name, directory, servers);
   try {
-    // Together: a cluster is bootstrapped when all its listed nodes run.
+    // Start them together: a cluster is bootstrapped only when all its listed nodes run.
     await Promise.all([...servers.values()].map((server) => server.restart()));
     await cluster.untilWhole();
   } catch (error) {
@@ -131,7 +131,9 @@ export class QuipuCluster implements Peer {
     return this.names.filter((name) => name !== leader);
   }
 
-  /** Until all nodes run, name the same leader, and answer a linearizable read, for which they need the whole log. */
+  /**
+   * Waits until all nodes run, name the same leader, and answer a linearizable read, for which they need the whole log.
+   */
   async untilWhole(): Promise<void> {
     const deadlineMs = performance.now() + wholeTimeoutMs;
     while (!(await this.#isWhole())) {
@@ -145,7 +147,7 @@ export class QuipuCluster implements Peer {
     await this.#request({ type: "transferLeadership", to }, through);
   }
 
-  /** Moves the log there. */
+  /** Switches the log to this engine. */
   async switchEngine({ name, ports }: Engine): Promise<void> {
     const endpoints = ports?.map((port) => `127.0.0.1:${port}`);
     const deadlineMs = performance.now() + wholeTimeoutMs;
@@ -161,7 +163,7 @@ export class QuipuCluster implements Peer {
     }
   }
 
-  /** Resolves when only these nodes have replicas of it. */
+  /** Moves a shard. Resolves when only the nodes `to` have replicas of it. */
   async moveShard(shard: number, to: readonly string[]): Promise<void> {
     const deadlineMs = performance.now() + wholeTimeoutMs;
     for (;;) {
@@ -176,13 +178,16 @@ export class QuipuCluster implements Peer {
     }
   }
 
-  /** The slots leave the shard; resolves to the number of the new one. */
+  /** Splits the slots off the shard. Resolves to the number of the new shard. */
   async splitShard(shard: number, slots: { readonly first: number; readonly last: number }): Promise<number> {
     const { text } = await this.#request({ type: "splitShard", shard, slots: [slots] }, this.names[0] ?? "");
     return Number(/shard (\d+) is new/u.exec(text)?.[1]);
   }
 
-  /** Resolves when the planner has left each shard but the first on so many nodes. It moves and splits nothing from then on. */
+  /**
+   * Waits until the planner has placed each shard but the first on `replicas` nodes. The planner then moves and splits
+   * nothing more.
+   */
   async settle(replicas: number): Promise<void> {
     const deadlineMs = performance.now() + wholeTimeoutMs;
     while (!(await this.#hasSettled(replicas))) {
@@ -197,7 +202,9 @@ export class QuipuCluster implements Peer {
     this.#directory.remove();
   }
 
-  /** The same request as the command line's, but without a process that would take a core from the cluster. */
+  /**
+   * Sends the request that the command line would, without starting a process that would take a core from the cluster.
+   */
   async #request(body: Readonly<Record<string, unknown>>, through: string): Promise<{ readonly text: string }> {
     const response = await fetch(`${this.#server(through).httpUrl}/v1/cluster/requests`, {
       method: "POST",
@@ -205,7 +212,7 @@ export class QuipuCluster implements Peer {
       body: JSON.stringify(body),
     });
     if (response.status === 503) {
-      // The step before is not over on all nodes.
+      // The previous step has not finished on all nodes yet.
       await pause(lookPauseMs);
       return await this.#request(body, through);
     }

@@ -1,12 +1,12 @@
 /** The services that benchmarks compare with, as their users would run them. */
 import * as processes from "@quipu/processes";
 
-/** Servers that answer as one. */
+/** The servers of one service under test. */
 export interface Peer {
   readonly name: string;
-  /** Where clients connect; each of them will do. */
+  /** The client ports. A client may use any of them. */
   readonly ports: readonly number[];
-  /** Of all servers that run now. */
+  /** Returns the process ids of all running servers. */
   pids(): readonly number[];
   /** Ends every process and removes their data. */
   stop(): Promise<void>;
@@ -16,7 +16,7 @@ export function startEtcd(): Promise<Peer> {
   return processes.startEtcd({ members: 3 });
 }
 
-/** With enough memory that garbage collections do not matter with 100,000 nodes. */
+/** Starts ZooKeeper with enough memory that garbage collections do not matter with 100,000 nodes. */
 export function startZooKeeper(): Promise<Peer> {
   return processes.startZooKeeper({ members: 3, java: ["-Xms512m", "-Xmx512m"], tickMs: 2000 });
 }

@@ -1,10 +1,13 @@
-/** Finds the costs of the model of docs/scale.md in what real nodes have done: their processor time, beside the commands, records and syncs that they counted. */
+/**
+ * Calibrates the costs of the model of docs/scale.md from measurements of real nodes: their processor time, and their
+ * counts of commands, records and syncs.
+ */
 import { type ScaleCosts, scaleCosts } from "@quipu/simulator";
 import { spread } from "../pairs.ts";
 import { leastSquares } from "./least-squares.ts";
 import type { Window } from "./window.ts";
 
-/** Of a cluster of one size. */
+/** The measurements of a cluster of one size. */
 export interface Samples {
   readonly idle: readonly Window[];
   readonly loaded: readonly Window[];
@@ -12,11 +15,11 @@ export interface Samples {
 
 export interface Calibration {
   readonly costs: ScaleCosts;
-  /** Of the cores that so many nodes can use, what they have left for commands. */
+  /** Returns the share of the usable cores that a cluster of `nodes` has left for commands. */
   freeShareOf(nodes: number): number;
 }
 
-/** Of the clusters that were measured. */
+/** The cores and shards of the measured clusters. */
 export interface Setting {
   readonly cores: number;
   readonly shards: number;
@@ -24,12 +27,15 @@ export interface Setting {
 
 const replicas = 3;
 
-/** Of the average shard. Every node has the first one. */
+/** Returns the average number of replicas of a shard. Every node has the first shard. */
 export function replicasPerShard(nodes: number, shards: number): number {
   return (nodes + (shards - 1) * Math.min(nodes, replicas)) / shards;
 }
 
-/** A single node gives the costs of commands and syncs, a cluster of three those of records, and a cluster of four that of forwarding. */
+/**
+ * A single node gives the costs of commands and syncs, a cluster of three those of records, and a cluster of four that
+ * of forwarding.
+ */
 export function calibrate(samplesOf: (nodes: number) => Samples, { cores, shards }: Setting): Calibration {
   const [alone, three, four] = [samplesOf(1), samplesOf(3), samplesOf(4)];
   const [aloneIdle, threeIdle] = [idleCores(alone), idleCores(three)];
@@ -39,7 +45,8 @@ export function calibrate(samplesOf: (nodes: number) => Samples, { cores, shards
       sum: 1e6 * (nodeCpuSeconds - aloneIdle),
     })),
   );
-  // Packets come with records, so their costs cannot be told apart. Like a command, a packet is one read and one write.
+  // Packets come with records, so their costs cannot be measured separately. Assume that a packet costs as much as a
+  // command: one read and one write.
   const packetUs = commandUs;
   const ofRecordsUs = ({ commands, syncs, writes, nodeCpuSeconds }: Window, nodes: number): number => {
     const knownUs = commands * commandUs + syncs * syncUs + (writes - commands - syncs) * packetUs;
@@ -58,7 +65,8 @@ export function calibrate(samplesOf: (nodes: number) => Samples, { cores, shards
       (copies - 1 + forwarded) * each.commands * copyUs + (each.recordsApplied / replicas) * clusterRecordUs;
     return Math.max(0, ofRecordsUs(each, 4) - knownUs) / ((forwarded * each.recordsApplied) / copies);
   });
-  // Only the sum for a record is measured. A follower costs its leader half of what its replica costs.
+  // Only the total cost of a record is measured. Assume that a follower costs its leader half as much as its replica
+  // costs.
   const recordUs = aloneRecordUs / 2;
   const replicaUs = (clusterRecordUs - recordUs) / (replicas + (replicas - 1) / 2);
   const ofRecords = { recordUs, aloneUs: recordUs, replicaUs, followerUs: replicaUs / 2, hostUs };

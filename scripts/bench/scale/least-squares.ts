@@ -2,14 +2,14 @@
 
 export interface Equation {
   readonly factors: readonly number[];
-  /** Above 0. */
+  /** The right-hand side of the equation; above 0. */
   readonly sum: number;
 }
 
-/** Far more than the unknowns need to settle. */
+/** The number of iterations: far more than the unknowns need to converge. */
 const sweeps = 20_000;
 
-/** The unknowns, none below 0, with which the equations are off by the smallest squares. Errors count relative to their sums. */
+/** Returns the non-negative unknowns that minimize the squared errors. Each error is relative to its equation's sum. */
 export function leastSquares(equations: readonly Equation[]): readonly number[] {
   const columns = (equations[0]?.factors ?? []).map((_, at) =>
     equations.map(({ factors, sum }) => (factors[at] ?? 0) / sum),

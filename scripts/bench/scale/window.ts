@@ -1,6 +1,7 @@
 /**
- * What the processes of a cluster do while redis-benchmark adds to counters through its nodes: commands, records and syncs from /metrics,
- * packets and processor time from /proc. The processor time does not depend on how busy the machine is otherwise; the throughput does.
+ * Measures the processes of a cluster while redis-benchmark adds to counters through its nodes: commands, records and
+ * syncs from /metrics, packets and processor time from /proc. Other load on the machine affects the throughput, but not
+ * the processor time.
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -8,13 +9,13 @@ import { readdir, readFile } from "node:fs/promises";
 import { setTimeout as pause } from "node:timers/promises";
 import type { QuipuCluster } from "../peers/quipu-cluster.ts";
 
-/** What is counted, of all nodes together. */
+/** The counts of all nodes together. */
 interface Counts {
   readonly commands: number;
-  /** Once for each replica. */
+  /** The applied records, counted once for each replica. */
   readonly recordsApplied: number;
   readonly syncs: number;
-  /** By the clock. */
+  /** The elapsed time spent in syncs. */
   readonly syncSeconds: number;
   /** System calls that write: replies, packets for other nodes, frames of the log. */
   readonly writes: number;
@@ -22,20 +23,20 @@ interface Counts {
   readonly clientCpuSeconds: number;
 }
 
-/** Per second. */
+/** The counts of one measurement, per second. */
 export interface Window extends Counts {
   /** Processor time that other programs used, as a share of the machine. */
   readonly othersShare: number;
 }
 
 export interface ScaleLoad {
-  /** In all; as many for each node. 0: the cluster is idle. */
+  /** The total number of callers, divided equally among the nodes. 0 means an idle cluster. */
   readonly callers: number;
   readonly keys: number;
 }
 
 const warmUpMs = 400;
-/** More than any run makes: the load generators are ended. */
+/** More requests than any run makes. The load generators are stopped before they finish. */
 const endlessRequests = 1e9;
 
 export async function measureWindow(cluster: QuipuCluster, load: ScaleLoad, seconds: number): Promise<Window> {
@@ -106,12 +107,15 @@ function difference(before: Look, after: Look): Window {
   };
 }
 
-/** Of its main thread (proc(5), `syscw`). */
+/** Returns the number of write calls of the process's main thread (proc(5), `syscw`). */
 async function writeCalls(pid: number): Promise<number> {
   return Number(/^syscw: (\d+)$/m.exec(await readFile(`/proc/${pid}/task/${pid}/io`, "latin1"))?.[1]);
 }
 
-/** Of all threads, in nanoseconds where /proc/PID/stat has hundredths of a second. */
+/**
+ * Returns the CPU time of all threads. Its source has nanoseconds, whereas /proc/PID/stat has only hundredths of a
+ * second.
+ */
 async function cpuSeconds(pid: number): Promise<number> {
   const threads = await readdir(`/proc/${pid}/task`);
   const each = threads.map(async (thread) => {
@@ -132,7 +136,7 @@ async function machineTime(): Promise<Look["machine"]> {
     .slice(1, 9)
     .map((text) => Number(text) / clockTicksPerSecond);
   const all = sum(ticks);
-  // Interrupts are those of the network between the nodes and their clients; no process is charged for them.
+  // Interrupts come from the network traffic of the nodes and their clients, but no process is charged for them.
   const [, , , idle = 0, waiting = 0, interrupts = 0, softInterrupts = 0] = ticks;
   return { all, busy: all - idle - waiting - interrupts - softInterrupts };
 }

@@ -1,4 +1,7 @@
-/** etcd: reads both accounts, and writes them in one transaction if both are unchanged. Callers of one account wait for each other in this process. */
+/**
+ * etcd: reads both accounts, and writes them in one transaction if both are unchanged. Callers of one account wait for
+ * each other in this process.
+ */
 import { Etcd3 } from "etcd3";
 import { KeyLocks } from "../clients/key-locks.ts";
 import type { TransferClient } from "./transfer-client.ts";

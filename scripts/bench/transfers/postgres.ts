@@ -1,4 +1,7 @@
-/** PostgreSQL: one function call for each transfer, which updates both rows in the order of their names, over a pool of connections. */
+/**
+ * PostgreSQL: one function call for each transfer, which updates both rows in the order of their names, over a pool of
+ * connections.
+ */
 import { Pool } from "pg";
 import type { TransferClient } from "./transfer-client.ts";
 

@@ -1,12 +1,12 @@
-/** Computes with the ranges of a log that the archive has. */
+/** Arithmetic on the ranges of a log that are in the archive. */
 
-/** The records above `after`, up to `end`. */
+/** A range of a log: the records above position `after`, up to and including `end`. */
 export interface ArchivedPiece {
   readonly after: number;
   readonly end: number;
 }
 
-/** The same positions, in ascending ranges that neither touch nor overlap. */
+/** Returns the same positions as ascending ranges that neither touch nor overlap. */
 export function mergeRanges(ranges: readonly ArchivedPiece[]): readonly ArchivedPiece[] {
   const merged: ArchivedPiece[] = [];
   for (const { after, end } of ranges.toSorted((left, right) => left.after - right.after)) {
@@ -17,7 +17,10 @@ export function mergeRanges(ranges: readonly ArchivedPiece[]): readonly Archived
   return merged;
 }
 
-/** The first range above `position` that merged ranges lack. Behind the last of them, its end is Infinity. */
+/**
+ * Returns the first range above `position` that the merged `ranges` do not cover. After the last range, its end is
+ * Infinity.
+ */
 export function firstMissing(ranges: readonly ArchivedPiece[], position: number): ArchivedPiece {
   const after = ranges.find((range) => range.after <= position && position <= range.end)?.end ?? position;
   return { after, end: ranges.find((range) => range.after > after)?.after ?? Infinity };

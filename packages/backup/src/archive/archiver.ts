@@ -1,8 +1,9 @@
 /**
  * Archives the logs of a node's shards, a few seconds after they are written (decisions 0045, 0071).
  *
- * The leader of a shard stores its new records. But a leader may have begun with a snapshot, and then it lacks the records before. So every replica
- * keeps its log until it has read in the archive that the records are there, and stores what stays missing. Pieces may overlap.
+ * The leader of a shard stores its new records. But a leader that started from a snapshot lacks the earlier records. So
+ * every replica keeps its log until it sees the records in the archive, and stores those that stay missing. Pieces may
+ * overlap.
  */
 import { isLogBeginning, type NodeShards } from "@quipu/cluster";
 import { type Clock, lsn, QuipuError } from "@quipu/core";
@@ -14,7 +15,8 @@ import { type ArchivedPiece, firstMissing, mergeRanges } from "./archived-ranges
 import { type LogPiece, readSome } from "./log-reader.ts";
 
 /**
- * The archive has all records of the shard that were written before `untilMs`, by the clock of the node. The last one is at `position`.
+ * A node's report of how far a shard is archived: the archive has all records that were written before `untilMs`, by
+ * the node's clock. The last one is at `position`.
  */
 export interface ArchiveReach {
   readonly shard: number;
@@ -22,13 +24,16 @@ export interface ArchiveReach {
   readonly untilMs: number;
   /** True if the log time of the shard has passed `untilMs`. Then it does not matter if clocks differ. */
   readonly isPassed?: boolean | undefined;
-  /** What no replica needs to keep any more, as far as the node knows: it is archived, or has been reported as a gap. */
+  /**
+   * The ranges that no replica needs to keep any more, as far as the node knows: they are archived, or were reported as
+   * a gap.
+   */
   readonly ranges?: readonly ArchivedPiece[] | undefined;
   /** The last record that the node has stored. The sink adds it. */
   readonly last?: RecordTag | undefined;
 }
 
-/** Tells a record from any other one that a copy of the same log may have at its position. */
+/** Distinguishes a record from any other record that a copy of the same log may have at the same position. */
 export interface RecordTag {
   readonly position: number;
   readonly tag: string;
@@ -39,17 +44,19 @@ function tagOf(position: number, record: Uint8Array): RecordTag {
   return { position, tag: [id?.node, id?.incarnation, id?.number, id?.stampMs].join() };
 }
 
-/** Rejects if the place cannot be reached; it is tried again. */
+/** The write side of an archive. Its methods reject if the archive cannot be reached; the caller retries. */
 export interface ArchiveSink {
-  /** `last`: of the last record in the chunks, for {@link ArchiveReach.last}. */
+  /**
+   * Stores a range of a shard's log. `last` is the tag of the last record in the chunks, for {@link ArchiveReach.last}.
+   */
   write(shard: number, piece: ArchivedPiece, chunks: readonly Uint8Array[], last?: RecordTag): Promise<void>;
-  /** What the node has said of other shards before stays true. */
+  /** Stores the node's reports for these shards. Its earlier reports for other shards stay valid. */
   reaches(reaches: readonly ArchiveReach[]): Promise<void>;
 }
 
 /** The archive to which all nodes of a cluster write. */
 export interface SharedArchive extends ArchiveSink {
-  /** What each node has said last of each shard. */
+  /** Returns the latest report of each node for each shard. */
   readReaches(): Promise<readonly ArchiveReach[]>;
 }
 
@@ -62,91 +69,118 @@ export interface LogArchiverOptions {
   readonly sink: SharedArchive;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly times?: ArchiveTimes;
-  /** Gets every error, also unexpected ones: an archive that fails must not end a server that counts. */
+  /** Receives every error, also unexpected ones: a failing archive must not stop a server that is serving clients. */
   readonly onFailure: (error: unknown) => void;
-  /** No replica has records that the archive lacks: only a new backup goes beyond this. */
+  /**
+   * Called if records are missing from the archive and no replica has them. Restoring a later moment needs a new
+   * backup.
+   */
   readonly onGap: (shard: number) => void;
-  /** The archive begins in the middle of a log: only a backup from now on leads to what it has. */
+  /**
+   * Called if the archive begins in the middle of a log. Its records are usable only with a backup made from this
+   * moment on.
+   */
   readonly onLateBeginning?: (shard: number) => void;
   /** Tests only. */
   readonly failpoint?: ArchiveFailpoint | undefined;
 }
 
 export interface ArchiveTimes {
-  /** Between two rounds: what can be lost with the whole cluster, and how often a store is asked. */
+  /**
+   * The pause between two rounds. It sets how much is lost if the whole cluster is lost, and how often the store gets
+   * requests.
+   */
   readonly intervalMs: number;
-  /** How long a leader waits for other replicas to store records that it lacks. They need two looks. */
+  /**
+   * The time for which a leader waits for other replicas to store records that it lacks. They must check the archive
+   * twice in it.
+   */
   readonly gapMs: number;
-  /** How long a move waits for the archive. After that, a cluster that can repair itself matters more. */
+  /**
+   * The longest time that a move waits for the archive. After that, it matters more that the cluster can repair itself.
+   */
   readonly handOverMs: number;
 }
 
 const defaultTimes: ArchiveTimes = { intervalMs: 5_000, gapMs: 120_000, handOverMs: 300_000 };
-/** Followers look at the archive in one of so many rounds: it takes a request for each node. */
+/** Followers check the archive only once in this many rounds, because a check costs one request for each node. */
 const roundsPerLook = 6;
-/** The last changes are archived in milliseconds, unless the place does not answer. Supervisors kill a server that stops for too long. */
+/**
+ * The timeout of the final archiving at shutdown. It normally takes milliseconds, and supervisors kill a server that
+ * stops too slowly.
+ */
 const closeMsMax = 5_000;
-/** A leader that has its quorum needs one round trip. */
+/** The timeout for a quorum to confirm a leader. A leader that has its quorum needs one round trip. */
 const confirmMsMax = 1_000;
-/** A log that is closed, or does not know yet what is committed, delivers nothing. */
+/** The timeout for reading the log. A log that is closed, or does not know yet what is committed, delivers nothing. */
 const readMsMax = 5_000;
-/** A move asks twice a second whether a replica may go. After a longer pause, it is another move. */
+/**
+ * A move asks twice a second whether a replica may be removed. A call after a longer pause than this belongs to another
+ * move.
+ */
 const askedAgainMsMax = 2_000;
 /**
- * After a restart, the time of a log goes on from its last record (decision 0025), and a restore cannot go beyond the time of any shard. So an idle
- * log gets an empty record this often.
+ * An idle log gets an empty record this often. After a restart, log time continues from the last record (decision
+ * 0025), and a restore cannot go beyond the log time of any shard.
  */
 const idleMsMax = 20_000;
-/** Records in memory at a time. */
+/** The maximum size of the records that are in memory at a time. */
 const pieceBytesMax = 8 * 1024 * 1024;
 
-/** How far this node is with one shard. It stays if the replica goes, because it may come back. */
+/** This node's progress in archiving one shard. It outlives the replica, because the replica may come back. */
 interface Progress {
-  /** As in {@link ArchiveReach}; merged. */
+  /** The merged ranges that need not be kept: see {@link ArchiveReach.ranges}. */
   ranges: readonly ArchivedPiece[];
   /** The log is kept above this position. */
   kept: { readonly position: number; readonly release: () => void };
-  /** Of the records up to here, the archive has all that this replica has. */
+  /** Up to this position, the archive has every record that this replica has. */
   offeredUpTo: number;
-  /** What the replica had applied at its last look as a follower. */
+  /** The position that the replica had applied when it last checked the archive. */
   appliedAtLook: number;
-  /** This node led the shard in its last round. */
+  /** True if this node led the shard in its last round. */
   hasLed: boolean;
-  /** The log is the one that the archive has, and not an older copy that has gone on in another way. */
+  /** True once the log is known to match the archive, and not to be an older copy that has diverged. */
   isSameLog?: boolean;
   /** Everything that was acknowledged before this time is applied here. */
   confirmedMs?: number;
-  /** Records up to `upTo` are missing, and the leader waits for other replicas to store them. */
+  /** Set while records up to `upTo` are missing and the leader waits for other replicas to store them. */
   awaited?: { readonly upTo: number; sinceMs: number } | undefined;
-  /** The replica is to go as soon as its log is archived up to `upTo`. Undefined there: its state is not loaded yet. */
+  /**
+   * Set while the replica waits to be removed, until its log is archived up to `upTo`. `upTo` is undefined until its
+   * state is loaded.
+   */
   leaving?: { upTo: number | undefined; readonly sinceMs: number; askedMs: number } | undefined;
 }
 
 interface Round {
-  /** `look`: followers look at the archive too. `last`: they store all that is missing there. */
+  /** In a `look` round, followers also check the archive. In the `last` round, they store everything that it lacks. */
   readonly kind: "plain" | "look" | "last";
-  /** What all nodes have said; read once, if it is needed. */
+  /** The reports of all nodes. They are read at most once in a round, when needed. */
   said?: readonly ArchiveReach[];
   /** By shard: the new {@link Progress.offeredUpTo}, once the round is stored. */
   readonly offered: Map<number, number>;
-  /** The archive will have everything that was acknowledged before the round, of the shards that this node leads. */
+  /**
+   * True if, for the shards that this node leads, the archive will have everything that was acknowledged before the
+   * round.
+   */
   isComplete: boolean;
 }
 
+/** Copies the logs of a node's shards to the archive, and keeps them from being trimmed until they are there. */
 export class LogArchiver {
   readonly #options: LogArchiverOptions;
   readonly #times: ArchiveTimes;
   readonly #progress = new Map<number, Progress>();
-  /** By shard: what the other nodes cannot read yet. */
+  /** The reports that are not yet stored in the archive, by shard. */
   readonly #unsaid = new Map<number, ArchiveReach>();
   #cancelTimer: (() => void) | undefined;
   #running: Promise<void> = Promise.resolve();
   #ticks = 0;
   #isClosed = false;
   #isGivenUp = false;
-  /** Everything that was acknowledged here before is archived. */
+  /** Everything that this node acknowledged before this time is archived. */
   #archivedMs: number;
-  /** Since then, every round has failed. */
+  /** The time since which every round has failed. Undefined if the last round succeeded. */
   #failingSinceMs: number | undefined;
   gaps = 0;
 
@@ -159,18 +193,21 @@ export class LogArchiver {
     this.#tickLater();
   }
 
-  /** How much would be lost with the cluster now. */
+  /** The age of the oldest change that may not be archived yet, and would be lost with the cluster. */
   get lagMs(): number {
     return this.#options.clock.monotonicMs() - this.#archivedMs;
   }
 
-  /** Whether a sealed segment that ends at `upTo` may be deleted on all nodes. */
+  /** True if a sealed segment that ends at `upTo` may be deleted on all nodes. */
   mayDrop(shard: number, upTo: number): boolean {
     if (this.#options.failpoint === "segment-dropped-before-archived") return true;
     return upTo <= this.#progressOf(shard).kept.position || this.#isOverdue(this.#failingSinceMs);
   }
 
-  /** Whether the replica may go, because the archive has what it had applied at the first call. If not, that is stored now: ask again. */
+  /**
+   * True if the replica may be removed, because the archive has what it had applied at the first call. Otherwise this
+   * starts archiving, and the caller asks again later.
+   */
   mayLeave(shard: number): boolean {
     const { clock, shards, failpoint } = this.#options;
     if (failpoint === "only-leaders-archive" || shards.find(shard) === undefined) return true;
@@ -191,24 +228,27 @@ export class LogArchiver {
     return sinceMs !== undefined && this.#options.clock.monotonicMs() - sinceMs >= this.#times.handOverMs;
   }
 
-  /** Archives what was written until now. Resolves also if the place cannot be reached. */
+  /** Archives everything written so far. Resolves even if the archive cannot be reached. */
   archiveNow(): Promise<void> {
     return this.#enqueue("plain");
   }
 
-  /** Archives what was written last. If the place cannot be reached, the log stays, and the next start does it. */
+  /**
+   * Archives the last records and stops. If the archive cannot be reached, the log is kept and archived after the next
+   * start.
+   */
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#cancelTimer?.();
     const finish = async (): Promise<void> => {
       await this.#running;
       await this.#archive("plain");
-      // The node may never come back.
+      // This node may never come back, so it also stores what the archive lacks of the shards that it does not lead.
       if (this.#failingSinceMs === undefined) await this.#archive("last");
     };
     await this.#within(closeMsMax, finish());
     this.#isGivenUp = true;
-    // If the node goes on without an archive, its moves must not wait for ever.
+    // If the node keeps running without an archive, its moves must not wait forever.
     this.#failingSinceMs ??= this.#options.clock.monotonicMs();
   }
 
@@ -225,7 +265,7 @@ export class LogArchiver {
     });
   }
 
-  /** Resolves after `ms` at the latest. */
+  /** Waits for `action`, but no longer than `ms`. */
   async #within(ms: number, action: Promise<unknown>): Promise<void> {
     let cancel = (): void => undefined;
     await Promise.race([action, new Promise<void>((resolve) => (cancel = this.#options.clock.setTimer(ms, resolve)))]);
@@ -243,21 +283,22 @@ export class LogArchiver {
       }
       await sink.reaches([...this.#unsaid.values()]);
       this.#unsaid.clear();
-      // Only now: after a restart, this node knows no more than what it has said.
+      // Release the log only after the reports are stored: after a restart, they are all that this node knows.
       for (const shard of this.#progress.keys()) this.#release(shard, round);
       if (round.isComplete) this.#archivedMs = beganMs;
       this.#failingSinceMs = undefined;
     } catch (error) {
       this.#failingSinceMs ??= beganMs;
-      // Other replicas cannot store anything either.
+      // Other replicas cannot store anything either, so the wait for them starts again.
       for (const { awaited } of this.#progress.values()) if (awaited) awaited.sinceMs = clock.monotonicMs();
       onFailure(error);
     }
   }
 
   /**
-   * A node that was paused or cut off may believe that it leads, while another one has acknowledged changes. So it says that the archive is
-   * complete up to now only if a quorum confirms that. Resolves to whether all shards have their confirmation.
+   * Asks a quorum to confirm each shard that this node leads, and resolves to true if all are confirmed. A node that
+   * was paused or cut off may believe that it leads while another node has acknowledged changes. So it must not report
+   * the archive as up to date without a confirmation.
    */
   async #confirmAll(): Promise<boolean> {
     const { shards, leads, catchUp } = this.#options;
@@ -286,11 +327,14 @@ export class LogArchiver {
     return progress;
   }
 
-  /** Undefined: the node has no replica of the shard, or has not loaded its state yet. */
+  /**
+   * Returns how far the replica has applied its log. Undefined if the node has no replica of the shard, or has not
+   * loaded its state yet.
+   */
   #appliedOf(shard: number): { readonly position: number; readonly timeMs: number } | undefined {
     const found = this.#options.shards.find(shard);
     if (found === undefined) return undefined;
-    // The fate of its last record is not known yet, so it has nothing to give.
+    // A failed replica offers nothing, because the outcome of its last record is not known yet.
     if (found.failure !== undefined) return { position: 0, timeMs: 0 };
     if (found.status.phase === "loading") return undefined;
     return { position: found.machine.appliedLsn, timeMs: found.machine.logTimeMs };
@@ -316,7 +360,7 @@ export class LogArchiver {
         round.isComplete = false;
         return;
       }
-      // A follower that is behind keeps the record with which it compares later.
+      // A follower that is behind keeps the record that it will later compare with the archive.
       const endMax = progress.isSameLog ? Infinity : applied.position;
       const ranges = said
         .flatMap((reach) => reach.ranges ?? [])
@@ -325,7 +369,7 @@ export class LogArchiver {
     }
     const missing = firstMissing(progress.ranges, 0);
     progress.appliedAtLook = applied.position;
-    // The leader stores the newest records, unless it has not done so since the last look.
+    // A follower leaves the newest records to the leader, unless the leader has not stored them since the last check.
     if (!isDue && missing.end === Infinity && missing.after >= appliedAtLook) return;
     if (!isLeader && failpoint === "only-leaders-archive") return;
     const rangesBefore = progress.ranges;
@@ -338,15 +382,16 @@ export class LogArchiver {
     progress.hasLed = isLeader;
     round.offered.set(shard, applied.position);
     const { ranges } = progress;
-    // Otherwise what was said of the shard before may be later.
+    // With nothing new to report, keep the earlier report of the shard, which may reach further.
     if (ranges === rangesBefore && !(isLeader && confirmedMs !== undefined)) return;
     const untilMs = Math.max(confirmedMs ?? 0, applied.timeMs);
     this.#unsaid.set(shard, { shard, position: applied.position, untilMs, ranges });
   }
 
   /**
-   * If the disks of all nodes were set back, or the service that stores the log, the log goes on with other records than the archive has. A restore
-   * would then mix the two. Rejects in that case, and resolves to false if this replica cannot know yet.
+   * Checks that the log has the same record at `position` as the archive. If the disks of all nodes or the external log
+   * service were rolled back, the log diverges from the archive, and a restore would mix the two. Rejects in that case,
+   * and resolves to false if this replica cannot know yet.
    */
   async #compare(shard: number, { position, tag }: RecordTag, isLeader: boolean): Promise<boolean> {
     const { logOf, catchUp, clock } = this.#options;
@@ -367,7 +412,10 @@ export class LogArchiver {
     throw setBack(shard, position);
   }
 
-  /** Stores the records up to `upTo` that the log has and the archive lacks. Resolves to false if the log does not deliver them. */
+  /**
+   * Stores the records up to `upTo` that the log has and the archive lacks. Resolves to false if the log does not
+   * deliver them.
+   */
   async #storeMissing(shard: number, upTo: number, isLeader: boolean): Promise<boolean> {
     const { shards, logOf, sink, clock } = this.#options;
     const progress = this.#progressOf(shard);
@@ -392,7 +440,10 @@ export class LogArchiver {
     return true;
   }
 
-  /** If the leader lacks records that are not archived, it waits for the other replicas. What none of them stores in time is a gap. */
+  /**
+   * Waits for other replicas to store the records that both the leader and the archive lack. Reports a gap if none does
+   * so in time.
+   */
   #awaitOthers(shard: number, round: Round): void {
     const { shards, clock, onGap, onLateBeginning } = this.#options;
     const progress = this.#progressOf(shard);
@@ -402,7 +453,7 @@ export class LogArchiver {
     if (progress.awaited === undefined && missing.after === 0) onLateBeginning?.(shard);
     progress.awaited ??= { upTo: progress.ranges.at(-1)?.after ?? 0, sinceMs: clock.monotonicMs() };
     const { upTo, sinceMs } = progress.awaited;
-    // Nothing is lost before the beginning of the archive.
+    // Records before the beginning of the archive do not count as a gap.
     const isGap = missing.after > 0 || missing.end < upTo;
     if (isGap) round.isComplete = false;
     if (!shards.isAlone && clock.monotonicMs() - sinceMs < this.#times.gapMs) return;
@@ -433,7 +484,7 @@ function setBack(shard: number, position: number): QuipuError {
   );
 }
 
-/** The records up to `end`. `last`: up to where none is missing. */
+/** Packs the records up to `end` into chunks. `last` is the position up to which no record is missing. */
 function chunksOf(
   deliveries: LogPiece["deliveries"],
   end: number,

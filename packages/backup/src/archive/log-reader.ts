@@ -1,17 +1,17 @@
-/** Reads a log in pieces: by itself it delivers as fast as it can, also to readers that are slow. */
+/** Reads a log in pieces of limited size. A plain subscription delivers as fast as it can, even to a slow reader. */
 import { type Clock, lsn, type Lsn } from "@quipu/core";
 import type { LogDelivery, VirtualLog } from "@quipu/log";
 
 export interface LogPiece {
-  /** At least one, unless something was trimmed. The last one may go beyond the end. */
+  /** At least one delivery, unless the log was trimmed. The last one may go beyond the requested end. */
   readonly deliveries: readonly Extract<LogDelivery, { readonly type: "records" }>[];
-  /** The log begins after this position. */
+  /** Set if the requested position was trimmed: the log begins after this position. */
   readonly trimmedUpTo?: Lsn;
 }
 
 /**
- * From position `from` on, which has been written, up to `end` or until it has `bytesMax`. Resolves to undefined if the log delivers nothing in
- * `msMax`: it may have been closed, because the replica has moved.
+ * Reads from position `from`, which must have been written, up to `end` or until `bytesMax` is reached. Resolves to
+ * undefined if the log delivers nothing within `msMax`: it may have been closed because the replica has moved.
  */
 export function readSome(
   log: VirtualLog,

@@ -1,96 +1,104 @@
 /** Types of a backup, and the interfaces of its source and its store (decision 0045). */
 import type { StoredMap } from "@quipu/cluster";
 
-/** A state, and the log above it up to a moment after the cut. */
+/**
+ * One shard of a backup: a state, and the log above it up to a moment after the cut ({@link BackupDescription.cutMs}).
+ */
 export interface BackupShard {
   readonly shard: number;
-  /** Of the state. */
+  /** The log position of the state. */
   readonly position: number;
-  /** Of the state, as {@link CounterMachine.stateHash} has it. */
+  /** The hash of the state, as {@link CounterMachine.stateHash} computes it. */
   readonly stateHash: string;
-  /** About so many keys it has: operators tell clusters apart by that. */
+  /** The approximate number of keys. It helps operators to tell clusters apart. */
   readonly keys?: number | undefined;
 }
 
+/** The manifest of a backup: its cluster, its cut, and its shards. */
 export interface BackupDescription {
-  /** Id of the cluster, or of the log that nodes in front of a service share. */
+  /** The id of the cluster, or of the log that external-log nodes share. */
   readonly cluster: string;
-  /** The clusters from which it was restored, the oldest first. Absent: none. */
+  /** The clusters from which this cluster was restored, oldest first. Absent if there are none. */
   readonly ancestors?: readonly string[] | undefined;
-  /** The moment that a restore goes back to, in log time. */
+  /** The cut: the moment that a restore goes back to, in log time. */
   readonly cutMs: number;
   readonly map: StoredMap;
   readonly shards: readonly BackupShard[];
 }
 
-/** Chunks with whole items: see `content.ts`. */
+/** A stream of chunks, each with whole items: see `content.ts`. */
 export type Chunks = AsyncIterable<Uint8Array>;
 
+/** A consistent snapshot of a shard's state, ready to be read for a backup. */
 export interface OpenedState extends Omit<BackupShard, "shard"> {
-  /** Log time when the state was opened: not earlier than that of the state. */
+  /** The shard's log time when the state was opened. It is never earlier than the log time of the state itself. */
   readonly logTimeMs: number;
-  /** About so many entries are in the chunks, for progress bars. Absent: the node does not say it. */
+  /** The approximate number of entries in the chunks, for progress bars. Absent if the node does not report it. */
   readonly entries?: number;
-  /** To be read to the end, or to be closed. */
+  /** The entries of the state. The caller must read them to the end or close the iterator. */
   readonly chunks: AsyncIterableIterator<Uint8Array>;
 }
 
-/** The cluster, while clients write. */
+/** A running cluster from which a backup is read while clients write. */
 export interface BackupSource {
   cluster(): Promise<Pick<BackupDescription, "cluster" | "ancestors" | "map">>;
-  /** A state that has everything acknowledged before the call. */
+  /** Opens a state of the shard that has everything acknowledged before the call. */
   openState(shard: number): Promise<OpenedState>;
   /**
-   * Records above position `after`: up to where the log time of the shard has passed `pastMs`, and everything acknowledged before the
-   * call. Rejects with OVERLOADED if the log was trimmed there.
+   * Reads the records above position `after`, until the shard's log time has passed `pastMs` and everything
+   * acknowledged before the call is included. Rejects with OVERLOADED if these records were trimmed.
    */
   readLog(shard: number, after: number, pastMs: number): Chunks;
 }
 
-/** The same, for a standby cluster that follows it. */
+/** The primary cluster, as a standby cluster reads it. */
 export interface FollowedCluster extends BackupSource {
   /**
-   * Records above position `after` that a node has applied. It asks no other node, so the latest ones may be missing. Rejects with NOT_FOUND if the
-   * log begins later: then only a new state helps.
+   * Reads the records above position `after` that one node has applied. That node asks no others, so the latest records
+   * may be missing. Rejects with NOT_FOUND if the log begins later: the standby then needs a new copy of the state.
    */
   readApplied(shard: number, after: number): Chunks;
 }
 
-/** Where a backup goes. */
+/** The destination of a backup. */
 export interface BackupSink {
-  /** Stores chunks under a name that is new. */
+  /** Stores chunks under a new name. */
   write(name: string, chunks: Chunks): Promise<void>;
-  /** The backup is complete. Until then it does not count. */
+  /** Marks the backup as complete. An unfinished backup is ignored. */
   finish(description: BackupDescription): Promise<void>;
 }
 
 export interface StoredFile {
   readonly name: string;
-  /** Absent: not known before it is read. */
+  /** The size of the file. Absent if it is not known before the file is read. */
   readonly bytes?: number;
 }
 
 /** A complete backup. */
 export interface StoredBackup {
   readonly description: BackupDescription;
-  /** The files that have its chunks, for progress bars. */
+  /** The files that contain the backup's chunks, for progress bars. */
   readonly files?: readonly StoredFile[];
-  /** The chunks that were stored under this name. */
+  /** Reads the chunks that were stored under this name. */
   read(name: string): Chunks;
-  /** Of a shard that was split from another one since: the archive has its log from above this position on. */
+  /** For a shard that was split off after the backup, returns the position above which the archive has its log. */
   beginsAfter?(shard: number): number | undefined;
   /**
-   * Of such a shard, whose last known record has the log time `timeMs`. Throws BACKUP_CORRUPT if nothing of it is archived, although the cut is
-   * later: only the replay of its parent shows that it exists.
+   * For a shard that was split off after the backup, throws BACKUP_CORRUPT if none of its log is archived although the
+   * cut is later than `timeMs`, the log time of its last known record. Only the replay of its parent shows that such a
+   * shard exists.
    */
   requireArchived?(shard: number, timeMs: number): void;
 }
 
-/** The last state of a cluster. A restore reads only which numbers and fencing tokens it has given out. */
+/** The last known state of a cluster. A restore reads from it only the numbers and fencing tokens that were issued. */
 export interface LaterBackup extends StoredBackup {
-  /** Its cluster may belong to another application. So its counters count only where the restored state has a rule ONLYUP. */
+  /**
+   * True if the cluster may belong to another application. Its counters then matter only where the restored state has
+   * an ONLYUP rule.
+   */
   readonly isUnrelated?: boolean;
-  /** The restore fails with this error, because it cannot read this backup. */
+  /** Called with the error if the restore fails because it cannot read this backup. */
   onFailure?(error: unknown): void;
 }
 
@@ -102,5 +110,8 @@ export function logName(shard: number, piece: number): string {
   return `shard-${shard}/log-${piece}`;
 }
 
-/** Pieces of the log of each shard: up to the cut, and what came until all shards had passed it. */
+/**
+ * The number of log pieces for each shard: one up to the cut, and one with what was written until all shards had passed
+ * the cut.
+ */
 export const logPieces = 2;

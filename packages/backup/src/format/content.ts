@@ -1,6 +1,6 @@
 /**
- * What the chunks of a backup contain (docs/protocols/backup.md). A chunk has whole items: entries of a state, as key and value, or
- * records of a log, as position and bytes.
+ * The format of a backup's chunks (docs/protocols/backup.md). A chunk has whole items: entries of a state, as key and
+ * value, or records of a log, as position and bytes.
  */
 import { ByteReader, ByteWriter, DecodeError, lsn, type Lsn, QuipuError } from "@quipu/core";
 
@@ -29,7 +29,7 @@ export class ChunkBuilder {
     this.#writer.bytesWithLength(record);
   }
 
-  /** The chunk so far. The next one begins. */
+  /** Returns the current chunk and begins the next one. */
   take(): Uint8Array {
     const chunk = this.#writer.copy();
     this.#writer.reset();
@@ -37,21 +37,21 @@ export class ChunkBuilder {
   }
 }
 
-/** Views of the chunk. Throws BACKUP_CORRUPT. */
+/** Yields the state entries of a chunk, as views into it. Throws BACKUP_CORRUPT. */
 export function* entriesOf(chunk: Uint8Array): Generator<readonly [key: Uint8Array, value: Uint8Array], void> {
   const reader = new ByteReader();
   reader.reset(chunk);
   while (reader.remaining > 0) yield decoding(() => [reader.bytes(), reader.bytes()] as const);
 }
 
-/** Views of the chunk. Throws BACKUP_CORRUPT. */
+/** Yields the log records of a chunk, as views into it. Throws BACKUP_CORRUPT. */
 export function* recordsOf(chunk: Uint8Array): Generator<readonly [position: Lsn, record: Uint8Array], void> {
   const reader = new ByteReader();
   reader.reset(chunk);
   while (reader.remaining > 0) yield nextRecord(reader);
 }
 
-/** Without a closure: a history reads millions of records. */
+/** Decodes one record. It avoids a closure, because a history search reads millions of records. */
 function nextRecord(reader: ByteReader): readonly [position: Lsn, record: Uint8Array] {
   try {
     return [lsn(reader.varint()), reader.bytes()];
@@ -60,7 +60,7 @@ function nextRecord(reader: ByteReader): readonly [position: Lsn, record: Uint8A
   }
 }
 
-/** Of a chunk of records. Throws BACKUP_CORRUPT. */
+/** Returns the position of the last record in a chunk. Throws BACKUP_CORRUPT. */
 export function lastPositionOf(chunk: Uint8Array): number {
   let last = 0;
   for (const [position] of recordsOf(chunk)) last = position;

@@ -7,40 +7,40 @@ import { type Chunks, logName, logPieces, stateName, type StoredBackup } from ".
 import { entriesOf, recordsOf } from "../format/content.ts";
 
 export interface HistorySource {
-  /** Complete backups, the oldest first. */
+  /** The complete backups, oldest first. */
   readonly backups: readonly { readonly atMs: number; open(): Promise<StoredBackup> }[];
   /** The cluster and shard whose archived log begins with the first record of the cluster and has the key. */
   readonly beginning: { readonly cluster: string; readonly shard: number } | undefined;
-  /** The archived records above a position, as far as there is no gap. */
+  /** Reads the archived records above a position, up to the first gap. */
   logAfter(cluster: string, shard: number, position: number): Chunks;
 }
 
 export interface HistoryQuery extends KeyName {
   readonly sinceMs: number;
   readonly untilMs: number;
-  /** Only the last changes are returned. */
+  /** The maximum number of changes to return. The latest ones are kept. */
   readonly limit: number;
-  /** Only the last change in each step of this length is returned, as if it had made all changes of the step. */
+  /** Downsamples the history: the changes in each interval of this length are merged into the last one. */
   readonly stepMs?: number | undefined;
 }
 
 export interface FoundHistory {
-  /** Log time: what was before or after these is not known. */
+  /** The start of the log time that the history covers. Nothing is known before `fromMs` or after `untilMs`. */
   readonly fromMs: number;
   readonly untilMs: number;
   /** The value before the first change since `sinceMs`. */
   readonly before: Int64 | Uint8Array | null;
   readonly value: Int64 | Uint8Array | null;
-  /** Of the value, what open holds have taken. */
+  /** The part of the value that open holds have reserved. */
   readonly held: bigint;
   readonly changes: readonly KeyChange[];
-  /** Earlier changes in that time, beyond the limit. */
+  /** The number of earlier changes in the period that were left out because of the limit. */
   readonly omitted: number;
-  /** The key was a hash at the end. Its fields have the changes. */
+  /** True if the key was a hash at the end. Its changes are then in the histories of its fields. */
   readonly isHash: boolean;
 }
 
-/** Undefined: there is neither a backup nor the beginning of a log. */
+/** Finds the changes of a key. Resolves to undefined if there is neither a backup nor the beginning of a log. */
 export async function findHistory(source: HistorySource, query: HistoryQuery): Promise<FoundHistory | undefined> {
   const part = new KeySearch(source, query, false);
   if (await part.run()) return part.found;
@@ -59,7 +59,7 @@ class KeySearch {
   #fromMs = 0;
   #before: KeyChange["before"] = null;
   #after: Pick<KeyChange, "after" | "held"> = { after: null, held: 0n };
-  /** At most twice as many as wanted. */
+  /** The latest changes: at most twice the limit. */
   #changes: KeyChange[] = [];
   #count = 0;
 
@@ -86,7 +86,10 @@ class KeySearch {
     };
   }
 
-  /** False: keys of other slots have a part in the history, so all commands are needed. */
+  /**
+   * Runs the search. Resolves to false if keys of other slots affect the history, so that all commands must be
+   * replayed.
+   */
   async run(): Promise<boolean> {
     const { backups, beginning } = this.#source;
     let next = await this.#lastBefore(this.#query.sinceMs);
@@ -96,7 +99,7 @@ class KeySearch {
       this.#history.finishLoad();
       await this.#follow();
     }
-    // A later backup has more than the logs before it if there is a gap, or if nothing is archived.
+    // A later backup adds to the history if the archive has a gap, or if nothing is archived.
     for (next = Math.max(next, 0); next < backups.length && !this.#isOver; next++) {
       const backup = await (backups[next] as HistorySource["backups"][number]).open();
       if (this.#isKnown(backup)) continue;
@@ -106,7 +109,10 @@ class KeySearch {
     return this.#history?.isTied !== true;
   }
 
-  /** A backup shows a moment after it began, so its name alone does not tell. -1: all are later. */
+  /**
+   * Returns the index of the last backup whose cut is not after `timeMs`, or -1. The cut is later than the start time
+   * in the backup's name, so the backup must be opened.
+   */
   async #lastBefore(timeMs: number): Promise<number> {
     const { backups } = this.#source;
     for (let at = backups.length - 1; at >= 0; at--) {
@@ -158,7 +164,7 @@ class KeySearch {
     }
   }
 
-  /** Applies the log of the backup, and what was archived after it, also on the shard to which the key moves. */
+  /** Applies the log of the backup and then the archived log. Follows the key to its new shard at a split. */
   async #follow(backup?: StoredBackup): Promise<void> {
     let child = await this.#apply(this.#logOf(backup));
     while (child !== undefined) {
@@ -173,7 +179,7 @@ class KeySearch {
     yield* this.#source.logAfter(this.#cluster, shard, this.#history?.machine.appliedLsn ?? 0);
   }
 
-  /** Returns the new shard if the key has gone there. */
+  /** Applies a log. Resolves to the new shard if a split has moved the key there. */
   async #apply(log: Chunks): Promise<number | undefined> {
     const history = this.#history as KeyHistory;
     for await (const chunk of log) {
@@ -208,7 +214,7 @@ class KeySearch {
     if (this.#changes.length >= 2 * limit) this.#changes = this.#changes.slice(-limit);
   }
 
-  /** A gap stays, so that the reader of the history sees it. */
+  /** True if two changes are merged into one step. A gap is never merged away, so that it shows in the history. */
   #isSameStep(last: KeyChange, next: KeyChange): boolean {
     const { stepMs } = this.#query;
     if (stepMs === undefined || last.cause.type === "unknown") return false;

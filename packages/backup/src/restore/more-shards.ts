@@ -1,4 +1,4 @@
-/** Divides restored shards into more, as a running cluster splits them (decision 0041). */
+/** Splits restored shards into more shards, in the same way as a running cluster does (decision 0041). */
 import { type Clock, lsn, QuipuError } from "@quipu/core";
 import { ShardMap, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
 import { divideState } from "@quipu/shard";
@@ -7,18 +7,21 @@ import { RestoreWriter } from "./restore-writer.ts";
 
 export interface MoreShards {
   readonly map: ShardMap;
-  /** In the order in which they are made. */
+  /** The splits, in the order in which they are made. */
   readonly splits: readonly ShardSplit[];
 }
 
-/** Splits that make `count` shards of about the same number of slots. Throws INVALID_CONFIGURATION if there are more already. */
+/**
+ * Plans splits that give `count` shards with about equal numbers of slots. Throws INVALID_CONFIGURATION if there are
+ * more shards already.
+ */
 export function splitsFor(before: ShardMap, count: number): MoreShards {
   const { shards } = before;
   if (count < shards.length) {
     const text = `the backup has ${shards.length} shards, and shards are never merged: leave out --shards, or set a higher number`;
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
-  // How many each of them becomes: the one with the largest parts gets the next.
+  // The number of parts of each shard. Each extra part goes to the shard whose parts are largest.
   const parts = new Map(shards.map((shard) => [shard, 1]));
   const partSize = (shard: number): number => before.slotsOf(shard).size / (parts.get(shard) as number);
   for (let left = count - shards.length; left > 0; left--) {
@@ -42,7 +45,10 @@ export function splitsFor(before: ShardMap, count: number): MoreShards {
   return { map, splits };
 }
 
-/** The map after a split that the cluster made since the backup. Throws CONFLICT if more were planned. */
+/**
+ * Returns the map after a split that the cluster made since the backup. Throws CONFLICT if the restore has also planned
+ * splits.
+ */
 export function withSplit(map: ShardMap, split: ShardSplit, { splits: planned }: MoreShards): ShardMap {
   if (planned.length > 0) {
     const text = "the cluster has split shards since the backup: restore without --shards, and split them when it runs";
@@ -53,7 +59,7 @@ export function withSplit(map: ShardMap, split: ShardSplit, { splits: planned }:
   return new ShardMap(epoch, ranges, { epochs, nextShard, splits: [split] }).divide(split.child);
 }
 
-/** The last `count` slots. */
+/** Returns the last `count` slots. */
 function lastOf(slots: SlotSet, count: number): SlotSet {
   const ranges: Slots[] = [];
   let left = count;
@@ -67,8 +73,8 @@ function lastOf(slots: SlotSet, count: number): SlotSet {
 }
 
 /**
- * Splits the shard as planned. `done` gets each shard when it has all its splits behind it, before the next one is made: so at most a few are
- * in memory. Rejects with CONFLICT if a transaction on a hold is open.
+ * Splits the shard as planned. Each resulting shard is passed to `done` as soon as it needs no more splits, so only a
+ * few are in memory at a time. Rejects with CONFLICT if a transaction on a hold is open.
  */
 export async function divideShard(
   shard: number,
@@ -84,7 +90,7 @@ export async function divideShard(
   const { plan, initialMember, clock, done } = options;
   for (const { child, epoch, leaving } of plan.splits.filter((split) => split.shard === shard)) {
     const staying = (machine.slots ?? everySlotOf(plan, shard)).without(leaving);
-    const base = lsn(machine.appliedLsn + 2); // Behind the record of the split.
+    const base = lsn(machine.appliedLsn + 2); // After the split record.
     writer.write([{ type: "split", child, epoch, base, leaving, staying }]);
     if (machine.stateSplit === undefined) {
       const text = `shard ${shard} cannot be split: a transaction on a hold was open at that moment; restore without --shards`;
@@ -97,7 +103,9 @@ export async function divideShard(
   await done(shard, machine);
 }
 
-/** Of a shard that was never split: all that it and its descendants have in the end. */
+/**
+ * Returns all slots of a shard that was never split before: those that it and its descendants have in the final map.
+ */
 function everySlotOf({ map, splits }: MoreShards, shard: number): SlotSet {
   return splits
     .filter((split) => split.shard === shard)

@@ -1,8 +1,10 @@
-/** Changes that a restore makes: records like all others, so the state machine has no second way of changing something. */
+/**
+ * Applies a restore's own changes as ordinary records, so that the state machine needs no second way to change state.
+ */
 import { lsn } from "@quipu/core";
 import { type Command, type CounterMachine, RecordBuilder } from "@quipu/state";
 
-/** Commands in one record. */
+/** The maximum number of commands in one record. */
 const commandsMax = 1_000;
 
 export class RestoreWriter {

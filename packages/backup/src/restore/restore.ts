@@ -1,6 +1,6 @@
 /**
- * Makes an empty data directory that of the only initial member of a new cluster, whose logs go on above the states of a backup
- * (decision 0045). The identity is written last: until then, no server starts on the directory.
+ * Initializes an empty data directory as a new single-node cluster, whose logs continue above the states of a backup
+ * (decision 0045). The identity is written last, and no server starts on the directory without it.
  */
 import {
   clusterMetadataDirectory,
@@ -23,28 +23,31 @@ import type { LaterBackup, StoredBackup } from "../format/backup.ts";
 import { divideShard, splitsFor, withSplit } from "./more-shards.ts";
 import { givenOutBy, type LateByClock, restoreMachines, type Skipped } from "./restored-machine.ts";
 
-/** Entries in one batch: some megabytes. */
+/** The number of entries in one write batch: a few megabytes. */
 const batchEntries = 20_000;
 
-/** The first node of any cluster. */
+/** The number of the restored node: the first node of any cluster is 1. */
 const node = 1;
 
 export interface RestoreBackupOptions {
   readonly backup: StoredBackup;
-  /** Of an empty data directory, which this process holds. */
+  /** The disk of an empty data directory, which this process has locked. */
   readonly disk: Disk;
   readonly store: KeyValueStore;
   readonly clock: Clock;
   readonly random: Random;
-  /** How far counters with the rule ONLYUP jump ahead. */
+  /** The amount by which counters with an ONLYUP rule jump ahead. */
   readonly skip: number;
-  /** The last states of this cluster and of others: the numbers and fencing tokens that they have given out are not given out again. */
+  /**
+   * The last known states of this cluster and of others. The numbers and fencing tokens that they have issued are not
+   * issued again.
+   */
   readonly later?: readonly LaterBackup[];
   /** Keys of the old cluster that the new one must not have. */
   readonly forgotten: readonly KeyName[];
-  /** Gets the restored state of the first shard, which has the system database. */
+  /** Receives the restored state of the first shard, which has the system database. */
   readonly onSystemState?: ((machine: CounterMachine) => void) | undefined;
-  /** How many shards the new cluster has, at least as many as the old one. Default: as many. */
+  /** The number of shards of the new cluster. The old cluster's number is both the default and the minimum. */
   readonly shardCount?: number;
 }
 
@@ -54,11 +57,14 @@ export interface RestoreReport {
   readonly shards: number;
   readonly keys: number;
   readonly skipped: readonly Skipped[];
-  /** The first such change of each shard that has one. */
+  /** For each shard that has one, the first restored change that its writer's clock dates after the cut. */
   readonly lateByClock: readonly LateByClock[];
 }
 
-/** Rejects with INVALID_CONFIGURATION if the directory is not empty, and with BACKUP_CORRUPT. */
+/**
+ * Restores a backup into an empty data directory. Rejects with INVALID_CONFIGURATION if the directory is not empty, and
+ * with BACKUP_CORRUPT if the backup is damaged.
+ */
 export async function restoreBackup(options: RestoreBackupOptions): Promise<RestoreReport> {
   const { backup, disk, store, clock, random, skip, forgotten, shardCount } = options;
   const { cutMs, map: storedMap, shards } = backup.description;
@@ -74,7 +80,7 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
   const positions = new Map<number, Lsn>();
   const skipped: Skipped[] = [];
   const lateByClock: LateByClock[] = [];
-  // Also if the backup has no rule ONLYUP: it may have come later.
+  // This is needed even if the backup has no ONLYUP rule, because one may have been added later.
   const later = await givenOutBy(options.later ?? [], clock);
   let keys = 0;
   const done = async (shard: number, machine: CounterMachine): Promise<void> => {
@@ -110,7 +116,7 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
     cluster,
     node,
     generation,
-    // The restore has written records under the first one.
+    // The restore has already written records as incarnation 1.
     incarnation: 1,
     state: "new",
     attempt: 0,
@@ -143,7 +149,10 @@ async function requireEmpty(disk: Disk, store: KeyValueStore): Promise<void> {
   throw new QuipuError("INVALID_CONFIGURATION", "the data directory is not empty; restore into a new one");
 }
 
-/** In several batches: nothing counts before the identity is written. */
+/**
+ * Writes a shard's state to the store. It need not be one atomic batch, because the directory is unused until the
+ * identity is written.
+ */
 async function writeState(
   store: KeyValueStore,
   machine: CounterMachine,

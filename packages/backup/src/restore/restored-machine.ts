@@ -1,4 +1,7 @@
-/** One shard of a backup as a machine: its state, replayed up to the cut, and made ready to go on later. */
+/**
+ * Builds the state machine of a restored shard: loads its state, replays its log up to the cut, and prepares it to
+ * resume at a later time.
+ */
 import { fromStoredMap } from "@quipu/cluster";
 import { type Clock, int64FromBigInt, type Lsn, QuipuError } from "@quipu/core";
 import { keySlot, type ShardSplit, type SlotSet } from "@quipu/routing";
@@ -25,24 +28,24 @@ import {
 import { entriesOf, recordsOf } from "../format/content.ts";
 import { RestoreWriter } from "./restore-writer.ts";
 
-/** Loaded entries that are hashed at once: about a millisecond. */
+/** The number of loaded entries that are hashed in one turn of the event loop: about a millisecond of work. */
 const hashSlice = 10_000;
 
-/** A counter that may only grow, and was moved ahead. */
+/** An ONLYUP counter that the restore has moved ahead. */
 export interface Skipped extends KeyName {
   readonly from: string;
   readonly to: string;
-  /** False: it got the rule ONLYUP after the cut, so the restored state lets it go down. */
+  /** False if the counter got its ONLYUP rule after the cut, so that the restored state lets it decrease. */
   readonly hasRule: boolean;
 }
 
-/** Counters that may only grow, by database and key, with the highest value that they have had. */
+/** ONLYUP counters by database and key, each with the highest value that it has had. */
 type Numbers = ReadonlyMap<string, OnlyUpCounter>;
 
-/** What was given out after the restored moment, and must not be given out again. */
+/** The numbers and fencing tokens that were issued after the restored moment and must not be issued again. */
 export interface GivenOut {
   readonly numbers: Numbers;
-  /** Those of clusters that may belong to another application. */
+  /** The ONLYUP counters of clusters that may belong to another application. */
   readonly unrelatedNumbers: Numbers;
   /** The highest fencing token. */
   readonly token: number;
@@ -52,15 +55,15 @@ export interface RestoredMachinesOptions {
   readonly backup: StoredBackup;
   readonly shard: BackupShard;
   readonly clock: Pick<Clock, "endOfTurn">;
-  /** Member of the new cluster. */
+  /** The member id of the new cluster's only node. */
   readonly initialMember: number;
-  /** How long ago the cut was. */
+  /** The time that has passed since the cut. */
   readonly ageMs: number;
-  /** How far counters with the rule ONLYUP jump ahead. */
+  /** The amount by which counters with an ONLYUP rule jump ahead. */
   readonly skip: number;
-  /** By the same cluster after this backup, or by other ones. */
+  /** The numbers and tokens issued by the same cluster after this backup, or by other clusters. */
   readonly later?: GivenOut;
-  /** The date, in ms since the epoch: later restores skip more fencing tokens. */
+  /** The current time in ms since the Unix epoch. Later restores skip more fencing tokens. */
   readonly nowMs?: number;
   /** Keys of the old cluster that the new one must not have. */
   readonly forgotten: readonly KeyName[];
@@ -68,7 +71,10 @@ export interface RestoredMachinesOptions {
   readonly failpoint?: BackupFailpoint | undefined;
 }
 
-/** A change with a log time before the cut, which the clock of its writer dates after it: log time was behind after a start (decision 0025). */
+/**
+ * A change with a log time before the cut, which the clock of its writer dates after it: log time was behind after a
+ * start (decision 0025).
+ */
 export interface LateByClock {
   readonly logTimeMs: number;
   readonly clockMs: number;
@@ -77,18 +83,18 @@ export interface LateByClock {
 export interface RestoredMachine {
   readonly shard: number;
   readonly machine: CounterMachine;
-  /** Of the machine. */
+  /** Writes further changes to `machine`. */
   readonly writer: RestoreWriter;
   readonly skipped: readonly Skipped[];
-  /** Undefined: the backup has its state. Otherwise, this split made the shard later. */
+  /** The split that created the shard after the backup. Undefined if the backup has the shard's state. */
   readonly split: ShardSplit | undefined;
-  /** The first such change in the state. */
+  /** The first restored change that its writer's clock dates after the cut, if any. */
   readonly lateByClock: LateByClock | undefined;
 }
 
 /**
- * The shard at the cut, and those that were split from it since the backup, each when the one before is done with. Throws BACKUP_CORRUPT if the
- * parts do not belong together.
+ * Yields the shard as of the cut, and then the shards that were split from it since the backup, one at a time. Throws
+ * BACKUP_CORRUPT if the parts of the backup do not belong together.
  */
 export async function* restoreMachines(options: RestoredMachinesOptions): AsyncGenerator<RestoredMachine, void> {
   const { backup, initialMember, ageMs, skip, forgotten } = options;
@@ -116,14 +122,20 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
   }
 }
 
-/** The later numbers, and those at the end of the log of this shard. It replays the shard a second time. */
+/**
+ * Returns the numbers of `options.later` together with those at the end of this shard's log. Replays the shard a second
+ * time.
+ */
 async function numbersGiven(options: RestoredMachinesOptions): Promise<Numbers> {
   const numbers = new Map(options.later?.numbers);
   await noteGivenOut(numbers, options);
   return numbers;
 }
 
-/** Resolves to the highest fencing token. */
+/**
+ * Replays a shard to the end of its log and adds its ONLYUP counters to `numbers`. Resolves to the highest fencing
+ * token.
+ */
 async function noteGivenOut(
   numbers: Map<string, OnlyUpCounter>,
   shard: Parameters<typeof replayed>[0],
@@ -147,7 +159,7 @@ function hasOnlyUpRule(machine: CounterMachine, { database, key }: KeyName): boo
   );
 }
 
-/** What these states have given out. */
+/** Collects the numbers and fencing tokens that were issued in these backups. */
 export async function givenOutBy(backups: readonly LaterBackup[], clock: Pick<Clock, "endOfTurn">): Promise<GivenOut> {
   const [numbers, unrelatedNumbers] = [new Map<string, OnlyUpCounter>(), new Map<string, OnlyUpCounter>()];
   let token = 0;
@@ -165,7 +177,10 @@ export async function givenOutBy(backups: readonly LaterBackup[], clock: Pick<Cl
   return { numbers, unrelatedNumbers, token };
 }
 
-/** The first shard, which has the system database, at the end of its log. Rejects with BACKUP_CORRUPT. */
+/**
+ * Returns the state of the first shard, which has the system database, at the end of its log. Rejects with
+ * BACKUP_CORRUPT.
+ */
 export async function lastSystemState(backup: LaterBackup, clock: Pick<Clock, "endOfTurn">): Promise<CounterMachine> {
   try {
     const shard = backup.description.shards.find((each) => each.shard === 0);
@@ -178,13 +193,17 @@ export async function lastSystemState(backup: LaterBackup, clock: Pick<Clock, "e
   }
 }
 
+/** A replayed shard. `split` is the split that created it, or undefined if the backup has its state. */
 export interface Born {
   readonly shard: number;
   readonly split: ShardSplit | undefined;
   readonly machine: CounterMachine;
 }
 
-/** The shard and those that were split from it since the backup, each replayed up to `cutMs`. Throws BACKUP_CORRUPT. */
+/**
+ * Yields the shard and those that were split from it since the backup, each replayed up to `cutMs`. Throws
+ * BACKUP_CORRUPT.
+ */
 export async function* replayed(
   { backup, shard, clock }: Pick<RestoredMachinesOptions, "backup" | "shard" | "clock">,
   cutMs: number,
@@ -214,7 +233,7 @@ function nameOf({ database, key }: KeyName): string {
   return `${database}:${new TextDecoder("latin1").decode(key)}`;
 }
 
-/** The state as it was opened. Rejects with BACKUP_CORRUPT unless it has its hash. */
+/** Loads a shard's state from its chunks. Rejects with BACKUP_CORRUPT if its hash or position is wrong. */
 async function loadState(
   chunks: Chunks,
   { shard, position, stateHash }: BackupShard,
@@ -241,14 +260,14 @@ async function loadState(
 }
 
 interface Replayed {
-  /** What finishes transactions within the cut later. */
+  /** The finish commands after the cut that belong to transactions within the cut. */
   readonly late: readonly FinishCommand[];
-  /** The log goes on after the cut, and a rule ONLYUP may hold there. */
+  /** True if the log continues after the cut and an ONLYUP rule may apply there. */
   readonly mayHaveLateNumbers: boolean;
   readonly lateByClock: LateByClock | undefined;
 }
 
-/** Applies the log up to the cut. `born` gets the shards that are split from this one. */
+/** Applies the log up to the cut. Shards that are split from this one are added to `born`. */
 async function replay(
   backup: StoredBackup,
   { shard, machine }: Born,
@@ -282,18 +301,18 @@ async function replay(
     }
   }
   const hasRule = machine.rules.list.rules.some(({ onlyUp }) => onlyUp === true);
-  // A list of rules may be among the commands that wait for a transaction.
+  // A new list of rules may be among the commands that wait for a transaction.
   return { late, lateByClock, mayHaveLateNumbers: !isBefore && (hasRule || hasLateRule || machine.hasWaiting) };
 }
 
-/** The new shard, after a split. */
+/** Carries out the machine's pending split and returns the split child. */
 export async function divided(shard: number, machine: CounterMachine, clock: Pick<Clock, "endOfTurn">): Promise<Born> {
   const { child, epoch, leaving } = (machine.stateSplit as NonNullable<CounterMachine["stateSplit"]>).split;
   const state = (await divideState(machine, clock, () => false)) as CounterMachine;
   return { shard: child, split: { shard, child, epoch, leaving }, machine: state };
 }
 
-/** The header of the record. Throws VERSION_TOO_OLD or LOG_CORRUPT. */
+/** Decodes the header of a record. Throws VERSION_TOO_OLD or LOG_CORRUPT. */
 export function understoodHeader(
   position: Lsn,
   record: Uint8Array,
@@ -304,7 +323,10 @@ export function understoodHeader(
   return header;
 }
 
-/** `given`: numbers that were given out after the cut. Those of the last seconds are in no backup. `slots`: of this shard. */
+/**
+ * Moves the ONLYUP counters in `slots` ahead by `skip`, beyond the numbers in `given`, which were issued after the cut.
+ * The extra distance covers the numbers of the last seconds, which are in no backup.
+ */
 function skipAhead(
   machine: CounterMachine,
   writer: RestoreWriter,
@@ -313,7 +335,7 @@ function skipAhead(
 ): readonly Skipped[] {
   const counters = [...onlyUpCounters(machine)];
   const names = new Set(counters.map(nameOf));
-  // Those that began after the cut, such as that of the next year, or got their rule then.
+  // Add the counters that were created after the cut, such as next year's, or that got their rule after it.
   for (const [name, { database, key, maximum }] of given) {
     if (names.has(name) || !slots.has(keySlot(key))) continue;
     const now = machine.read({ type: "get", database, key });
@@ -325,13 +347,13 @@ function skipAhead(
       const { database, key, value, maximum } = counter;
       const last = BigInt(given.get(nameOf(counter))?.value ?? value);
       const ahead = (last > BigInt(value) ? last - BigInt(value) : 0n) + BigInt(skip);
-      // Up to its maximum, if it has one.
+      // A counter moves no further than its maximum, if it has one.
       const room = maximum === null ? ahead : BigInt(maximum) - BigInt(value);
       const delta = int64FromBigInt(ahead < room ? ahead : room > 0n ? room : 0n) ?? 0;
       return { type: "add", database, key, delta };
     }),
   );
-  // The counters that began after the cut exist only now.
+  // Search again, because the counters from after the cut were only just created.
   const ruled = counters.length === names.size ? names : new Set([...onlyUpCounters(machine)].map(nameOf));
   return counters.map(({ database, key, value }) => {
     const now = machine.read({ type: "get", database, key });

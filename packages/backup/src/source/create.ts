@@ -15,10 +15,12 @@ import {
 } from "../format/backup.ts";
 import { recordsOf } from "../format/content.ts";
 
-/** Shards whose states are opened at the same time: each makes its node write a checkpoint. */
+/** The maximum number of shards whose states are opened at the same time. Each makes its node write a checkpoint. */
 const openingMax = 4;
 
-/** Rejects with CONFLICT if a shard was split meanwhile: try again. */
+/**
+ * Writes a backup of `source` to `sink`. Rejects with CONFLICT if a shard was split meanwhile; the caller may retry.
+ */
 export async function createBackup(source: BackupSource, sink: BackupSink): Promise<BackupDescription> {
   const { cluster, ancestors, map } = await source.cluster();
   const shards = [...new Set(map.ranges.map(([shard]) => shard))].sort((left, right) => left - right);
@@ -50,8 +52,8 @@ export async function createBackup(source: BackupSource, sink: BackupSink): Prom
 }
 
 /**
- * In two rounds: when the second one begins, every shard has passed the cut. So if a primary has forgotten a decision by the
- * cut, the logs of the others have its `finish`.
+ * Writes the logs in two rounds. When the second begins, every shard has passed the cut. So if a primary shard has
+ * forgotten a decision by the cut, the logs of the other shards have its `finish`.
  */
 async function writeLogs(
   source: BackupSource,
@@ -73,7 +75,7 @@ async function writeLogs(
   }
 }
 
-/** The same chunks. `note` gets the position of each record. */
+/** Passes the chunks through, and calls `note` with the position of each record. */
 async function* noting(chunks: Chunks, note: (position: Lsn) => void): Chunks {
   for await (const chunk of chunks) {
     for (const [position] of recordsOf(chunk)) note(position);

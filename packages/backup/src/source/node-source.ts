@@ -10,18 +10,18 @@ import type { FollowedCluster, OpenedState } from "../format/backup.ts";
 import { ChunkBuilder } from "../format/content.ts";
 import { Pace } from "./pace.ts";
 
-/** How often the replica is asked how far it is. */
+/** The interval at which a replica's progress is polled. */
 const lookMs = 10;
-/** Longer than an election. */
+/** The timeout for a log that makes no progress. It is longer than an election. */
 const timeoutMs = 10_000;
-/** Bytes of records in memory, for a reader who is slower than the log. */
+/** The maximum size of the records that are buffered for a reader that is slower than the log. */
 const aheadBytesMax = 4 * 1024 * 1024;
 
 export interface NodeBackupOptions {
   readonly cluster: string;
   readonly shards: NodeShards;
   readonly logOf: (shard: number) => VirtualLog;
-  /** Whether this node leads the log of the shard, and so archives it. */
+  /** True if this node leads the log of the shard, and so archives it. */
   readonly leads: (shard: number) => boolean;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
 }
@@ -42,12 +42,12 @@ export class NodeBackupSource implements FollowedCluster {
     return this.#options.shards.map.shards;
   }
 
-  /** Archives the logs from now on, until it is closed. */
+  /** Starts an archiver, which runs until it is closed. */
   archive(options: Omit<LogArchiverOptions, keyof NodeBackupOptions | "catchUp">): LogArchiver {
     return new LogArchiver({ ...this.#options, ...options, catchUp: (shard) => this.#appliedTail(shard) });
   }
 
-  /** Whether this node has a replica of the shard. */
+  /** True if this node has a replica of the shard. */
   has(shard: number): boolean {
     return this.#options.shards.hasReplica(shard);
   }
@@ -64,7 +64,7 @@ export class NodeBackupSource implements FollowedCluster {
     const { checkpointer } = shards.of(shard).parts;
     if (checkpointer === undefined) throw notYet();
     const release = shards.keepLog(shard, checkpointer.statistics.checkpointedUpTo);
-    // Those of all shards wait for the same event loop.
+    // Count the commands of all shards, because they share one event loop.
     const pace = new Pace(clock, () => [...shards.commandsAnswered.values()].reduce((sum, count) => sum + count, 0));
     try {
       const { position, stateHash, pages } = await checkpointer.openState(() => pace.pageLength);
@@ -132,11 +132,14 @@ export class NodeBackupSource implements FollowedCluster {
     const found = shards.hasReplica(shard) ? shards.find(shard) : undefined;
     const replica = found?.parts.replica;
     if (replica !== undefined) return replica;
-    // Backups and standby clusters wait, or turn to another node, on this code.
+    // Backups and standby clusters react to OVERLOADED by waiting or by trying another node.
     throw found?.failure === undefined ? notYet() : new QuipuError("OVERLOADED", replicaStopped(found.failure).message);
   }
 
-  /** The last record of everything that was acknowledged before the call, applied here. */
+  /**
+   * Waits until this node has applied everything that was acknowledged before the call, and returns the applied
+   * position.
+   */
   async #appliedTail(shard: number): Promise<Lsn> {
     const { tail } = await this.#options.logOf(shard).tail();
     await this.#until(shard, ({ nextPosition }) => nextPosition >= tail);
@@ -160,7 +163,10 @@ function stalled(shard: number): QuipuError {
 
 type Pages = AsyncIterableIterator<readonly (readonly [Uint8Array, Uint8Array])[]>;
 
-/** `done` is called when the pages are read to the end, or closed. A generator alone would not notice that it is closed before it began. */
+/**
+ * Turns pages into chunks, and calls `done` when they are read to the end or closed. A plain generator would not notice
+ * that it is closed before its first read.
+ */
 function chunksOf(pages: Pages, pace: Pace, done: () => void): AsyncIterableIterator<Uint8Array> {
   const chunks = inChunks(pages, pace);
   const close = async (): Promise<{ readonly done: true; readonly value: undefined }> => {

@@ -1,4 +1,6 @@
-/** Records of another cluster that were fetched, until they are stored here, and the moment up to which they are complete. */
+/**
+ * Buffers the records fetched from the primary cluster, and stores them with the moment up to which they are complete.
+ */
 import type { ArchivedPiece } from "../archive/archived-ranges.ts";
 import type { ArchiveReach, ArchiveSink } from "../archive/archiver.ts";
 import { lastPositionOf } from "../format/content.ts";
@@ -9,24 +11,30 @@ interface Fetched extends ArchivedPiece {
 
 export class FetchedLogs {
   readonly #sink: ArchiveSink;
-  /** By shard. */
+  /** The pieces that still receive records, by shard. */
   #pieces = new Map<number, Fetched>();
-  /** Pieces that get no more records, oldest first, with their shards. One stays here until it is stored, so a failed write leaves no gap. */
+  /**
+   * Pieces that get no more records, oldest first, with their shards. One stays here until it is stored, so a failed
+   * write leaves no gap.
+   */
   readonly #closed: (readonly [number, Fetched])[] = [];
   /** The last call of {@link store}. */
   #storing: Promise<void> = Promise.resolve();
-  /** The stored reaches, as text. */
+  /** The reaches that were stored last, as JSON. */
   #storedReaches = "";
-  /** Not stored yet. */
+  /** The size of the records that are not stored yet. */
   bytes = 0;
-  /** Since the start. */
+  /** The size of the records that were stored since the start. */
   storedBytes = 0;
 
   constructor(sink: ArchiveSink) {
     this.#sink = sink;
   }
 
-  /** `after`: up to there, everything is here already. Not all positions have records. */
+  /**
+   * Adds a chunk of records. `after` is the position up to which the log was already fetched; not every position has a
+   * record.
+   */
   add(shard: number, after: number, chunk: Uint8Array): void {
     const present = this.#pieces.get(shard);
     this.#pieces.set(shard, {
@@ -38,8 +46,9 @@ export class FetchedLogs {
   }
 
   /**
-   * Stores the records that were added, and then what `reaches` says of them. Calls take turns: otherwise an older moment could replace a newer
-   * one, or a moment could be stored before its records. Rejects with the errors of the sink; the next call tries again.
+   * Stores the added records, and then the result of `reaches`. Calls run one at a time: otherwise an older moment
+   * could replace a newer one, or a moment could be stored before its records. Rejects with the errors of the sink; the
+   * next call tries again.
    */
   store(reaches: () => readonly ArchiveReach[]): Promise<void> {
     const store = (): Promise<void> => this.#store(reaches());

@@ -1,7 +1,9 @@
 /**
- * Follows another cluster (decision 0048): reads the logs of its shards over and over, applies them, and stores them like an archive.
+ * Keeps a standby up to date (decision 0048): polls the logs of the primary cluster's shards, applies them, and stores
+ * them like an archive.
  *
- * Clients read through {@link StandbyFollower.clientsHandler}. Its shards are those of the other cluster, and are split when that one splits them.
+ * Clients read through {@link StandbyFollower.clientsHandler}. The standby has the same shards as the primary cluster,
+ * and repeats its splits.
  */
 import { fromStoredMap } from "@quipu/cluster";
 import { type Clock, type ErrorCode, invariant, QuipuError, type Random } from "@quipu/core";
@@ -16,18 +18,24 @@ import { type Born, divided, replayed } from "../restore/restored-machine.ts";
 import { FetchedLogs } from "./fetched-logs.ts";
 import { StandbyShard } from "./standby-shard.ts";
 
-/** Between two requests for the log of a shard. Doubles while nothing happens. */
+/** The shortest pause between two requests for the log of a shard. The pause doubles while no records arrive. */
 const pauseMsMin = 20;
 const pauseMsMax = 250;
-/** A node that is cut off from its cluster has no new records either, so one request in this time goes through a quorum. */
+/**
+ * One request in this interval goes through a quorum, because a node that is cut off from its cluster looks like an
+ * idle one.
+ */
 const confirmMs = 400;
 const awayPauseMs = 1_000;
-/** Records are stored at least so often. */
+/** The interval at which fetched records are stored. */
 const storeMs = 1_000;
-/** More are stored at once, when much was missed. */
+/** Fetched records beyond this size are stored immediately. This happens when the standby is far behind. */
 const fetchedBytesMax = 8 * 1024 * 1024;
 
-/** CONFLICT: another cluster has the address now, or a shard was split while its state was copied. */
+/**
+ * The errors after which the standby retries. CONFLICT means that another cluster has taken the address, or that a
+ * shard was split while its state was copied.
+ */
 const awayCodes: ReadonlySet<ErrorCode> = new Set([
   "CONFLICT",
   "CONNECTION_LOST",
@@ -44,32 +52,39 @@ export interface StandbyFollowerOptions {
   readonly sink: ArchiveSink;
   readonly clock: Clock;
   readonly random: Random;
-  /** What clients are told that want to change something. */
+  /** Returns the error for clients that try to write. */
   readonly readOnly: () => QuipuError;
-  /** A shard was split: clients use another door. */
+  /** Called after a split, with the request handler that clients must use from then on. */
   readonly onHandler: (handler: RequestHandler) => void;
-  /** The other cluster cannot be reached. Called again and again; `undefined`: it is back. */
+  /** Called with the error each time the primary cluster cannot be reached, and with `undefined` when it answers. */
   readonly onAway: (error: QuipuError | undefined) => void;
-  /** Nothing more can be applied or stored: the log was trimmed too early, or the disk is full. The follower stands still. */
+  /**
+   * Called when the follower stops because it cannot apply or store any more: the log was trimmed too early, or the
+   * disk is full.
+   */
   readonly onStopped: (error: unknown) => void;
   /** Tests only. */
   readonly failpoint?: BackupFailpoint;
 }
 
+/** Replicates all shards of a primary cluster to a standby, and serves reads from them. */
 export class StandbyFollower implements ShardSet {
   readonly #options: StandbyFollowerOptions;
   readonly #shards = new Map<number, StandbyShard>();
   readonly #fetched: FetchedLogs;
-  /** Of each shard, the request in progress: one at a time. */
+  /** The fetch in progress, by shard. Each shard has one at a time. */
   readonly #fetching = new Map<number, Promise<void>>();
-  /** Of each shard: everything that the other cluster had acknowledged then is applied, by our clock. */
+  /** By shard: everything that the primary cluster had acknowledged at this time, by our clock, is applied. */
   readonly #upToDateMs = new Map<number, number>();
-  /** Of each shard: what was acknowledged at `atMs` ends at `position`. Infinity: the answer has not come yet. */
+  /**
+   * By shard: the log that was acknowledged at `atMs` ends at `position`. The position is Infinity until the answer
+   * arrives.
+   */
   readonly #confirmations = new Map<number, { readonly atMs: number; readonly position: number }>();
   readonly #cancels = new Set<() => void>();
   #map: ShardMap;
   #router: Router | undefined;
-  /** Since the start. */
+  /** The task that stores fetched records. Undefined before {@link start}. */
   #storing: Recurring | undefined;
   /** All shards have everything up to this log time. */
   #completeMs: number;
@@ -82,11 +97,11 @@ export class StandbyFollower implements ShardSet {
     this.#completeMs = description.cutMs;
   }
 
-  /** From what is stored here. Rejects with BACKUP_CORRUPT. */
+  /** Creates a follower from the locally stored state and logs. Rejects with BACKUP_CORRUPT. */
   static async load(backup: StoredBackup, options: StandbyFollowerOptions): Promise<StandbyFollower> {
     const { clock } = options;
     const follower = new StandbyFollower(options, backup);
-    // The other cluster has gone on while this process did not run.
+    // The primary cluster kept running while this process was down.
     const upToDateMs = clock.monotonicMs() - Math.max(0, clock.wallMs() - backup.description.cutMs);
     for (const shard of backup.description.shards) {
       for await (const born of replayed({ backup, shard, clock }, Infinity)) follower.#add(born, upToDateMs);
@@ -94,14 +109,14 @@ export class StandbyFollower implements ShardSet {
     return follower;
   }
 
-  /** Begins to ask the other cluster. */
+  /** Starts polling the primary cluster. */
   start(): void {
     const { clock, random } = this.#options;
     for (const shard of this.shards) this.#poll(shard, pauseMsMin);
     this.#storing = new Recurring({ clock, random, everyMs: storeMs, run: () => this.#storeChanges() });
   }
 
-  /** Ends the following, and stores what has come. The state can still be read, but it gets old. */
+  /** Stops following, and stores the fetched records. The state can still be read, but becomes stale. */
   async stop(): Promise<void> {
     this.#stop();
     await Promise.allSettled(this.#fetching.values());
@@ -109,7 +124,7 @@ export class StandbyFollower implements ShardSet {
     await this.#store();
   }
 
-  /** The same. Reads are refused with `error`. */
+  /** Stops like {@link stop}, and then refuses reads with `error`. */
   async close(error: QuipuError): Promise<void> {
     await this.stop().finally(() => {
       for (const shard of this.#shards.values()) shard.close(error);
@@ -117,14 +132,14 @@ export class StandbyFollower implements ShardSet {
   }
 
   /**
-   * Applies and stores everything that was acknowledged before the call, on all shards. Rejects with CONNECTION_LOST and other errors of the
-   * source.
+   * Applies and stores everything that was acknowledged before the call, on all shards. Rejects with CONNECTION_LOST
+   * and other errors of the source.
    */
   async finish(): Promise<void> {
     let known: number;
     do {
       known = this.#shards.size;
-      // The moment that becomes complete is that of the latest record here, so the records come first.
+      // The moment that is made complete is the time of the latest local record, so fetch the records first.
       if (known > 1 && this.#options.failpoint !== "replica-finishes-behind") await this.#catchUpAll(0);
       await this.#complete();
     } while (this.#shards.size > known);
@@ -135,12 +150,15 @@ export class StandbyFollower implements ShardSet {
     return [...this.#shards.values()];
   }
 
-  /** All shards have everything up to this log time. A takeover goes back to this moment. It is stored when `finish` or `stop` has resolved. */
+  /**
+   * All shards have everything up to this log time. A promotion goes back to this moment. It is stored when `finish` or
+   * `stop` has resolved.
+   */
   get completeMs(): number {
     return this.#completeMs;
   }
 
-  /** Nothing here is newer than that. */
+  /** True if no shard has a change that is newer than {@link completeMs}. */
   get hasOnlyComplete(): boolean {
     return this.shards.every(({ changedMs }) => changedMs <= this.#completeMs);
   }
@@ -150,12 +168,12 @@ export class StandbyFollower implements ShardSet {
     return this.#fetched.storedBytes;
   }
 
-  /** How old the oldest state of a shard can be. */
+  /** An upper bound of how far any shard is behind the primary cluster. */
   get lagMs(): number {
     return this.#options.clock.monotonicMs() - Math.min(...this.#upToDateMs.values());
   }
 
-  /** The present one: see {@link StandbyFollowerOptions.onHandler}. */
+  /** The current request handler for clients. It changes at a split: see {@link StandbyFollowerOptions.onHandler}. */
   get clientsHandler(): RequestHandler {
     const [only] = this.#shards.values();
     return this.#shards.size === 1 && only !== undefined ? only : this.#routerNow();
@@ -219,7 +237,7 @@ export class StandbyFollower implements ShardSet {
     });
   }
 
-  /** `isQuiet`: no record has come for a while. */
+  /** Fetches the shard's new records. `isQuiet` is true if no record has arrived for a while. */
   async #fetchNew(shard: StandbyShard, isQuiet: boolean): Promise<void> {
     const { source, clock } = this.#options;
     await this.#fetch(shard, (after) => source.readApplied(shard.shard, after));
@@ -252,7 +270,10 @@ export class StandbyFollower implements ShardSet {
     return this.#upToDateMs.get(shard) ?? -Infinity;
   }
 
-  /** Applies everything that was acknowledged before the call, and up to where the shard has passed the log time `pastMs`. */
+  /**
+   * Applies everything that was acknowledged before the call, and continues until the shard has passed the log time
+   * `pastMs`.
+   */
   #catchUp(shard: StandbyShard, pastMs: number): Promise<void> {
     const { source, clock } = this.#options;
     const beganMs = clock.monotonicMs();
@@ -273,7 +294,7 @@ export class StandbyFollower implements ShardSet {
     return fetching;
   }
 
-  /** True: the shard was split, and there may be more. */
+  /** Applies chunks. Resolves to true if it stopped at a split, so that more records may follow. */
   async #applyUpToSplit(shard: StandbyShard, chunks: Chunks): Promise<boolean> {
     for await (const chunk of chunks) {
       if (this.#isStopped) throw stopped();
@@ -306,10 +327,10 @@ export class StandbyFollower implements ShardSet {
 
   async #storeChanges(): Promise<void> {
     try {
-      // Transactions over several shards are whole up to a log time that all shards have passed.
+      // Transactions over several shards are atomic only up to a log time that all shards have passed.
       if (this.shards.length > 1 && !this.hasOnlyComplete) await this.#complete();
     } catch (error) {
-      // What has come is stored all the same.
+      // If the primary cluster is only unreachable, the fetched records are still stored.
       if (!mayAnswerLater(error)) return this.#fail(error);
     }
     await this.#store().catch((error: unknown) => this.#fail(error));
@@ -321,9 +342,10 @@ export class StandbyFollower implements ShardSet {
     const timeMs = Math.max(...shards.map(({ machine }) => machine.logTimeMs));
     const pastMs = shards.length === 1 || failpoint === "replica-complete-too-early" ? 0 : timeMs;
     await this.#catchUpAll(pastMs);
-    // A primary may have forgotten a decision before that time, whose finish came to another shard after it was read (decision 0045).
+    // A primary shard may have forgotten a decision before that time, while the finish reached another shard only after
+    // we read that shard (decision 0045).
     if (shards.length > 1) await this.#catchUpAll(0);
-    // Split meanwhile: the next time.
+    // If a shard was split meanwhile, the next call advances the moment.
     if (this.#shards.size === shards.length) this.#completeMs = timeMs;
   }
 
@@ -337,7 +359,7 @@ export class StandbyFollower implements ShardSet {
 
   #reaches(): readonly ArchiveReach[] {
     const [only, another] = this.shards;
-    // Nothing elsewhere belongs to its records.
+    // A single shard is always complete up to its own log time, because no transaction spans other shards.
     if (only !== undefined && another === undefined) this.#completeMs = only.machine.logTimeMs;
     const untilMs = this.#completeMs;
     return this.shards.map(({ shard, machine }): ArchiveReach => ({
@@ -383,7 +405,7 @@ function stopped(): QuipuError {
   return new QuipuError("NOT_READY", "the other cluster is not followed at present; retry");
 }
 
-/** The other cluster may answer later. */
+/** True if the error is temporary, so that the primary cluster may answer later. */
 export function mayAnswerLater(error: unknown): error is QuipuError {
   return error instanceof QuipuError && awayCodes.has(error.code);
 }

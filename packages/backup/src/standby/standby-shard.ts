@@ -1,4 +1,6 @@
-/** One shard of the cluster that a standby cluster follows, and its door, which answers reads only. */
+/**
+ * A standby's copy of one shard of the primary cluster. It is also the shard's request handler, and answers only reads.
+ */
 import { type Clock, lsn, type Lsn, QuipuError } from "@quipu/core";
 import {
   Applier,
@@ -13,17 +15,17 @@ import type { CounterMachine } from "@quipu/state";
 import { recordsOf } from "../format/content.ts";
 import { understoodHeader } from "../restore/restored-machine.ts";
 
-/** Longer than another cluster needs for an election. */
+/** The deadline of a read. It is longer than an election in the primary cluster. */
 const readDeadlineMs = 5_000;
 
-/** Of the entries that a split has left behind, so much is swept with each chunk: about a millisecond. */
+/** The number of entries left over from a split that are swept with each chunk: about a millisecond of work. */
 const backlogPerChunk = 10_000;
 
 export interface FollowedShardOptions {
   readonly shard: number;
   readonly machine: CounterMachine;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
-  /** Applies everything that was acknowledged before the call. Rejects if the other cluster cannot be reached. */
+  /** Applies everything that was acknowledged before the call. Rejects if the primary cluster cannot be reached. */
   readonly catchUp: () => Promise<void>;
   readonly readOnly: () => QuipuError;
 }
@@ -34,9 +36,9 @@ export class StandbyShard implements ReplicaHandler {
   readonly #options: FollowedShardOptions;
   readonly #applier: Applier;
   readonly #reads: ReadQueue;
-  /** While the state is divided. */
+  /** The requests that wait while the state is being split. Undefined at other times. */
   #held: TakenBack[] | undefined;
-  /** Log time of the last record with commands. */
+  /** The log time of the last record that had commands. */
   changedMs: number;
 
   constructor(options: FollowedShardOptions) {
@@ -55,7 +57,7 @@ export class StandbyShard implements ReplicaHandler {
     this.#reads = new ReadQueue(this.#applier, machine, clock, tail, readDeadlineMs, late);
   }
 
-  /** Applies the records that are new here, up to a split. Throws LOG_CORRUPT, VERSION_TOO_OLD. */
+  /** Applies the chunk's new records, and stops after a split. Throws LOG_CORRUPT or VERSION_TOO_OLD. */
   apply(chunk: Uint8Array): void {
     const { machine } = this;
     for (const [position, record] of recordsOf(chunk)) {
@@ -67,16 +69,17 @@ export class StandbyShard implements ReplicaHandler {
     }
     if (!machine.isDividing) this.#applier.owed.releaseReads();
     this.#reads.advance(machine.appliedLsn + 1);
-    // No checkpoint is written here. That needs no memory beyond the entries: each counts as changed once, and a removed one goes at once.
+    // A standby writes no checkpoints. This costs no extra memory: each entry is marked as changed only once, and a
+    // removed entry is dropped immediately.
     if (machine.hasBacklog) machine.workOffBacklog(backlogPerChunk);
   }
 
-  /** The shard was split, and its state is being divided: requests wait. */
+  /** Makes requests wait while the shard's state is being split. */
   beginSplit(): void {
     this.#held = [...this.#applier.owed.takeBack(), ...this.#reads.takeBack()];
   }
 
-  /** Returns what has waited. It has to find its way anew. */
+  /** Ends the split and returns the requests that waited. The caller must route them again. */
   endSplit(): readonly TakenBack[] {
     const held = this.#held ?? [];
     this.#held = undefined;
@@ -107,7 +110,7 @@ export class StandbyShard implements ReplicaHandler {
     caller.flush();
   }
 
-  /** The latest value is known elsewhere. */
+  /** Always undefined: only the primary cluster knows the latest value. */
   readableNow(): undefined {
     return undefined;
   }

@@ -1,6 +1,6 @@
 /**
- * Generates an access log from a seed. The popularity of paths follows Zipf's law, as on real sites. The same seed gives the
- * same hits on every machine.
+ * Generates an access log from a seed. The popularity of paths follows Zipf's law, as on real sites. The same seed
+ * gives the same hits on every machine.
  */
 import type { Random } from "@quipu/core";
 import type { Hit } from "./parser.ts";

@@ -1,5 +1,6 @@
 /**
- * A line of a web server's access log: Common or Combined Log Format (Apache `mod_log_config`, nginx `combined`).
+ * Parses a line of a web server's access log, in Common or Combined Log Format (Apache `mod_log_config`, nginx
+ * `combined`).
  *
  *     client identity user [time] "METHOD path PROTOCOL" status bytes ["referer" "agent"]
  */
@@ -11,8 +12,8 @@ export type HitField = (typeof hitFields)[number];
 export type Hit = Readonly<Record<HitField, string>>;
 
 /**
- * Matches each field only as far as needed to find the next one. Both servers write a quote in a request as \"; the fields
- * after the status do not matter.
+ * Matches each field only as far as needed to find the next one. Both servers write a quote in a request as \"; the
+ * fields after the status do not matter.
  */
 const linePattern = /^(\S+) \S+ .*?\[[^\]]*\] "((?:[^"\\]|\\.)*)" (\d{3}) (?:\d+|-)(?: |$)/;
 

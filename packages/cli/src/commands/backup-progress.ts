@@ -1,4 +1,4 @@
-/** How far `quipu backup create`, `quipu backup verify` and `quipu restore` are. */
+/** Progress bars for `quipu backup create`, `quipu backup verify` and `quipu restore`. */
 import { type BackupSource, entriesOf, type OpenedState, type StoredBackup } from "@quipu/backup";
 import { Progress, type ProgressOptions } from "@quipu/platform/terminal/progress";
 import type { OnRead } from "quipudb/backup/part-format";
@@ -7,7 +7,7 @@ type Screen = Pick<ProgressOptions, "output" | "nowMs">;
 
 const standardError: Screen = { output: process.stderr, nowMs: () => performance.now() };
 
-/** Totals are estimates, so only the end shows 100%. */
+/** The largest share that a bar shows before the end. Totals are estimates, so only a finished bar shows 100%. */
 const unfinishedShareMax = 0.99;
 
 class Bar {
@@ -20,30 +20,33 @@ class Bar {
     this.#isTerminal = screen.output.isTTY === true;
   }
 
-  /** `share`: NaN if the total is not known. */
+  /** `share` is the finished part, from 0 to 1, or NaN if the total is not known. */
   update(count: number, share: number): void {
     this.#share = Number.isNaN(share) ? undefined : Math.min(share, unfinishedShareMax);
     this.#progress.update(count);
   }
 
-  /** In a log, the result of the command says enough. */
+  /** Prints a final line only on a terminal. In a log file, the command's own result is enough. */
   finish(count: number): void {
     this.#share = 1;
     if (this.#isTerminal) this.#progress.finish(count);
   }
 }
 
-/** Counts the entries of the states. A backup opens all states before it reads the first, so the total is known by then. */
+/**
+ * Shows how many state entries a backup has stored. A backup opens all states before it reads the first, so the total
+ * is known by then.
+ */
 export class CreateProgress {
   readonly #bar: Bar;
-  /** By shard. If the backup begins again, it opens each state again, which replaces its numbers. */
+  /** The counts by shard. If the backup restarts, it opens each state again, which replaces that shard's counts. */
   readonly #shards = new Map<number, { done: number; readonly total: number }>();
 
   constructor(screen: Screen = standardError) {
     this.#bar = new Bar("entries stored", screen);
   }
 
-  /** The same source. What is read of it moves the bar. */
+  /** Wraps `source` so that reading from it advances the bar. */
   counting(source: BackupSource): BackupSource {
     return {
       cluster: () => source.cluster(),
@@ -56,7 +59,7 @@ export class CreateProgress {
     this.#bar.finish(this.#sum("done"));
   }
 
-  /** Not a generator: that would not close a state that was never read. */
+  /** Wraps the chunks in a hand-written iterator, because a generator would not close a state that was never read. */
   #counted(shard: number, state: OpenedState): OpenedState {
     const counts = { done: 0, total: state.entries ?? Number.NaN };
     this.#shards.set(shard, counts);
@@ -80,13 +83,16 @@ export class CreateProgress {
   }
 }
 
-/** Of an archived piece, until one is read: a few changes. */
+/** The assumed size of an archived piece until the first one is read: enough for a few changes. */
 const pieceBytesGuess = 1024;
 
-/** Counts the bytes of files. A file that is read twice counts once. */
+/** Shows how many bytes of backup files have been read. A file that is read twice counts once. */
 export class ReadProgress {
   readonly #bar: Bar;
-  /** By name. A manifest has the sizes of its parts, but nothing has those of archived pieces. */
+  /**
+   * The read offset of each file, by name. A manifest lists the sizes of its parts, but the sizes of archived pieces
+   * are not recorded.
+   */
   #files = new Map<string, { offset: number; readonly isPiece: boolean }>();
   #partBytes = 0;
   #readBytes = 0;
@@ -96,7 +102,7 @@ export class ReadProgress {
     this.#bar = new Bar("MiB read", screen);
   }
 
-  /** These backups are read now. The bar begins again. */
+  /** Resets the bar for reading `backups`. */
   begin(backups: readonly StoredBackup[]): void {
     const sizes = new Map(backups.flatMap(({ files = [] }) => files.map(({ name, bytes }) => [name, bytes] as const)));
     this.#files = new Map([...sizes].map(([name, bytes]) => [name, { offset: 0, isPiece: bytes === undefined }]));

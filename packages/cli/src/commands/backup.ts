@@ -27,7 +27,7 @@ Examples:
     .addCommand(removeCommand());
 }
 
-/** Where backups are, and how to read them. */
+/** Adds the options that locate and decrypt backups: `--from` and `--key-file`. */
 export function placeOptions(command: Command): Command {
   return command
     .requiredOption("--from <PLACE>", "directory or s3://BUCKET/PREFIX with the backups")

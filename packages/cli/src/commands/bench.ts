@@ -96,7 +96,7 @@ async function bench(client: Client, options: BenchOptions): Promise<BenchResult
   };
 }
 
-/** How many deletions run at the same time; below the SDK's limit of open operations. */
+/** The number of deletions that run at the same time. It is below the SDK's limit of open operations. */
 const deletionsOpenMax = 10_000;
 
 async function removeAll(client: Client, keys: readonly string[]): Promise<void> {

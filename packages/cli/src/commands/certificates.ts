@@ -37,7 +37,7 @@ Examples:
     });
 }
 
-/** Names are directories, and hosts stand in certificates. */
+/** Parses `NAME=HOST,HOST`. The name becomes a directory, and the hosts are written into the certificate. */
 function parseHolder(text: string, before: readonly Holder[] | undefined): readonly Holder[] {
   const [name = "", hosts = ""] = text.split(/=(.*)/s);
   if (!/^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/.test(name)) {
@@ -46,7 +46,7 @@ function parseHolder(text: string, before: readonly Holder[] | undefined): reado
   const list = hosts.split(",").filter((host) => host !== "");
   const wrong = list.find((host) => !/^[A-Za-z0-9.:*-]+$/.test(host));
   if (wrong !== undefined) throw new InvalidArgumentError(`${JSON.stringify(wrong)} is not a host name or IP address`);
-  // A name with dots is the host itself, as in `n1.example.com`.
+  // Without a list of hosts, the name is the host, as in `n1.example.com`.
   return [...(before ?? []), { name, hosts: list.length === 0 ? [name] : list }];
 }
 

@@ -1,4 +1,4 @@
-/** `quipu changes ADDRESS`: keeps a table of PostgreSQL equal to the counters. */
+/** `quipu changes ADDRESS`: keeps a PostgreSQL table in sync with the counters. */
 import { logLevels } from "@quipu/platform/process/log";
 import { Command, Option } from "commander";
 import { endpointOption } from "./output.ts";

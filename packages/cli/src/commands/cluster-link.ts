@@ -1,4 +1,7 @@
-/** Reaches a cluster through any of its nodes, for commands that run for long: the node that they were told may be gone one day. */
+/**
+ * Reaches a cluster through any of its nodes. Long-running commands need this, because the node that they were given
+ * may be removed.
+ */
 import { nodesIn, urlOf } from "@quipu/connectors/gateway/discovery";
 import { QuipuError } from "@quipu/core";
 import type { ClusterAnswer, ClusterRequest } from "quipudb/api/cluster-requests";
@@ -8,7 +11,7 @@ import type { ClusterStatus, NodeStatus } from "quipudb/status/node-status";
 export class ClusterLink {
   readonly #told: readonly string[];
   readonly #environment: ClientEnvironment;
-  /** HTTP addresses; the one that answered last comes first. */
+  /** The HTTP addresses to try, starting with the one that answered last. */
   #known: readonly string[];
 
   /** `endpoints`: HTTP addresses of one or more nodes, separated by commas. */
@@ -18,7 +21,10 @@ export class ClusterLink {
     this.#environment = environment;
   }
 
-  /** From a node that is ready, if there is one: others, for example removed ones, may know an old state of the cluster only. */
+  /**
+   * Returns the status of a ready node if there is one. Other nodes, for example removed ones, may have a stale view of
+   * the cluster.
+   */
   async status(): Promise<NodeStatus> {
     let unready: NodeStatus | undefined;
     let failure: unknown;
@@ -46,7 +52,7 @@ export class ClusterLink {
       try {
         return await askCluster(endpoint, request, this.#environment);
       } catch (error) {
-        // The caller decides whether to repeat it. Then another node gets it.
+        // The caller decides whether to retry. A retry goes to another node.
         this.#known = [...this.#known.filter((each) => each !== endpoint), endpoint];
         if (!isUnanswered(error)) throw error;
         failure ??= error;
@@ -56,7 +62,7 @@ export class ClusterLink {
   }
 }
 
-/** The request reached no node. */
+/** True if the request failed because the node did not answer. */
 function isUnanswered(error: unknown): boolean {
   return error instanceof QuipuError && error.code === "CONNECTION_LOST";
 }

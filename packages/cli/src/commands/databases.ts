@@ -1,4 +1,6 @@
-/** Import and export work on one of the numbered databases (`SELECT`). They never leave out the others without saying so. */
+/**
+ * Selects the numbered database (`SELECT`) of an import or export. These commands never skip other databases silently.
+ */
 import { QuipuError } from "@quipu/core";
 import { InvalidArgumentError, Option } from "commander";
 import { databaseCount } from "quipudb/common/limits";
@@ -11,8 +13,9 @@ export function databaseOption(description: string): Option {
 }
 
 /**
- * `used`: the databases of `server` that have keys. `advice`: how to name one.
- * @throws QuipuError INVALID_CONFIGURATION: one of them is not database 0
+ * Checks that only database 0 has keys. `used` lists the databases of `server` that have keys; `advice` tells the user
+ * how to select one.
+ * @throws QuipuError INVALID_CONFIGURATION if another database has keys
  */
 export function requireOnlyDatabaseZero(server: string, used: readonly number[], advice: string): void {
   if (used.every((database) => database === 0)) return;

@@ -1,4 +1,7 @@
-/** `quipu dev --autoscale`: processes on this machine, as many as the cluster wants. */
+/**
+ * `quipu dev --autoscale`: starts and stops processes on this machine to match the number of nodes that the cluster
+ * wants.
+ */
 import type { NodeProvider } from "@quipu/connectors/provisioner/node-provider";
 import { Provisioner } from "@quipu/connectors/provisioner/provisioner";
 import { QuipuError } from "@quipu/core";
@@ -8,13 +11,16 @@ import { askCluster } from "quipudb/api/endpoint";
 import type { LocalCluster, LocalNode } from "quipudb/local-cluster/local-cluster";
 import type { ClusterStatus } from "quipudb/status/node-status";
 
-/** Fast enough to watch. A real cluster keeps a node for longer, because to copy its shards costs more. */
+/**
+ * Autoscaling limits that react fast enough to watch. A real cluster keeps a node for longer, because copying its
+ * shards costs more.
+ */
 const limits = { min: 3, max: 7, calmSeconds: 20 };
 const timeoutMs = 60_000;
 
 export interface LocalProviderOptions {
   readonly cluster: LocalCluster;
-  /** The node runs, and is to be started again if it ends. */
+  /** Called when a new node is running. The receiver must restart the node if it exits. */
   readonly started: (node: LocalNode) => void;
 }
 

@@ -4,15 +4,17 @@ import { type ErrorCode, QuipuError } from "@quipu/core";
 export const exitFailure = 1;
 export const exitUsage = 2;
 
-/** The operator has to change a flag, a setting or a permission. */
+/** The errors that exit with code 2, because the operator has to change a flag, a setting or a permission. */
 const usageCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   ...(["INVALID_CONFIGURATION", "PUBLIC_BIND_REFUSED", "BACKUP_PLACE_UNUSABLE"] as const),
 ]);
 
-/** The command has already reported the problem on standard output. The process prints nothing more, and exits with code 1. */
+/**
+ * The command has already reported the problem on standard output. The process prints nothing more, and exits with code 1.
+ */
 export class AlreadyReported extends Error {}
 
-/** The same, with an exit code of its own: that of a command which `quipu lock` has run. */
+/** An already reported failure with its own exit code, such as the exit code of the command that `quipu lock` ran. */
 export class ExitWith extends AlreadyReported {
   readonly code: number;
   constructor(code: number) {
@@ -26,7 +28,7 @@ export function exitCodeOf(error: unknown): number {
   return error instanceof QuipuError && usageCodes.has(error.code) ? exitUsage : exitFailure;
 }
 
-/** One line for people. An unexpected error also shows its stack trace. */
+/** Formats an error as one line. An unexpected error also shows its stack trace. */
 export function describeError(error: unknown): string {
   if (error instanceof QuipuError) return `quipu: ${error.message} [${error.code}]`;
   return `quipu: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}`;

@@ -105,10 +105,13 @@ interface Output {
   readonly discard: () => void;
 }
 
-/** A file gets its name when it is complete, so a part of an export never looks like the whole, and never replaces an older one. */
+/**
+ * Opens the output. A file gets its final name only when it is complete, so a partial export never looks complete and
+ * never replaces an older one.
+ */
 async function openOutput(file: string): Promise<Output> {
   const failed = (cause: unknown): never => {
-    // `quipu export | head` has read enough.
+    // The reader has closed the pipe, as in `quipu export | head`.
     if ((cause as NodeJS.ErrnoException).code === "EPIPE") throw new AlreadyReported();
     const code = (cause as NodeJS.ErrnoException).code === "ENOSPC" ? "DISK_FULL" : "INVALID_CONFIGURATION";
     const name = file === "-" ? "to standard output" : file;
@@ -117,7 +120,7 @@ async function openOutput(file: string): Promise<Output> {
   const isFile = file !== "-" && isRegularOrNew(file);
   const written = isFile ? `${file}.incomplete` : file;
   const stream = file === "-" ? process.stdout : createWriteStream(written, { mode: 0o600, flush: isFile });
-  // The callbacks of the writes report it.
+  // The write callbacks report the error.
   stream.on("error", () => undefined);
   if (file !== "-") await once(stream, "open").catch(failed);
   return {
@@ -142,7 +145,7 @@ function isRegularOrNew(file: string): boolean {
   try {
     return lstatSync(file).isFile();
   } catch {
-    // Opening it says why, if that fails too.
+    // The file is new. If there is another problem, opening the file reports it.
     return true;
   }
 }

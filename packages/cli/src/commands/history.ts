@@ -45,7 +45,7 @@ Examples:
 
 const unitsMs: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
 
-/** Ms since the epoch. */
+/** Parses a time such as `30m` (before now) or a date, and returns milliseconds since the epoch. */
 function parseSince(text: string): number {
   const [, count = "", unit = ""] = /^(\d{1,6})([smhd])$/.exec(text) ?? [];
   const ms = unit === "" ? parseMoment(text) : Date.now() - Number(count) * (unitsMs[unit] ?? 0);

@@ -1,10 +1,10 @@
-/** What `quipu import` tells its user. */
+/** Formats the reports of `quipu import`. */
 import type { Comparison } from "@quipu/connectors/import-export/compare";
 import { namedMax } from "@quipu/connectors/import-export/limits";
 import type { BadLine, Report } from "@quipu/connectors/import-export/report";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 
-/** The others are in --output json. */
+/** The maximum number of lines shown of each list. `--output json` has more. */
 const linesShown = 20;
 
 export function describeReport(report: Report, source: string, seconds: number): string {
@@ -41,7 +41,7 @@ export function describeReport(report: Report, source: string, seconds: number):
 
 function describeSkipped(counts: Report["skipped"]): readonly string[] {
   const skipped = Object.entries(counts);
-  // Types of Redis are single words.
+  // The names of Redis types are single words, unlike the other reasons for skipping a key.
   const types = skipped.filter(([what]) => !what.includes(" ")).map(([type, count]) => `${formatCount(count)} ${type}`);
   const lines =
     types.length > 0 ? [`skipped, because Quipu has only counters, strings and hashes: ${types.join(", ")}`] : [];

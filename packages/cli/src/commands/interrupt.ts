@@ -1,4 +1,4 @@
-/** Ctrl-C and SIGTERM during a command that would leave something half done. */
+/** Cleans up when Ctrl-C or SIGTERM interrupts a command that would otherwise leave partial results. */
 import { constants } from "node:os";
 
 /** If a signal ends the process while `work` runs, `undo` runs first. A second signal ends it at once. */

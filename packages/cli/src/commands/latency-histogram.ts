@@ -1,9 +1,12 @@
-/** Latencies in buckets of constant relative width (2^(1/32), about 2 %): any number of samples in 10 kB. */
+/**
+ * A histogram of latencies with buckets of constant relative width (2^(1/32), about 2 %). It holds any number of
+ * samples in 10 kB.
+ */
 
 const bucketsPerOctave = 32;
-/** 1 µs; faster samples count as 1 µs. */
+/** The lower edge of the first bucket, 1 µs. Faster samples count as 1 µs. */
 const firstMs = 0.001;
-/** Up to 2^37 µs, more than a day. */
+/** The buckets reach up to 2^37 µs, more than a day. */
 const bucketCount = 37 * bucketsPerOctave;
 
 export class LatencyHistogram {
@@ -27,7 +30,10 @@ export class LatencyHistogram {
     return this.#maximum;
   }
 
-  /** The middle of the bucket that holds the sample of this rank; 0 without samples. */
+  /**
+   * Returns the quantile `share` (0 to 1) in milliseconds, as the middle of its bucket. Returns 0 if there are no
+   * samples.
+   */
   quantile(share: number): number {
     let left = Math.max(1, Math.ceil(share * this.#count));
     for (let bucket = 0; bucket < bucketCount && this.#count > 0; bucket++) {

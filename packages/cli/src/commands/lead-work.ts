@@ -1,4 +1,7 @@
-/** Commands that run on several machines, of which one does the work: `quipu outbox`, `quipu changes`. */
+/**
+ * Leader election for commands that run on several machines while only one does the work: `quipu outbox` and `quipu
+ * changes`.
+ */
 import { setTimeout as pause } from "node:timers/promises";
 import { type ErrorCode, QuipuError } from "@quipu/core";
 import { standardLines } from "@quipu/platform/process/line-output";
@@ -6,9 +9,12 @@ import type { Log } from "@quipu/platform/process/log";
 import type { Client, Lock } from "quipudb-client";
 import { handleSignals } from "./signals.ts";
 
-/** After a kill, another process continues when this time is over. Much longer than a pause for garbage collection. */
+/**
+ * The lease of the lock. If the leader is killed, another process takes its place after this time. It is much longer
+ * than a garbage collection pause.
+ */
 const leaseMs = 5_000;
-/** The late writes of the last process are refused, so nobody has to wait for them. */
+/** The lock needs no delay after a lost lease, because late writes of the previous leader are refused. */
 const delayMs = 0;
 const temporary: ReadonlySet<ErrorCode> = new Set([
   "CONNECTION_LOST",
@@ -17,21 +23,21 @@ const temporary: ReadonlySet<ErrorCode> = new Set([
   "OVERLOADED",
   "SHUTTING_DOWN",
 ]);
-/** Between two attempts to become the one that does the work. */
+/** The pause between two attempts to become the leader. */
 const candidacyPauseMs = 1_000;
 
 export interface LeadWorkOptions {
   readonly client: Client;
-  /** Of the lock. Asked again before each attempt to get it. */
+  /** Returns the name of the lock. Called again before each attempt to acquire it. */
   readonly name: () => Promise<string>;
-  /** Gets a signal that aborts when the lock is lost, or the process ends. */
+  /** Does the leader's work. The signal aborts when the lock is lost or the process is stopping. */
   readonly work: (leadership: Lock, signal: AbortSignal) => Promise<void>;
   readonly log: Log;
   readonly onTrouble: (why: string) => void;
   readonly signal: AbortSignal;
 }
 
-/** Repeats the first requests to Quipu and PostgreSQL until both are there: after a restart of the machine, they may come later than this process. */
+/** Retries `work` until Quipu and PostgreSQL are reachable. After a reboot, they may start later than this process. */
 export async function whenReachable<Result>(log: Log, work: () => Promise<Result>): Promise<Result> {
   const onTrouble = changesOf((why) => log.warn({ why }, "waiting until Quipu and PostgreSQL are there"));
   for (;;) {
@@ -45,7 +51,10 @@ export async function whenReachable<Result>(log: Log, work: () => Promise<Result
   }
 }
 
-/** A server may start soon. But a wrong password, or a database that does not exist, needs the operator. */
+/**
+ * True if the error may go away by itself, as when a server is still starting. A wrong password or a missing database
+ * needs the operator.
+ */
 function canEnd({ code, cause }: QuipuError): boolean {
   const { code: state } = (cause ?? {}) as { readonly code?: unknown };
   // 42P07: another process has just created the table.
@@ -53,7 +62,10 @@ function canEnd({ code, cause }: QuipuError): boolean {
   return temporary.has(code) && !isRefused;
 }
 
-/** Does the work until the process is asked to stop. `close`: then, or after a failure. `command` tells when it is ready. */
+/**
+ * Does the work whenever this process is the leader, until the process is asked to stop, and then calls `close`. Prints
+ * "`command` is ready" once it has started.
+ */
 export async function leadUntilStopped(
   command: string,
   options: Omit<LeadWorkOptions, "signal">,
@@ -99,10 +111,13 @@ async function leadWork({ client, name, work, log, onTrouble, signal }: LeadWork
   }
 }
 
-/** A trouble that lasts is told again after this time, so that it is among the last lines of the log. */
+/** A lasting problem is logged again after this time, so that it stays among the last lines of the log. */
 const reminderMs = 60_000;
 
-/** Tells each reason once in a minute, until another one or none follows. */
+/**
+ * Returns a function that passes a problem to `tell` when it differs from the previous one, and otherwise once a
+ * minute. Undefined means that there is no problem.
+ */
 export function changesOf(tell: (why: string) => void): (why: string | undefined) => void {
   let last: string | undefined;
   let toldAtMs = 0;
@@ -115,7 +130,10 @@ export function changesOf(tell: (why: string) => void): (why: string | undefined
   };
 }
 
-/** @throws QuipuError INVALID_CONFIGURATION */
+/**
+ * Returns `address` if it is a PostgreSQL URL.
+ * @throws QuipuError INVALID_CONFIGURATION otherwise
+ */
 export function checkDatabaseAddress(command: string, address: string | undefined): string {
   if (address !== undefined && /^postgres(?:ql)?:\/\//.test(address)) return address;
   const text = `name the database: quipu ${command} postgresql://user:password@host/database`;

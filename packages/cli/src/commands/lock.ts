@@ -1,4 +1,4 @@
-/** `quipu lock`: runs a command in one place at a time. `quipu locks`: who has locks. */
+/** `quipu lock` runs a command while it holds a lock. `quipu locks` lists the holders and waiters of locks. */
 import { formatTable } from "@quipu/platform/terminal/table";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { requestDocument } from "quipudb/api/endpoint";

@@ -1,8 +1,8 @@
 /**
- * The command of `quipu lock`, together with all processes that it starts (decision 0074).
+ * The command that `quipu lock` runs, together with all processes that it starts (decision 0074).
  *
- * Two things tell which processes belong to the job: its session, which it has only without a terminal, and a variable in its environment,
- * which Linux shows in /proc. The variable also finds a process that has begun a session of its own.
+ * Two things identify the processes of the job: its session, which it has only if there is no terminal, and an
+ * environment variable, which Linux shows in /proc. The variable also finds a process that has started its own session.
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
@@ -13,8 +13,10 @@ import { isatty } from "node:tty";
 import { QuipuError } from "@quipu/core";
 
 /**
- * Kills the job when its standard input ends, that is when `quipu lock` has died. It first reads what to give to `kill`. `$1` is the variable.
- * A negative target is also the session, the fourth field behind the name in `stat` (proc(5)). It looks several times, because a process may start another one meanwhile.
+ * A shell script that kills the job when the script's standard input ends, which means that `quipu lock` has died. It
+ * first reads the target for `kill`. `$1` is the job's variable. A negative target is also the session id, the fourth
+ * field after the name in `stat` (proc(5)). The script scans several times, because a process may start another one
+ * meanwhile.
  */
 const watchdogScript = `read target; read _
 [ -z "$target" ] || kill -s KILL -- "$target"
@@ -26,17 +28,24 @@ for attempt in 1 2 3 4 5 6 7 8 9 10; do
 done`;
 
 export class LockedJob {
-  /** A job in a session of its own could not read from the terminal. So there it stays in ours, and the terminal sends SIGINT to both. */
+  /**
+   * True if standard input is a terminal. A job in its own session could not read from it, so the job then stays in our
+   * session, and the terminal sends SIGINT to both.
+   */
   readonly hasTerminal: boolean = isatty(0);
   /** The exit code of the command itself. Rejects with INVALID_CONFIGURATION if it cannot be started. */
   readonly exited: Promise<number>;
-  /** The name differs for each job, so that a job under two locks has both variables. */
+  /**
+   * The environment variable that marks the job's processes. Its name differs for each job, so that a job under two
+   * locks has both variables.
+   */
   readonly #variable = `QUIPU_JOB_${randomBytes(12).toString("hex")}`;
   readonly #watchdog: ChildProcess;
   readonly #child: ChildProcess;
 
   constructor([file = "", ...args]: readonly string[], environment: NodeJS.ProcessEnv) {
-    // In a session of its own, it survives a signal to our process group. Its environment lacks the variables of outer jobs.
+    // The watchdog has its own session, so it survives a signal to our process group. Its environment lacks the
+    // variables of outer jobs.
     this.#watchdog = spawn("/bin/sh", ["-c", watchdogScript, "quipu-lock-watchdog", this.#variable], {
       stdio: ["pipe", "ignore", "ignore"],
       env: { PATH: environment["PATH"] },
@@ -58,7 +67,10 @@ export class LockedJob {
     );
   }
 
-  /** The ids of the processes that still run. Without /proc: the process group as a negative id, or in a terminal only the command. */
+  /**
+   * Returns the ids of the job's processes that still run. Without /proc, returns the process group as a negative id,
+   * or on a terminal only the command's id.
+   */
   processes(): readonly number[] {
     const target = this.#target;
     if (target === undefined) return [];
@@ -71,7 +83,7 @@ export class LockedJob {
     for (const pid of this.processes()) send(pid, signal);
   }
 
-  /** Call it when no process is left. */
+  /** Stops the watchdog. Call it when no process of the job is left. */
   close(): void {
     this.#watchdog.kill("SIGKILL");
   }
@@ -86,18 +98,18 @@ export class LockedJob {
       const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
       // See proc(5). The name before these fields can have spaces.
       const [state, , , session] = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-      // It has ended, but its parent has not noticed; in a container without an init process, nobody ever does.
+      // A zombie has exited but has not been reaped. In a container without an init process, it never is.
       if (state === "Z") return false;
       if (pid === this.#child.pid || Number(session) === this.#child.pid) return true;
       return readFileSync(`/proc/${pid}/environ`).includes(this.#variable);
     } catch {
-      // It has ended, or belongs to another user.
+      // The process has exited, or belongs to another user.
       return false;
     }
   }
 }
 
-/** False: there is no such process, or it belongs to another user. */
+/** Sends a signal. Returns false if there is no such process, or if it belongs to another user. */
 function send(pid: number, signal: NodeJS.Signals | 0): boolean {
   try {
     return process.kill(pid, signal);

@@ -1,4 +1,4 @@
-/** Lets a command leave the processor to a server on the same machine. */
+/** Lowers the CPU priority of a command, so that it does not slow down a server on the same machine. */
 import { getPriority, setPriority } from "node:os";
 
 const niceness = 5;
@@ -8,6 +8,6 @@ export function lowerPriority(): void {
   try {
     if (getPriority() < niceness) setPriority(niceness);
   } catch {
-    // A sandbox may forbid both calls. The command works all the same.
+    // A sandbox may forbid both calls. The command still works.
   }
 }

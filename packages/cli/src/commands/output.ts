@@ -15,13 +15,16 @@ export function endpointOption(description: string): Option {
   return new Option("--endpoint <URL>", description).env("QUIPU_ENDPOINT").default(defaultEndpoint);
 }
 
-/** A command for the reader to copy. It has to reach the server that was asked, which need not be the one that `quipu` asks by default. */
+/**
+ * Returns a command for the user to copy. Adds `--endpoint` unless `endpoint` is the default, so that the command
+ * reaches the same server.
+ */
 export function commandFor(endpoint: string, command: string): string {
   const isDefault = endpoint === (process.env["QUIPU_ENDPOINT"] ?? defaultEndpoint);
   return isDefault ? command : `${command} --endpoint ${endpoint}`;
 }
 
-/** A line for each node that is drained: it looks healthy, but the cluster leaves it without work. */
+/** Returns a line for each drained node. Such a node looks healthy, but the cluster gives it no work. */
 export function drainedLines(endpoint: string, draining: readonly string[]): readonly string[] {
   return draining.map(
     (name) => `${name} is drained; to undo it: ${commandFor(endpoint, `quipu cluster drain ${name} --cancel`)}`,

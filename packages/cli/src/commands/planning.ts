@@ -1,4 +1,8 @@
-/** `quipu cluster planner`: pauses the planner; `quipu cluster autoscale`: how many nodes a cluster wants; with a provider, it gets them. */
+/**
+ * `quipu cluster planner` pauses or resumes the planner, and `quipu cluster replicas` sets the number of replicas.
+ * `quipu cluster autoscale` shows how many nodes the cluster wants, sets the limits, or runs a provider that adds and
+ * removes nodes.
+ */
 import { QuipuError } from "@quipu/core";
 import { Argument, Command, InvalidArgumentError } from "commander";
 import { askCluster } from "quipudb/api/endpoint";
@@ -17,7 +21,9 @@ interface AutoscaleOptions {
   readonly output: OutputForm;
 }
 
-/** Copying shards costs more than a node that is idle for a while. */
+/**
+ * The default of `--calm-seconds`. It is long, because copying shards costs more than keeping an idle node for a while.
+ */
 const calmSecondsDefault = 1_200;
 
 export function plannerCommand(): Command {

@@ -1,10 +1,13 @@
-/** `quipu recount SOURCE`: compares counters with the truth, and repairs them. */
+/** `quipu recount SOURCE`: compares counters with a source of truth, and repairs them. */
 import { fileFormats } from "@quipu/connectors/import-export/import-file";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { endpointOption, outputOption } from "./output.ts";
 import type { RecountCommandOptions } from "./run-recount.ts";
 
-/** A request that is in progress, and is repeated after a lost connection, takes less. */
+/**
+ * The default of `--settle`. It is longer than a request in flight takes, even if it is retried after a lost
+ * connection.
+ */
 const settleSecondsDefault = 5;
 
 export function recountCommand(): Command {

@@ -4,7 +4,10 @@ import { clusterOption, placeOptions } from "./backup.ts";
 import { parseMoment } from "./moment.ts";
 import { outputOption } from "./output.ts";
 
-/** More than most clusters give out between two backups of a busy hour; an operator who knows better says so. */
+/**
+ * The default of `--skip`. It is more numbers than most clusters issue in a busy hour between two backups; an operator
+ * can set another value.
+ */
 const skipDefault = 1_000;
 
 export function restoreCommand(): Command {

@@ -1,4 +1,4 @@
-/** `quipu rules …`: what holds for all counters with a prefix, from a file. */
+/** `quipu rules …`: lists the rules for key prefixes, and applies rules from a file. */
 import { readFile } from "node:fs/promises";
 import { QuipuError } from "@quipu/core";
 import { formatTable } from "@quipu/platform/terminal/table";
@@ -97,7 +97,7 @@ async function readText(file: string): Promise<string> {
   }
 }
 
-/** Numbers may be written without quotes. */
+/** The schema of a rules file. Numbers may be written without quotes. */
 const fileSchema = z.strictObject({
   rules: z.array(
     z

@@ -1,4 +1,4 @@
-/** `quipu backup`: what the commands do. */
+/** Implements `quipu backup create`, `list`, `verify` and `remove`. */
 import { setTimeout as pause } from "node:timers/promises";
 import { type BackupSource, createBackup, restoreMachines, type StoredBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
@@ -33,7 +33,10 @@ interface CreateOptions extends Omit<PlaceOptions, "from"> {
   readonly endpoint: string;
 }
 
-/** If a shard is split while a backup is made, or a connection is cut, it begins again. */
+/**
+ * The maximum number of attempts at one backup. A backup restarts if a shard is split meanwhile or a connection is
+ * lost.
+ */
 const attemptsMax = 3;
 const splitMsMax = 120_000;
 const splitLookMs = 200;
@@ -60,7 +63,10 @@ export interface Created extends Pick<BackupWriter, "id" | "createdAt" | "byteLe
   readonly shards: number;
 }
 
-/** Without a manifest, the parts of a backup are of no use: they are removed if it fails. */
+/**
+ * Creates a backup, with retries. The parts of a failed attempt are removed, because they are useless without a
+ * manifest.
+ */
 export async function create(files: BackupFiles, source: BackupSource, attempt: number = 1): Promise<Created> {
   const writer = files.create(version, new Date());
   const remove = (): Promise<void> => files.remove(writer.id).catch(() => undefined);
@@ -78,7 +84,10 @@ export async function create(files: BackupFiles, source: BackupSource, attempt: 
   }
 }
 
-/** A large shard is copied for some time before it is split. If that takes too long, the next attempt fails and says why. */
+/**
+ * Waits until no split is in progress; copying a large shard takes some time. If the wait times out, the next attempt
+ * fails and reports the reason.
+ */
 async function untilNoSplit(source: BackupSource): Promise<void> {
   const endMs = performance.now() + splitMsMax;
   while (((await source.cluster()).map.splits ?? []).length > 0 && performance.now() < endMs) await pause(splitLookMs);
@@ -110,11 +119,11 @@ export async function runList({ from, keyFile, output }: PlaceOptions): Promise<
 interface Summary {
   readonly id: string;
   readonly createdAt: string;
-  /** Null: it cannot be read. */
+  /** The id of the cluster. Null if the backup cannot be read. */
   readonly cluster: string | null;
-  /** Id of a cluster. Null: none, or it cannot be read. */
+  /** The id of the cluster that this one was restored from. Null if there is none, or if the backup cannot be read. */
   readonly restoredFrom: string | null;
-  /** Null: it cannot be read. */
+  /** The number of shards. Null if the backup cannot be read. */
   readonly shards: number | null;
   readonly bytes: number | null;
   readonly problem?: string;
@@ -127,7 +136,7 @@ function summaryOf({ id, createdAt, description: { cluster, ancestors, shards },
   return isAhead ? { ...summary, problem: "its date is in the future" } : summary;
 }
 
-/** Of a backup that is damaged or has another key, only its name is known. */
+/** Summarizes a backup that is damaged or encrypted with another key. Only its id is known. */
 function summaryOfUnreadable([id, { message }]: readonly [string, QuipuError]): Summary {
   const createdAt = new Date(timeOf(id) || 0).toISOString();
   return { id, createdAt, cluster: null, restoredFrom: null, shards: null, bytes: null, problem: message };
@@ -152,7 +161,7 @@ export async function runRemove(
   const { clusters, unreadable } = await files.catalog();
   const ids = cluster === undefined ? given : (clusters.get(cluster) ?? []).map(({ id }) => id);
   if (cluster !== undefined && ids.length === 0) {
-    // They may be its backups, and need its archive.
+    // Unreadable backups may belong to this cluster and need its archive.
     for (const error of unreadable.values()) throw error;
     const isArchived = (await archivedShards(place.blobs)).has(cluster);
     if (!isArchived) throw new QuipuError("NOT_FOUND", `${from} has no cluster ${cluster}. Nothing was removed`);
@@ -185,12 +194,15 @@ export async function runVerify(given: string | undefined, options: PlaceOptions
 interface Loaded {
   readonly shards: number;
   readonly keys: number;
-  /** The latest one in the archive. */
+  /** The latest moment that the archive can restore. */
   readonly moment?: string;
   readonly notes?: readonly string[];
 }
 
-/** Reads what a restore to the latest moment reads. Rejects with BACKUP_CORRUPT if something is missing in the archive. */
+/**
+ * Reads everything that a restore to the latest moment would read. Rejects with BACKUP_CORRUPT if the archive is
+ * incomplete.
+ */
 async function loadedWithArchive(
   files: BackupFiles,
   place: BackupFilesOptions,
@@ -208,7 +220,7 @@ async function loadedWithArchive(
       const notes = plainFileNotes([archive]);
       if (problems.length === 0) return { ...found, notes, ...(moment === undefined ? {} : { moment }) };
     } catch (error) {
-      // Once more without it, to find what else is damaged.
+      // Try again without the damaged file, to find any other damage.
       if (archive.damageCount > damageCount) continue;
       throw error;
     }
@@ -218,7 +230,9 @@ async function loadedWithArchive(
   }
 }
 
-/** Does all that a restore does, but writes nothing. If something is damaged, names all damaged files. */
+/**
+ * Loads a backup as a restore would, but writes nothing. If the backup is damaged, the error names all damaged files.
+ */
 async function loaded(files: BackupFiles, id: string, backup: StoredBackup, progress: ReadProgress): Promise<Loaded> {
   progress.begin([backup]);
   const { shards } = backup.description;
@@ -242,7 +256,7 @@ async function loaded(files: BackupFiles, id: string, backup: StoredBackup, prog
   }
 }
 
-/** Rejects if a backup that cannot be read may be the newest one. */
+/** Returns the id of the newest backup. Rejects if an unreadable backup may be the newest. */
 async function newestOf(place: BackupFilesOptions, wish: ClusterWish): Promise<string> {
   const catalog = await new BackupFiles(place).catalog();
   const newest = (await backupsOfCluster(place, catalog, wish)).at(-1) as ListedBackup;

@@ -25,12 +25,12 @@ export interface DevOptions {
   readonly autoscale: boolean;
 }
 
-/** The nodes exchange their status about as often. */
+/** The interval between status updates. The nodes exchange their status about as often. */
 const refreshMs = 500;
-/** How long a node stays down before it is restarted: long enough to see that the others continue without it. */
+/** The time that a node stays down before it is restarted: long enough to see that the others continue without it. */
 const restartDelayMs = 1_000;
 
-/** How long a node of a new cluster may take to become ready, on a busy machine. */
+/** The time that a node of a new cluster may take to become ready, on a busy machine. */
 const startMsMax = 30_000;
 const startMsMaxPerShard = 200;
 
@@ -82,7 +82,7 @@ function logArguments({ shards, commitProtocol, engine, endpoints }: DevOptions)
   ];
 }
 
-/** The child's error message (a port in use, a locked directory), without the rest of its output. */
+/** Returns the child's error message (a port in use, a locked directory), without the rest of its output. */
 function firstLines(error: unknown): string {
   const text = error instanceof Error ? error.message : String(error);
   const said = text.split("\n").filter((line) => line.startsWith("quipu"));
@@ -143,7 +143,7 @@ class DevCluster {
   /** Restarts a node that ends unexpectedly. */
   #keep(node: LocalNode): void {
     void node.server.exited.then(({ code, signal }) => {
-      // One that was given back ends for good.
+      // A node that the autoscaler has removed is not restarted.
       if (this.#isStopping || !this.#cluster.nodes.includes(node)) return;
       this.#screen.note(`${node.name} ended (${signal ?? `code ${code}`}); restarting it`);
       setTimeout(() => {
@@ -167,7 +167,10 @@ class DevCluster {
     });
   }
 
-  /** From a node that knows a leader, if there is one. A node that is starting takes all others for unreachable. */
+  /**
+   * Returns the status from a node that knows a leader, if there is one. A node that is starting reports all others as
+   * unreachable.
+   */
   async #status(): Promise<ClusterStatus | undefined> {
     let found: ClusterStatus | undefined;
     const answers = this.#cluster.nodes.map(async (node) => {

@@ -1,4 +1,4 @@
-/** `quipu history`: what the command does. */
+/** Implements `quipu history`. */
 import { QuipuError } from "@quipu/core";
 import { openStream } from "quipudb/api/endpoint";
 import { openPlace, readKey } from "quipudb/backup/place";
@@ -14,17 +14,17 @@ interface HistoryOptions {
   readonly until?: number;
   readonly limit: number;
   readonly database: number;
-  /** Of a hash. */
+  /** The field, if the key is a hash. */
   readonly field?: string;
   readonly from?: string;
   readonly keyFile?: string;
-  /** Id. Only with `from`. */
+  /** The id of the cluster. Only with `from`. */
   readonly cluster?: string;
-  /** More than this in use ends the command. */
+  /** The memory limit in MiB. The command fails if it uses more. */
   readonly memory?: number;
-  /** Key and field are in Base64. Only with `from`. */
+  /** True if the key and the field are in Base64. Only with `from`. */
   readonly base64?: boolean;
-  /** Only the last change in each step of so many ms. Only with `from`. */
+  /** An interval in milliseconds; only the last change of each interval is shown. Only with `from`. */
   readonly step?: number;
   readonly endpoint: string;
   readonly output: OutputForm;
@@ -67,7 +67,7 @@ async function asked(key: string, options: HistoryOptions): Promise<HistoryDocum
   if (until !== undefined) query.set("untilMs", String(until));
   if (field !== undefined) query.set("field", field);
   const path = `/v1/counters/${encodeURIComponent(key)}/history?${query.toString()}`;
-  // It may take longer than other answers.
+  // Read the reply as a stream, because it may take longer than other replies.
   const pieces: Uint8Array[] = [];
   for await (const piece of await openStream(endpoint, path, process.env)) pieces.push(piece);
   return JSON.parse(Buffer.concat(pieces).toString()) as HistoryDocument;

@@ -30,7 +30,7 @@ export interface ImportCommandOptions {
   readonly counters?: readonly string[];
   readonly sameSource?: boolean;
   readonly takeOver?: boolean;
-  /** In Quipu. */
+  /** The target database in Quipu. */
   readonly database?: number;
   readonly overwrite?: boolean;
   readonly verify?: boolean;
@@ -65,7 +65,10 @@ export async function runImport(source: string, options: ImportCommandOptions): 
   }
 }
 
-/** Only Redis itself reads all versions of the format, with what its modules store. */
+/**
+ * Returns the error for an RDB file. Only Redis itself can read all versions of that format, including the data of
+ * modules.
+ */
 function rdbFile(file: string): QuipuError {
   const { dir, base } = path.parse(path.resolve(file));
   const server = `redis-server --port 6380 --save '' --dir '${dir}' --dbfilename '${base}'`;
@@ -95,7 +98,7 @@ async function copyFrom(
 ): Promise<Report> {
   const total = options.match === undefined ? await source.keyCount() : undefined;
   const reading = progressBar("reading", total);
-  // Begins when the first keys are written, so that its rate is right.
+  // This bar is created when the first keys are written, so that its rate is right.
   let writing: Progress | undefined;
   const report = await withTarget(options, (target, address) =>
     importRedis({
@@ -162,13 +165,13 @@ async function compareRedis(source: RedisSource, options: ImportCommandOptions):
       bar.update(result.compared);
     }
   });
-  // Slots may have moved meanwhile.
+  // Check the source again, because slots may have moved meanwhile.
   await source.marks();
   bar.finish(result.compared);
   finishComparison(result, Object.assign(new Report(), { skipped: Object.fromEntries(source.skipped) }), options);
 }
 
-/** Lines that are looked up in Quipu together. */
+/** The number of lines that are looked up in Quipu together. */
 const linesPerPage = 1000;
 
 async function compareFile(file: string, format: FileFormat, options: ImportCommandOptions): Promise<void> {
@@ -199,7 +202,7 @@ function finishComparison(result: Comparison, report: Report, options: ImportCom
   if (!result.isAllSame || badLineCount > 0) throw new AlreadyReported();
 }
 
-/** `use` also gets the address of the database, for more connections. */
+/** Connects to the target database and calls `use`, which also gets the database's address to open more connections. */
 async function withTarget<Result>(
   { endpoint, database = 0 }: ImportCommandOptions,
   use: (target: Pick<Client, "run" | "setRule">, address: string) => Promise<Result>,
@@ -210,7 +213,7 @@ async function withTarget<Result>(
   const link = new SessionLink(() => openFirst(address), pause);
   try {
     if (database === 0) return await use(client, address);
-    // A database that Quipu does not have is refused here, not for each key.
+    // If Quipu does not have the database, fail once here and not for each key.
     (await openFirst(address)).close();
     return await use({ ...targetOn(link), setRule: client.setRule.bind(client) }, address);
   } finally {
@@ -236,7 +239,7 @@ function progressBar(label: string, total: number | undefined, share?: () => num
   return new Progress({ label, output: process.stderr, nowMs: () => performance.now(), ...known });
 }
 
-/** The bar shows how much of the file is read. */
+/** Returns a progress bar that shows how much of the file has been read. */
 function fileProgress(
   file: string,
   label: string,
@@ -251,7 +254,7 @@ function fileProgress(
   };
 }
 
-/** The first Ctrl-C finishes what is in progress, the second one ends the process. */
+/** Handles Ctrl-C: the first one lets the work in progress finish, and the second one ends the process. */
 function stopOnInterrupt(): { readonly isAsked: boolean; end(): void } {
   let isAsked = false;
   const ask = (): void => {

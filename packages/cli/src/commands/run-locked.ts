@@ -15,7 +15,10 @@ export interface LockedOptions {
   readonly owner: string;
 }
 
-/** The SDK tells us when a tenth of the time is left. The command must have ended before the server gives the lock to others. */
+/**
+ * The time between SIGTERM and SIGKILL, as a share of the lease. The SDK reports the loss when a tenth of the lease is
+ * left, and the command must have ended before the server gives the lock to others.
+ */
 const graceShare = 1 / 20;
 
 export async function runLocked(name: string, words: readonly string[], options: LockedOptions): Promise<void> {
@@ -38,10 +41,13 @@ export async function runLocked(name: string, words: readonly string[], options:
   }
 }
 
-/** Signals that are meant for the command. A terminal sends SIGINT to both. */
+/** The signals that are forwarded to the command. A terminal already sends SIGINT to both processes. */
 const forwarded: readonly NodeJS.Signals[] = ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2"];
 
-/** Between two looks for processes that the command has left. Each reads two small files for every process of the machine. */
+/**
+ * The interval between checks for processes that the command has left behind. Each check reads two small files for
+ * every process on the machine.
+ */
 const lookMs = 100;
 
 /** Resolves to the exit code of the command, when all its processes have ended. */
@@ -56,7 +62,7 @@ async function run(lock: Lock, words: readonly string[], graceMs: number): Promi
   };
   for (const signal of forwarded) process.on(signal, forward);
   let killTimer: NodeJS.Timeout | undefined;
-  // Again and again, because a process may start another one meanwhile.
+  // Kill repeatedly, because a process may start another one meanwhile.
   const kill = (): void => {
     job.signal("SIGKILL");
     killTimer = setTimeout(kill, lookMs);
@@ -81,10 +87,10 @@ async function run(lock: Lock, words: readonly string[], graceMs: number): Promi
 }
 
 async function untilNoneIsLeft(job: LockedJob, { name, signal }: Lock): Promise<void> {
-  // Twice, because one look misses a process that starts another one and ends meanwhile.
+  // Check twice, because one scan can miss a process that starts another one and exits meanwhile.
   const isOver = (): boolean => job.processes().length === 0 && job.processes().length === 0;
   for (let looks = 0; !isOver(); looks++) {
-    // Not at once: most end a moment after the command.
+    // Delay the message, because most processes exit a moment after the command.
     if (looks === 5 && !signal.aborted) {
       const left = job.processes().join(", ");
       process.stderr.write(

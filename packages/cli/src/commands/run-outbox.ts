@@ -40,7 +40,7 @@ export async function runOutbox(address: string | undefined, options: CommandsOp
   try {
     await whenReachable(log, async () => {
       if (options.create === true && (await rows.create())) log.info({}, "created the table quipu_outbox");
-      // Without the table, the command ends here.
+      // This throws if the table does not exist, which ends the command.
       const table = await rows.name();
       const others = await rows.namesakes();
       if (others.length === 0) return;

@@ -21,7 +21,7 @@ export async function runProvisioner(command: string, link: ClusterLink): Promis
   handleSignals({
     end: async () => {
       provisioner.stop();
-      // Whoever interrupts it may leave a machine behind that nobody knows of.
+      // Wait for the provider's command: interrupting it may leave a machine behind that the cluster does not know.
       if (provider.running !== undefined) {
         output.write(`stops when ${provider.running} has ended; a second signal interrupts it\n`);
       }

@@ -72,12 +72,12 @@ async function truthOf(
   return truthOfFile({ file: source, format });
 }
 
-/** JSON has no exact 64-bit integers. */
+/** Converts values to strings, because JSON has no exact 64-bit integers. */
 function documentOf({ key, truth, quipu, problem }: RecountResult["drifts"][number]): object {
   return { key, truth: String(truth), quipu: quipu === null ? null : String(quipu), problem };
 }
 
-/** The others are in --output json. */
+/** The maximum number of wrong counters in the table. `--output json` has all of them. */
 const rowsShown = 20;
 
 function describe({ compared, changing, repaired, drifts }: RecountResult, isRepairing: boolean): string {

@@ -1,4 +1,4 @@
-/** `quipu restore`: what the command does. */
+/** Implements `quipu restore`. */
 import path from "node:path";
 import { existsSync, readdirSync, rmSync } from "node:fs";
 import { lastSystemState, type RestoreReport, type Skipped } from "@quipu/backup";
@@ -21,11 +21,14 @@ interface RestoreOptions extends PlaceOptions, RestoreWish {
   readonly data: string;
   readonly skip: number;
   readonly shards?: number;
-  /** `at` is meant as log time, also where that was behind the clocks. */
+  /** True if `at` is log time, even where log time was behind the wall clocks. */
   readonly logTime?: boolean;
 }
 
-/** More would hide the rest of the answer; --output json has all. */
+/**
+ * The maximum number of skipped counters in the table. More would hide the rest of the output; `--output json` has all
+ * of them.
+ */
 const skippedShownMax = 20;
 
 export async function runRestore(options: RestoreOptions): Promise<void> {
@@ -36,7 +39,7 @@ export async function runRestore(options: RestoreOptions): Promise<void> {
   const wasThere = existsSync(data);
   const choice = new RestoreChoice(place, options);
   const { report, id, cluster, moment, notes } = await choice.use(async (chosen) => {
-    // No server would start on what is left of a failed restore.
+    // Remove the remains of a failed restore, because no server could start on them.
     const restored = await undoneIfInterrupted(
       () => restoreChosen(options, chosen, progress),
       () => empty(data, !wasThere),
@@ -66,7 +69,7 @@ async function restoreChosen(
   { backup, later, successors, notes }: Chosen,
   progress: ReadProgress,
 ): Promise<{ readonly report: RestoreReport; readonly notes: readonly string[] }> {
-  // Other clusters are read for their fencing tokens too.
+  // Backups of other clusters are read even with `--skip 0`, for their fencing tokens.
   const read = later.filter(
     ({ description }) => options.skip > 0 || description.cluster !== backup.description.cluster,
   );
@@ -90,7 +93,10 @@ async function restoreChosen(
   return { report, notes: [...notes, ...unrelated, ...userNotes(users, laterUsers)] };
 }
 
-/** For a minute after a start, log time goes on from where it stood, so it does not say when changes were made. */
+/**
+ * Throws if the restored state has changes that were made after `atMs` by the wall clock. For a minute after a start,
+ * log time continues from where it stopped, so it does not tell when changes were made.
+ */
 function requireNothingLater({ lateByClock }: RestoreReport, atMs: number): void {
   const [first] = lateByClock.toSorted((left, right) => left.logTimeMs - right.logTimeMs);
   if (first === undefined) return;
@@ -108,14 +114,14 @@ function requireNothingLater({ lateByClock }: RestoreReport, atMs: number): void
 type Result = Pick<RestoreReport, "keys" | "shards"> & {
   readonly cluster: string;
   readonly backup: string;
-  /** That it shows. */
+  /** The moment that the restored state shows. */
   readonly moment: string;
   readonly data: string;
   readonly skipped: readonly SkippedTexts[];
   readonly notes: readonly string[];
 };
 
-/** The directory was empty before. */
+/** Deletes the content of a directory that was empty before the restore, and the directory itself if `isRemoved`. */
 function empty(directory: string, isRemoved: boolean): void {
   if (!existsSync(directory)) return;
   for (const name of contentOf(directory)) rmSync(path.join(directory, name), { recursive: true, force: true });
@@ -150,7 +156,10 @@ function textsOf({ database, key, from, to, hasRule }: Skipped): SkippedTexts {
   return { key: Buffer.from(key).toString(), database, from, to, hasRule };
 }
 
-/** A restore does not bring back later rules: the operator may go back because of them. */
+/**
+ * Warns about ONLYUP rules that were set after the restored moment. A restore does not bring back later rules, because
+ * they may be the reason for the restore.
+ */
 function missingRuleNotes(skipped: readonly SkippedTexts[]): readonly string[] {
   const count = skipped.filter(({ hasRule }) => !hasRule).length;
   if (count === 0) return [];

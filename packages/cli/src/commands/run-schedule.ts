@@ -16,9 +16,9 @@ interface ScheduleFlags {
   readonly keep: number;
 }
 
-/** After a failure: a node may be starting, or a store away for a moment. */
+/** The pause after a failure. A node may be starting, or a store may be briefly unavailable. */
 const retryMs = 60_000;
-/** The cluster may have been restored meanwhile: then it needs a backup at once. */
+/** The longest pause between two checks. If the cluster was restored meanwhile, it needs a backup at once. */
 const lookMs = 5 * 60_000;
 
 export async function runSchedule({ to, keyFile, endpoint, every, keep }: ScheduleFlags): Promise<void> {
@@ -42,7 +42,7 @@ export interface ScheduleOptions {
   readonly cluster: () => Promise<string>;
   /** Makes a backup. */
   readonly create: () => Promise<void>;
-  /** The date of this machine. */
+  /** Returns the wall-clock time of this machine, in milliseconds since the epoch. */
   readonly nowMs: () => number;
   readonly say: (text: string) => void;
   readonly warn: (text: string) => void;
@@ -58,8 +58,8 @@ export class Schedule {
   }
 
   /**
-   * Makes a backup if one is due. Resolves to the ms after which it wants to be called again. Never rejects: also a store that refuses the
-   * credentials may accept them a minute later.
+   * Makes a backup if one is due, and resolves to the milliseconds until the next call. Never rejects: even a store
+   * that refuses the credentials may accept them a minute later.
    */
   async step(): Promise<number> {
     const { retention, nowMs, warn } = this.#options;
@@ -71,7 +71,7 @@ export class Schedule {
       await this.#tidy(cluster).catch((error: unknown) => {
         warn(`${describeError(error)}; old backups stay, and new ones are made as before`);
       });
-      // Whatever the dates say, backups do not follow each other without a pause.
+      // Always pause between two backups, even if their dates are wrong.
       return Math.min(retryMs, retention.everyMs / 2);
     } catch (error) {
       warn(`${describeError(error)}; trying again in a minute`);
@@ -83,7 +83,9 @@ export class Schedule {
     return inLogTime((await this.#files.catalog()).clusters.get(cluster) ?? []);
   }
 
-  /** In a full place, it makes room: one old backup after another. */
+  /**
+   * Creates a backup. If the store is full, removes expendable backups one by one, oldest first, until there is room.
+   */
   async #create(cluster: string): Promise<void> {
     const { place, retention, create, nowMs, say } = this.#options;
     for (;;) {
@@ -115,7 +117,10 @@ export class Schedule {
     say(`Not covered by --keep: ${countOf(others, "backup")} of other clusters, or unreadable; ${how}.`);
   }
 
-  /** Resolves to the number of files. They may belong to a backup in progress, so the log time of the cluster has to agree that they are old. */
+  /**
+   * Removes the files of old incomplete backups, and resolves to their number. They may belong to a backup in progress,
+   * so they must also be old by the cluster's log time.
+   */
   #removeIncomplete(backups: readonly ListedBackup[]): Promise<number> {
     const { retention, nowMs } = this.#options;
     return this.#files.removeIncomplete(Math.min(nowMs(), backups.at(-1)?.description.cutMs ?? 0) - retention.keepMs);

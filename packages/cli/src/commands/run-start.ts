@@ -12,7 +12,10 @@ import { type EndingSignal, handleSignals } from "./signals.ts";
 /** A cancelled startup has nothing to save, but gets this much time to close its files and connections. */
 const cancelledStartMsMax = 3_000;
 
-/** `flags`: by the names of the settings, and `config`. `ports`: used by tests that inject faults. */
+/**
+ * Starts a node. `flags` has the settings by name, and `config`, the path of a configuration file. `ports` is for tests
+ * that inject faults.
+ */
 export async function runStart(flags: Readonly<Record<string, unknown>>, ports?: NodePorts): Promise<void> {
   const { config, ...settings } = flags;
   const file = typeof config === "string" ? await readConfigurationFile(config) : undefined;
@@ -31,7 +34,8 @@ export async function runStart(flags: Readonly<Record<string, unknown>>, ports?:
   });
   stopOnSignals(opening, log, abortion);
   const node = await opening.catch((error: unknown) => {
-    // A signal stopped the startup, for instance while the node waited for its cluster. The signal handler ends the process.
+    // A signal stopped the startup, for instance while the node waited for its cluster. The signal handler ends the
+    // process.
     if (signal.aborted) return undefined;
     throw error;
   });
@@ -44,8 +48,8 @@ export async function runStart(flags: Readonly<Record<string, unknown>>, ports?:
 }
 
 /**
- * Called after a failed fsync or a broken invariant. The state in memory may differ from the state on disk, so nothing is
- * saved.
+ * Called after a failed fsync or a broken invariant. The state in memory may differ from the state on disk, so nothing
+ * is saved.
  */
 function endAtOnce(log: Log, error: unknown): void {
   log.fatal({ error: describeError(error) }, "the node stops because of a fatal error");

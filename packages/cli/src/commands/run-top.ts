@@ -1,11 +1,14 @@
-/** Runs `quipu top`: reads what the page of a node reads, and draws it again when something or the reader's choice changes. */
+/**
+ * Runs `quipu top`: reads the same event stream as a node's web page, and redraws the screen when the data or the
+ * user's selection changes.
+ */
 import { QuipuError } from "@quipu/core";
 import { type Overview, readEvent } from "@quipu/page";
 import { Screen } from "@quipu/platform/terminal/screen";
 import { type ClientEnvironment, openStream, requestDocument } from "quipudb/api/endpoint";
 import { counterRows, type TopAmounts, topText, type TopView } from "./top-text.ts";
 
-/** The server sends something every five seconds. */
+/** The timeout of the stream. The server sends something every five seconds. */
 const silenceMsMax = 15_000;
 const readEveryMs = 1_000;
 
@@ -43,7 +46,7 @@ export async function runTop(endpoint: string, environment: ClientEnvironment): 
   }
 }
 
-/** Reads the counter that is open, each second: the overview has only some. */
+/** Polls the opened counter once a second, because the overview includes only some counters. */
 export class OpenedCounter {
   readonly #ask: (path: string) => Promise<unknown>;
   readonly #onNews: () => void;
@@ -56,7 +59,7 @@ export class OpenedCounter {
     this.#onNews = onNews;
   }
 
-  /** From now on this one. */
+  /** Switches to polling `opened`, or stops if it is undefined. */
   read(opened: TopView["opened"]): void {
     if (opened === this.#opened) return;
     clearTimeout(this.#timer);
@@ -95,7 +98,7 @@ async function* sectionsOf(stream: AsyncIterable<Uint8Array>): AsyncGenerator<re
   }
 }
 
-/** As terminals send them. */
+/** The keys of the user interface, as terminals send them. */
 const keys = {
   up: "\u001b[A",
   down: "\u001b[B",
@@ -105,7 +108,7 @@ const keys = {
   interrupt: "\u0003",
 } as const;
 
-/** Returns what gives the keyboard back. */
+/** Reads key presses in raw mode. Returns a function that restores the terminal. */
 function takeKeys(onKey: (key: string) => void): () => void {
   const { stdin } = process;
   if (!stdin.isTTY || !process.stdout.isTTY) return () => undefined;

@@ -1,6 +1,6 @@
 /**
- * `quipu shards`: shows the slots, leader, replicas and load of each shard; `quipu shards move`: moves a shard to other nodes; `quipu shards
- * split`: divides one; `quipu shards void`: lets one go on without a command that has stopped it.
+ * `quipu shards` shows the slots, leader, replicas and load of each shard. Its subcommands move a shard to other nodes
+ * (`move`), split it (`split`), or let it skip a command that has stopped it (`void`).
  */
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { keySlot, shardsMax, slotCount } from "@quipu/routing";
@@ -120,7 +120,7 @@ function moveCommand(): Command {
     .addOption(endpointOption("HTTP address of any node"))
     .addOption(outputOption())
     .action(async (shard: number, _: MoveOptions, command: Command) => {
-      // `quipu shards` has the same options, and takes them although they stand behind `move`.
+      // `quipu shards` has the same options, and consumes them even if they come after `move`.
       const options = command.optsWithGlobals<MoveOptions>();
       const request = { type: "moveShard", shard, to: options.to } as const;
       const answer = await askCluster(options.endpoint, request, process.env);
@@ -138,7 +138,7 @@ function parseNames(text: string): readonly string[] {
   return text.split(",").map((name) => parseNodeName(name.trim(), "quipu shards move"));
 }
 
-/** A node in front of a service serves all slots itself. */
+/** Returns the status of each shard. An external-log node has no cluster and serves all slots itself. */
 function shardsOf({ cluster, shards }: NodeStatus): readonly ClusterShardStatus[] {
   if (cluster !== null) return cluster.shards;
   const slots = [{ first: 0, last: 16_383 }];
@@ -156,7 +156,7 @@ function shardsOf({ cluster, shards }: NodeStatus): readonly ClusterShardStatus[
   return shards.map(({ shard }) => ({ shard, slots, ...alone }));
 }
 
-/** Lines after the table. */
+/** Returns the lines about the planner that follow the table. */
 function describePlanning(endpoint: string, planning: PlanningStatus | undefined): readonly string[] {
   if (planning === undefined) return [];
   const { isPaused, remarks, draining } = planning;
@@ -183,7 +183,7 @@ function describeSlots(slots: readonly SlotRange[]): string {
   return slots.map(({ first, last }) => (first === last ? `${first}` : `${first}-${last}`)).join(", ");
 }
 
-/** "moves from n1 to n4: the data is copied … (n1 is drained)" */
+/** Describes a move, for example "moves from n1 to n4: the data is copied … (n1 is drained)". */
 function describeMove({ to, from, state, reason }: ShardMoveStatus): string {
   const origin = from.length === 0 ? "" : ` from ${from.join(", ")}`;
   return `moves${origin} to ${to.join(", ")}: ${state} (${reason})`;

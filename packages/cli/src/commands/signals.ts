@@ -1,6 +1,6 @@
 /**
- * How a server process handles signals (decision 0028). SIGTERM and SIGINT stop it gracefully; a second one ends it at once.
- * Signals that log rotation and terminals send to many servers are only logged, as in Redis.
+ * Signal handling of a server process (decision 0028). SIGTERM and SIGINT stop it gracefully; a second one ends it at
+ * once. Signals that log rotation and terminals send to many servers are only logged, as in Redis.
  */
 import { constants } from "node:os";
 import { isatty } from "node:tty";
@@ -16,7 +16,7 @@ export interface SignalHandlers {
   readonly log?: Log;
 }
 
-/** Replaces the handlers of an earlier call. During startup, a process has simpler handlers. */
+/** Installs the signal handlers, replacing those of an earlier call. During startup, a process has simpler handlers. */
 export function handleSignals({ end, endAtOnce, log }: SignalHandlers): void {
   // Check this now: after the terminal is closed, the system no longer reports it as a terminal.
   const hasTerminal = isatty(0);
@@ -32,8 +32,8 @@ export function handleSignals({ end, endAtOnce, log }: SignalHandlers): void {
   const handlers: Readonly<Record<string, () => void>> = {
     SIGINT: () => endOn("SIGINT"),
     SIGTERM: () => endOn("SIGTERM"),
-    // If the process was started in a terminal, the terminal was closed, and the process ends with it. Otherwise SIGHUP comes
-    // from log rotation.
+    // If the process was started in a terminal, SIGHUP means that the terminal was closed, and the process ends.
+    // Otherwise it comes from log rotation.
     SIGHUP: () => (hasTerminal ? endOn("SIGHUP") : ignore("SIGHUP")),
     SIGUSR1: () => ignore("SIGUSR1"),
     SIGUSR2: () => ignore("SIGUSR2"),
@@ -50,8 +50,8 @@ export function handleSignals({ end, endAtOnce, log }: SignalHandlers): void {
 
 function leave(signal: EndingSignal): void {
   if (signal !== "SIGHUP") process.exit(0);
-  // Node.js 20 crashes if it exits normally after its terminal is gone, because it tries to restore the terminal's settings.
-  // So end the process by the signal itself.
+  // Node.js 20 crashes if it exits normally after its terminal is gone, because it tries to restore the terminal's
+  // settings. So end the process by the signal itself.
   process.removeAllListeners(signal);
   process.kill(process.pid, signal);
 }

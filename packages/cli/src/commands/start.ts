@@ -44,8 +44,8 @@ Examples:
 }
 
 /**
- * Defaults and variables appear here only as text. The configuration loader applies them, in the same way for all three
- * sources.
+ * Returns the flag of a setting. Its default and its environment variable appear only in the help text: the
+ * configuration loader applies them, in the same way for all three sources.
  */
 function optionOf(name: SettingName): Option {
   const { argument, description, default: value, isRepeatable } = describeSetting(name);
@@ -59,7 +59,7 @@ function optionOf(name: SettingName): Option {
   );
 }
 
-/** The flags from the command line, by the names of the settings. */
+/** Returns the flags given on the command line, keyed by setting name. */
 export function givenFlags(command: Command): Readonly<Record<string, unknown>> {
   const given = command.opts<Readonly<Record<string, unknown>>>();
   const flags: Record<string, unknown> = { config: given["config"] };

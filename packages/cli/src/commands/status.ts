@@ -104,7 +104,10 @@ function settingLines({ settings }: NodeStatus): readonly Pair[] {
   ]);
 }
 
-/** Smaller differences disappear within ten minutes. */
+/**
+ * The status warns if this machine's clock is further behind log time than this. Smaller differences disappear within
+ * ten minutes.
+ */
 const behindMsMax = 60_000;
 
 /** Explains why log time differs from this machine's clock; undefined if it does not. */
@@ -132,7 +135,7 @@ interface ClusterColumn {
   readonly title: string;
   readonly align?: "right";
   readonly text: (node: Row) => string;
-  /** Hidden on narrow terminals. */
+  /** True if the column is hidden on narrow terminals. */
   readonly isDetail?: true;
 }
 
@@ -157,7 +160,7 @@ const clusterColumns: readonly ClusterColumn[] = [
   { title: "version", text: (node) => node.version ?? "-", isDetail: true },
 ];
 
-/** The nodes of the cluster and their state: the first thing that an operator needs. */
+/** Describes the nodes of the cluster and their state, which an operator needs first. */
 export function describeCluster(cluster: ClusterStatus, columnsOfTerminal: number = Number.POSITIVE_INFINITY): string {
   const head = formatPairs([
     ["cluster", `${cluster.id ?? "not formed yet"}, seen from ${cluster.name}`],

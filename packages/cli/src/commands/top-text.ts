@@ -1,13 +1,13 @@
-/** What `quipu top` shows, as text. */
+/** Renders the screen of `quipu top` as text. */
 import { type ClusterSection, type CountersSection, type OpenHold, type Overview, withEndpoint } from "@quipu/page";
 import { type Block, fitBlocks, wrapLine } from "@quipu/platform/terminal/fit";
 import { formatCount, formatPairs, formatTable } from "@quipu/platform/terminal/table";
 
 export interface TopView {
   readonly sort: "left" | "changes";
-  /** Index of the chosen counter. */
+  /** The index of the selected counter. */
   readonly chosen: number;
-  /** The counter that is open. */
+  /** The counter whose details are shown. Undefined if the list is shown. */
   readonly opened: Pick<CounterRow, "database" | "key"> | undefined;
 }
 
@@ -19,32 +19,32 @@ export interface CounterRow {
   readonly changes: string;
 }
 
-/** The counter that is open: of `GET /v1/counters/{key}/available`. */
+/** The amounts of the opened counter, from `GET /v1/counters/{key}/available`. */
 export interface TopAmounts {
   readonly counter: { readonly value: string };
   readonly available: string;
   readonly held: string;
   readonly room: string | null;
-  /** How many. */
+  /** The number of open holds on the counter. */
   readonly holds: number;
 }
 
 export interface TopScreen {
   readonly columns: number;
   readonly linesMax: number;
-  /** Address of the node. */
+  /** The address of the node. */
   readonly endpoint: string;
   readonly nowMs: number;
-  /** Undefined: it is being read. */
+  /** The amounts of the opened counter, or the error of reading them. Undefined while they are being read. */
   readonly amounts: TopAmounts | Error | undefined;
 }
 
 const holdsShown = 8;
 const countersShown = 12;
-/** Names of columns, the line below them, and the empty line before. */
+/** The lines that a table needs besides its rows: an empty line, the column names, and the rule below them. */
 const headingLines = 3;
 
-/** In the order that the reader has chosen. */
+/** Returns the rows of the counter table, in the order that the user has chosen. */
 export function counterRows({ scarce, empty, busiest }: CountersSection, sort: TopView["sort"]): readonly CounterRow[] {
   const nameOf = (row: { readonly database: number; readonly key: string }): string => `${row.database}:${row.key}`;
   const left = new Map([...empty, ...(scarce ?? [])].map((row) => [nameOf(row), row.left]));
@@ -70,7 +70,10 @@ export function topText(overview: Overview, view: TopView, screen: TopScreen): s
   return [head, ...fitBlocks(blocks, left)].join("\n\n");
 }
 
-/** What is wrong, and what repairs it. Of many commands, the first ones: below them has to be room for the rest. */
+/**
+ * Describes the health and the commands that repair any problem. The commands take at most half of the screen, to leave
+ * room for the rest.
+ */
 function headText({ health, transactions }: Overview, { columns, linesMax, endpoint }: TopScreen): string {
   const sentence = wrapLine(health.sentence, columns);
   const advice = [
@@ -96,7 +99,7 @@ function counterBlock(counters: CountersSection, { sort, chosen }: TopView): Blo
     { title: "changes", align: "right" },
   ] as const;
   const text = (count: number): string => {
-    // The chosen one is always among them.
+    // Scroll so that the selected counter is always visible.
     const first = Math.max(0, Math.min(chosen, all.length - 1) - count + 1);
     const rows = all.slice(first, first + count).map(({ key, value, left, changes }, index) => {
       return [first + index === chosen ? ">" : "", key, countText(value), left, changes];
@@ -126,7 +129,10 @@ function openedBlocks(overview: Overview, opened: NonNullable<TopView["opened"]>
   return [block, holdBlock(its, holds, nowMs)];
 }
 
-/** `open`: how many there are. The reader may not see them all. */
+/**
+ * Returns the table of holds. `open` is the total number of open holds, of which the user may not be allowed to see
+ * all.
+ */
 function holdBlock(holds: readonly OpenHold[], open: number, nowMs: number): Block {
   if (open === 0) return textBlock("nothing is held");
   if (holds.length === 0) return textBlock(open === 1 ? "1 open hold" : `${formatCount(open)} open holds`);
@@ -155,7 +161,7 @@ function holdBlock(holds: readonly OpenHold[], open: number, nowMs: number): Blo
 
 const seconds = (ms: number): string => `${formatCount(Math.max(0, Math.round(ms / 1_000)))} s`;
 
-/** Those with a problem first: there may be more than fit. */
+/** Returns the table of nodes. Nodes with a problem come first, because not all may fit. */
 function nodeBlock({ nodes }: ClusterSection): Block {
   const isWell = ({ isReachable, isReady }: ClusterSection["nodes"][number]): boolean => isReachable && isReady;
   const all = nodes.toSorted((left, right) => Number(isWell(left)) - Number(isWell(right)));

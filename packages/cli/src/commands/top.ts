@@ -1,4 +1,4 @@
-/** `quipu top`: the page of a node in a terminal. */
+/** `quipu top`: shows a node's web page in a terminal. */
 import { Command } from "commander";
 import { endpointOption } from "./output.ts";
 

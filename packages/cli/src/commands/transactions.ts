@@ -1,4 +1,4 @@
-/** `quipu transactions`: those over several shards that are in progress, and how one is brought to its end by hand. */
+/** `quipu transactions`: lists the cross-shard transactions in progress, and resolves one manually. */
 import { formatTable } from "@quipu/platform/terminal/table";
 import type { ListedTransaction } from "@quipu/shard";
 import { Command } from "commander";
@@ -64,7 +64,10 @@ function describe(transactions: readonly ListedTransaction[]): string {
   );
 }
 
-/** Of a few each; of many the one that decides, and how many of the others are how far. */
+/**
+ * Lists up to four shards with their states. With more, lists the primary shard and the number of other shards in each
+ * state.
+ */
 function describeShards(participants: ListedTransaction["participants"]): string {
   const texts = participants.map(({ shard, isPrimary, state }) => `${shard}${isPrimary ? "*" : ""} ${state ?? "-"}`);
   if (texts.length <= 4) return texts.join(", ");

@@ -1,4 +1,4 @@
-/** `quipu user …`: who may use the servers, and for what. */
+/** `quipu user …`: manages users, their rights and their limits. */
 import { QuipuError } from "@quipu/core";
 import { formatTable } from "@quipu/platform/terminal/table";
 import { Command, InvalidArgumentError } from "commander";
@@ -91,7 +91,7 @@ function listCommand(): Command {
   });
 }
 
-/** How long a request may take that looks at all keys or holds. */
+/** The timeout of a request that scans all keys or holds. */
 const searchMs = 600_000;
 
 function usageCommand(): Command {
@@ -199,7 +199,7 @@ function describeUsage({ users }: UserUsage): string {
 
 const noUsers = "there are no users besides admin; add one: quipu user add NAME --write PREFIX";
 
-/** Standard output has only the token, so that scripts can take it. */
+/** Prints a new token. Standard output gets only the token, so that scripts can capture it. */
 function printToken(output: OutputForm, answer: UserToken, otherwise: string): void {
   const { name, token } = answer;
   printResult(output, answer, () => token ?? otherwise);

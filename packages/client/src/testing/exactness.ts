@@ -37,7 +37,7 @@ export async function addMany(client: Client, seed: number, callers: number, add
   return { totals, ones };
 }
 
-/** `client` may differ from the one that made the changes. */
+/** Checks that every addition was applied exactly once. `client` may differ from the one that made the changes. */
 export async function checkExact(client: Client, expected: Expected): Promise<void> {
   for (const [key, total] of expected.totals) expect(await client.counter(key).get(), key).toBe(total);
   expect(await client.counter("visits").get()).toBe(BigInt(expected.ones.length));

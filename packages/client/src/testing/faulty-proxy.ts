@@ -9,7 +9,7 @@ export class FaultyProxy {
   /** Number of chunks lost or cut on the way to the server, and on the way back. */
   requestsLost = 0;
   repliesLost = 0;
-  /** Out of `of` chunks, this many have a fault. */
+  /** The probability that a chunk has a fault: `chance` out of `of`. */
   faults = { chance: 0, of: 1 };
   readonly #server: Server;
   readonly #random: Random;

@@ -1,6 +1,8 @@
 /**
- * How nodes leave a cluster when an operator asks for it, on the node that leads the metadata group: a node is drained, and then taken out.
- * Everything is checked before the first change. What takes too long is refused with the reason; asked again, it goes on where it was.
+ * Drains and removes nodes at an operator's request. Runs on the leader of the metadata group.
+ *
+ * All checks come before the first change. A call that times out rejects with the reason, and calling it again resumes
+ * the work.
  */
 import { type CoreView, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
@@ -15,16 +17,20 @@ export interface DeparturesOptions {
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly members: MemberChanges;
   readonly moves: ShardMoves;
-  /** The name of a node, for people. */
+  /** Returns a node's name, for messages. */
   readonly nameOf: (node: number) => string;
-  /** Removes the node from the list of those that the cluster lets in. */
+  /** Removes the node from the list of nodes that the cluster admits. */
   readonly decommission: (node: number) => Promise<void>;
 }
 
-/** A transfer takes a round trip and an election; the core gives up after an election timeout. */
+/**
+ * The timeout of a leadership transfer, which takes a round trip and an election. The consensus core gives up after one
+ * election timeout.
+ */
 const transferMsMax = 5_000;
 const pollMs = 5;
 
+/** Drains and removes nodes. Its methods must be called on the leader of the metadata group. */
 export class Departures {
   readonly #options: DeparturesOptions;
 
@@ -33,8 +39,8 @@ export class Departures {
   }
 
   /**
-   * Moves everything that the node has to other nodes. Resolves to false if the node led the cluster: then another voter leads now, and has to be
-   * asked to go on.
+   * Moves all replicas and leaders off the node. Resolves to false if the node led the cluster: it has then handed
+   * leadership to another voter, and the request must be repeated there.
    */
   async drain(node: number, untilMs: number): Promise<boolean> {
     this.requireOthers(node);
@@ -43,7 +49,10 @@ export class Departures {
     return true;
   }
 
-  /** Takes an empty node out of the cluster. Resolves when its process can be stopped; to false as {@link drain} does. */
+  /**
+   * Removes a drained node from the cluster. Resolves to true when its process can be stopped, or to false if
+   * leadership was handed over as in {@link drain}.
+   */
   async remove(node: number, untilMs: number): Promise<boolean> {
     const { moves, decommission } = this.#options;
     this.requireOthers(node);
@@ -51,32 +60,35 @@ export class Departures {
     if (await this.#handOver(node)) return false;
     await moves.beginDrain(node);
     try {
-      // A move may have begun just before.
+      // Check again: a move to the node may have begun just before the drain.
       this.#requireEmpty(node);
     } catch (error) {
       await moves.endDrain(node);
       throw error;
     }
     await this.#takeOut(node, untilMs);
-    // Only now: other nodes have no connection to one that is not listed, and the logs may have needed it until here.
+    // Decommission only after that: nodes do not connect to an unlisted node, and the logs may have needed this one
+    // until here.
     await decommission(node);
-    // A node that leads in the meantime may not know that yet. If there is one, this one learns of it by asking the others.
+    // A new leader may not know of the decommissioning yet. If there is one, this read through a quorum makes us learn
+    // of it.
     await this.#options.node.metadata?.get(drainingKey);
-    // It may have asked to be let in again before that.
+    // The node may have asked to rejoin before it was decommissioned.
     await this.#takeOut(node, untilMs);
     await moves.endDrain(node);
     return true;
   }
 
-  /** Resolves when no log needs the node any more, wherever the replicas of its shard are. */
+  /** Removes the node's members. Resolves when no log of any shard needs the node any more. */
   async #takeOut(node: number, untilMs: number): Promise<void> {
     const { members, moves } = this.#options;
     await members.takeOut(node, untilMs);
-    // The planner, or another operator, may have placed a shard at the last moment that had been on every node, or chosen this one for it.
+    // At the last moment, the planner or another operator may have placed a shard that had been on every node, or
+    // chosen this node for a shard.
     await moves.letGo(node, untilMs);
   }
 
-  /** Throws INVALID_ARGUMENT unless the voters that would remain without the node can decide. */
+  /** Throws INVALID_ARGUMENT unless a majority of the voters that would remain without the node is running. */
   requireOthers(node: number): void {
     const { members, nameOf } = this.#options;
     const { view } = members.leading();
@@ -91,7 +103,7 @@ export class Departures {
     );
   }
 
-  /** If the node leads the cluster, another voter takes over. Resolves to whether it did. */
+  /** Transfers leadership to another voter if the node leads the cluster. Resolves to true if it did. */
   async #handOver(node: number): Promise<boolean> {
     const { members, nameOf, node: own } = this.#options;
     const { group, view } = members.leading();
@@ -99,7 +111,7 @@ export class Departures {
     const able = view.progress.filter(({ member, active }) => active && view.configuration.voters.includes(member));
     const [best] = able.toSorted((left, right) => right.match - left.match);
     if (best === undefined) throw refuse(`${nameOf(node)} leads the cluster, and no other voter can be reached`);
-    // The leader of the only log leads the cluster soon after, so both go.
+    // With a single shard, the leader of its log soon becomes the cluster's leader too, so transfer both.
     const log = own.shards.map.shards.length === 1 ? own.logGroup : undefined;
     const leadsLog = log !== undefined && log !== group && log.leadership.role === "leader";
     if (leadsLog && log.inspect().configuration.voters.includes(best.member)) await this.#transfer(log, best.member);
@@ -120,7 +132,10 @@ export class Departures {
     }
   }
 
-  /** Shards that are on some nodes only would lose a replica. One that is out of the cluster already has no other way than out. */
+  /**
+   * Throws if the node still has a replica of a placed shard, which would lose that replica. A node that is no longer a
+   * member is not checked, because its removal can only go forward.
+   */
   #requireEmpty(node: number): void {
     const { members, moves, nameOf } = this.#options;
     const present = membersOf(members.leading().view.configuration);

@@ -1,7 +1,9 @@
 /**
- * Whether the logs have followed a change of the cluster's members. The metadata group says who belongs to the cluster; the groups that
- * keep the logs take over its members a little later, each for itself. Until then a node that has left may still be needed: for the
- * majority of a log, or for data that no other node has yet. Only the leader of the metadata group can tell.
+ * Checks whether the logs have caught up with a change of the cluster's members.
+ *
+ * The metadata group decides which nodes belong to the cluster, and each log's group adopts these members a little
+ * later. Until then a removed node may still be needed, for a log's majority or for data that no other node has yet.
+ * Only the leader of the metadata group can run these checks.
  */
 import { type CoreView, isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { groupSettings, learnersToPromote } from "@quipu/log";
@@ -10,23 +12,27 @@ import { splitText } from "./shard-splits.ts";
 
 export interface FollowedLogsOptions {
   readonly node: Pick<ClusterNode, "shards" | "logOf" | "chainVersions" | "chainVersionsReached" | "placements">;
-  /** {@link ClusterNode.chainVersionsReached} of another member, as this node heard it last; undefined: it has heard nothing. */
+  /**
+   * Returns the last {@link ClusterNode.chainVersionsReached} that a member has reported, or undefined if it has
+   * reported none.
+   */
   readonly reachedBy: (member: MemberId) => number | undefined;
-  /** The name of a node, for people. */
+  /** Returns a node's name, for messages. */
   readonly nameOf: (node: number) => string;
 }
 
-/** The members of the cluster, as the checks of its logs need them. */
+/** The members of the cluster, in the form that the checks need. */
 interface ClusterMembers {
-  /** The leader, which asks. */
+  /** The leader, which runs the check. */
   readonly self: MemberId;
   readonly members: readonly MemberId[];
   readonly voters: readonly MemberId[];
   readonly isAlive: (member: MemberId) => boolean;
-  /** Whether it belongs to another node than the one that is to leave. */
+  /** True unless the member belongs to the leaving node. */
   readonly stays: (member: MemberId) => boolean;
 }
 
+/** Reports which log, if any, has not adopted the cluster's current members yet. */
 export class FollowedLogs {
   readonly #options: FollowedLogsOptions;
 
@@ -35,8 +41,8 @@ export class FollowedLogs {
   }
 
   /**
-   * Why the members of the cluster may not change again yet; undefined: they may. With `leaving`, the number of a node, also why the
-   * others could not go on without it.
+   * Returns the reason why the cluster's members may not change again yet, or undefined if they may. Given the number
+   * of a `leaving` node, also checks that the others can continue without it.
    */
   behind(view: CoreView, leaving?: number): string | undefined {
     if (isJoint(view.configuration) || view.configurationIndex > view.committed) {
@@ -57,7 +63,7 @@ export class FollowedLogs {
     return behind ?? (leaving === undefined ? undefined : this.#dataMissing(cluster));
   }
 
-  /** Why `left`, a node that is out of the cluster, may not be stopped yet; undefined: it may. */
+  /** Returns the reason why the removed node `left` may not be stopped yet, or undefined if it may. */
   stillNeeds(view: CoreView, left: number): string | undefined {
     const members = membersOf(view.configuration);
     const isLeftOver = (member: MemberId): boolean => nodeOf(member) === left && !members.includes(member);
@@ -71,7 +77,10 @@ export class FollowedLogs {
     });
   }
 
-  /** Where the node still votes although another one is about to take its place; undefined: nowhere. */
+  /**
+   * Describes a group in which the node still votes although another node could take its vote. Undefined if there is
+   * none.
+   */
   votesOf(view: CoreView, node: number): string | undefined {
     const draining = this.#options.node.placements?.draining ?? [];
     const running = [view.member, ...view.progress.filter(({ active }) => active).map(({ member }) => member)];
@@ -83,13 +92,14 @@ export class FollowedLogs {
     return this.#first((shard) => {
       const { segmentMembers } = this.#options.node.logOf(shard);
       if (typeof segmentMembers !== "object" || !isAmong(node, segmentMembers.voters)) return undefined;
-      // Each log promotes its own learners, so all nodes may vote in it while some only follow in the cluster. Then no node can take the vote.
+      // Each log promotes its own learners, so all nodes may vote in it while some are only learners in the metadata
+      // group. In that case no node can take the vote.
       const hasTaker = takers.some((member) => !segmentMembers.voters.includes(member));
       return hasTaker ? `${name} still votes in ${this.#logName(shard)}` : undefined;
     });
   }
 
-  /** Whether the node votes on the metadata, or in a log that is on every node. */
+  /** True if the node votes in the metadata group, or in a log that is on every node. */
   votes(view: CoreView, node: number): boolean {
     const log = this.#first((shard) => {
       const { segmentMembers } = this.#options.node.logOf(shard);
@@ -102,7 +112,7 @@ export class FollowedLogs {
 
   #first(check: (shard: number) => string | undefined): string | undefined {
     const { shards, placements } = this.#options.node;
-    // Logs of placed shards do not follow the members of the cluster.
+    // The log of a placed shard follows its placement, not the members of the cluster.
     for (const shard of shards.map.shards.filter((each) => placements?.of(each) === undefined)) {
       const reason = check(shard);
       if (reason !== undefined) return reason;
@@ -126,24 +136,28 @@ export class FollowedLogs {
     const gone = segmentMembers.members.find((member) => !members.includes(member));
     if (gone !== undefined) return `${log} still needs ${this.#nameOf(gone)}, which has left the cluster`;
     const remaining = segmentMembers.voters.filter(stays);
-    // A node that is down cannot be taken in, and one that is to be switched off gets no vote. They must not keep others from being replaced.
+    // A node that is down cannot be added, and a draining node gets no vote. Neither may block the replacement of other
+    // nodes.
     const draining = this.#options.node.placements?.draining ?? [];
     const mayVote = (member: MemberId): boolean => isAlive(member) && !draining.includes(nodeOf(member));
     const missing = voters.filter((member) => mayVote(member) && !segmentMembers.voters.includes(member));
     const [first] = missing.filter(stays);
-    // Where the log has as many voters as it can, a node gets its vote only after another one has left.
+    // If the log already has the maximum number of voters, a node gets its vote only after another has left.
     const coming = learnersToPromote(segmentMembers.voters.length, missing.length, groupSettings.votersMax);
     if (first !== undefined && coming > 0) return `${this.#nameOf(first)} does not vote in ${log} yet`;
     const running = remaining.filter(isAlive).length;
     return running * 2 > remaining.length ? undefined : fewRunning(running, remaining.length, log);
   }
 
-  /** After a switch of the log, members vote that have yet to copy the data from those that were there before. */
+  /**
+   * Returns the reason to wait if too few remaining voters have all data. After an engine switch, members may vote
+   * before they have copied the data from the earlier members.
+   */
   #dataMissing({ self, members, voters, isAlive, stays }: ClusterMembers): string | undefined {
     const { node, reachedBy } = this.#options;
     const needed = node.chainVersions;
     if (node.chainVersionsReached < needed) return "the leader of the cluster does not have all data yet";
-    // What a lost node had cannot be copied any more.
+    // If the leaving node is down, its data cannot be copied, so there is nothing to wait for.
     if (!members.some((member) => !stays(member) && isAlive(member))) return undefined;
     const remaining = voters.filter(stays);
     const hasAll = (member: MemberId): boolean =>

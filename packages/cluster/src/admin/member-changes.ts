@@ -1,7 +1,8 @@
 /**
- * Changes of a cluster's members as an operator asks for them, on the node that leads the metadata group. One change begins when all logs
- * have followed the one before, and a removal ends when no log needs the removed node any more, so that it can be stopped. What takes
- * too long is refused with the reason; asked again, it goes on where it was.
+ * Changes the members of a cluster at an operator's request. Runs on the leader of the metadata group.
+ *
+ * A change begins when all logs have adopted the previous one. A removal ends when no log needs the removed node, so
+ * that it can be stopped. A call that times out rejects with the reason, and calling it again resumes the work.
  */
 import { type CoreView, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
@@ -28,7 +29,10 @@ export class MemberChanges {
     this.#logs = new FollowedLogs(options);
   }
 
-  /** @throws {QuipuError} OVERLOADED or NOQUORUM: this node does not lead the cluster. */
+  /**
+   * Returns the metadata group and its current state.
+   * @throws {QuipuError} OVERLOADED or NOQUORUM if this node does not lead the cluster.
+   */
   leading(): { readonly group: ConsensusGroup; readonly view: CoreView } {
     const group = this.#options.node.metadataGroup;
     const view = group?.inspect();
@@ -39,18 +43,18 @@ export class MemberChanges {
     return { group, view };
   }
 
-  /** Why the node may not be switched off yet; undefined: it may. */
+  /** Returns the reason why the node may not be shut down yet, or undefined if it may. */
   behind(node: number): string | undefined {
     const { view } = this.leading();
     return this.#logs.behind(view, node) ?? this.#logs.votesOf(view, node);
   }
 
-  /** Whether the node votes somewhere: if it is switched off, the cluster survives one failure less. */
+  /** True if the node votes in any group. The cluster then tolerates one failure fewer while the node is down. */
   votes(node: number): boolean {
     return this.#logs.votes(this.leading().view, node);
   }
 
-  /** Takes all members of a node out of the cluster. Resolves when the node can be stopped. */
+  /** Removes all members of a node from the cluster. Resolves when the node can be stopped. */
   async takeOut(node: number, untilMs: number): Promise<void> {
     const name = this.#options.nameOf(node);
     const isIn = ({ configuration }: CoreView): boolean =>
@@ -80,7 +84,7 @@ export class MemberChanges {
     await this.#until(untilMs, isVoter, (view) => this.#logs.behind(view));
   }
 
-  /** `reached` is what the operator hears if it takes too long. */
+  /** Polls until there is no reason to wait. At `untilMs`, rejects with the code and text of `reached`. */
   async #until(
     untilMs: number,
     reached: { readonly code: "OVERLOADED" | "INDOUBT"; readonly state: string },

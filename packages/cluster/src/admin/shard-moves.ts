@@ -1,6 +1,6 @@
 /**
- * Moves of shards as an operator asks for them, on the node that leads the metadata group. What takes too long is refused with the
- * reason; asked again, it goes on where it was.
+ * Moves shards at an operator's request. Runs on the leader of the metadata group. A call that times out rejects with
+ * the reason, and calling it again resumes the work.
  */
 import { type CoreView, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
@@ -14,9 +14,9 @@ import { splitText } from "./shard-splits.ts";
 export interface ShardMovesOptions {
   readonly node: ClusterNode;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs" | "wallMs">;
-  /** The name of a node, for people. */
+  /** Returns a node's name, for messages. */
   readonly nameOf: (node: number) => string;
-  /** Why the cluster could not go on without a node; undefined: it could. */
+  /** Returns the reason why the cluster could not continue without a node, or undefined if it could. */
   readonly behind: (node: number) => string | undefined;
   /** Tests only. */
   readonly failpoint?: ClusterFailpoint | undefined;
@@ -31,7 +31,9 @@ export class ShardMoves {
     this.#options = options;
   }
 
-  /** The shard gets its replicas on these nodes, the first of which is to lead. Resolves when it has them. */
+  /**
+   * Moves the shard's replicas to `nodes`, the first of which becomes its leader. Resolves when the move is complete.
+   */
   async move(shard: number, nodes: readonly number[], untilMs: number): Promise<void> {
     const { node, nameOf, clock } = this.#options;
     if (!node.shards.map.shards.includes(shard)) {
@@ -47,7 +49,7 @@ export class ShardMoves {
     this.#requireStaying(nodes);
     const request = { nodes, clusterNodes: all, reason: "an operator moved it", nowMs: clock.wallMs() };
     await this.#placements.change(shard, (present) => place(present, request));
-    // One of them may have been asked to leave in the same moment.
+    // A drain of one of these nodes may have begun concurrently.
     for (const each of nodes) if (this.#placements.draining.includes(each)) await this.moveAway(each);
     this.#requireStaying(nodes);
     const isInProgress = { code: "INDOUBT", state: `shard ${shard} is being moved` } as const;
@@ -65,8 +67,8 @@ export class ShardMoves {
   }
 
   /**
-   * Moves everything that only some nodes have away from this one, and its vote, if another one can have it. It stays a member. Rejects with
-   * INVALID_ARGUMENT, and changes nothing, if there are too few other nodes.
+   * Moves all replicas of placed shards off the node, and also its vote if another node can take it. The node stays a
+   * member. Rejects with INVALID_ARGUMENT, and changes nothing, if there are too few other nodes.
    */
   async drain(node: number, untilMs: number): Promise<void> {
     const isInProgress = { code: "INDOUBT", state: `${this.#options.nameOf(node)} is being drained` } as const;
@@ -82,7 +84,9 @@ export class ShardMoves {
     );
   }
 
-  /** Leaders have to go somewhere, also in a cluster where every node has every shard. */
+  /**
+   * Throws if all other running nodes are drained. Some node must take the leaders, even if every node has every shard.
+   */
   #requireTakers(node: number): void {
     const { nameOf } = this.#options;
     const others = this.#nodes().running.filter((each) => each !== node);
@@ -100,7 +104,7 @@ export class ShardMoves {
     return drainPlan({ node, placements: this.#placed, takers, replicas, nameOf: this.#options.nameOf });
   }
 
-  /** Resolves when no shard that is on some nodes only names the node, which is out of the cluster. */
+  /** Moves the remaining replicas off a removed node. Resolves when no placement names the node. */
   async letGo(node: number, untilMs: number): Promise<void> {
     const isOut = {
       code: "INDOUBT",
@@ -114,7 +118,7 @@ export class ShardMoves {
     );
   }
 
-  /** Chooses other nodes for all replicas that the node has or is to get. */
+  /** Chooses other nodes for all replicas that the node has or is about to get. */
   async moveAway(node: number): Promise<void> {
     const { nameOf, clock } = this.#options;
     const { all } = this.#nodes();
@@ -126,7 +130,7 @@ export class ShardMoves {
     }
   }
 
-  /** The node gets no leaders and no replicas any more. */
+  /** Marks the node as draining, so that it gets no new leaders or replicas. */
   async beginDrain(node: number): Promise<void> {
     const { draining } = this.#placements;
     const { all } = this.#nodes();
@@ -134,13 +138,16 @@ export class ShardMoves {
     await this.#placements.setDraining([...new Set([...present, node])]);
   }
 
-  /** The node may have leaders and replicas again. */
+  /** Removes the draining mark, so that the node may get leaders and replicas again. */
   async endDrain(node: number): Promise<void> {
     const { draining } = this.#placements;
     if (draining.includes(node)) await this.#placements.setDraining(draining.filter((each) => each !== node));
   }
 
-  /** Shards with a replica on the node that are not on every node: it must not leave the cluster before they are elsewhere. */
+  /**
+   * Returns the placed shards that have a replica on the node. The node must not leave the cluster until they have
+   * moved.
+   */
   placedOn(node: number): readonly number[] {
     if (this.#options.failpoint === "leaves-with-its-shards") return [];
     return [...this.#placed].flatMap(([shard, placement]) => (replicaNodes(placement).includes(node) ? [shard] : []));
@@ -154,7 +161,8 @@ export class ShardMoves {
   }
 
   #unreleased(node: number): string | undefined {
-    // A shard is placed for the first time without a look at its log, which may need a node that is out of the cluster already.
+    // Also wait for first placements: they are made without checking the shard's log, which may still need a removed
+    // node.
     const [first] = [...this.#placed].filter(([, placement]) => placement.settled.group === 0 && isMoving(placement));
     const left = this.placedOn(node)[0] ?? first?.[0];
     if (left === undefined) return splitText(this.#options.node);
@@ -201,7 +209,7 @@ export class ShardMoves {
     throw new QuipuError("OVERLOADED", "this node does not lead the cluster any more; retry");
   }
 
-  /** `reached` is what the operator hears if it takes too long. */
+  /** Polls until there is no reason to wait. At `untilMs`, rejects with the code and text of `reached`. */
   async #until(
     untilMs: number,
     reached: { readonly code: "INDOUBT"; readonly state: string },
@@ -222,7 +230,7 @@ export class ShardMoves {
   }
 }
 
-/** What a move waits for, in words. */
+/** Describes what a move is waiting for, for operators. */
 export function moveText(
   { nodes, leaving, isCopied }: Placement,
   nameOf: (node: number) => string,

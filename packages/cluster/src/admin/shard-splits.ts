@@ -6,9 +6,9 @@ import type { ClusterNode } from "../node/cluster-node.ts";
 import { isMoving } from "../placement/placement.ts";
 
 /**
- * Some slots of the shard are to get a shard of their own, on the same nodes. Resolves when that is announced, and so sure to be done. Rejects
- * with INVALID_ARGUMENT if these slots cannot leave the shard, OVERLOADED while the shard is moved, and as the metadata store does without a
- * quorum.
+ * Requests a split that gives the slots `leaving` a new shard on the same nodes. Resolves when the split is announced,
+ * after which it is certain to happen. Rejects with INVALID_ARGUMENT if these slots cannot leave the shard, with
+ * OVERLOADED while the shard is moving, and with the metadata store's error if there is no quorum.
  */
 export async function requestSplit(node: ClusterNode, shard: number, leaving: SlotSet): Promise<ShardSplit> {
   const { metadata, placements } = node;
@@ -28,8 +28,8 @@ export async function requestSplit(node: ClusterNode, shard: number, leaving: Sl
 }
 
 /**
- * Names a split that is in progress; undefined if there is none. No node may be switched off meanwhile: the new shard is not
- * in the map yet, so nobody checks whether its log needs that node.
+ * Describes a split in progress, or returns undefined if there is none. No node may be shut down during a split: the
+ * new shard is not in the map yet, so no check notices if its log needs that node.
  */
 export function splitText({ shards }: Pick<ClusterNode, "shards">): string | undefined {
   const [split] = shards.map.splits;
@@ -38,7 +38,10 @@ export function splitText({ shards }: Pick<ClusterNode, "shards">): string | und
 
 const pollMs = 20;
 
-/** Resolves when the new shard has its slots. Rejects with INDOUBT at `untilMs`, with what it waits for; the split goes on. */
+/**
+ * Resolves when the new shard has its slots. At `untilMs`, rejects with INDOUBT and the reason for the delay; the split
+ * continues.
+ */
 export async function untilSplit(
   node: ClusterNode,
   { shard, child }: ShardSplit,

@@ -1,53 +1,63 @@
 /**
- * How many nodes a cluster should have, and why: from how busy its nodes are, how full their memory is, and what the day usually brings next.
- * A pure function; what it has to remember is small, and stored in the cluster, so that the next leader goes on with it.
+ * Computes how many nodes a cluster should have, and why, from CPU load, memory use and the usual daily pattern.
+ *
+ * This is a pure function. Its small state is stored in the cluster, so that the next leader continues with it.
  */
 import { type DayShape, expectedUntil, learn, noShape } from "./day-shape.ts";
 
 export interface NodeLoad {
-  /** Of its processor time, 0 to 1, over the last minutes. */
+  /** The share of the node's processor time in use over the last minutes, from 0 to 1. */
   readonly busyShare: number;
-  /** Of the memory that it has for shards, 0 to 1. */
+  /** The share of the node's memory for shards that is in use, from 0 to 1. */
   readonly memoryShare: number;
 }
 
 export interface AutoscaleLimits {
   readonly min: number;
   readonly max: number;
-  /** More nodes could take nothing over from the others; absent: any number of them could. */
+  /** The largest number of nodes that can share the work: see {@link usefulNodes}. Absent if there is no such limit. */
   readonly useful?: number;
 }
 
 /**
- * How many nodes can share the work of a cluster. Every node has shard 0; each other shard has its replicas on some of them. So with one shard,
- * another node has as much in its memory, and applies as many changes, as those before it, and they have no less to do.
+ * Returns the largest number of nodes that can share the work of a cluster. Every node has shard 0, and each other
+ * shard has replicas on only some nodes. So with one shard, an extra node stores and applies everything, and relieves
+ * no other node.
  */
 export function usefulNodes(shards: number, replicas: number): number {
   return replicas * Math.max(1, shards - 1);
 }
 
+/** The state that the autoscaler keeps between calls of {@link wish}. */
 export interface AutoscaleMemory {
   readonly wanted: number;
-  /** Nodes' worth of work, over some minutes. */
+  /** The demand in nodes, smoothed over a few minutes. */
   readonly demand: number;
-  /** Since when fewer would do, and how many would have done all that time. Null: no fewer. */
+  /**
+   * The time since which fewer nodes would suffice, and the number that would have sufficed throughout. Null if all
+   * nodes are needed.
+   */
   readonly fewer: { readonly sinceMs: number; readonly nodes: number } | null;
   readonly shape: DayShape;
 }
 
+/** The autoscaler's recommendation: the number of nodes (`wanted`), the reason, and the state for the next call. */
 export interface Wish extends AutoscaleMemory {
   readonly reason: string;
 }
 
 export interface AutoscaleSettings {
-  /** Nodes are to be busy for so much of their time: the others take over the work of one that fails. */
+  /** The target share of processor time in use. The headroom lets the nodes take on the work of one that fails. */
   readonly busyShareAim: number;
   readonly memoryShareAim: number;
-  /** A new node is of use after this time: a machine starts, and copies its shards. */
+  /** The horizon of the forecast: the time that a new machine needs to start and copy its shards. */
   readonly aheadMs: number;
-  /** So long must fewer do before any is given back: to empty a node and to fill another one costs more than to keep it. */
+  /**
+   * The time for which fewer nodes must suffice before any is removed. Draining a node and later filling another costs
+   * more than keeping it.
+   */
   readonly calmMs: number;
-  /** False: tests compare what it is good for. */
+  /** Set to false in tests that measure the benefit of the forecast. */
   readonly usesForecast: boolean;
 }
 
@@ -59,14 +69,22 @@ export const defaultAutoscaleSettings: AutoscaleSettings = {
   usesForecast: true,
 };
 
-/** Demand that the day explains is taken from its shape, which is not noisy. Only more than so much above that is a surprise. */
+/**
+ * The share by which measured demand must exceed the forecast to override it. The forecast is preferred because it is
+ * not noisy.
+ */
 const surpriseMin = 0.15;
-/** What is given back must not be wanted again at once: so much of a node has to be to spare. */
+/**
+ * The spare capacity, in nodes, that must remain after scaling down, so that a removed node is not needed again at
+ * once.
+ */
 const spareMin = 0.05;
-/** An average is not noisy either: no node is wanted for less than this part of one. */
+/**
+ * A forecast adds no node for an excess smaller than this fraction of a node. An average is not noisy, so this is safe.
+ */
 const partMin = 0.1;
 
-/** Of the time for which fewer nodes have to do: half of the demand before that is forgotten. */
+/** The half-life with which demand is smoothed, as a share of `calmMs`. */
 const steadyShare = 0.05;
 
 interface Need {
@@ -74,7 +92,10 @@ interface Need {
   readonly reason: string;
 }
 
-/** To be asked some times a minute. */
+/**
+ * Returns the number of nodes that the cluster should have, the reason, and the state for the next call. Call it a few
+ * times a minute.
+ */
 export function wish(
   memory: AutoscaleMemory | undefined,
   nowMs: number,
@@ -89,7 +110,8 @@ export function wish(
   const within = (count: number): number => Math.min(limits.max, Math.max(limits.min, Math.ceil(count)));
   const present = within(memory?.wanted ?? nodes.length);
   const known = { demand, shape, reason: limited(need, limits) };
-  // Those that are too many already leave as others do: after some time, and never below what an operator has asked for.
+  // Nodes beyond the useful number are removed like any others: after the waiting time, and never below the operator's
+  // minimum.
   const useful = usefulWithin(limits);
   const needed = Math.min(useful, within(need.nodes));
   if (needed > present) return { ...known, wanted: needed, fewer: null };
@@ -103,7 +125,7 @@ export function wish(
   return { ...known, wanted: present, fewer, reason: `${fewer.nodes} would do; waits for ${left} more` };
 }
 
-/** A peak of some seconds is no reason for another node. */
+/** Smooths the demand exponentially, so that a peak of a few seconds adds no node. */
 function smooth(memory: AutoscaleMemory | undefined, nowMs: number, busy: number, halfLifeMs: number): number {
   if (memory === undefined) return busy;
   const kept = 0.5 ** (Math.max(0, nowMs - memory.shape.atMs) / halfLifeMs);

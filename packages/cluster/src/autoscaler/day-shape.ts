@@ -1,15 +1,15 @@
 /**
- * How the demand of a cluster usually goes over a day, learned from its own days: one average for each half hour, in UTC. With how today
- * compares to that, it says what comes next (decision 0044).
+ * Learns the daily pattern of a cluster's demand: one average for each half hour, in UTC. The forecast is this pattern,
+ * scaled by how today compares with it (decision 0044).
  */
 
-/** As stored: bounded, whatever the age of the cluster. */
+/** The learned daily pattern, as it is stored. Its size does not grow with the age of the cluster. */
 export interface DayShape {
-  /** By half hour; null: not seen yet. */
+  /** The average demand of each half hour. Null for a half hour that was not observed yet. */
   readonly averages: readonly (number | null)[];
-  /** The present half hour, so far. */
+  /** The samples of the current half hour. */
   readonly present: { readonly slot: number; readonly sum: number; readonly count: number };
-  /** Today's demand, as a part of the usual one. */
+  /** The ratio of today's demand to the usual demand. */
   readonly level: number;
   readonly atMs: number;
 }
@@ -17,13 +17,16 @@ export interface DayShape {
 export const slotsPerDay = 48;
 const slotMs = 30 * 60_000;
 const dayMs = slotsPerDay * slotMs;
-/** Of a new day in the averages: they follow within a week, and one strange day does not spoil them. */
+/** The weight of a new day in the averages. They adapt within a week, and one unusual day does not spoil them. */
 const newDayShare = 0.3;
-/** Today's level follows the demand so fast. Slower than a peak of some minutes, faster than a day. */
+/** The half-life with which `level` follows the demand: longer than a peak of a few minutes, shorter than a day. */
 const levelHalfLifeMs = 60 * 60_000;
-/** A day is never taken for more different from the usual ones than by this factor. */
+/** The largest factor by which `level` may be above or below 1. */
 const levelMax = 1.5;
-/** Added to both sides of the comparison, in nodes: at night, little more than nothing is not a day of twice the demand. */
+/**
+ * The number of nodes added to both sides of the ratio, so that a small change of a near-zero demand at night does not
+ * double `level`.
+ */
 const levelFloor = 0.5;
 
 export const noShape: DayShape = {
@@ -33,7 +36,10 @@ export const noShape: DayShape = {
   atMs: 0,
 };
 
-/** Some times in each half hour. A time that goes back, as that of another node may, is taken as it is. */
+/**
+ * Adds a sample of the demand. Call it several times in each half hour. `nowMs` may go backwards, as when another
+ * node's clock is used.
+ */
 export function learn(shape: DayShape, nowMs: number, demand: number): DayShape {
   const slot = Math.floor((nowMs % dayMs) / slotMs);
   const { present } = shape;
@@ -57,7 +63,9 @@ function withPresent({ averages, present: { slot, sum, count } }: DayShape): rea
   return averages.with(slot, before === null ? now : (1 - newDayShare) * before + newDayShare * now);
 }
 
-/** The highest demand from now until then; undefined: these hours were not seen yet. */
+/**
+ * Returns the highest expected demand from `fromMs` to `untilMs`, or undefined if these hours were not observed yet.
+ */
 export function expectedUntil({ averages, level }: DayShape, fromMs: number, untilMs: number): number | undefined {
   let highest: number | undefined;
   // A line between two averages is highest at one of its ends.
@@ -69,7 +77,7 @@ export function expectedUntil({ averages, level }: DayShape, fromMs: number, unt
   }
 }
 
-/** On the line between the middles of two half hours. */
+/** Returns the usual demand at a time, interpolated between the midpoints of two half hours. */
 function usualAt(averages: DayShape["averages"], atMs: number): number | undefined {
   const place = (atMs % dayMs) / slotMs - 0.5 + slotsPerDay;
   const before = averages[Math.floor(place) % slotsPerDay] ?? null;

@@ -1,8 +1,10 @@
 /**
- * The interface for the kinds of nodes, which differ in where the registers and logs of their shards are, and how a node gets its number.
+ * The interface of a log backend, which determines where a node's registers and logs are stored, and how the node gets
+ * its number.
  *
- * - A node of a cluster, alone or with others, has them in groups on the disks of the cluster's nodes ({@link openClusterLog}).
- * - Nodes in front of an etcd or a ZooKeeper have them there ({@link openServiceBackend}).
+ * - A node of a cluster, alone or with others, stores them in groups on the cluster's own disks ({@link
+ *   openClusterLog}).
+ * - An external-log node stores them in etcd, ZooKeeper or PostgreSQL ({@link openServiceBackend}).
  */
 import type { MemberId } from "@quipu/consensus";
 import type { QuipuError } from "@quipu/core";
@@ -12,34 +14,43 @@ import type { ShardLogs } from "../logs/cluster-chain.ts";
 import type { StopReports } from "./stop-reports.ts";
 
 export interface LogBackend {
-  /** This node, as the others of its cluster or service know it. */
+  /** The member id by which other nodes know this node. */
   readonly member: MemberId;
-  /** No other node belongs to the cluster, so none writes to the logs. Becomes false when the first one joins. */
+  /**
+   * True while no other node belongs to the cluster, so that only this node writes to the logs. Becomes false when the
+   * first one joins.
+   */
   readonly isAlone: () => boolean;
   /** The shards with their logs. Pending until a quorum, or the service, has answered. */
   readonly opened: Promise<ShardLogs>;
-  /** Only in front of a service: the id of the log that the nodes share. */
+  /** The id of the log that the nodes share. Only on external-log nodes. */
   readonly logId?: string;
-  /** Only in front of a service, where nodes cannot ask each other. */
+  /** The reports of stopped replicas. Only on external-log nodes, which cannot ask each other. */
   readonly stopReports?: StopReports;
-  /** Where the shard sends and fetches states. */
+  /** Returns the link over which the shard sends and fetches snapshots. */
   linkOf(shard: number): SnapshotLink;
-  /** The identity of the next replica: higher than all before it and than `above`, and durable when it resolves. */
+  /**
+   * Returns the writer identity for the next replica. Its incarnation is higher than all earlier ones and than `above`,
+   * and is durable when the promise resolves.
+   */
   nextIdentity(above?: number): Promise<WriterIdentity>;
-  /** Undefined: no service can keep snapshots for this node. */
+  /** The places for snapshots in an external service. Undefined if no service can store snapshots for this node. */
   readonly snapshots: SnapshotPlaces | undefined;
-  /** While there is a reason, the node's own log refuses writes with it. */
+  /** Makes the node's own log refuse writes with `reason`, until this is called with undefined. */
   suspend(reason: QuipuError | undefined): void;
   close(): Promise<void>;
 }
 
-/** Which segments of a log need state snapshots beside them in a service, and where those are. */
+/** Says which segments of a log need snapshots of the state in an external service, and where these are stored. */
 export interface SnapshotPlaces {
   /**
-   * Names the place beside a segment. Undefined: the nodes have enough copies of the state. Else the log is trimmed only up to a
-   * snapshot in that place.
+   * Names the place for a segment's snapshots. The log is trimmed only up to a snapshot in that place. Undefined if the
+   * nodes have enough copies of the state.
    */
   placeOf(shard: number, segment: LogletName): string | undefined;
-  /** The same object for all segments in one service. Undefined: no service keeps this segment. */
+  /**
+   * Returns the repository for a segment's snapshots: one object for all segments in the same service. Undefined if no
+   * service stores the segment.
+   */
   repositoryOf(shard: number, segment: LogletName): Promise<SnapshotRepository | undefined>;
 }

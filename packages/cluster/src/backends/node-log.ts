@@ -1,6 +1,6 @@
 /**
- * The files of a cluster node below its data directory, from identity to virtual log: opens what is there, tells a new node
- * from one that lost its log, and lets the latter come back as another member.
+ * The log backend of a cluster node. Opens the files in the data directory, from the identity to the virtual logs. A
+ * node that has lost its log is told apart from a new one, and rejoins as a new member.
  */
 import { type Configuration, membersOf, nodeOf } from "@quipu/consensus";
 import { type Disk, invariant, type Network, QuipuError } from "@quipu/core";
@@ -25,16 +25,17 @@ import { KnownClusterRegister } from "../metadata/known-cluster.ts";
 import type { LogBackend } from "./log-backend.ts";
 import { type ServiceOf, snapshotPlaces } from "./snapshot-places.ts";
 
+/** The way in which a node without an identity enters a cluster: it bootstraps one (`found`), or joins one. */
 export type ClusterBootstrap =
-  /** Node numbers, equal on all initial members and this node among them. */
+  /** Creates a new cluster. `initialMembers` has node numbers, includes this node, and is the same on all of them. */
   { readonly type: "found"; readonly initialMembers: readonly number[] } | { readonly type: "join" };
 
 export interface ClusterLogOptions extends ClusterChainOptions, WalOptions {
-  /** Undefined: this node is alone, and no other can come as long as this process lives. */
+  /** The network to other nodes. Undefined if this node is alone and no other can join while this process runs. */
   readonly network: Network | undefined;
   readonly cluster: number;
   readonly node: number;
-  /** Used only where the disk has no identity. An initial member that lost its disk has to join. */
+  /** Used only if the disk has no identity. An initial member that lost its disk has to join. */
   readonly bootstrap: ClusterBootstrap;
   /** See {@link snapshotPlaces}. */
   readonly serviceOf?: ServiceOf;
@@ -45,31 +46,36 @@ export interface ClusterLogOptions extends ClusterChainOptions, WalOptions {
   };
 }
 
+/** The log backend of a cluster node, with its identity, its connections to peers, and its groups. */
 export interface ClusterLog extends LogBackend {
   readonly identity: IdentityRegister;
   readonly hub: PeerHub;
   readonly opening: OpeningChain;
-  /** Why this node has come back under a new generation, at this start. */
+  /** The damage that made this node rejoin under a new generation at this start. Undefined if there was none. */
   readonly damage: string | undefined;
-  /** Where the nodes of the cluster are, for the next start. */
+  /** The addresses of the cluster's nodes, stored for the next start. */
   readonly known: KnownClusterRegister;
-  /** Whether other nodes know that this disk once had more. */
+  /** The check of whether other nodes have seen a later state of this disk, which means that it was rolled back. */
   readonly ages: Pick<RollbackCheck, "setBack" | "settled">;
   /**
-   * The disk was set back. Closes the log, and makes sure that what is opened next is another member. Rejects with LOG_CORRUPT where
-   * no other node has what this one has lost.
+   * Handles a rolled-back disk: closes the log, and makes the next open use a new member id. Rejects with LOG_CORRUPT
+   * if no other node has the lost data.
    */
   leaveMember(found: SetBack): Promise<void>;
 }
 
-/** What is there as soon as the files are open. */
+/** The parts of a {@link ClusterLog} that exist as soon as the files are open. */
 type OpenFiles = Pick<ClusterLog, "identity" | "known" | "hub" | "opening" | "damage" | "ages" | "suspend">;
 
 export const clusterMetadataDirectory = "metadata";
 
-/** What was opened on the way, to be closed in case of failure. */
+/** The functions that close everything opened so far, in case of a failure. */
 type Closers = (() => Promise<void>)[];
 
+/**
+ * Opens the log backend of a cluster node. Rejects with INVALID_CONFIGURATION if the directory belongs to another node
+ * or cluster.
+ */
 export async function openClusterLog(options: ClusterLogOptions): Promise<ClusterLog> {
   const closers: Closers = [];
   const close = async (): Promise<void> => {
@@ -124,7 +130,7 @@ async function open(options: ClusterLogOptions, closers: Closers): Promise<OpenF
   await onlyVoter.load();
   const ages = new WatermarkRegister(metadata, options.clock);
   await ages.load();
-  // What a full disk does not take is told again by the others.
+  // Ignore a failed write, as on a full disk: the other nodes report their watermarks again.
   closers.push(() => ages.close().catch(() => undefined));
   const files = { identity, metadata, onlyVoter, ages };
   let member = await openMember(options, files, closers);
@@ -146,7 +152,10 @@ interface Files {
   readonly ages: WatermarkRegister;
 }
 
-/** From write-ahead log to metadata store, as the present member; or a text that says how its log is damaged. */
+/**
+ * Opens everything from the write-ahead log to the metadata store as the current member. If its log is damaged, returns
+ * a description of the damage instead.
+ */
 async function openMember(
   options: ClusterLogOptions,
   { identity, metadata, onlyVoter, ages: register }: Files,
@@ -187,13 +196,14 @@ async function openMember(
     const opened = await openClusterChain(options, hub, { wal, file: metadata, identity, onlyVoter });
     opening = opened;
     closers.push(() => opened.close());
-    // What the chains name is there, or this node's part of it is lost: found out before anybody relies on it.
-    // A disk that was set back may name what is gone, or away, and the others tell such a member nothing newer.
+    // Wait until the segments in the chains are open, so that lost data is found before anything relies on it. Stop
+    // waiting if the disk was rolled back: it may name segments that are deleted or unreachable, and other nodes send
+    // no updates to such a member.
     if (opening.isKnown && !isNew) await Promise.race([opening.opened, ages.setBack]);
     opening.opened.catch(() => undefined);
     return { hub, opening, ages, suspend: (reason) => wal.wal.suspend(reason) };
   } catch (error) {
-    // Sound to the write-ahead log, but not what the engine or the chain has written: lost all the same.
+    // If the write-ahead log is intact but the data of an engine or chain in it is not, the log also counts as lost.
     if (isNew || !isDamage(error) || opening?.isOfService(error) === true) throw error;
     while (closers.length > closersBefore) await closers.pop()?.();
     return error.message;
@@ -207,7 +217,9 @@ function believesDisk({ failpoints }: ClusterLogOptions): boolean {
   return failpoints?.cluster === "set-back-disk-believed" || failpoints?.cluster === "rejoin-under-old-identity";
 }
 
-/** Clusters of the first version kept their chain in each node's own file. */
+/**
+ * Rejects a data directory in the first format, which has no metadata group and keeps the chain in the node's own file.
+ */
 async function requireMetadataGroup(file: MetadataStore, identity: ClusterIdentity): Promise<void> {
   if ((await file.get(formerChainKey(identity))) === undefined) return;
   const what = "the data directory is that of a cluster made by an earlier version, which had no metadata group";
@@ -216,12 +228,15 @@ async function requireMetadataGroup(file: MetadataStore, identity: ClusterIdenti
   throw new QuipuError("INVALID_CONFIGURATION", `${what}. Stop all nodes, then ${advice}.`);
 }
 
-/** Register of the chain in the file of a cluster's node, in the first version. */
+/** Returns the key under which the first format keeps the chain in a node's own metadata file. */
 export function formerChainKey({ generation, attempt }: ClusterIdentity): string {
   return `chain/0/${generation}.${attempt}`;
 }
 
-/** A metadata file that does not decode is put out of the way: with it went the identity. */
+/**
+ * Opens the node's metadata file. A file that does not decode is moved aside, which loses the node's identity; `damage`
+ * then says why.
+ */
 export async function openMetadata(options: {
   readonly disk: Disk;
   readonly onFatal: (error: unknown) => void;
@@ -241,7 +256,10 @@ export async function openMetadata(options: {
   }
 }
 
-/** Makes sure that the register holds an identity. Returns what is wrong with the disk that it is a new one for. */
+/**
+ * Loads the node's identity, or creates one. If a new identity is needed because the disk is damaged, returns the
+ * damage.
+ */
 async function identify(
   options: ClusterLogOptions,
   identity: IdentityRegister,
@@ -269,7 +287,10 @@ async function identify(
   return damage;
 }
 
-/** The log is lost, wholly or in part: whatever this member has promised, it no longer knows. */
+/**
+ * Gives the node a new member id after it has lost all or part of its log, because the old member no longer knows what
+ * it has promised.
+ */
 async function becomeAnother(options: ClusterLogOptions, identity: IdentityRegister): Promise<void> {
   const { present } = identity;
   if (options.failpoints?.cluster === "rejoin-under-old-identity") await identity.store({ ...present, state: "new" });

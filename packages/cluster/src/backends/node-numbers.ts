@@ -1,7 +1,9 @@
 /**
- * The numbers of the nodes in front of a service. The service gives each data directory a number, and counts its starts (the
- * incarnation). The node's own disk is not enough for that: a directory that was copied, or restored from a backup, must not write
- * records under ids that were used before. With its count, a node can leave a report for the others, which its next start removes.
+ * Assigns numbers to external-log nodes.
+ *
+ * The service gives each data directory a number and counts its starts (the incarnation). The node's own disk cannot do
+ * that: a directory that was copied or restored from a backup must not reuse record ids. A node can also store a report
+ * for the others next to its count; its next start removes the report.
  */
 import { QuipuError, type Random } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
@@ -14,14 +16,17 @@ import {
   storeExternalLog,
 } from "./service-directory.ts";
 
-/** In the service: what log it is, and the next number. */
+/** The service's register with the id of the log and the next free node number. */
 const numbersKey = "fronts";
-/** The state machine remembers so many writers. */
+/** The maximum number of nodes: the state machine remembers no more writers than this. */
 const nodesMax = 65_535;
 const incarnationMax = 0xffff_ffff;
-/** Registers of nodes that are read at the same time. */
+/** The number of node registers that are read concurrently. */
 const readsAtOnce = 32;
-/** Several nodes may take numbers at the same time; one of them succeeds in each attempt. */
+/**
+ * The limit on compare-and-set attempts. Several nodes may take numbers at the same time, and one succeeds in each
+ * attempt.
+ */
 const attemptsMax = 100;
 
 interface StoredNumbers {
@@ -37,7 +42,7 @@ interface Starts {
 }
 
 export class NodeNumbers {
-  /** The node's own file. */
+  /** The node's own metadata file. */
   readonly #metadata: MetadataStore;
   readonly #registers: MetadataStore;
   readonly #backend: ExternalLogBackend;
@@ -55,7 +60,10 @@ export class NodeNumbers {
     this.#random = options.random;
   }
 
-  /** The number of this directory; a new directory gets one now. Rejects with INVALID_CONFIGURATION where another log lives there. */
+  /**
+   * Returns the node number of this data directory, and assigns one if the directory is new. Rejects with
+   * INVALID_CONFIGURATION if the service has another log than the directory's, or none.
+   */
   async node(): Promise<number> {
     const own = await loadExternalLog(this.#metadata);
     if (own !== undefined) {
@@ -72,12 +80,15 @@ export class NodeNumbers {
     return node;
   }
 
-  /** Tells this log from all others. Once {@link NodeNumbers.node} has resolved. */
+  /** Returns the unique id of the log. Call it after {@link NodeNumbers.node} has resolved. */
   async logId(): Promise<string> {
     return (await this.#own()).identity.log;
   }
 
-  /** Raised and durable, in the service and here. Once {@link NodeNumbers.node} has resolved. */
+  /**
+   * Raises the incarnation durably, in the service and on this node. Call it after {@link NodeNumbers.node} has
+   * resolved.
+   */
   async nextIdentity(): Promise<WriterIdentity> {
     const own = await this.#own();
     const { node } = own.identity;
@@ -98,13 +109,19 @@ export class NodeNumbers {
     );
   }
 
-  /** Does nothing if the node has started again elsewhere, from a copy of its directory. */
+  /**
+   * Stores a report for the other nodes. Does nothing if this node has started again elsewhere, from a copy of its
+   * directory.
+   */
   async storeReport(report: string): Promise<void> {
     const { node, incarnation } = (await this.#own()).identity;
     await this.#change(node, (starts) => (starts.incarnation === incarnation ? { ...starts, report } : undefined));
   }
 
-  /** The other nodes that have ever started, are not retired, and have not left this report since their last start. */
+  /**
+   * Returns the other nodes that have ever started, are not retired, and have not stored this report since their last
+   * start.
+   */
   async othersWithout(report: string): Promise<readonly number[]> {
     const own = (await this.#own()).identity.node;
     const count = ((await this.#numbers())?.value.next ?? 1) - 1;
@@ -120,12 +137,12 @@ export class NodeNumbers {
     return found;
   }
 
-  /** Why this node may not go on; undefined unless it was retired. */
+  /** Returns the error that must stop the node if it was retired, otherwise undefined. */
   async retirement(node: number): Promise<QuipuError | undefined> {
     return (await this.#starts(node)).value.isRetired === true ? retired(node) : undefined;
   }
 
-  /** From now on, {@link NodeNumbers.nextIdentity} rejects on this node. */
+  /** Retires a node for good: {@link NodeNumbers.nextIdentity} rejects on it afterwards. */
   retire(node: number): Promise<void> {
     return this.#change(node, ({ incarnation }) => ({ incarnation, isRetired: true }));
   }
@@ -199,7 +216,7 @@ function decode(key: string, bytes: Uint8Array): object {
     const value: unknown = JSON.parse(new TextDecoder().decode(bytes));
     if (typeof value === "object" && value !== null) return value;
   } catch {
-    // As below.
+    // Invalid JSON throws the same error as a wrong type, below.
   }
   throw notOurs(key);
 }

@@ -1,6 +1,7 @@
 /**
- * The home of nodes in front of a service: etcd or ZooKeeper keeps the chain of their common log, the numbers of the nodes and
- * snapshots of the state. A node's own disk has a copy of the state, and the number of the node.
+ * The log backend of external-log nodes. An external service (etcd, ZooKeeper or PostgreSQL) stores the chain of their
+ * shared log, the node numbers, and snapshots of the state. A node's own disk has only a copy of the state and the
+ * node's number.
  *
  *   service ─┬→ registers: chain, numbers of the nodes → virtual log
  *            └→ blobs: snapshots ↔ publisher, fetcher
@@ -29,46 +30,52 @@ import { NodeNumbers } from "./node-numbers.ts";
 import type { ExternalLogBackend } from "./service-directory.ts";
 import { StopReports } from "./stop-reports.ts";
 
-/** The service at which a node is at home. */
+/** The external service that an external-log node uses, and the node's own metadata file. */
 export interface ServiceBackendOptions extends ExternalLogBackend {
-  /** Has chain, numbers and snapshots. The owner closes it after the node has stopped. */
+  /** Stores the chain, the node numbers and the snapshots. The owner closes it after the node has stopped. */
   readonly service: ExternalService;
   /** The node's own metadata file, see {@link requireSameService}. The owner closes it after the node has stopped. */
   readonly metadata: MetadataStore;
 }
 
 interface Surroundings {
-  /** By name; that of the home is one of them. */
+  /** The engines by name, including that of the backend's service. */
   readonly engines: Readonly<Record<string, LogletEngine>>;
   readonly clock: Clock;
   readonly random: Random;
   readonly isStopped: () => boolean;
-  /** The service cannot be reached, or is full, and is asked again. */
+  /** Called before each retry while the service is unreachable or full. */
   readonly onWaiting?: (cause: QuipuError) => void;
   readonly onFatal: (error: unknown) => void;
 }
 
 /**
- * A record with the command that closes it fits one value of any service (ZooKeeper's 960 KiB), so that a large command is
- * refused by itself and takes no others down with it.
+ * Limits that make a record, including the command that fills it, fit into one value of any service (960 KiB in
+ * ZooKeeper). An oversized command is then refused alone, and does not fail the others in its record.
  */
 export const serviceReplicaLimits: Partial<ReplicaLimits> = {
   recordBytesTarget: 256 * 1024,
   commandBytesMax: 688 * 1024,
 };
 
-/** Registers of the service that hold the chain of the only shard, and names of its snapshots. */
+/** The service's register with the chain of the only shard. */
 const chainKey = "chain/0";
 const snapshotPrefix = "snapshot/0/";
 
-/** Pause before a service that does not answer is asked again. */
+/** The pause before retrying a service that does not answer. */
 const retryMs = 500;
-/** An operator may take a node for lost that still runs. It serves for at most this long, once it reaches the service. */
+/**
+ * The interval at which a node checks whether it was retired. An operator may retire a node that still runs; it then
+ * serves for at most this long once it reaches the service.
+ */
 const retirementCheckMs = 2_000;
-/** The chain may change while its segments are opened. */
+/** The limit on attempts to open the log. The chain may change while its segments are being opened. */
 const openAttemptsMax = 5;
 
-/** Waits for a service that does not answer. Rejects with SHUTTING_DOWN if the node is stopped before. */
+/**
+ * Opens the log backend of an external-log node, and waits as long as the service does not answer. Rejects with
+ * SHUTTING_DOWN if the node is stopped first.
+ */
 export async function openServiceBackend(
   backend: ServiceBackendOptions,
   surroundings: Surroundings,
@@ -89,7 +96,8 @@ export async function openServiceBackend(
     return identity;
   };
   const checkRetirement = async (): Promise<void> => {
-    // A service that does not answer is asked again the next time. With a damaged register, the node could miss its retirement for ever.
+    // A temporary error is retried by the next check. Other errors are fatal: with a damaged register, the node might
+    // never notice its retirement.
     const end = await numbers.retirement(node).catch((error: unknown) => (isBeyondRetry(error) ? error : undefined));
     if (end !== undefined) onFatal(end);
   };
@@ -102,7 +110,8 @@ export async function openServiceBackend(
     opened: Promise.resolve({ map: ShardMap.even(1), logs: new Map([[0, log]]) }),
     linkOf: () => link,
     nextIdentity,
-    // Also beside segments in another service: a new node looks for snapshots at home.
+    // Snapshots always go to the backend's service, even for segments in another service, because a new node looks for
+    // them there.
     snapshots: { placeOf: () => "backend", repositoryOf: () => Promise.resolve(repository) },
     suspend: () => undefined,
     close: () => {

@@ -1,31 +1,36 @@
 /**
- * The data directory of a front: a node whose log, chain and number are kept by a service (etcd, ZooKeeper), so that any
- * number of them can stand before one log. What is on its disk is a copy of the state, and whose copy it is.
+ * The data directory of an external-log node. An external service stores the node's log, chain and number, so any
+ * number of nodes can share one log. The directory has only a copy of the state and the node's identity.
  */
 import { type KeyValueStore, QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { stateRange } from "@quipu/shard";
 
-/** In the node's metadata file. */
+/** The key of the identity in the node's metadata file. */
 export const externalLogKey = "front";
 
-/** Where a front is at home. Endpoints are not part of it: they may move. */
+/** Identifies the external service of an external-log node. Endpoints are not part of it, because they may change. */
 export interface ExternalLogBackend {
-  /** "etcd", "zookeeper". */
+  /** The name of the engine, such as "etcd" or "zookeeper". */
   readonly engine: string;
   readonly prefix: string;
 }
 
 export interface ExternalLogIdentity extends ExternalLogBackend {
-  /** Drawn by whoever bootstrapped the log there; tells two services with the same prefix apart. */
+  /**
+   * The id of the log, drawn at random by the node that created it. It distinguishes two services with the same prefix.
+   */
   readonly log: string;
-  /** Unique among all fronts of that log, for ever. */
+  /** The node's number. No other node of this log ever gets it. */
   readonly node: number;
-  /** As of the last start. */
+  /** The incarnation of the node's last start. */
   readonly incarnation: number;
 }
 
-/** Undefined: the directory is not a front's. Rejects with STORE_CORRUPT where the register does not decode. */
+/**
+ * Loads the identity of an external-log node. Undefined if the directory does not belong to one. Rejects with
+ * STORE_CORRUPT if the register does not decode.
+ */
 export async function loadExternalLog(
   metadata: MetadataStore,
 ): Promise<{ readonly version: number; readonly identity: ExternalLogIdentity } | undefined> {
@@ -41,7 +46,7 @@ export async function loadExternalLog(
   return { version: stored.version, identity: found };
 }
 
-/** Durable when it resolves. `version` is that of what it replaces; 0: nothing. */
+/** Stores the identity durably. `version` is the version of the register that it replaces, or 0 if there is none. */
 export async function storeExternalLog(
   metadata: MetadataStore,
   version: number,
@@ -52,13 +57,18 @@ export async function storeExternalLog(
   throw new QuipuError("DATA_DIRECTORY_IN_USE", "another process changed the node's identity at the same time");
 }
 
-/** How to start what this directory is, for people who start it as something else. */
+/**
+ * Returns the rest of an error message that begins with "the data directory": how to start this directory correctly.
+ */
 export function describeExternalLog({ engine, prefix }: ExternalLogBackend): string {
   const how = `--engine ${engine} --endpoints ... --engine-prefix ${prefix}`;
   return `is that of a node in front of ${engine}, below ${prefix}. Start it with ${how}, or use another --data.`;
 }
 
-/** Rejects with INVALID_CONFIGURATION where the directory is that of a front elsewhere; with LOG_CORRUPT if it is incomplete. */
+/**
+ * Rejects with INVALID_CONFIGURATION if the directory belongs to another engine or prefix, and with LOG_CORRUPT if it
+ * has state but no identity.
+ */
 export async function requireSameService(
   metadata: MetadataStore,
   store: KeyValueStore,

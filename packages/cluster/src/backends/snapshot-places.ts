@@ -1,6 +1,6 @@
 /**
- * Where a cluster keeps state snapshots in a service: beside a log that the service keeps, as long as fewer than three nodes have the
- * state. Otherwise the nodes themselves have enough copies.
+ * Decides when a cluster stores snapshots in an external service: if the service stores the log and fewer than three
+ * nodes have the state. Otherwise the nodes themselves have enough copies.
  */
 import { emptyConfiguration, membersOf } from "@quipu/consensus";
 import type { Clock, Random } from "@quipu/core";
@@ -12,12 +12,16 @@ import type { SnapshotPlaces } from "./log-backend.ts";
 
 type SnapshotService = Pick<ExternalService, "blobs" | "valueBytesMax">;
 
-/** The service that keeps a segment, always the same object for it; undefined: no service does. */
+/** Returns the service that stores a segment, always as the same object. Undefined if no service does. */
 export type ServiceOf = (name: LogletName) => Promise<SnapshotService | undefined>;
 
-/** With three copies the state survives the loss of one node while another one is away. */
+/**
+ * The number of replicas that need no snapshot in a service. Three copies survive the loss of one node while another is
+ * down.
+ */
 const replicasEnough = 3;
 
+/** Creates the {@link SnapshotPlaces} of a cluster node. Returns undefined if the node can use no external service. */
 export function snapshotPlaces(
   options: { readonly cluster: number; readonly serviceOf?: ServiceOf; readonly clock: Clock; readonly random: Random },
   { engines, placements }: Pick<OpeningChain, "engines" | "placements">,

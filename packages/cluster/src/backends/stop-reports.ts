@@ -1,6 +1,6 @@
 /**
- * Lets nodes in front of a service void a command (decision 0064). They cannot ask each other, so a node whose replica has
- * stopped says so in a register of the service, and looks there for the operator's decision.
+ * Lets external-log nodes void a command (decision 0064). They cannot talk to each other, so a node whose replica has
+ * stopped reports this in a register of the service, and polls the service for the operator's decision.
  */
 import type { Clock, Random } from "@quipu/core";
 import type { MetadataStore, Register, Subscription } from "@quipu/log";
@@ -16,20 +16,20 @@ export interface StopReportsOptions {
   readonly onFatal: (error: unknown) => void;
 }
 
-/** Only a stopped node asks the service. */
+/** The interval at which a stopped node polls the service. Other nodes do not poll. */
 const pollMs = 1_000;
 
 export class StopReports {
   readonly #options: StopReportsOptions;
   #voided: Register | undefined;
-  /** Not stored yet. */
+  /** The report that still has to be stored in the service. */
   #report: string | undefined;
 
   constructor(options: StopReportsOptions) {
     this.#options = options;
   }
 
-  /** Where the operator's decision is stored. */
+  /** The registers in which the operator's decision is stored. */
   get registers(): MetadataStore {
     return this.#options.registers;
   }
@@ -43,7 +43,7 @@ export class StopReports {
     return key === voidedKey ? this.#voided : undefined;
   }
 
-  /** The replica of this node has stopped. The report is stored while somebody watches. */
+  /** Notes that this node's replica has stopped. The polling of {@link watch} stores the report. */
   stopped(failure: ApplyFailure): void {
     this.#report = reportOf(failure);
   }
@@ -64,12 +64,14 @@ export class StopReports {
     return { close: () => void polls.close() };
   }
 
-  /** The other nodes that may have applied the command: all that have not stopped at it since their last start. */
+  /**
+   * Returns the other nodes that may have applied the command: all that have not stopped at it since their last start.
+   */
   notStoppedAt(failure: ApplyFailure): Promise<readonly number[]> {
     return this.#options.numbers.othersWithout(reportOf(failure));
   }
 
-  /** These nodes are lost for good. Their data directories can never start again. */
+  /** Declares these nodes lost for good. Their data directories can never start again. */
   async retire(nodes: readonly number[]): Promise<void> {
     for (const node of nodes) await this.#options.numbers.retire(node);
   }

@@ -1,6 +1,6 @@
 /**
- * A node that is started without others: a cluster of one. Its first start bootstraps that cluster, without a name and without a word to
- * anybody, so that it may be opened to others later ({@link Opening}), under any name.
+ * Prepares the data directory of a single-node cluster. The first start creates the cluster without a node name and
+ * without contacting other nodes, so that it can later be opened to others under any name ({@link Opening}).
  */
 import { type Disk, type KeyValueStore, QuipuError, type Random } from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";
@@ -15,25 +15,26 @@ import { drawCluster } from "./protocol.ts";
 import { BootstrapRegister } from "./register.ts";
 
 export interface PrepareAloneOptions {
-  /** Rooted in the data directory, which this process holds. */
+  /** The disk, rooted in the data directory, which this process has locked. */
   readonly disk: Disk;
   readonly store: KeyValueStore;
   readonly random: Random;
-  /** The disk failed: the owner ends the process. */
+  /** Called if the disk fails. The owner must end the process. */
   readonly onFatal: (error: unknown) => void;
 }
 
-/** The first node of any cluster. */
+/** The node's number: the first node of any cluster is 1. */
 const node = 1;
 
 /**
- * Rejects with INVALID_CONFIGURATION where the directory belongs to a cluster of several nodes, or to a node in front of a service;
- * with LOG_CORRUPT where a part of it is missing: nobody else has that.
+ * Loads or creates the identity of a single node. Rejects with INVALID_CONFIGURATION if the directory belongs to a
+ * cluster of several nodes or to an external-log node. Rejects with LOG_CORRUPT if a part of it is missing, since no
+ * other node has a copy.
  */
 export async function prepareAlone(options: PrepareAloneOptions): Promise<ClusterMembership> {
   const { disk, store, random, onFatal } = options;
   if (!(await disk.exists(clusterMetadataDirectory))) await disk.makeDirectory(clusterMetadataDirectory);
-  // The names of all directories made so far (the store's too) are durable before anything in them counts.
+  // Make the names of all directories so far, including the store's, durable before relying on their contents.
   await disk.syncDirectory(".");
   const metadata = await fileMetadataStore(disk, clusterMetadataDirectory, onFatal);
   try {
@@ -45,7 +46,7 @@ export async function prepareAlone(options: PrepareAloneOptions): Promise<Cluste
       await requireNoRecovery(metadata, present);
       const onlyVoter = new OnlyVoterRegister(metadata);
       await onlyVoter.load();
-      // Other nodes could have joined, but none has.
+      // A cluster that was opened to other nodes is still a single node if none has joined.
       const isAlone = (opened?.names.length ?? 1) === 1 && (known?.nodes.length ?? 1) === 1;
       if (!isAlone || !isBootstrappedAlone(present) || !onlyVoter.isOnlyVoter(present)) {
         throw ofOthers(`is that of node ${present.node} of cluster ${present.cluster}`);
@@ -65,7 +66,10 @@ export async function prepareAlone(options: PrepareAloneOptions): Promise<Cluste
   }
 }
 
-/** Or recovered so. Where it was bootstrapped by a list of one name, a bootstrap register says that. */
+/**
+ * True if the cluster was bootstrapped or recovered with node 1 as its only member. Only the bootstrap register shows
+ * whether a list of one name was used.
+ */
 export function isBootstrappedAlone({ initialMembers }: ClusterIdentity): boolean {
   return initialMembers.length === 1 && initialMembers[0] === node;
 }

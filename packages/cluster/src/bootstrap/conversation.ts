@@ -1,11 +1,14 @@
-/** Runs what a node says to others before it belongs to a cluster: one thing after another, until there is a result on its disk. */
+/**
+ * Drives a node's message exchange with other nodes before it belongs to a cluster. Ticks and messages are handled one
+ * at a time, until a result is on disk.
+ */
 import { type Clock, QuipuError } from "@quipu/core";
 
-/** A conversation with other nodes. Calls do not overlap. */
+/** A protocol that a node runs with other nodes until it has a result. Calls never overlap. */
 export interface Conversation<Result> {
-  /** Set once. */
+  /** The result of the protocol. Undefined until it is set, which happens once. */
   readonly result: Result | undefined;
-  /** Another round. Rejects if the node can do nothing but end, with the reason; so does `receive`. */
+  /** Runs one round. Like `receive`, rejects with the reason if the node cannot continue. */
   tick(): Promise<void>;
   receive(from: string, message: unknown): Promise<void>;
 }
@@ -13,20 +16,20 @@ export interface Conversation<Result> {
 export interface ConversationOptions {
   readonly clock: Clock;
   readonly link: { onMessage(handler: (from: string, message: unknown) => void): void };
-  /** For people: what the node waits for; called when that changes. */
+  /** Called with a description of what the node is waiting for, whenever that changes. */
   readonly onWaiting?: (text: string) => void;
-  /** Checked several times a second; then the promise rejects with SHUTTING_DOWN. */
+  /** A stop flag, checked several times a second. When it is set, the promise rejects with SHUTTING_DOWN. */
   readonly signal?: { readonly isStopped: boolean };
 }
 
-/** Between two rounds of questions: a cluster of nodes that are up is bootstrapped in two or three of them. */
+/** The pause between two rounds. If all nodes are up, a bootstrap takes two or three rounds. */
 const askIntervalMs = 250;
-/** A node that will be no member continues to answer for so long, so that the others see why. */
+/** The time for which a refused node keeps answering before it fails, so that the other nodes learn the reason. */
 const refusalMs = 2_000;
-/** Messages that wait while the disk is written; more are dropped, as a network might do. */
+/** The maximum number of messages that wait during a disk write. Further ones are dropped, as a network might do. */
 const inboxMax = 256;
 
-/** Resolves when there is a result, and `onResult` has made it durable. */
+/** Runs a conversation. Resolves when it has a result and `onResult` has made the result durable. */
 export function converse<Result>(
   conversation: Conversation<Result>,
   { clock, link, signal, onWaiting }: ConversationOptions,
@@ -55,7 +58,7 @@ export function converse<Result>(
       waiting += 1;
       queue = queue
         .then(async () => {
-          // No other node hears of a result that a full disk has not taken yet.
+          // Tell no other node about a result that is not stored yet, as on a full disk.
           if (conversation.result === undefined || isOver) await action();
           const { result } = conversation;
           if (result === undefined || isOver) return;
@@ -73,7 +76,7 @@ export function converse<Result>(
       if (failure === undefined) enqueue(() => conversation.tick());
       clock.setTimer(askIntervalMs, tick);
     };
-    // Continues after the cluster exists, to tell the nodes that still wait.
+    // Keep answering after the cluster exists, to inform the nodes that still wait.
     link.onMessage((from, message) => enqueue(() => conversation.receive(from, message)));
     tick();
   });

@@ -1,4 +1,4 @@
-/** What a data directory is, as far as bootstrap and joining have to know. */
+/** Classifies a data directory before a node bootstraps or joins a cluster. */
 import { type Disk, type KeyValueStore, QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { loadLogStart, stateRange } from "@quipu/shard";
@@ -8,9 +8,13 @@ import { clusterWalDirectory, isUsed } from "../logs/node-wal.ts";
 import { IdentityRegister } from "../metadata/identity.ts";
 import { BootstrapRegister } from "./register.ts";
 
-/** Of a directory without a cluster's identity. */
+/** The condition of a data directory that has no cluster identity. */
 export type DirectoryKind = "empty" | "damaged";
 
+/**
+ * Classifies a directory that has no cluster identity. Rejects with INVALID_CONFIGURATION if it belongs to an
+ * external-log node, and with LOG_CORRUPT if it has state of unknown origin.
+ */
 export async function kindOfDirectory(
   disk: Disk,
   store: KeyValueStore,
@@ -22,13 +26,17 @@ export async function kindOfDirectory(
     throw new QuipuError("INVALID_CONFIGURATION", `the data directory ${describeExternalLog(externalLog.identity)}`);
   }
   const hasState = await holdsState(store);
-  // A cluster's state says how its log goes on; this one would be mistaken for a part of whatever cluster the node joins.
+  // A cluster's state records where its log continues. A state without that record would be mistaken for data of
+  // whichever cluster the node joins.
   if (hasState && (await loadLogStart(store)) === undefined) throw withoutIdentity("the state store holds counts");
   const hasLog = await isUsed(disk, clusterWalDirectory);
   return hasState || hasLog || metadataDamage !== undefined ? "damaged" : "empty";
 }
 
-/** In place of bootstrap a cluster on what is left of another. */
+/**
+ * Returns the error for a directory that has data but no identity. No cluster may be bootstrapped on the remains of
+ * another.
+ */
 export function withoutIdentity(what: string): QuipuError {
   const text = `${what}, but ${clusterMetadataDirectory}/ does not say whose: was it removed?`;
   return new QuipuError("LOG_CORRUPT", `${text} Restore the data directory as a whole.`);
@@ -40,8 +48,8 @@ async function holdsState(store: KeyValueStore): Promise<boolean> {
 }
 
 /**
- * Rejects with INVALID_CONFIGURATION where the directory is, or may any moment become, that of a cluster's node: a node in front of
- * a service must not write there.
+ * Checks that an external-log node may use the directory. Rejects with INVALID_CONFIGURATION if it belongs to a cluster
+ * node, or has agreed to become one.
  */
 export async function requireExternalLog(metadata: MetadataStore): Promise<void> {
   const identity = await new IdentityRegister(metadata).load();

@@ -1,4 +1,4 @@
-/** Makes a node with an empty data directory part of a cluster that runs: {@link Joining}, and what it leaves on the disk. */
+/** Joins a node with an empty data directory to a running cluster: runs {@link Joining} and stores the result. */
 import { openMetadata } from "../backends/node-log.ts";
 import type { BootstrapLink, JoinRequest } from "../metadata/bootstrap-messages.ts";
 import { type KnownCluster, KnownClusterRegister } from "../metadata/known-cluster.ts";
@@ -15,9 +15,9 @@ export interface JoinClusterOptions extends Omit<PrepareClusterOptions, "link" |
 }
 
 /**
- * Resolves when the cluster has let the node in, and its name is on its disk. The number is stored with the log: a node that fails before
- * asks again, and gets the same. Rejects with INVALID_CONFIGURATION if the cluster does not accept it, and LOG_CORRUPT if the directory has
- * data without an identity.
+ * Resolves when the cluster has admitted the node and the node's name is on disk. Its number is stored later, with the
+ * log; a node that crashes before that asks again and gets the same number. Rejects with INVALID_CONFIGURATION if the
+ * cluster refuses the node, and with LOG_CORRUPT if the directory has data without an identity.
  */
 export async function joinCluster(
   options: JoinClusterOptions,
@@ -45,8 +45,8 @@ export async function joinCluster(
 }
 
 /**
- * For a node that belongs to a cluster and was given addresses all the same. Resolves after a second at most. Rejects with
- * INVALID_CONFIGURATION if one of them belongs to another cluster.
+ * Checks the join addresses of a node that already belongs to a cluster. Rejects with INVALID_CONFIGURATION if one
+ * belongs to another cluster. Takes at most a second.
  */
 export async function requireSameCluster(
   options: Omit<JoinClusterOptions, "request">,

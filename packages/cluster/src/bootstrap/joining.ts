@@ -1,14 +1,16 @@
 /**
- * How a node with an empty disk becomes part of a cluster whose nodes it does not know: it has the address of one or several, and the secret.
+ * The protocol by which a node with an empty disk joins a cluster. The node knows only the cluster secret and the
+ * addresses of one or more nodes (the seeds).
  *
- *   joining node                                  node that it asks
+ *   joining node                                  seed
  *   ask               ─────────────────────────▶
  *                     ◀─────────────────────────  answer: member of a cluster
  *   join              ─────────────────────────▶  connects to the address of the joining node, to check it;
  *                     ◀─────────────────────────  the leader adds it to the node registry: joined, with name, number and other nodes
  *
- * It asks all, so that it never joins one of two clusters by chance, and joins through one. Any message may be lost and is repeated: the
- * cluster recognizes a node by its address, so a repeated request gets the same number.
+ * The node asks all seeds, so that it notices if they belong to different clusters, and then joins through one. Any
+ * message may be lost and is repeated. The cluster recognizes a node by its address, so a repeated request gets the
+ * same number.
  */
 import { QuipuError, type Random } from "@quipu/core";
 import {
@@ -18,12 +20,15 @@ import {
   parseBootstrapMessage,
 } from "../metadata/bootstrap-messages.ts";
 
-/** The addresses that the node was given, and what it hears from there. */
+/** The connections of a joining node to its seeds: the addresses that it was given. */
 export interface JoiningLink {
   readonly seeds: readonly string[];
   send(seed: string, message: BootstrapMessage): void;
   onMessage(handler: (from: string, message: unknown) => void): void;
-  /** Why there is no connection to a seed. `isRefusal`: one of the two nodes does not accept the other. */
+  /**
+   * Returns the reason why there is no connection to a seed. `isRefusal` is true if one of the two nodes rejects the
+   * other.
+   */
   problemOf(seed: string): { readonly text: string; readonly isRefusal: boolean } | undefined;
 }
 
@@ -34,6 +39,7 @@ export interface JoiningOptions {
   readonly onWaiting: (text: string) => void;
 }
 
+/** The identity that the cluster has given to a node that joined, and the cluster's nodes. */
 export interface JoinResult {
   readonly cluster: number;
   readonly node: number;
@@ -41,28 +47,37 @@ export interface JoinResult {
   readonly nodes: readonly KnownNode[];
 }
 
-/** Each question has its own number: this process, the round, and the seed that was asked. */
+/** The maximum number of seeds. A question's number encodes the incarnation, the round and the index of the seed. */
 const seedsMax = 32;
 const roundsMax = 2 ** 15;
-/** An answer to a question of so many rounds ago no longer says that its node is there. */
+/** The number of rounds for which an answer shows that its node is up. */
 const freshRounds = 8;
-/** All seeds have so many rounds, a second, to say which cluster they belong to: they may be of different ones. */
+/**
+ * The number of rounds (one second) to wait for all seeds to name their cluster, since they may belong to different
+ * ones.
+ */
 const graceRounds = 4;
-/** A request to join is repeated after so many rounds: a second. */
+/** The number of rounds after which a join request is sent again: one second. */
 const repeatRounds = 4;
-/** Then another seed is asked to let the node in: longer than it takes to check an address. */
+/**
+ * The number of rounds after which the node tries to join through another seed. It is longer than the check of an
+ * address takes.
+ */
 const timeoutRounds = 40;
-/** A refusal that lasts for so many rounds will not go away by itself. */
+/** The number of consecutive rounds after which a refused connection counts as permanent. */
 const refusedRoundsMax = 8;
 
+/**
+ * The joining node's side of the join protocol. Throws INVALID_CONFIGURATION if the cluster refuses the node for good.
+ */
 export class Joining {
   readonly #options: JoiningOptions;
-  /** By seed: the cluster to which it belongs, or undefined, and when it said so. */
+  /** The last answer of each seed: its cluster (undefined if it has none), and the round in which it answered. */
   readonly #heard: Map<string, { readonly cluster: number | undefined; readonly round: number }> = new Map();
   readonly #refusedRounds: Map<string, number> = new Map();
   #incarnation: number;
   #round = 0;
-  /** Asked to let the node in. */
+  /** The seed through which the node is trying to join. */
   #through: { readonly seed: string; readonly sinceRound: number } | undefined;
   #waitingText = "";
   #result: JoinResult | undefined;
@@ -118,7 +133,7 @@ export class Joining {
     return Promise.resolve();
   }
 
-  /** After some hours of waiting: the numbers of questions are used up. */
+  /** Restarts the numbering of questions, which runs out after a few hours of waiting. */
   #beginAnew(): void {
     this.#incarnation = this.#options.random.uint32();
     this.#round = 0;
@@ -130,7 +145,7 @@ export class Joining {
     return (this.#incarnation * roundsMax + this.#round) * seedsMax + this.#options.link.seeds.indexOf(seed);
   }
 
-  /** Undefined: this process did not ask that. */
+  /** Returns the seed to which a question was sent, or undefined if this process did not send it. */
   #seedOf(question: number): string | undefined {
     const isOwn = Math.floor(question / (roundsMax * seedsMax)) === this.#incarnation;
     return isOwn ? this.#options.link.seeds[question % seedsMax] : undefined;
@@ -142,7 +157,10 @@ export class Joining {
     this.#options.onWaiting(text);
   }
 
-  /** No seed belongs to a cluster, as far as they answer. */
+  /**
+   * Reports why the node waits while no answering seed belongs to a cluster. Throws if a seed keeps refusing the
+   * connection.
+   */
   #waitForSeeds(answered: readonly string[]): void {
     const { link } = this.#options;
     const reasons = link.seeds.map((seed) => {

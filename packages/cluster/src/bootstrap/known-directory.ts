@@ -1,4 +1,4 @@
-/** What a data directory says about its node before anything is opened: whether it belongs to a cluster, under which name, and where the others are. */
+/** Reads a node's identity, its name and the addresses of its peers from the data directory, before the node starts. */
 import { type Disk, QuipuError } from "@quipu/core";
 import { fileMetadataStore, type MetadataStore } from "@quipu/log";
 import { clusterMetadataDirectory } from "../backends/node-log.ts";
@@ -10,12 +10,15 @@ import { BootstrapRegister } from "./register.ts";
 
 export interface KnownDirectory {
   readonly identity: ClusterIdentity | undefined;
-  /** Of the node; undefined: it has none yet. */
+  /** The name of the node. Undefined if it has none yet. */
   readonly name: string | undefined;
   readonly cluster: KnownCluster | undefined;
 }
 
-/** Nothing of a directory that is empty, or whose metadata is damaged: whoever opens it next deals with that. */
+/**
+ * Reads the node's identity, name and peers. All are undefined if the directory is empty or its metadata is damaged;
+ * the code that opens the directory next handles that.
+ */
 export async function readKnownDirectory(disk: Disk): Promise<KnownDirectory> {
   const nothing = { identity: undefined, name: undefined, cluster: undefined };
   if (!(await disk.exists(clusterMetadataDirectory))) return nothing;

@@ -1,21 +1,25 @@
-/** What a node knows of its cluster before its log is open. */
+/** The facts that a node knows about its cluster before its log is open. */
 import type { ClusterBootstrap } from "../backends/node-log.ts";
 import type { Proposal } from "../metadata/bootstrap-messages.ts";
 import type { ClusterIdentity } from "../metadata/identity.ts";
 
+/** A node's cluster and number, and how it entered the cluster. */
 export interface ClusterMembership {
   readonly cluster: number;
   readonly node: number;
   readonly bootstrap: ClusterBootstrap;
-  /** `member`: its disk said so. */
+  /**
+   * The way in which the node entered the cluster at this start. `member` means that its disk already had an identity.
+   */
   readonly origin: "member" | "bootstrapped" | "joined";
   /**
-   * All that were listed when the cluster was bootstrapped, or opened by the node that was alone in it, in the order of their numbers;
-   * undefined on nodes that joined, and on one that is alone.
+   * The names that were listed when the cluster was bootstrapped, or when a single node was opened to others, in the
+   * order of their node numbers. Undefined on nodes that joined, and on a single node.
    */
   readonly bootstrappedWith: readonly string[] | undefined;
 }
 
+/** Derives a node's membership from its identity and from the bootstrap proposal that it has accepted, if any. */
 export function membershipOf(
   { cluster, node, initialMembers }: ClusterIdentity,
   origin: ClusterMembership["origin"],
@@ -31,7 +35,7 @@ export function membershipOf(
   };
 }
 
-/** Where one node was there before the others, it has the first number. */
+/** Returns the names in the order of their node numbers. If one node existed before the others, it comes first. */
 function numbered({ names, coordinator }: Proposal, initialMembers: readonly number[]): readonly string[] {
   return initialMembers.length === names.length
     ? names

@@ -1,16 +1,18 @@
 /**
- * A node that was alone so far is started with a list of others for the first time: its cluster is opened to them. The others are empty,
- * and join it. Whoever is there is asked first: two nodes that each have data are two clusters, and clients that were told of
- * both would count a part here and a part there.
+ * Opens a single-node cluster to other nodes, when it is first started with a list of peers. The peers must be empty,
+ * and join it.
  *
- * The node does not wait for others that are not there: it has all the data, and serves.
+ * The node first asks the reachable peers whether they belong to another cluster. Two nodes that each have data are two
+ * clusters, and clients that use both would split their counts between them. The node does not wait for unreachable
+ * peers: it has all the data, and serves.
  */
 import { QuipuError } from "@quipu/core";
 import { type BootstrapLink, parseBootstrapMessage } from "../metadata/bootstrap-messages.ts";
 
-/** Rounds of questions until those that do not answer are taken for absent: a second. */
+/** The number of rounds after which a silent peer counts as absent: one second. */
 const roundsMax = 4;
 
+/** Asks the listed peers for their cluster, to check that none belongs to another one. */
 export class Opening {
   readonly #link: BootstrapLink;
   readonly #cluster: number;
@@ -23,7 +25,7 @@ export class Opening {
     this.#silent = new Set(link.names.filter((name) => name !== link.name));
   }
 
-  /** Everybody was asked. */
+  /** True when every peer has answered or timed out. */
   get result(): true | undefined {
     return this.#silent.size === 0 || this.#rounds > roundsMax ? true : undefined;
   }
@@ -34,7 +36,7 @@ export class Opening {
     return Promise.resolve();
   }
 
-  /** Rejects with INVALID_CONFIGURATION where another node belongs to another cluster. */
+  /** Handles a peer's message. Rejects with INVALID_CONFIGURATION if the peer belongs to another cluster. */
   receive(from: string, value: unknown): Promise<void> {
     const message = parseBootstrapMessage(value);
     if (message?.type === "ask") {

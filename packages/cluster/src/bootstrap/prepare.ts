@@ -1,4 +1,7 @@
-/** A node's way into a cluster, at each start: at once where its disk says which one, else by bootstrap one or joining. */
+/**
+ * Determines a node's cluster at each start: from its disk if that has an identity, otherwise by bootstrapping a
+ * cluster or joining one.
+ */
 import type { Clock, Disk, KeyValueStore, Random } from "@quipu/core";
 import type { BootstrapFailpoint } from "@quipu/shard";
 import { openMetadata } from "../backends/node-log.ts";
@@ -14,26 +17,28 @@ import { BootstrapProtocol } from "./protocol.ts";
 import { BootstrapRegister } from "./register.ts";
 
 export interface PrepareClusterOptions {
-  /** Rooted in the data directory, which this process holds. */
+  /** The disk, rooted in the data directory, which this process has locked. */
   readonly disk: Disk;
   readonly store: KeyValueStore;
   readonly clock: Clock;
   readonly random: Random;
   readonly link: BootstrapLink;
-  /** The disk failed: the owner ends the process. */
+  /** Called if the disk fails. The owner must end the process. */
   readonly onFatal: (error: unknown) => void;
-  /** For people: whom the node waits for, and why; called when that changes. */
+  /** Called with a description of which nodes this one is waiting for and why, whenever that changes. */
   readonly onWaiting?: (text: string) => void;
-  /** Looked at several times a second; then the promise rejects with SHUTTING_DOWN. */
+  /** A stop flag, checked several times a second. When it is set, the promise rejects with SHUTTING_DOWN. */
   readonly signal?: { readonly isStopped: boolean };
   /** Tests only. */
   readonly failpoint?: BootstrapFailpoint;
 }
 
 /**
- * Resolves when the node may start as a member; until then it writes nothing but registers of its metadata. Rejects with
- * INVALID_CONFIGURATION where it can be none: two nodes have data of their own, the cluster's registry lacks its name, the peers are of
- * several clusters. The link's handler goes on answering for a new cluster; a {@link BootstrapResponder}, made at once, replaces it.
+ * Resolves when the node may start as a member. Until then it writes only registers of its metadata file.
+ *
+ * Rejects with INVALID_CONFIGURATION if two nodes have data of their own, if the node registry lacks this node's name,
+ * or if the peers belong to several clusters. After a bootstrap, the link's handler keeps answering until a
+ * {@link BootstrapResponder} replaces it; the caller should create one immediately.
  */
 export async function prepareCluster(options: PrepareClusterOptions): Promise<ClusterMembership> {
   const { disk, store, link, random, onWaiting = (): void => undefined, failpoint } = options;

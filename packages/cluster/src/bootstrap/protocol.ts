@@ -1,14 +1,17 @@
 /**
- * How nodes that were started with the same list of names come to form one cluster, or find the one that is there.
+ * The protocol by which nodes that were started with the same list of names form one cluster, or find the existing one.
  *
- * Two phases. The coordinator (the first name) proposes a cluster once every listed node has
- * answered and fits; each puts it on its disk and says so; when all have, the coordinator commits, durably. The others ask
- * until somebody says that the cluster is there. So a node which is told of a cluster that its disk does not know has lost that
- * disk: it joins, under a new generation, and never has the vote of an initial member.
+ * It is a two-phase commit. The coordinator (the first name) proposes a cluster once every listed node has answered, is
+ * empty and has the same list. Each node stores the proposal and acknowledges it. When all have, the coordinator
+ * commits durably. The others keep asking until some node reports that the cluster exists. So a node that hears of a
+ * cluster that is not on its disk must have lost that disk. It joins under a new generation, and never gets the vote of
+ * an initial member.
  *
- * At most one proposal is committed. A coordinator commits only what its own disk has accepted last, and whoever puts
- * something else in the place of a proposal gets the word of that one's coordinator first. Acknowledgements count only in
- * the life of the coordinator that asked for them, and a late proposal fails on what it expects of its addressee.
+ * At most one proposal is committed:
+ * - A coordinator commits only the proposal that its own disk accepted last.
+ * - A coordinator that replaces another's proposal on some node first gets that other coordinator's acceptance.
+ * - Acknowledgements count only for the incarnation of the coordinator that asked for them.
+ * - A proposal names the one that it expects to replace, so a delayed proposal is ignored.
  */
 import { QuipuError, type Random, unreachable } from "@quipu/core";
 import type { BootstrapFailpoint } from "@quipu/shard";
@@ -22,9 +25,9 @@ import {
 import type { DirectoryKind } from "./directory.ts";
 import type { BootstrapRegister } from "./register.ts";
 
-/** What came of it. */
+/** The outcome of the bootstrap protocol for one node. */
 export type BootstrapResult =
-  /** Every initial member, the coordinator included: what it has accepted is a cluster. */
+  /** The result on every initial member, including the coordinator: the proposal that it accepted was committed. */
   | { readonly type: "initialMember"; readonly proposal: Proposal }
   | { readonly type: "joiner"; readonly cluster: number; readonly node: number };
 
@@ -43,18 +46,24 @@ interface Heard {
   readonly round: number;
 }
 
-/** An answer to a question of so many rounds ago no longer says that its node is there. */
+/** The number of rounds for which an answer shows that its node is up. */
 const freshRounds = 8;
-/** Rounds in which only members answered that do not know this node: one that lags may learn of it meanwhile. */
+/**
+ * The number of rounds to keep asking if no answering member knows this node. A lagging member may learn of it
+ * meanwhile.
+ */
 const refusedRoundsMax = 12;
-/** One half of a question's number is of this life, so that an answer to an earlier one is known for that. */
+/**
+ * The number of rounds in one incarnation. A question's number encodes both, so that answers to an earlier incarnation
+ * are recognized.
+ */
 const roundsMax = 2 ** 20;
 
 interface Attempt {
   readonly proposal: Proposal;
-  /** Have it on disk. */
+  /** The nodes that have stored the proposal. */
   readonly accepted: Set<string>;
-  /** Were asked to. */
+  /** The nodes to which the proposal was sent. */
   readonly sent: Set<string>;
 }
 
@@ -64,7 +73,7 @@ export class BootstrapProtocol {
   #incarnation: number;
   #round = 0;
   #refusedRounds = 0;
-  /** Of this node as coordinator. */
+  /** The proposal that this node is trying to commit as coordinator. */
   #attempt: Attempt | undefined;
   #waitingText = "";
   #result: BootstrapResult | undefined;
@@ -74,12 +83,15 @@ export class BootstrapProtocol {
     this.#incarnation = options.random.uint32();
   }
 
-  /** Set once. The owner makes it durable. */
+  /** The outcome, or undefined until there is one. It is set once, and the owner makes it durable. */
   get result(): BootstrapResult | undefined {
     return this.#result;
   }
 
-  /** Calls may not overlap, here and below. Rejects where the node can do nothing but end, with the reason. */
+  /**
+   * Runs one round. Calls of `tick` and `receive` must not overlap. Rejects with the reason if the node cannot
+   * continue.
+   */
   async tick(): Promise<void> {
     if (this.#result !== undefined) return;
     this.#round += 1;
@@ -122,7 +134,7 @@ export class BootstrapProtocol {
     if (this.#result === undefined) await this.#look(false);
   }
 
-  /** After some days of waiting: the numbers of questions are used up. */
+  /** Restarts the numbering of questions, which runs out after a few days of waiting. */
   #beginAnew(): void {
     this.#incarnation = this.#options.random.uint32();
     this.#round = 0;
@@ -141,7 +153,7 @@ export class BootstrapProtocol {
     return this.#incarnation * roundsMax + this.#round;
   }
 
-  /** What this node has on its disk. */
+  /** The proposal that is on this node's disk. */
   get #accepted(): Proposal | undefined {
     return this.#options.register.present;
   }
@@ -164,7 +176,7 @@ export class BootstrapProtocol {
     this.#options.onWaiting(text);
   }
 
-  /** Acts on what is known. */
+  /** Takes the next step, based on the recent answers. */
   async #look(isTick: boolean): Promise<void> {
     const fresh = new Map([...this.#heard].filter(([, { round }]) => this.#round - round < freshRounds));
     const members = [...fresh].flatMap(([name, { standing }]) =>
@@ -174,7 +186,7 @@ export class BootstrapProtocol {
     else await this.#found(fresh, isTick);
   }
 
-  // A cluster is there
+  // A cluster exists
 
   #follow(
     members: readonly (Extract<Standing, { state: "member" }> & { readonly name: string })[],
@@ -211,7 +223,7 @@ export class BootstrapProtocol {
     return { cluster, coordinator: this.#me, names: this.#options.link.names };
   }
 
-  // None is there
+  // No cluster exists yet
 
   async #found(fresh: ReadonlyMap<string, Heard>, isTick: boolean): Promise<void> {
     const { link, kind } = this.#options;
@@ -259,19 +271,24 @@ export class BootstrapProtocol {
     else this.#wait(`${missing.join(", ")} to join the new cluster`);
   }
 
-  /** The one in progress, unless this node has meanwhile accepted another. */
+  /**
+   * Returns the attempt in progress. Starts one if there is none, or if this node has since accepted another proposal.
+   */
   #presentAttempt(): Attempt {
     if (this.#attempt !== undefined) return this.#attempt;
     const { link, random } = this.#options;
     const last = this.#accepted;
     const isMine = last?.coordinator === this.#me && isSameNames(last.names, link.names);
-    // Where this node was interrupted it goes on.
+    // After a restart, the coordinator resumes its own earlier proposal.
     const proposal = isMine ? last : { cluster: drawCluster(random), coordinator: this.#me, names: link.names };
     this.#attempt = { proposal, accepted: new Set(), sent: new Set() };
     return this.#attempt;
   }
 
-  /** Its coordinator may be committing what stands on that disk at this very moment: it has to let go first. */
+  /**
+   * True if the proposal `before` on node `name` may not be replaced yet. Its coordinator may be committing it right
+   * now, and must first accept our proposal.
+   */
   #mustWaitFor(
     before: Pick<Proposal, "cluster" | "coordinator"> | undefined,
     name: string,
@@ -305,7 +322,7 @@ function acceptedBy(standing: Standing | undefined): Pick<Proposal, "cluster" | 
   return standing?.state === "bootstrap" ? standing : undefined;
 }
 
-/** 1 .. 2^48 - 1, as frames have room for. */
+/** Draws a random cluster id from 1 to 2^48 - 1, the range that fits into a network frame. */
 export function drawCluster(random: Random): number {
   return Math.max(1, random.uint32() * 0x1_0000 + random.below(0x1_0000));
 }

@@ -1,6 +1,6 @@
 /**
- * The cluster that a node has agreed to found, or that it has opened to others, in a register of its metadata file. A bootstrap is
- * committed by the identity beside it.
+ * The register in a node's metadata file for the bootstrap proposal that it has accepted, or for the cluster that it
+ * has opened to others. Storing the node's identity commits the bootstrap.
  */
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
@@ -29,7 +29,7 @@ export class BootstrapRegister {
     return this.#proposal;
   }
 
-  /** Durable when it resolves. */
+  /** Stores the proposal. It is durable when the promise resolves. */
   async store(proposal: Proposal): Promise<void> {
     const value = new TextEncoder().encode(JSON.stringify(proposal));
     if (!(await this.#metadata.compareAndSet(bootstrapKey, this.#version, value))) {
@@ -39,7 +39,7 @@ export class BootstrapRegister {
     this.#proposal = proposal;
   }
 
-  /** Tests only: an acceptance that the next start has forgotten. */
+  /** Tests only: accepts a proposal without storing it, so that the next start forgets it. */
   pretend(proposal: Proposal): void {
     this.#proposal = proposal;
   }

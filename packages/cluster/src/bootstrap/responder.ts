@@ -1,4 +1,7 @@
-/** On a node that belongs to a cluster: tells nodes that do not belong to one yet that the cluster exists and which number they have, or lets them in. */
+/**
+ * Answers the bootstrap and join messages of nodes that are not in the cluster yet. It tells them that the cluster
+ * exists and which number they have, or admits them. Runs on nodes that belong to the cluster.
+ */
 import {
   type BootstrapLink,
   type JoinReply,
@@ -10,23 +13,24 @@ export interface BootstrapResponderOptions {
   readonly link: BootstrapLink;
   readonly cluster: number;
   /**
-   * The number of that name in the cluster's registry; undefined: it is not in it; "unknown": this node does not know the
-   * registry yet, and is asked again. Only members of the cluster are told numbers by their own disk.
+   * Looks a name up in the node registry. Returns undefined if it is not listed, and "unknown" if this node does not
+   * know the registry yet; the other node then asks again. Only existing members get their number from their own disk.
    */
   readonly numberOf: (name: string) => number | "unknown" | undefined;
-  /** Lets a new node in. Must not reject. Absent: this node cannot. */
+  /** Admits a new node. Must not reject. Absent if this node cannot admit others. */
   readonly join?: (from: string, request: JoinRequest) => Promise<JoinReply>;
 }
 
-/** Nodes that are being let in at the same time; a further one asks again a second later. */
+/** The maximum number of nodes that are being admitted at the same time. A further node asks again a second later. */
 const joiningMax = 32;
 
 /**
- * To be made as soon as the node knows its cluster, before it waits for a quorum: the other initial members may be waiting for this very word.
+ * Answers nodes that want to enter the cluster. Create it as soon as the node knows its cluster, before waiting for a
+ * quorum: the other initial members may be waiting for its answer.
  */
 export class BootstrapResponder {
   readonly #options: BootstrapResponderOptions;
-  /** Nodes that are being let in. They repeat their request in the meantime. */
+  /** The nodes that are being admitted. Their repeated requests are ignored meanwhile. */
   readonly #joining: Set<string> = new Set();
 
   constructor(options: BootstrapResponderOptions) {

@@ -1,22 +1,24 @@
 /**
- * Which nodes the leader of the metadata group lets in. The cluster keeps a list of its nodes in its replicated state. A node that has just been elected may
- * have an old copy of it, with a node that an earlier leader has removed. So a leader reads the list in each term before it lets a node in.
- * A node that asks before that asks again.
+ * Decides which nodes the leader of the metadata group admits as members.
+ *
+ * The cluster keeps a list of its nodes in its replicated state. A newly elected leader may have a stale copy, with a
+ * node that an earlier leader has removed. So in each term, the leader reads the list before it admits any node. A node
+ * that asks earlier has to ask again.
  */
 import type { ConsensusGroup } from "@quipu/log";
 
 export interface AdmittedNodesOptions {
-  /** The metadata group; undefined: not open yet. */
+  /** Returns the metadata group, or undefined if it is not open yet. */
   readonly group: () => Pick<ConsensusGroup, "leadership"> | undefined;
-  /** As this node knows it. */
+  /** True if the node is in this node's copy of the list. */
   readonly isListed: (node: number) => boolean;
-  /** Resolves when this node knows the list as it was when this was called, or later. */
+  /** Resolves when this node's copy of the list is at least as new as the list was at the call. */
   readonly readList: () => Promise<unknown>;
 }
 
 export class AdmittedNodes {
   readonly #options: AdmittedNodesOptions;
-  /** In which the list was read, or is being read. */
+  /** The term in which the list was read or is being read. -1 if there is none. */
   #term = -1;
   #isRead = false;
 
@@ -24,7 +26,7 @@ export class AdmittedNodes {
     this.#options = options;
   }
 
-  /** May be called again and again: reads the list if this node has just begun to lead. */
+  /** Reads the list if this node has just become the leader. It may be called repeatedly. */
   follow(): void {
     const leadership = this.#options.group()?.leadership;
     if (leadership?.role !== "leader" || leadership.term === this.#term) return;
@@ -38,7 +40,7 @@ export class AdmittedNodes {
     );
   }
 
-  /** On the leader. False also means: not yet. */
+  /** True if the leader may admit the node. Also false while the list has not been read in this term. */
   admits(node: number): boolean {
     this.follow();
     return this.#isRead && this.#options.isListed(node);

@@ -1,10 +1,11 @@
 /**
- * Looks after the chains of a node's logs once a second: completes a switch whose maker died, and drops segments that no node needs
- * any more. A log that wears out goes on in another segment of the same engine.
+ * Maintains the segment chains of a node's logs, once a second. It completes an engine switch whose initiator died, and
+ * drops segments that no node needs any more. If a segment approaches a limit of its external service ("wears out"), it
+ * starts a new one on the same engine.
  *
- * In a cluster the leader of the metadata group does the latter. It also moves a log whose members cannot change, or that is on the disk of
- * one node, to a segment with the present members of the cluster. If there is only one log, its leader also becomes the leader of the
- * metadata group, so that requests of operators find both in one place.
+ * In a cluster, only the leader of the metadata group starts new segments. It also does so when the cluster's members
+ * change and the log cannot follow, because its members are fixed or it is on one node's disk. If there is only one
+ * log, its leader is also made the leader of the metadata group, so that operators' requests find both on one node.
  */
 import { type Configuration, isJoint, isVoter, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
@@ -14,32 +15,38 @@ import type { LogView } from "../logs/log-view.ts";
 import { isClusterEngine, onlyMemberOf, staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
 
 export interface ChainControllerOptions {
-  /** By shard. */
+  /** The logs, by shard. */
   readonly logs: ReadonlyMap<number, LogView>;
-  /** Its members follow a placement, and {@link PlacementController} renews its segments. */
+  /** True if the shard has a placement. {@link PlacementController} then starts its new segments. */
   readonly isPlaced: (shard: number) => boolean;
-  /** The node is to be switched off, so it does not get the lead of the cluster. */
+  /** True if the node is being drained, and so must not become the leader of the metadata group. */
   readonly isDraining: (node: number) => boolean;
   readonly clock: Pick<Clock, "setTimer">;
   readonly random: Random;
-  /** Undefined: the nodes are in front of a service, and are no cluster. */
+  /** Returns the metadata group. The function is undefined on external-log nodes, which form no cluster. */
   readonly metadataGroup: (() => ConsensusGroup | undefined) | undefined;
-  /** Where the log of one node goes on as soon as there are others that vote. */
+  /** The engine to which a single node's log switches when the cluster gets more nodes. */
   readonly engineOfSeveral: string;
-  /** A broken invariant. */
+  /** Called with an unexpected error, such as a broken invariant. */
   readonly onFatal: (error: unknown) => void;
 }
 
-/** Between two looks. */
+/** The interval between two passes. */
 const lookMs = 1_000;
-/** The tail is asked for, of a service in a request of its own, with one look in so many. */
+/**
+ * A log's tail is checked only once in this many passes, because with an external service that takes an extra request.
+ */
 const looksPerTail = 5;
-/** The same members that many looks in a row: a node that is replaced comes and goes in two steps. */
+/**
+ * The number of consecutive passes that must want the same members before a segment is started. This skips the
+ * intermediate step of replacing a node.
+ */
 const looksBeforeChange = 2;
 
+/** The background task that completes engine switches, drops trimmed segments and starts new ones. */
 export class ChainController {
   readonly #options: ChainControllerOptions;
-  /** By shard. New ones come when shards are split. */
+  /** The state of each shard's chain. Splits add entries. */
   readonly #kept: Map<number, KeptChain> = new Map();
   readonly #looks: Recurring;
 
@@ -49,12 +56,12 @@ export class ChainController {
     this.#looks = new Recurring({ clock, random, everyMs: lookMs, run: () => this.#look() });
   }
 
-  /** A look in progress is not waited for: it ends when the logs are closed. */
+  /** Stops the controller. It does not wait for a pass in progress, which ends when the logs are closed. */
   close(): void {
     void this.#looks.close();
   }
 
-  /** One shard after another: a switch of all shards is not urgent. */
+  /** Runs one pass. Shards are handled one at a time, because a switch of all shards is not urgent. */
   async #look(): Promise<void> {
     const { logs } = this.#options;
     for (const [shard, log] of [...logs]) {
@@ -64,7 +71,7 @@ export class ChainController {
       try {
         await kept.look();
       } catch (error) {
-        // No quorum, no leader, a service that is away: the next look may find it otherwise.
+        // Expected errors (no quorum, no leader, an unreachable service) are retried by the next pass.
         if (!(error instanceof QuipuError)) this.#options.onFatal(error);
       }
     }
@@ -79,7 +86,7 @@ class KeptChain {
   readonly #isDraining: ChainControllerOptions["isDraining"];
   readonly #engineOfSeveral: string;
   readonly #isOnly: () => boolean;
-  /** What is wanted instead of the present members, as text, and since how many looks. */
+  /** The members that should replace the current ones, as text. `#wantedLooks` counts the passes that wanted them. */
   #wanted = "";
   #wantedLooks = 0;
   #looksTaken = 0;
@@ -109,8 +116,9 @@ class KeptChain {
   }
 
   /**
-   * To look for a switch takes a request to the service that keeps the log, or wakes up the group that does. So a node of a cluster,
-   * which is told of new chains, looks seldom; and not at all in groups if there are many logs: the next caller finds out.
+   * True if this pass should check the tail for an unfinished switch. The check costs a request to the external
+   * service, or wakes a quiesced group. A cluster node is told of new chains, so it checks rarely. With several logs it
+   * never checks those in groups: the next caller notices the switch.
    */
   #mayAskTail(): boolean {
     if (this.#metadataGroup === undefined) return true;
@@ -122,7 +130,7 @@ class KeptChain {
   #alignLeaders(): void {
     const metadata = this.#metadataGroup?.();
     const { segment, group } = this.#view;
-    // Of a log on one node, that node.
+    // If the log is on a single node, that node counts as its leader.
     const only = segment === undefined ? undefined : onlyMemberOf(segment);
     const leader = only ?? group?.inspect().leader;
     const view = metadata?.inspect();
@@ -134,7 +142,7 @@ class KeptChain {
     const { log, segment } = this.#view;
     if (segment === undefined) return;
     if (this.#metadataGroup === undefined) {
-      // Any of the nodes. If another one was faster, its segment stays.
+      // Any external-log node may do this. If another one was faster, its segment is kept.
       if (log.wearsOut()) await log.reconfigure(segment.engine, undefined, segment);
       return;
     }
@@ -145,14 +153,15 @@ class KeptChain {
     this.#wanted = wanted;
     const isSettled = !isJoint(view.configuration) && view.configurationIndex <= view.committed;
     const membersChange = wanted !== "" && isSettled && this.#wantedLooks >= looksBeforeChange;
-    // Not of a segment that somebody has just switched to.
+    // Passing `segment` makes this a no-op if the log has just been switched to another segment.
     const engine = membersChange && segment.engine === "local" ? this.#engineOfSeveral : segment.engine;
     if (membersChange || log.wearsOut()) await log.reconfigure(engine, undefined, segment);
   }
 
   /**
-   * Who should store the log instead of the members of the present segment; "": they are right, or follow the cluster by themselves. On one
-   * node, the log moves as soon as the cluster has a second one, also if that does not vote: it could not follow otherwise.
+   * Returns, as text, the members that should store the log instead of the current segment's. Returns "" if those are
+   * right, or follow the cluster's members by themselves. A single-node log moves as soon as the cluster has a second
+   * node, even a learner, which could not replicate the log otherwise.
    */
   #membersInstead(configuration: Configuration): string {
     const { segment } = this.#view;

@@ -1,12 +1,14 @@
 /**
- * Spreads the leaders of a cluster's shards over its nodes, with a rule that each node follows by itself: every shard has an order
- * of the voters, another one for each shard, and whoever leads it hands it to the first of them that is well. The orders
- * are such that each node is the first choice of as many shards as any other, and so is each of those that remain when one is
- * away. Where two nodes cannot hear each other, neither of them is well: whoever hears all leads, so that nothing needs a relay.
+ * Spreads the leaders of a cluster's shards over its nodes, by a rule that each node applies on its own.
  *
- * Against flapping: a member has to have been well for some time before it is given anything, for twice as long each
- * time that it fell ill again soon after; a shard that came back is given away later each time; and a node gives away a few
- * at once.
+ * Each shard has its own preference order of the voters, and its leader transfers leadership to the first healthy one.
+ * Each node is the first choice of equally many shards, also among the remaining nodes when one is down. Two nodes that
+ * cannot reach each other both count as unhealthy, so leaders end up on nodes that reach all others and need no relay.
+ *
+ * Three rules prevent flapping:
+ * - A member must be healthy for some time before it gets a leadership. The time doubles whenever it soon fails again.
+ * - If a shard's leadership comes back, the node waits longer each time before transferring it again.
+ * - A node transfers only a few leaderships at a time.
  */
 import { type Configuration, type CoreView, isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import type { Clock, Random } from "@quipu/core";
@@ -16,33 +18,45 @@ import type { LogView } from "../logs/log-view.ts";
 import type { Placement } from "../placement/placement.ts";
 
 export interface LeaderSpreadOptions {
-  /** By shard. */
+  /** The logs, by shard. */
   readonly logs: ReadonlyMap<number, LogView>;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly random: Random;
   readonly hub: Pick<PeerHub, "member" | "peers" | "isLinkedWithAll">;
-  /** Who belongs to the cluster; undefined: not known. Who is about to leave gets nothing. */
+  /**
+   * Returns the members of the cluster, or undefined if they are not known. A member that is leaving gets no
+   * leadership.
+   */
   readonly cluster: () => Configuration | undefined;
-  /** Undefined: every node of the cluster has a replica. */
+  /** Returns the shard's placement, or undefined if every node has a replica. */
   readonly placementOf: (shard: number) => Placement | undefined;
-  /** The node is to be switched off, so it gives away what it leads. */
+  /** True if the node is being drained, and so gives up its leaderships. */
   readonly isDraining: (node: number) => boolean;
 }
 
 const lookMs = 1_000;
-/** Longer than a node takes that comes and goes with its process, and than an election. */
+/**
+ * The time for which a member must be healthy before it gets a leadership. It outlasts an election, and a process that
+ * keeps restarting.
+ */
 const wellMs = 5_000;
 const wellMsMax = 60_000;
-/** Who has been well for so long is as good as any other. */
+/** A backoff is reset after this long without a failure of the member or a transfer of the shard. */
 const forgivenMs = 300_000;
-/** A part of the shards that a node leads, so that not all of its clients wait for an election at once. */
+/**
+ * A node transfers at most one in this many of its leaderships per pass, so that not all of its clients wait for an
+ * election at once.
+ */
 const shareAtOnce = 8;
-/** A member that is behind by more takes nothing over: the transfer would wait for it. */
+/** A member that lags by more entries than this gets no leadership, because the transfer would have to wait for it. */
 const lagMax = 1_000;
 
-/** All voters, the best first: another order for each shard, and over all shards each as often in each place. */
+/**
+ * Returns the voters in the shard's order of preference for leadership. Over all shards, each voter is equally often in
+ * each position.
+ */
 export function preferenceOf(shard: number, voters: readonly MemberId[]): readonly MemberId[] {
-  // By node: a new disk does not change whose turn it is.
+  // Sort by node number, so that a new member id after a disk replacement does not change the order.
   const rest = voters.toSorted((left, right) => nodeOf(left) - nodeOf(right));
   const order: MemberId[] = [];
   for (let number = shard; rest.length > 0;) {
@@ -53,7 +67,7 @@ export function preferenceOf(shard: number, voters: readonly MemberId[]): readon
   return order;
 }
 
-/** Who is to lead, the best first. The order of a placement says it. */
+/** Returns the voters in order of preference for leadership. A placed shard uses the order of its placement. */
 function orderOf(shard: number, voters: readonly MemberId[], placement: Placement | undefined): readonly MemberId[] {
   if (placement === undefined) return preferenceOf(shard, voters);
   return placement.nodes.flatMap((node) => voters.filter((member) => nodeOf(member) === node));
@@ -62,22 +76,26 @@ function orderOf(shard: number, voters: readonly MemberId[], placement: Placemen
 interface Health {
   isWell: boolean;
   sinceMs: number;
-  /** For how long it has to be well. */
+  /** The time for which the member must be healthy before it gets a leadership. */
   neededMs: number;
 }
 
 interface Given {
   readonly atMs: number;
-  /** Until it may be given away again. */
+  /** The time to wait before the shard's leadership may be transferred again. */
   readonly restMs: number;
 }
 
+/** The background task that transfers each shard that this node leads to its preferred leader. */
 export class LeaderSpread {
   readonly #options: LeaderSpreadOptions;
   readonly #health: Map<MemberId, Health> = new Map();
-  /** Shards that this node has given away. */
+  /** The last transfer of each shard whose leadership this node has given away. */
   readonly #given: Map<number, Given> = new Map();
-  /** Members that some other one does not hear, or only through a third, at this look and at the one before. */
+  /**
+   * The members that lack a direct link to some other member in this pass. `#apartBefore` has those of the previous
+   * pass.
+   */
   #apart: ReadonlySet<MemberId> = new Set();
   #apartBefore: ReadonlySet<MemberId> = new Set();
   readonly #looks: Recurring;
@@ -94,7 +112,7 @@ export class LeaderSpread {
 
   #look(): Promise<void> {
     const { logs, hub, isDraining } = this.#options;
-    // Any node may lead a single log for as long as it can, unless it is to be switched off.
+    // With a single log there is nothing to spread, so its leader stays unless it is being drained.
     if (logs.size === 1 && !isDraining(nodeOf(hub.member))) return Promise.resolve();
     const led = [...logs].flatMap(([shard, { group }]) => {
       return group?.leadership.role === "leader" ? [{ shard, group, view: group.inspect() }] : [];
@@ -111,7 +129,9 @@ export class LeaderSpread {
     return Promise.resolve();
   }
 
-  /** Who should lead; undefined: this is not the time to say. */
+  /**
+   * Returns the member that should lead the shard. Undefined if none is suitable, or while members are being changed.
+   */
   #best(shard: number, { member: self, configuration, progress, committed }: CoreView): MemberId | undefined {
     const cluster = this.#options.cluster();
     if (cluster === undefined || isJoint(cluster) || isJoint(configuration)) return undefined;
@@ -125,7 +145,7 @@ export class LeaderSpread {
     const order = orderOf(shard, configuration.voters, placement).filter((member) => members.includes(member));
     const best = order.find(mayLead);
     if (best !== undefined || !this.#options.isDraining(nodeOf(self))) return best;
-    // A leader that lacks a link is better than one that is switched off.
+    // A leader that lacks a link is better than one that is about to be shut down.
     const peers = this.#options.hub.peers();
     const mayTakeOver = (member: MemberId): boolean =>
       member !== self && !this.#options.isDraining(nodeOf(member)) && peers.includes(member) && keepsUp(member);
@@ -142,7 +162,10 @@ export class LeaderSpread {
     return true;
   }
 
-  /** What the groups say of it is as old as their last beat, and those that sleep have none. */
+  /**
+   * Updates the members' health from the network links. The groups' view of it is as old as their last heartbeat, and
+   * quiesced groups send none.
+   */
   #examine(): void {
     const { hub } = this.#options;
     this.#apartBefore = this.#apart;
@@ -160,13 +183,16 @@ export class LeaderSpread {
       health.sinceMs = nowMs;
     }
     for (const member of peers) this.#health.set(member, { isWell: true, sinceMs: nowMs, neededMs: wellMs });
-    // Of a disk that is gone; nobody else is away for so long and matters.
+    // Forget members that have been down this long. They usually belong to a disk that was replaced.
     for (const [member, { isWell, sinceMs }] of this.#health) {
       if (!isWell && nowMs - sinceMs >= forgivenMs) this.#health.delete(member);
     }
   }
 
-  /** Twice in a row: when a node dies, the others do not notice in the same moment, and each seems to lack a link. */
+  /**
+   * True if the member lacked a link in two consecutive passes. One is not enough: when a node dies, the others notice
+   * at different moments, and each briefly seems to lack a link.
+   */
   #isApart(member: MemberId): boolean {
     return this.#apart.has(member) && this.#apartBefore.has(member);
   }

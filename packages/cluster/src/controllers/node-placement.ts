@@ -1,4 +1,7 @@
-/** What a node of a cluster does about the placements of the shards: its own replicas, and the moves of those whose log it leads. */
+/**
+ * Starts a node's two controllers for shard placement: one for its own replicas, and one for the moves of the shards
+ * that it leads.
+ */
 import type { Configuration } from "@quipu/consensus";
 import type { Clock, Random } from "@quipu/core";
 import type { ClusterFailpoint } from "@quipu/shard";
@@ -10,10 +13,10 @@ import { ReplicaController } from "./replica-controller.ts";
 
 export interface NodePlacementOptions {
   readonly log: ClusterLog;
-  /** By shard. */
+  /** The logs, by shard. */
   readonly logs: ReadonlyMap<number, LogView>;
   readonly shards: NodeShards;
-  /** Who belongs to the cluster; undefined: not known. */
+  /** Returns the members of the cluster, or undefined if they are not known. */
   readonly cluster: () => Configuration | undefined;
   readonly clock: Clock;
   readonly random: Random;
@@ -35,7 +38,7 @@ export class NodePlacement {
     this.#follower = new ReplicaController({ ...parts, groups, shards, logs, onLog, failpoint });
   }
 
-  /** Resolves when no replica comes or goes any more. */
+  /** Stops both controllers. Resolves when no replica is being added or removed any more. */
   async close(): Promise<void> {
     this.#controller.close();
     await this.#follower.close();

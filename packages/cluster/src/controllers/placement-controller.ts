@@ -1,7 +1,10 @@
 /**
- * Moves the replicas of placed shards on, on the node that leads the log of the shard; {@link GroupPlacement} has its group follow. It
- * says when the data are copied and when the others have been let go, and begins a new segment of the log where its group cannot
- * take in, or let go, a member: the groups of some engines never change theirs, and nobody comes back to a group that it has renounced.
+ * Advances the moves of placed shards. Runs on the node that leads the shard's log; {@link GroupPlacement} makes the
+ * log's group follow the placement.
+ *
+ * It records in the placement when the data is copied and when the old replicas have left the group. It also starts a
+ * new segment if the current group cannot add or remove a member: the groups of some engines have fixed members, and a
+ * node never returns to a group that it has left for good ("renounced").
  */
 import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
@@ -17,40 +20,40 @@ import type { Placements } from "../placement/placements.ts";
 export interface PlacementControllerOptions {
   readonly member: MemberId;
   readonly placements: Placements;
-  /** By shard. */
+  /** The logs, by shard. */
   readonly logs: ReadonlyMap<number, LogView>;
   readonly chainOf: (shard: number) => ShardChain;
-  /** Who belongs to the cluster; undefined: not known. */
+  /** Returns the members of the cluster, or undefined if they are not known. */
   readonly cluster: () => Configuration | undefined;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly random: Random;
-  /** Where the log of one node goes on when it gets other replicas. */
+  /** The engine to which a single node's log switches when it gets other replicas. */
   readonly engineOfSeveral: string;
-  /** A broken invariant. */
+  /** Called with an unexpected error, such as a broken invariant. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
   readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 const lookMs = 200;
-/** A node that was not heard of for so long has no clients whose commands are in progress. */
+/** A node that has been silent this long is assumed to have no client commands in flight. */
 const goneMs = 10_000;
 
-/** What the node that leads a log knows of it. */
+/** The state of a placed shard's log, as its leader sees it. */
 export interface PlacedLog {
-  /** Members of the cluster. */
+  /** The members of the cluster. */
   readonly cluster: readonly MemberId[];
-  /** Undefined: a service keeps the log. */
+  /** The members of the current segment's group. Undefined if an external service stores the log. */
   readonly segmentMembers: SegmentMembers | undefined;
-  /** The configuration of the present group. */
+  /** Identifies the current group and its configuration. */
   readonly at: SettledAt;
-  /** Nothing of an earlier segment is needed any more, and no switch is in progress. */
+  /** True if no earlier segment is needed any more, and no switch is in progress. */
   readonly isWhole: boolean;
   readonly serves: (member: MemberId) => boolean;
   readonly isGone: (member: MemberId) => boolean;
 }
 
-/** The next step of a move; `placement` itself: there is none at present. */
+/** Returns the placement after the next step of a move, or the same object if no step is possible yet. */
 export function nextPlacement(placement: Placement, log: PlacedLog): Placement {
   const { cluster, segmentMembers, at, isWhole, serves, isGone } = log;
   const { nodes, leaving, drained, settled } = placement;
@@ -60,7 +63,7 @@ export function nextPlacement(placement: Placement, log: PlacedLog): Placement {
     return member !== undefined && serves(member) && segmentMembers?.members.includes(member) !== false;
   };
   if (!placement.isCopied) {
-    // A node that has left the cluster just before the shard was placed may still keep the log.
+    // A node that left the cluster just before the shard was placed may still be a member of the log's group.
     const keeping = (segmentMembers?.members ?? [])
       .map(nodeOf)
       .filter((node) => !replicaNodes(placement).includes(node));
@@ -74,16 +77,21 @@ export function nextPlacement(placement: Placement, log: PlacedLog): Placement {
   if (gone.length > 0) return drain(placement, gone);
   const isOthers = segmentMembers?.members.some((member) => !nodes.includes(nodeOf(member))) === true;
   if (leaving.length > 0 || !isWhole || segmentMembers?.isSettled === false || isOthers) return placement;
-  // The log may have gone on in another segment since: until they have what was in the one before, the old replicas keep it.
+  // The log may have switched to a new segment since the copy. The old replicas stay until the new ones have the
+  // records of the previous segment.
   if (!nodes.every(isReady)) return placement;
   const isSaid = settled.group === at.group && settled.index === at.index;
   return drained.length === 0 && isSaid ? placement : { ...placement, drained: [], settled: at };
 }
 
+/** The background task that advances the moves of the shards that this node leads. */
 export class PlacementController {
   readonly #options: PlacementControllerOptions;
   readonly #looks: Recurring;
-  /** When this node began to lead the log of each shard: whom it has not heard since may just have had no time yet. */
+  /**
+   * The time at which this node became the leader of each shard. A new leader may not have heard from a live member
+   * yet.
+   */
   readonly #leadsSinceMs: Map<number, number> = new Map();
 
   constructor(options: PlacementControllerOptions) {
@@ -92,7 +100,7 @@ export class PlacementController {
     this.#looks = new Recurring({ clock, random, everyMs: lookMs, run: () => this.#look() });
   }
 
-  /** A look in progress is not waited for: it ends when the logs are closed. */
+  /** Stops the controller. It does not wait for a pass in progress, which ends when the logs are closed. */
   close(): void {
     void this.#looks.close();
   }
@@ -108,7 +116,7 @@ export class PlacementController {
       try {
         await this.#keep(shard, placement, view);
       } catch (error) {
-        // No quorum, no leader: the next look may find it otherwise.
+        // Expected errors (no quorum, no leader) are retried by the next pass.
         if (!(error instanceof QuipuError)) this.#options.onFatal(error);
       }
       if (this.#looks.isClosed) return;
@@ -146,7 +154,7 @@ export class PlacementController {
       segmentMembers: isUnseen ? undefined : segmentMembers,
       at: { group: groupOf(segment) ?? 0, index: group?.inspect().configurationIndex ?? 0 },
       isWhole: failpoint === "moves-before-copied" || (segments.length === 1 && next === undefined),
-      // A node that is being drained may leave at any moment: no shard may depend on a replica that it gets now.
+      // A draining node may leave at any moment, so no shard may depend on a new replica there.
       serves: (member) => this.#serves(chain, member) && !placements.draining.includes(nodeOf(member)),
       isGone: (member) => leadsForMs >= goneMs && !chain.isAlive(member),
     };
@@ -171,7 +179,7 @@ export class PlacementController {
     const serves = (member: MemberId): boolean => this.#serves(chain, member);
     const areFixed = engine === "multi-paxos" || engine === "local";
     const initialMembers = nextInitialMembers({ cluster, placement, segmentMembers, serves, areFixed });
-    // Members that only follow get a vote in the next group, or have to go.
+    // In a group with fixed members, learners must either become voters of the next group or leave.
     const hasFollowers = segmentMembers !== undefined && segmentMembers.members.length > segmentMembers.voters.length;
     const isOther = areFixed && (hasFollowers || initialMembers.join() !== segmentMembers?.voters.join());
     const next = isOther && engine === "local" ? this.#options.engineOfSeveral : engine;

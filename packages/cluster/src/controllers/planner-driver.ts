@@ -1,6 +1,6 @@
 /**
- * Has the planner's steps carried out, on the node that leads the metadata group: every second it looks at the cluster, makes a plan, and writes
- * the new placements down. What is in progress stands in the metadata, so another leader goes on with it.
+ * Executes the planner's steps. Runs on the leader of the metadata group: every second it observes the cluster, makes a
+ * plan, and stores the new placements. All work in progress is in the metadata, so the next leader can continue it.
  */
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
@@ -12,12 +12,12 @@ import { defaultPlannerSettings, type PlannerSettings } from "../planner/planner
 import { planCluster } from "../planner/planner.ts";
 import type { PlannerStep } from "../planner/steps.ts";
 
-/** What only the nodes themselves know of a shard. */
+/** The facts about a shard that come from the nodes' reports rather than from the metadata. */
 export interface SeenShard extends Pick<
   PlannedShard,
   "bytes" | "commandsPerSecond" | "leader" | "busiestSlots" | "isBusy" | "isJustSplit"
 > {
-  /** Nodes whose replica is up to date and serves. */
+  /** The nodes whose replica is up to date and serving. */
   readonly serving: readonly number[];
 }
 
@@ -29,45 +29,46 @@ export interface SeenCluster {
 export interface PlannerDriverOptions {
   readonly placements: Pick<Placements, "of" | "change" | "replicas">;
   readonly map: () => ShardMap;
-  /** This node leads the metadata group, and the planner is not paused. */
+  /** True if this node leads the metadata group and the planner is not paused. */
   readonly isInCharge: () => boolean;
-  /** Whether the node belongs to the cluster. One that was taken out may run for a while longer. */
+  /** True if the node belongs to the cluster. A removed node may keep running for a while. */
   readonly isMember: (node: number) => boolean;
-  /** Undefined: not all nodes have told yet how they are. */
+  /** Returns the reported state of nodes and shards, or undefined until all nodes have reported. */
   readonly look: () => SeenCluster | undefined;
-  /** Slots leave a shard for a new one. Absent: no shard can be split. */
+  /** Requests a split that moves `slots` to a new shard. Absent if shards cannot be split. */
   readonly split?: (shard: number, slots: readonly SlotSpan[]) => Promise<void>;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs" | "wallMs">;
   readonly random: Random;
   readonly settings?: PlannerSettings;
-  /** After it became the leader, a node first hears how the others are. */
+  /** The time for which a new leader collects reports from the other nodes before it plans. */
   readonly listenMs?: number;
-  /** Between two plans. */
+  /** The interval between two plans. */
   readonly lookMs?: number;
   readonly onStep?: (step: PlannerStep) => void;
   readonly onFailure?: (step: PlannerStep, error: QuipuError) => void;
-  /** A broken invariant. */
+  /** Called with an unexpected error, such as a broken invariant. */
   readonly onFatal: (error: unknown) => void;
 }
 
 const lookMsDefault = 1_000;
 const listenMsDefault = 5_000;
-/** A step that fails is tried again after this time, and after twice as long each time. */
+/** The first pause after a failed step on a shard. It doubles with each further failure. */
 const pauseMsMin = 5_000;
 const pauseMsMax = 300_000;
 
 interface ShardMemory {
   movedMs: number;
   ledMs: number;
-  /** After steps that failed. */
+  /** The time until which the shard is left alone after a failed step. */
   pausedUntilMs: number;
   pauseMs: number;
 }
 
+/** The background task that runs the planner and executes its steps, while this node leads the cluster. */
 export class PlannerDriver {
   readonly #options: PlannerDriverOptions;
   readonly #looks: Recurring;
-  /** Of shards for which this node has done something. */
+  /** The times of recent steps and the backoff, for each shard on which this node has executed a step. */
   readonly #memory: Map<number, ShardMemory> = new Map();
   #inChargeSinceMs: number | undefined;
   #remarks: readonly string[] = [];
@@ -78,12 +79,12 @@ export class PlannerDriver {
     this.#looks = new Recurring({ clock, random, everyMs: lookMs, run: () => this.#look() });
   }
 
-  /** Resolves when no step is being carried out any more. */
+  /** Stops the driver. Resolves when no step is in progress any more. */
   close(): Promise<void> {
     return this.#looks.close();
   }
 
-  /** What cannot be done now, and why; empty on nodes that are not in charge. */
+  /** The planner's notes on what it cannot do at present, and why. Empty on nodes that do not run the planner. */
   get remarks(): readonly string[] {
     return this.#remarks;
   }
@@ -113,7 +114,7 @@ export class PlannerDriver {
 
   get #settings(): PlannerSettings {
     const { settings = defaultPlannerSettings, split } = this.#options;
-    // A shard that waits for a split is not moved either.
+    // If splits are unavailable, plan none: a shard that waits for a split would never be moved.
     return split === undefined ? { ...settings, shardsPerNodeMax: 0 } : settings;
   }
 
@@ -173,7 +174,7 @@ export class PlannerDriver {
     const common = { clusterNodes: nodes.map(({ node }) => node), reason: step.reason, nowMs: clock.wallMs() };
     await placements.change(step.shard, (present) => {
       if (step.type === "place") {
-        // An operator may have moved it meanwhile.
+        // Leave the placement alone if an operator has moved the shard meanwhile.
         return present?.nodes.join() === step.was?.join() ? place(present, { ...common, nodes: step.nodes }) : present;
       }
       if (present?.nodes.includes(step.node) !== true) return present;

@@ -1,9 +1,10 @@
 /**
- * Gives this node the replicas that it is to have by the placements of the shards, and takes away those that it is not to have any
- * more. Each step is durable before the next one begins, and each can be repeated, so that a crash leaves nothing half done:
+ * Adds and removes this node's replicas to match the placements of the shards. Each step is durable before the next one
+ * begins, and each can be repeated, so a crash leaves nothing half done:
  *
- *   to come: remove what an earlier replica has left → open the log → copy the state → serve
- *   to go:   serve no client → answer what is in progress → archive its log → say so → (the group lets it go) → renounce its groups →
+ *   add:     delete the remains of an earlier replica → open the log → copy the state → serve
+ *   remove:  stop serving → answer requests in flight → archive the log → report that it is drained →
+ *            (the group removes the member) → leave the groups for good ("renounce") →
  *            delete the state → delete the groups
  */
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
@@ -24,30 +25,31 @@ export interface ReplicaControllerOptions {
   readonly chainOf: (shard: number) => ShardChain;
   readonly groups: Pick<GroupEngines, "group">;
   readonly shards: NodeShards;
-  /** By shard. */
+  /** The logs, by shard. */
   readonly logs: ReadonlyMap<number, LogView>;
-  /** The log of a shard was opened anew. */
+  /** Called when the log of a shard was reopened. */
   readonly onLog: (shard: number, log: VirtualLog) => void;
   readonly clock: Pick<Clock, "setTimer">;
   readonly random: Random;
-  /** A broken invariant or a failed disk. */
+  /** Called with an unexpected error, such as a broken invariant or a failed disk. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
   readonly failpoint?: ClusterFailpoint | undefined;
 }
 
-/** What did not succeed is tried again so often; changes of placements are seen at once. */
+/** The interval at which failed steps are retried. A change of a placement is handled immediately. */
 const lookMs = 500;
 
+/** The background task that adds and removes this node's replicas to match the placements. */
 export class ReplicaController {
   readonly #options: ReplicaControllerOptions;
   readonly #node: number;
   readonly #looks: Recurring;
   readonly #watch: { close(): void };
-  /** Shards with a step in progress; true: look again when it is over. */
+  /** The shards with a step in progress. The value is true if the shard must be checked again after the step. */
   readonly #busy: Map<number, boolean> = new Map();
   readonly #steps: Set<Promise<void>> = new Set();
-  /** Shards without a replica here of which nothing is left, either. */
+  /** The shards that have no replica on this node and are known to have left nothing on its disk. */
   readonly #cleared: Set<number> = new Set();
 
   constructor(options: ReplicaControllerOptions) {
@@ -59,7 +61,7 @@ export class ReplicaController {
     this.#look();
   }
 
-  /** Resolves when no step is in progress any more. */
+  /** Stops the controller. Resolves when no step is in progress any more. */
   async close(): Promise<void> {
     this.#watch.close();
     await this.#looks.close();
@@ -70,7 +72,7 @@ export class ReplicaController {
     if (this.#looks?.isClosed === true) return;
     const { shards, logs } = this.#options;
     for (const shard of shards.map.shards) {
-      // It was created just now, and its log is not open.
+      // Skip a shard that was just created and whose log is not open yet.
       if (!logs.has(shard)) continue;
       const placement = this.#options.placements.of(shard);
       if (placement !== undefined) this.#follow(shard);
@@ -85,7 +87,7 @@ export class ReplicaController {
     this.#busy.set(shard, false);
     const step = this.#step(shard)
       .catch((error: unknown) => {
-        // No quorum, a full disk: the next look tries again.
+        // Expected errors (no quorum, a full disk) are retried by the next pass.
         if (!(error instanceof QuipuError)) this.#options.onFatal(error);
         return false;
       })
@@ -98,7 +100,7 @@ export class ReplicaController {
     this.#steps.add(step);
   }
 
-  /** Resolves to true if there may be more to do. */
+  /** Takes the next step for one shard. Resolves to true if there may be more to do. */
   async #step(shard: number): Promise<boolean> {
     const { placements, chainOf, shards } = this.#options;
     const placement = placements.of(shard);
@@ -137,8 +139,8 @@ export class ReplicaController {
   }
 
   /**
-   * The members of the group that keeps the log never change, and this node is none: its replica cannot get what is in the log, and the next group
-   * is bootstrapped without it, because it has to go.
+   * True if the log's group has fixed members and this node is not one of them. A leaving replica then cannot receive
+   * the log, and the next group is created without it too.
    */
   #isLeftOut(shard: number): boolean {
     const { logs, member } = this.#options;
@@ -148,7 +150,10 @@ export class ReplicaController {
     return voters !== undefined && ![...voters, ...staticLearnersOf(segment)].includes(member);
   }
 
-  /** Earlier segments of the log hold a move up until all have the state above them: so that does not wait for the next checkpoint. */
+  /**
+   * Writes a checkpoint if the stored state still needs earlier segments of the log. These block a move until all
+   * replicas have stored a later state, so do not wait for the regular checkpoint.
+   */
   async #checkpointSegments(shard: number, chain: ShardChain): Promise<void> {
     const replica = this.#options.shards.find(shard);
     if (replica?.isServing === true && storedUpTo(replica) < chain.base - 1) await replica.checkpoint();
@@ -156,7 +161,7 @@ export class ReplicaController {
 
   async #take(shard: number, chain: ShardChain): Promise<void> {
     const { shards, onLog } = this.#options;
-    // An earlier replica may have left a part of a state. A whole one is as good as any other of the same log.
+    // Delete an incomplete state left by an earlier replica. A complete state of the same log can be reused.
     if (chain.hasRenounced || (await shards.isStateRejected(shard))) await shards.removeState(shard);
     await chain.discardRenounced();
     this.#cleared.delete(shard);
@@ -173,14 +178,15 @@ export class ReplicaController {
     const { shards, placements } = this.#options;
     shards.serveElsewhere(shard);
     await shards.find(shard)?.drain();
-    // The new replicas began with a snapshot, so this one may be the last with the records before it.
+    // The new replicas started from a snapshot, so this may be the last one with earlier records that the archive
+    // needs.
     if (!shards.mayLeave(shard)) return;
     await placements.change(shard, (present) => present && drain(present, [this.#node]));
   }
 
   /**
-   * Whether this node may forget its part in the log. The placement says as of which configuration it is no member any more. A leader that
-   * did not know the placement yet may have taken it in again since.
+   * True if this node may discard its part of the log. The placement names the configuration from which the node is no
+   * longer a member. But a leader that did not know the placement yet may have added it again since.
    */
   #isLetGo(chain: ShardChain, { settled }: Placement): boolean {
     const { groups, member, failpoint } = this.#options;
@@ -188,7 +194,7 @@ export class ReplicaController {
     return chain.groupsNamed.every((number) => {
       if (number < settled.group) return true;
       const view = groups.group(number)?.inspect();
-      // The log is about to go on in a group that this node has not opened yet, and is an initial member of.
+      // The group is not open here yet. Wait if the log is about to continue in it with this node as an initial member.
       if (view === undefined) return number === settled.group || !chain.initialMembersOf(number).includes(member);
       if (!membersOf(view.configuration).includes(member)) return true;
       return number === settled.group && view.configurationIndex <= settled.index;
@@ -200,9 +206,10 @@ export class ReplicaController {
     return replicaNodes(isHasty ? { ...placement, drained: [] } : placement).includes(this.#node);
   }
 
-  /** Resolves to false if it has to wait. */
+  /** Removes the replica unless it is needed again. Resolves to false if the removal has to wait. */
   async #giveUpUnlessNeeded(shard: number, chain: ShardChain, { settled }: Placement): Promise<boolean> {
-    // If the shard is placed here again from now on, the group must not let this node in while it forgets its vote there.
+    // If the shard is placed here again from this point on, the group must not add this node while it is erasing its
+    // vote.
     chain.isForgetting = true;
     try {
       const isHasty = this.#options.failpoint === "forgets-while-it-votes";
@@ -218,7 +225,8 @@ export class ReplicaController {
 
   async #giveUp(shard: number, chain: ShardChain): Promise<void> {
     const { shards, onLog } = this.#options;
-    // Closing can take long. If the shard is placed here again meanwhile, a new group counts on this node's vote.
+    // Read this before closing, which can take long. If the shard is placed here again meanwhile, a newer group relies
+    // on this node's vote.
     const { newestGroup } = chain;
     await shards.close(shard);
     await chain.renounce(newestGroup);
@@ -228,7 +236,7 @@ export class ReplicaController {
     this.#cleared.add(shard);
   }
 
-  /** The process ended before an earlier replica was gone from the disk. */
+  /** Deletes the remains of a replica whose removal was interrupted by a crash. */
   async #clearAfterCrash(shard: number, chain: ShardChain): Promise<void> {
     if (this.#cleared.has(shard)) return;
     const { shards } = this.#options;

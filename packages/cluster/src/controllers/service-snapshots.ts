@@ -1,7 +1,7 @@
 /**
- * State snapshots in the service that keeps a shard's log at present, if the nodes have too few copies of the state
- * ({@link SnapshotPlaces}): the service then has everything that was acknowledged, and its log is trimmed only up to the newest
- * snapshot.
+ * Publishes snapshots of a shard's state to the external service that currently stores its log, if the nodes have too
+ * few copies of the state ({@link SnapshotPlaces}). The log is trimmed only up to the newest snapshot, so the service
+ * has everything that was acknowledged.
  */
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { LogletName } from "@quipu/log";
@@ -18,12 +18,12 @@ import type { LogView } from "../logs/log-view.ts";
 export interface ServiceSnapshotsOptions {
   readonly places: SnapshotPlaces;
   readonly number: number;
-  /** Undefined: this node has no replica at present. */
+  /** Returns this node's replica of the shard, or undefined if it has none at present. */
   readonly shard: () => Shard | undefined;
   readonly view: Pick<LogView, "log">;
   readonly clock: Clock;
   readonly random: Random;
-  /** No snapshot could be published: the log is not trimmed meanwhile. */
+  /** Called if a snapshot could not be published. The log is not trimmed until one is. */
   readonly onFailure: (error: QuipuError) => void;
   readonly onFatal: (error: unknown) => void;
   readonly settings?: Partial<PublisherSettings>;
@@ -35,13 +35,13 @@ interface Publishing {
   readonly publisher: SnapshotPublisher;
 }
 
-/** How soon a switch is noticed. */
+/** The interval of the check for an engine switch. */
 const lookMs = 1_000;
 
 export class ServiceSnapshots {
   readonly #options: ServiceSnapshotsOptions;
   #publishing: Publishing | undefined;
-  /** In services that the log has left. */
+  /** The repositories in services that the log has switched away from. They still have to be cleared. */
   readonly #left: Set<SnapshotRepository> = new Set();
   readonly #looks: Recurring;
 
@@ -51,7 +51,7 @@ export class ServiceSnapshots {
     this.#looks = new Recurring({ clock, random, everyMs: lookMs, run: () => this.#look() });
   }
 
-  /** The log may be trimmed up to here, whatever the nodes' disks have. */
+  /** The highest position up to which the log may be trimmed, regardless of the nodes' checkpoints. */
   get trimLimit(): number {
     const place = this.#placeOf(this.#lastSegment);
     if (place === undefined) return Number.POSITIVE_INFINITY;
@@ -76,7 +76,7 @@ export class ServiceSnapshots {
       await this.#follow();
       await this.#clearLeft();
     } catch (error) {
-      // The service may be unreachable; the next look tries again.
+      // The service may be unreachable. The next pass retries.
       if (!(error instanceof QuipuError)) this.#options.onFatal(error);
     }
   }
@@ -124,7 +124,7 @@ export class ServiceSnapshots {
       random,
       applied: () => shard()?.applied,
       make: async () => await shard()?.makeSnapshot(0),
-      // Trims the log: a service that is full takes writes again as soon as there is room.
+      // A checkpoint trims the log, so that a full service accepts writes again as soon as possible.
       onPublished: async () => await shard()?.checkpoint(),
       onFailure,
       onFatal,

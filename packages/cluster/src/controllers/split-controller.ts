@@ -1,12 +1,16 @@
 /**
- * Carries out the splits that the cluster's metadata announce (decision 0041). What is next is read there each time, so another node goes on
- * where this one fails, and a split that was announced is completed.
+ * Executes the splits that are announced in the cluster's metadata (decision 0041). Each pass derives the next step
+ * from the metadata, so another node continues if this one fails, and every announced split is completed.
  *
- *   announced ──► the shard does not move ──► the new shard has a placement and a log ──► every replica opens that log
- *                                                                                            │
- *   the shard may move again ◄── the map of the cluster is divided ◄── the record that splits ◄─┘
+ *   1. pin the shard, so that it does not move
+ *   2. give the new shard a placement and a log
+ *   3. let every replica open that log
+ *   4. append the split record to the shard's log
+ *   5. update the shard map
+ *   6. unpin the shard
  *
- * All nodes open the logs of new shards, learn the map, and copy ahead what their replicas will give to the new shard. The rest is done by the node that leads the log of the shard.
+ * Every node opens the logs of new shards, learns the map, and copies in advance the data that will move to the new
+ * shard. The leader of the shard's log does the rest.
  */
 import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
@@ -27,34 +31,41 @@ export interface SplitControllerOptions {
   readonly member: MemberId;
   readonly metadata: MetadataStore;
   readonly placements: Placements;
-  /** By shard. */
+  /** The logs, by shard. */
   readonly logs: ReadonlyMap<number, LogView>;
   readonly shards: NodeShards;
   readonly chainOf: (shard: number) => ShardChain;
-  /** Creates the log of a new shard, whose first position is `base`, if there is none; resolves to its first position. */
+  /**
+   * Creates the log of a new shard with `base` as its first position, unless it exists. Resolves to its actual first
+   * position.
+   */
   readonly found: (shard: number, engine: string, base: number) => Promise<{ readonly base: number }>;
-  /** Undefined: the shard has no log yet. */
+  /** Opens the log of a shard. Returns undefined if the shard has no log yet. */
   readonly open: (shard: number) => Promise<VirtualLog> | undefined;
   readonly onLog: (shard: number, log: VirtualLog) => void;
-  /** Who belongs to the cluster; undefined: not known. */
+  /** Returns the members of the cluster, or undefined if they are not known. */
   readonly cluster: () => Configuration | undefined;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly random: Random;
-  /** A broken invariant. */
+  /** Called with an unexpected error, such as a broken invariant. */
   readonly onFatal: (error: unknown) => void;
 }
 
 const lookMs = 100;
-/** The other replicas open the log of the new shard meanwhile, so that clients wait for less. */
+/**
+ * The delay between opening the new shard's log and splitting. The other replicas open the log meanwhile, which
+ * shortens the pause for clients.
+ */
 const openedMs = 500;
 
+/** The background task that executes announced splits. */
 export class SplitController {
   readonly #options: SplitControllerOptions;
   readonly #looks: Recurring;
   readonly #watch: { close(): void };
-  /** Logs that are being opened. */
+  /** The shards whose logs are being opened. */
   readonly #opening = new Set<number>();
-  /** When this node has opened the log of a new shard. */
+  /** The time at which this node opened the log of each new shard. */
   readonly #openedMs = new Map<number, number>();
 
   constructor(options: SplitControllerOptions) {
@@ -65,13 +76,16 @@ export class SplitController {
     this.#learn();
   }
 
-  /** A look in progress is not waited for: it ends when the logs are closed. */
+  /** Stops the controller. It does not wait for a pass in progress, which ends when the logs are closed. */
   close(): void {
     this.#watch.close();
     void this.#looks.close();
   }
 
-  /** Returns the map of the cluster. */
+  /**
+   * Passes the cluster's shard map to this node's shards, and opens the logs of new shards. Returns the map, if it is
+   * known.
+   */
   #learn(): ShardMap | undefined {
     const { metadata, shards, logs } = this.#options;
     const register = knownMap(metadata);
@@ -108,7 +122,7 @@ export class SplitController {
       .finally(() => this.#opening.delete(shard));
   }
 
-  /** No quorum, no leader, a full disk: the next look tries again. */
+  /** Ignores expected errors (no quorum, no leader, a full disk), which the next pass retries. */
   #failed(error: unknown): void {
     if (!(error instanceof QuipuError)) this.#options.onFatal(error);
   }
@@ -127,7 +141,10 @@ export class SplitController {
     }
   }
 
-  /** True: the replica on this node has copied what will move, but for the last changes. */
+  /**
+   * Starts copying the data that will move. Returns true once this node's replica has copied all but the latest
+   * changes.
+   */
   #prepare(split: ShardSplit): boolean {
     const shard = this.#options.shards.find(split.shard);
     return shard?.isServing === true && shard.parts.replica?.splitPreparer.prepare(split) === true;
@@ -141,7 +158,7 @@ export class SplitController {
     return view !== undefined && leadsLog({ member, members, view, chain: chainOf(shard), nodes });
   }
 
-  /** The next step. */
+  /** Takes the next step of a split. */
   async #carryOn(register: ShardMap, split: ShardSplit): Promise<void> {
     const { metadata, placements, shards, logs, clock, found } = this.#options;
     const { shard, child, epoch } = split;
@@ -156,7 +173,8 @@ export class SplitController {
     if (placement !== undefined) {
       if (isMoving(placement)) return;
       if (!placement.isPinned) await this.#pin(shard, true);
-      // If the shard was placed after the new log was bootstrapped, every node has a part in that log, and the new shard stays on all of them.
+      // If the shard was placed after the new log was created, every node is a member of that log, and the new shard
+      // stays on all of them.
       if (!this.#hasLog(child))
         await placements.change(child, (present) => present ?? splitChildPlacement(placement, shard));
     }
@@ -166,13 +184,14 @@ export class SplitController {
     const { leaving } = split;
     const staying = register.slotsOf(shard).without(leaving);
     const outcome = await this.#append(shard, { type: "split", child, epoch, base: base - 1, leaving, staying });
-    // A transaction is changing a hold that gets parts; it soon ends.
+    // CONFLICT means that a transaction is changing a hold that the split would divide. It ends soon, and the next pass
+    // retries.
     if (outcome.type === "error" && outcome.code !== "CONFLICT") {
       throw new Error(`shard ${shard} cannot be split: ${outcome.code}`);
     }
   }
 
-  /** Rejects if it was not done, or nobody knows. */
+  /** Submits the split command to the shard. Rejects if it failed or its outcome is unknown. */
   #append(shard: number, command: SplitCommand): Promise<OutcomeValue> {
     return new Promise((resolve, reject) => {
       const caller = {
@@ -198,7 +217,7 @@ export class SplitController {
   }
 }
 
-/** The new shard has its replicas where the old one has. */
+/** Returns the placement of a split child: the same nodes as its parent. */
 function splitChildPlacement({ nodes, sinceMs }: Placement, parent: number): Placement {
   const nothing = { leaving: [], drained: [], renewAbove: 0, settled: { group: 0, index: 0 }, isPinned: false };
   return { ...nothing, nodes, sinceMs, isCopied: true, reason: `it was split from shard ${parent}` };

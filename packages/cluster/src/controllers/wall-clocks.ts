@@ -1,6 +1,7 @@
 /**
- * What the wall clocks of a cluster's voters show. Each node tells the others once a second, beside the log, whether it writes or
- * not. So log time can follow the clocks of most voters, and a minority of wrong ones does not move it (decision 0025).
+ * Tracks the wall clocks of a cluster's voters. Each node sends its time to the others once a second, outside the log,
+ * even if it writes nothing. Log time can then follow the majority of clocks, and a minority of wrong clocks does not
+ * move it (decision 0025).
  */
 import { type Configuration, isVoter, type MemberId, membersOf } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
@@ -10,21 +11,23 @@ import type { VotersClocks } from "@quipu/shard";
 export interface WallClocksOptions {
   readonly hub: Pick<PeerHub, "member" | "near" | "send" | "handle">;
   readonly clock: Pick<Clock, "monotonicMs" | "wallMs" | "setTimer">;
-  /** Who belongs to the cluster; undefined: not known. */
+  /** Returns the members of the cluster, or undefined if they are not known. */
   readonly cluster: () => Configuration | undefined;
-  /** Once a second: the time to look at the clocks, also where nobody asks for log time. */
+  /** Called once a second, so that the clocks are checked even if no request needs log time. */
   readonly onTold: () => void;
 }
 
 const tellMs = 1_000;
-/** A clock counts as heard until five messages in a row were lost. */
+/** The time for which a clock reading stays valid: until five consecutive messages are lost. */
 const heardMsMax = 5_000;
 
 export class WallClocks implements VotersClocks {
   readonly #options: WallClocksOptions;
-  /** Wall clocks less our monotonic one, and when they were heard: of members that the network lets speak. */
+  /**
+   * For each member that the network admits: its wall clock minus our monotonic clock, and the time of that reading.
+   */
   readonly #heard: Map<MemberId, { readonly offsetMs: number; readonly atMs: number }> = new Map();
-  /** As of the last second. */
+  /** The cluster's voters, updated once a second. */
   #voters: readonly MemberId[] = [];
   #cancelTimer: (() => void) | undefined;
 
@@ -43,8 +46,8 @@ export class WallClocks implements VotersClocks {
   }
 
   /**
-   * A voter that is not heard counts as content with log time as it is. So log time goes on or back only as far as the clocks
-   * of more than half of all voters say: of two nodes both, of five three.
+   * Returns the median clock offset of the voters. A silent voter counts as agreeing with the current offset,
+   * `presentMs`. So log time moves only as far as more than half of all voters say: both of two, or three of five.
    */
   medianOffsetMs(presentMs: number, ownMs: number): number {
     const { member } = this.#options.hub;

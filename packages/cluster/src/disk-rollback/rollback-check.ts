@@ -1,15 +1,17 @@
 /**
- * Finds out whether this node's disk was set back to an earlier state: a snapshot of a virtual machine, a restored copy. Such
- * a disk lacks votes and entries that others count on, so its member may not say a word more.
+ * Detects that this node's disk was rolled back to an earlier state, as by a virtual machine snapshot or a restored
+ * copy. Such a disk lacks votes and entries that other nodes rely on, so the node must not send messages under its old
+ * member id.
  *
- *   this node                                    each other node
- *   this start                ───── diskWatermark ────▶
- *   not in my past? set back ◀── diskWatermarkSeen ───  the last start that it knows
- *   this start, after that    ───── diskWatermark ────▶  keeps it, durably
- *   confirmed                ◀── diskWatermarkSeen ───  this start
+ *   this node                                    each peer
+ *   this start                ──── diskWatermark ────▶
+ *   not in my history?        ◀── diskWatermarkSeen ──  the last start that it knows
+ *     then I was rolled back
+ *   this start follows that   ──── diskWatermark ────▶  stores it durably
+ *   confirmed                 ◀── diskWatermarkSeen ──  this start
  *
- * No other message passes between two nodes before the other one knows of this start, and has nothing against it. So whatever
- * quorum this member becomes part of, all of it have confirmed its disk. Nothing waits for those that are away.
+ * No other message passes between two nodes until the peer has confirmed this start. So every other member of any
+ * quorum that includes this node has confirmed its disk. The check does not wait for nodes that are down.
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
@@ -19,58 +21,76 @@ import { type DiskWatermark, type DiskStart, isSetBack } from "./watermark.ts";
 import type { WatermarkRegister } from "./watermark-register.ts";
 
 export interface RollbackCheckOptions {
-  /** Of this member; takes over its messages. */
+  /** The unfiltered hub of this member. The check takes over its messages. */
   readonly hub: PeerHub;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly register: WatermarkRegister;
-  /** New for each process; below 2^48. */
+  /** The random tag of this start: new for each process, and below 2^48. */
   readonly tag: number;
-  /** Of the write-ahead log, since it was made: no restart finds fewer. */
+  /**
+   * Returns the number of durable frames since the write-ahead log was created. It never decreases, even across
+   * restarts.
+   */
   readonly durableFrames: () => number;
-  /** Before that the log may still be made again, and has promised nothing. */
+  /** True once the node is a member. Before that, it has promised nothing and its log may still be recreated. */
   readonly isMember: () => boolean;
-  /** Of the cluster, as far as this disk knows; undefined: not known yet. */
+  /** Returns the members of the cluster according to this disk, or undefined if they are not known yet. */
   readonly members: () => readonly MemberId[] | undefined;
-  /** Whether all of what a cluster or a log has is, or was, with that member alone. */
+  /** Resolves to true if that member has, or had, the only copy of the cluster's metadata or of a log. */
   readonly isAlone: (member: MemberId) => Promise<boolean>;
-  /** Anything but a full disk. */
+  /** Called with any error except a full disk. */
   readonly onFatal: (error: unknown) => void;
-  /** Tests only: what the others remember is not heeded. */
+  /** Tests only: trusts the disk and ignores the watermarks that peers remember. */
   readonly isBelieved: boolean;
-  /** Otherwise there is no other node to ask. */
+  /** False if there is no other node to ask. */
   readonly hasPeers: boolean;
 }
 
+/** A detected rollback of this node's disk. */
 export interface SetBack {
-  /** For people. */
+  /** A description of the rollback, for operators. */
   readonly text: string;
-  /** Another node knows that nobody else has what this disk has lost. */
+  /** True if a peer knows that no other node has the data that this disk has lost. */
   readonly isOnlyCopy: boolean;
 }
 
-/** Until all have answered: a link comes up within some tens of milliseconds. */
+/** The interval of asking peers while the node starts. A link comes up within a few tens of milliseconds. */
 const askMs = 25;
-/** Whom it still cannot hear, once it serves without them: a process that starts speaks first. */
+/**
+ * The interval of asking silent peers once the node serves without them. It can be long, because a starting peer speaks
+ * first.
+ */
 const askAgainMs = 200;
-/** Later: a machine that is set back while it runs, with its memory, is found out within this time. */
+/**
+ * The interval of repeating the check. A machine that is rolled back while it runs, memory included, is detected within
+ * this time.
+ */
 const repeatMs = 1_000;
 /**
- * Those who answer first are not listened to before the others had a chance: they may know less. Shorter than an election, so
- * a start beside a dead node is hardly slower.
+ * The time to wait for all peers before using those that have confirmed, which may know less than the others. It is
+ * shorter than an election, so a dead peer hardly slows a start.
  */
 const timeoutMs = 250;
 
+/**
+ * Exchanges disk watermarks with the peers, and blocks all other messages until a peer has confirmed this node's disk.
+ */
 export class RollbackCheck {
-  /** Resolves when the disk turns out to have been set back. */
+  /** Resolves if the disk turns out to have been rolled back. */
   readonly setBack: Promise<SetBack>;
-  /** Resolves when every member of the cluster has confirmed this start, or had time to; and when the check is closed. */
+  /**
+   * Resolves when every member of the cluster has confirmed this start, when the wait times out, or when the check is
+   * closed.
+   */
   readonly settled: Promise<void>;
-  /** What everything else of the node is to use. */
+  /**
+   * The hub that the rest of the node must use. It exchanges messages only with peers that have confirmed this start.
+   */
   readonly hub: PeerHub;
   readonly #options: RollbackCheckOptions;
-  /** They know of this start. */
+  /** The peers that have confirmed this start. */
   readonly #confirmed: Set<MemberId> = new Set();
-  /** What each member knew last, which this start follows. */
+  /** For each peer, the tag of the last start that it knew. This start follows that one. */
   readonly #follows: Map<MemberId, number> = new Map();
   readonly #start: DiskStart;
   #hasBegun = false;
@@ -108,7 +128,10 @@ export class RollbackCheck {
     return this.#hasBegun ? { starts, tag: this.#start.tag, frames: durableFrames() } : undefined;
   }
 
-  /** Asks whom it has not heard, again and again; later everybody, now and then. */
+  /**
+   * Sends the watermark to unconfirmed peers and schedules the next pass. Once all have confirmed, sends it to all,
+   * less often.
+   */
   #look(): void {
     if (this.#isClosed) return;
     const { hub, clock, isMember } = this.#options;
@@ -122,7 +145,7 @@ export class RollbackCheck {
     this.#cancelTimer = clock.setTimer(pauseMs, () => this.#look());
   }
 
-  /** A disk that is full has no room for the number: tried again with the next look. */
+  /** Stores this start durably. If the disk is full, the next pass retries. */
   async #begin(): Promise<void> {
     if (this.#isBeginning) return;
     this.#isBeginning = true;
@@ -143,10 +166,10 @@ export class RollbackCheck {
     if (watermark !== undefined) this.#options.hub.send(peer, { type: "diskWatermark", ...watermark, follows });
   }
 
-  /** Another member tells the age of its disk. */
+  /** Handles the disk watermark that a peer has sent. */
   async #told(from: MemberId, { starts, tag, frames, follows }: DiskWatermarkTold): Promise<void> {
     const { hub, register, members, isAlone } = this.#options;
-    // Whoever knows no members yet cannot say whether that one is alone; it asks again.
+    // Without the list of members, we cannot tell whether the peer has the only copy. It will ask again.
     if (members() === undefined) return;
     try {
       const known = await register.told(from, { starts, tag, frames }, follows);
@@ -156,7 +179,7 @@ export class RollbackCheck {
     } catch (error) {
       this.#failed(error);
     }
-    // It has just started, perhaps on another disk.
+    // The peer has just started, perhaps on another disk, so it must confirm our start too.
     if (!this.#confirmed.has(from)) this.#tell(from);
   }
 
@@ -183,7 +206,8 @@ export class RollbackCheck {
     const { clock, members, hub } = this.#options;
     const others = members()?.filter((member) => nodeOf(member) !== nodeOf(hub.member)) ?? [];
     const nodes = new Set([...this.#confirmed].map(nodeOf));
-    // A member that was alone when this state of its disk was made may have company by now.
+    // If the disk knows no other members, wait for the timeout: nodes may have joined after this state of the disk was
+    // written.
     const isHeard = others.length > 0 && others.every((member) => nodes.has(nodeOf(member)));
     if (!isHeard && clock.monotonicMs() - this.#beganMs < timeoutMs) return;
     this.#settled();
@@ -206,7 +230,9 @@ function textOf(from: MemberId, own: DiskWatermark, seen: DiskWatermark): string
   return `the disk was set back to an earlier state: it is at ${has}, and node ${nodeOf(from)} remembers ${had}`;
 }
 
-/** A hub on which only members that have confirmed this start are heard, spoken to and counted. */
+/**
+ * A view of a hub that has only the peers that have confirmed this start. Messages to and from other peers are dropped.
+ */
 class ConfirmedHub implements PeerHub {
   readonly #hub: PeerHub;
   readonly #isConfirmed: (member: MemberId) => boolean;

@@ -1,6 +1,6 @@
 /**
- * A register of the node's metadata file: how many processes were started on this disk, and the highest age of each other
- * member's disk that this node was told.
+ * The register in a node's metadata file with the history of starts on this disk, and the highest disk watermark that
+ * each other member has reported.
  */
 import type { MemberId } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
@@ -8,11 +8,17 @@ import type { MetadataStore } from "@quipu/log";
 import type { DiskWatermark, DiskHistory, DiskStart } from "./watermark.ts";
 
 const key = "disk-ages";
-/** Members whose disks are remembered. A cluster has a few; each lost disk leaves one behind. The first to be told go first. */
+/**
+ * The maximum number of members whose watermarks are kept; the oldest entries are dropped first. A cluster has few
+ * members, but each lost disk leaves an entry behind.
+ */
 const membersMax = 256;
-/** Starts that a disk remembers of itself. Others that were away for longer cannot tell whether it was set back. */
+/** The number of its own starts that a disk remembers. A peer that missed more of them cannot detect a rollback. */
 const recentMax = 256;
-/** Another start is written at once; that a log has grown, so often at most: each write replaces the file. */
+/**
+ * The minimum interval between writes that only update frame counts, because each write replaces the file. A new start
+ * is written immediately.
+ */
 const framesEveryMs = 60_000;
 
 export class WatermarkRegister {
@@ -21,11 +27,11 @@ export class WatermarkRegister {
   #version = 0;
   #history: DiskHistory = { starts: 0, recent: [] };
   readonly #seen: Map<MemberId, DiskWatermark> = new Map();
-  /** As they stand in the file. */
+  /** The watermarks as they are in the file. */
   #stored: ReadonlyMap<MemberId, DiskWatermark> = new Map();
   #storedMs: number;
   #writing: Promise<void> = Promise.resolve();
-  /** Shared by all who want something written while another write is in progress. */
+  /** The next write. All callers that arrive while a write is in progress share it. */
   #next: Promise<void> | undefined;
 
   constructor(metadata: MetadataStore, clock: Pick<Clock, "monotonicMs">) {
@@ -48,7 +54,7 @@ export class WatermarkRegister {
     return this.#history;
   }
 
-  /** Another process begins. Durable when it resolves; rejects with DISK_FULL where there is no room, and may be called again. */
+  /** Records a start of this node durably. Rejects with DISK_FULL if there is no room, and may then be called again. */
   async begin(start: DiskStart): Promise<void> {
     const { starts, recent } = this.#history;
     if (recent.at(-1) !== start) this.#history = { starts: starts + 1, recent: [...recent, start].slice(-recentMax) };
@@ -56,8 +62,9 @@ export class WatermarkRegister {
   }
 
   /**
-   * Resolves to what is known of that member's disk, when its starts are durable here. `watermark` takes the place of what was known only if that
-   * has the tag `follows`: its node has seen that, and found nothing wrong. Rejects as `begin` does.
+   * Records a member's watermark. Resolves to the watermark now known, once its start is durable here. A new start
+   * replaces the known one only if that has the tag `follows`, which shows that the member has checked it against its
+   * own history. Rejects like `begin`.
    */
   async told(member: MemberId, watermark: DiskWatermark, follows: number): Promise<DiskWatermark> {
     const known = this.#seen.get(member);
@@ -73,7 +80,7 @@ export class WatermarkRegister {
     return latest;
   }
 
-  /** Writes what is not in the file yet. */
+  /** Writes the frame counts that are not in the file yet. */
   async close(): Promise<void> {
     const isNew = [...this.#seen].some(([member, { frames }]) => this.#stored.get(member)?.frames !== frames);
     if (isNew) await this.#write();

@@ -1,36 +1,39 @@
-/** How far a disk has come: numbers that only grow on it, so that a disk that was set back to an earlier state shows. */
+/** Disk watermarks: counters that only grow on a disk, and so reveal when it was rolled back to an earlier state. */
 export interface DiskWatermark {
-  /** Processes that were started on it. */
+  /** The number of times that a process has started on the disk. */
   readonly starts: number;
-  /** Random, of the last start: a disk that was set back counts on to numbers that were there before. */
+  /**
+   * The random tag of the last start. It is needed because a rolled-back disk counts through the same start numbers
+   * again.
+   */
   readonly tag: number;
-  /** Frames of the write-ahead log that are durable. */
+  /** The number of durable frames in the write-ahead log. */
   readonly frames: number;
 }
 
 /** One start of a process, as its own disk remembers it. */
 export interface DiskStart {
   readonly tag: number;
-  /** Durable at that moment: whatever was told in the starts before is no more. */
+  /** The number of durable frames at this start. No earlier start can have reported more. */
   readonly frames: number;
 }
 
-/** What a disk knows of itself. */
+/** A disk's record of its own starts. */
 export interface DiskHistory {
   readonly starts: number;
-  /** The last ones, the newest last. */
+  /** The most recent starts, oldest first. */
   readonly recent: readonly DiskStart[];
 }
 
 /**
- * Whether this disk has less than it once had. `seen` is what another node remembers of it. The numbers alone do not tell: a disk that was
- * set back may have been started, and written to, often since.
+ * True if this disk was rolled back. `seen` is the watermark that a peer remembers of it. The counters alone cannot
+ * show this, because the disk may have been started and written to many times since the rollback.
  */
 export function isSetBack({ starts, recent }: DiskHistory, framesNow: number, seen: DiskWatermark): boolean {
   if (seen.starts > starts) return true;
   const at = recent.length - 1 - (starts - seen.starts);
   const start = recent[at];
-  // So long ago that this disk remembers it no more.
+  // That start is too old to be in the history, so there is no way to tell.
   if (start === undefined) return false;
   return start.tag !== seen.tag || seen.frames > (recent[at + 1]?.frames ?? framesNow);
 }

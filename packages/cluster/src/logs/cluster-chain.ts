@@ -1,6 +1,6 @@
 /**
- * The logs of a cluster's node, above its write-ahead log: the groups it has a part of, the metadata store on one of them, and
- * of each shard a virtual log whose chain is kept there.
+ * Opens the logs of a cluster node on top of its write-ahead log: its consensus groups, the metadata store on one of
+ * them, and a virtual log for each shard, whose chain is in the metadata store.
  *
  *   write-ahead log → groups ─┬→ metadata group → ClusterMetadata: shard map, chains, numbers of groups
  *                             └→ log groups ─┐
@@ -56,23 +56,26 @@ import { nextInitialMembers } from "./placed-members.ts";
 import { ShardChain } from "./shard-chain.ts";
 
 export interface ClusterChainOptions {
-  /** Whether the archive can do without a sealed segment that ends at `upTo`. Absent: there is no archive. */
+  /** True if the archive no longer needs a sealed segment that ends at `upTo`. Absent if there is no archive. */
   readonly mayDrop?: (shard: number, upTo: number) => boolean;
   readonly clock: Clock;
   readonly random: Random;
   readonly settings?: Partial<GroupSettings>;
-  /** Of a cluster that is bootstrapped here: what keeps its log at first. Its nodes agree, or the first one decides. */
+  /**
+   * The first engine of the logs, if the cluster is bootstrapped now. If its nodes disagree, the first to store its
+   * choice wins.
+   */
   readonly initialEngine?: string;
-  /** Of a cluster that is bootstrapped here: into how many shards its slots are divided; of any other: how many it has to have. */
+  /** The number of shards. A new cluster is created with this many; an existing cluster must have this many. */
   readonly shards?: number;
-  /** Of a cluster that is bootstrapped here: how many replicas a shard has that nobody places by hand. */
+  /** The default number of replicas of a shard, if the cluster is bootstrapped now. */
   readonly replicas?: number;
-  /** Further engines, by name. */
+  /** The engines of external services, by name. */
   readonly engines?: Readonly<Record<string, LogletEngine>>;
   readonly onFatal: (error: unknown) => void;
-  /** For people: a service that keeps a log is away, and is waited for. */
+  /** Called before each retry while an external service that stores a log is unreachable. */
   readonly onWaiting?: (cause: QuipuError) => void;
-  /** True: what is waited for is given up. */
+  /** Returns true when the node is stopping, which ends all waiting. */
   readonly isStopped?: () => boolean;
   readonly observeGroup?: (group: number, raft: ConsensusGroup) => void;
   /** Tests only. */
@@ -85,6 +88,7 @@ export interface ClusterChainOptions {
   };
 }
 
+/** The open files of a node on which its groups and chains are stored. */
 export interface ChainFiles {
   readonly wal: OpenWal;
   /** This node's own metadata file. */
@@ -96,36 +100,39 @@ export interface ChainFiles {
 /** The shards of a cluster with their logs open. */
 export interface ShardLogs {
   readonly map: ShardMap;
-  /** By the number of the shard. */
+  /** The logs, by shard. */
   readonly logs: ReadonlyMap<number, VirtualLog>;
 }
 
-/** What stands before the virtual logs are open, which may take a quorum. */
+/** The parts of a node's logs that exist before the virtual logs are open. Opening those may need a quorum. */
 export interface OpeningChain {
   readonly engines: GroupEngines;
   readonly metadata: ClusterMetadata;
   readonly linkOf: (shard: number) => SnapshotLink;
   readonly singleNode: SingleNodeTracker;
   readonly placements: Placements;
-  /** The log of an open shard, as this node has it. */
+  /** Returns this node's chain of a shard whose log is open. */
   readonly chainOf: (shard: number) => ShardChain;
-  /** The virtual logs. Rejects with SHUTTING_DOWN where they are closed before. */
+  /** Resolves to the virtual logs. Rejects with SHUTTING_DOWN if the node closes first. */
   readonly opened: Promise<ShardLogs>;
-  /** Creates the log of a new shard, which begins at position `base`. Nothing to do if it exists. */
+  /** Creates the log of a new shard, beginning at position `base`, unless it exists. Resolves to its chain. */
   found(shard: number, engine: string, base: number): Promise<Chain>;
-  /** Opens the log of a shard that has come since. Undefined: it has none yet. */
+  /** Opens the log of a shard that was created after the start. Returns undefined if the shard has no log yet. */
   openShard(shard: number): Promise<VirtualLog> | undefined;
-  /** This node knows every chain, and needs nobody to open them. */
+  /** True if this node has a local copy of every chain, and can open the logs without other nodes. */
   readonly isKnown: boolean;
-  /** What a service said of the logs that it keeps: nothing is wrong with this node. */
+  /** True if the error came from an external service, and so does not indicate damage on this node. */
   isOfService(error: unknown): boolean;
   close(): Promise<void>;
 }
 
-/** Wait before a metadata group without a quorum is asked again. */
+/** The pause before retrying while the metadata group has no quorum. */
 const retryMs = 100;
 
-/** Rejects with LOG_CORRUPT where write-ahead log or file do not hold what they should. */
+/**
+ * Opens the groups and the metadata store, and starts opening the virtual logs. Rejects with LOG_CORRUPT if the
+ * write-ahead log or the metadata file is damaged.
+ */
 export async function openClusterChain(
   options: ClusterChainOptions,
   hub: PeerHub,
@@ -171,20 +178,26 @@ export async function openClusterChain(
   }
 }
 
-/** Of the bootstrap: an initial member's later disks join. Only the initial member of a recovered cluster has another generation than 0. */
+/**
+ * Returns the member ids with which the cluster was bootstrapped. A node that later gets a new disk joins instead.
+ * Their generation is 0, except for the initial member of a recovered cluster.
+ */
 function initialMembersOf({ initialMembers, node, generation }: ClusterIdentity): readonly MemberId[] {
   return initialMembers
     .map((initialMember) => memberOf(initialMember, initialMember === node ? generation : 0))
     .sort((left, right) => left - right);
 }
 
-/** Of the state that an initial member brings; undefined: it brings none. */
+/**
+ * Returns the shard map of the state that an initial member brings from a restore or recovery. Undefined if it brings
+ * no state.
+ */
 function givenMap({ shards, startsAfter }: ClusterIdentity): ShardMap | undefined {
   if (shards !== undefined) return fromStoredMap(shards.map);
   return startsAfter > 0 ? ShardMap.even(1) : undefined;
 }
 
-/** What this node remembers of the groups that it has given back. */
+/** This node's durable records of the groups that it has discarded or left for good. */
 interface GroupNumbers {
   readonly floors: GroupFloors;
   readonly givenUp: GroupFloors;
@@ -204,7 +217,7 @@ class ClusterChain {
   readonly #numbers: GroupNumbers;
   readonly #links: ShardLinks;
   readonly #local: LogletEngine;
-  /** Further engines: each log of theirs has one writer. */
+  /** The engines of external services, wrapped so that each of their logs has one writer. */
   readonly #services: Readonly<Record<string, LogletEngine>>;
   metadata: ClusterMetadata | undefined;
   placements: Placements | undefined;
@@ -234,7 +247,7 @@ class ClusterChain {
         await numbers.floors.raise(group);
         onlyVoter.onConfiguration(identity.present, emptyConfiguration, group);
       },
-      // Before the first word of a group leaves this node, its identity says that it may have spoken.
+      // Before a group sends its first message, record durably that this node is a member and may have made promises.
       beforeDriven: async () => {
         if (identity.present.state === "new") await identity.store({ ...identity.present, state: "member" });
       },
@@ -261,14 +274,20 @@ class ClusterChain {
     return this.#metadataView().configuration;
   }
 
-  /** As it was last, once the group is closed: timers of others may still come by. */
+  /**
+   * Returns the state of the metadata group. After the group is closed, returns its last state, because other timers
+   * may still ask.
+   */
   #metadataView(): CoreView {
     this.#lastView = this.engines.group(metadataGroup)?.inspect() ?? this.#lastView;
     invariant(this.#lastView !== undefined, "the metadata group was never open");
     return this.#lastView;
   }
 
-  /** Who is in the metadata group belongs to the cluster; the groups of the logs follow it, and the placements of the shards. */
+  /**
+   * Returns the groups' membership rules. The members of the metadata group are the members of the cluster. The groups
+   * of the logs follow them and the placements of the shards.
+   */
   #membership(
     settings: Partial<GroupSettings> | undefined,
   ): Pick<GroupSettings, "admits" | "expels" | "yields" | "belongs" | "placementOf"> {
@@ -280,13 +299,15 @@ class ClusterChain {
         if (group === metadataGroup) return admits(node, group);
         const placement = this.placements?.of(shardOfGroup(group));
         if (!isInCluster(node) || placement === undefined) return isInCluster(node);
-        // One that has just joined may wait for the data of a shard that was placed elsewhere since: it gets them, and leaves later.
+        // A node that has just joined may be waiting for the data of a shard that has since been placed elsewhere. It
+        // gets the data, and leaves later.
         return placement.nodes.includes(node) || (!placement.isCopied && placement.leaving.includes(node));
       },
       yields: (member) => this.placements?.draining.includes(nodeOf(member)) === true,
       placementOf: (group) =>
         group === metadataGroup ? undefined : this.#shards.get(shardOfGroup(group))?.groupPlacement(),
-      // A new node may have copied the state of a leader that was replaced before it had admitted the node. One that was removed has been in.
+      // A new node may have copied the state from a leader that was replaced before it admitted the node, so it keeps
+      // asking. A node that once was a member has been removed.
       belongs: (group, wasMember) =>
         group === metadataGroup ? !wasMember : this.#settledMembers().has(this.#files.identity.member),
       expels: (expelled, group) => {
@@ -297,7 +318,10 @@ class ClusterChain {
     };
   }
 
-  /** Of the cluster; empty while they change. Hundreds of groups ask for them again and again. */
+  /**
+   * Returns the members of the cluster, or an empty set while they are being changed. The result is cached, because
+   * hundreds of groups ask repeatedly.
+   */
   #settledMembers(): ReadonlySet<MemberId> {
     const present = this.engines.group(metadataGroup)?.configuration;
     if (present !== undefined && present === this.#settled?.configuration) return this.#settled.members;
@@ -335,7 +359,7 @@ class ClusterChain {
     const loglet = await chain.prepare(engine);
     const first = bootstrappedChain(lsn(base), loglet);
     if (await metadata.compareAndSet(key, 0, encodeChain(first))) return first;
-    // Another node was faster, or this one does not know that it was not.
+    // Either another node was faster, or our own write succeeded although it was reported as failed.
     const present = await metadata.get(key);
     if (present === undefined)
       throw new QuipuError("OVERLOADED", `the log of shard ${shard} was not bootstrapped; retry`);
@@ -352,14 +376,14 @@ class ClusterChain {
     return this.#untilAnswered(() => chain.open([]));
   }
 
-  /** Of a shard that is open. */
+  /** Returns the chain of a shard whose log is open. */
   chainOf(shard: number): ShardChain {
     const chain = this.#shards.get(shard);
     invariant(chain !== undefined, `the log of shard ${shard} is not open`);
     return chain;
   }
 
-  /** To the nodes that have a replica of the shard. */
+  /** Returns the shard's snapshot link, restricted to the nodes that have a replica of it. */
   linkOf(shard: number): SnapshotLink {
     const link = this.#links.of(shard);
     const hasReplica = (member: MemberId): boolean => {
@@ -367,7 +391,7 @@ class ClusterChain {
       return placement === undefined || replicaNodes(placement).includes(nodeOf(member));
     };
     const peers = (): readonly MemberId[] => link.peers().filter(hasReplica);
-    // A shard that has a placement has few replicas. All nodes have the others.
+    // A placed shard has few replicas, so all of them count as near. Other shards are on every node.
     const near = (): readonly MemberId[] => (this.placements?.of(shard) === undefined ? link.near() : peers());
     return { ...link, peers, near };
   }
@@ -428,12 +452,12 @@ class ClusterChain {
     invariant(this.metadata !== undefined && shard !== undefined, "a group for no shard, or no metadata store");
     const group = await takeGroupNumber(this.metadata, Number(shard));
     const members = this.#initialMembers(engine, Number(shard));
-    // Other nodes join a Raft group by themselves.
+    // Multi-Paxos needs its learners from the start. Other nodes join a Raft group by themselves.
     const isFixed = engine === "multi-paxos" && this.placements?.of(Number(shard)) === undefined;
     return isFixed ? { group, members, learners: this.configuration.learners } : { group, members };
   }
 
-  /** Of the next group that keeps the log of a shard. */
+  /** Returns the initial members of the next group of a shard's log. */
   #initialMembers(engine: string, shard: number): readonly MemberId[] {
     const placement = this.placements?.of(shard);
     if (placement === undefined) return this.configuration.voters;
@@ -448,14 +472,17 @@ class ClusterChain {
     });
   }
 
-  /** Whether a group of which others speak is one that is still to come, or in a chain. */
+  /** True if this node may create a group that a peer's message names: it must be in a chain, or still to come. */
   #mayMake(group: number): boolean {
     if (group === metadataGroup) return false;
     const shard = shardOfGroup(group);
     return this.#shards.get(shard)?.mayMake(group) ?? group > this.#numbers.floors.of(shard);
   }
 
-  /** A service that has lost a log says the same as a disk that has: who said it is remembered. */
+  /**
+   * Wraps an external engine to remember its errors: a service that has lost a log reports the same error code as a
+   * damaged disk.
+   */
   #outside(engine: LogletEngine): LogletEngine {
     return {
       prepare: (request) => engine.prepare(request),

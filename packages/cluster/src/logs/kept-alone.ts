@@ -1,4 +1,7 @@
-/** Whether a chain, as this node's metadata file has it, names a part of the log that is on the disk of one node only. */
+/**
+ * Checks whether a part of a log exists only on the disk of one node, according to the chains in this node's metadata
+ * file.
+ */
 import { type MemberId, memberOf } from "@quipu/consensus";
 import type { MetadataStore } from "@quipu/log";
 import { onlyMemberOf } from "../metadata/group-numbers.ts";
@@ -6,7 +9,10 @@ import type { ClusterIdentity } from "../metadata/identity.ts";
 import { chainsIn, metadataKey } from "../metadata/register-names.ts";
 import { decodeState } from "../metadata/registers.ts";
 
-/** Of `member`: this one, or another. Needs neither log nor quorum. Rejects with LOG_CORRUPT where the file does not decode. */
+/**
+ * Resolves to true if a segment is stored only by `member`, which defaults to this node. Needs neither an open log nor
+ * a quorum. Rejects with LOG_CORRUPT if the file does not decode.
+ */
 export async function keepsAlone(
   file: MetadataStore,
   identity: ClusterIdentity,

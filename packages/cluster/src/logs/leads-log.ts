@@ -1,19 +1,23 @@
-/** Which of the nodes with a replica of a shard does what only one of them has to do for its log. */
+/** Chooses the replica that runs the maintenance tasks of a shard's log, such as moves and splits. */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import type { LogView } from "./log-view.ts";
 import type { ShardChain } from "./shard-chain.ts";
 
 export interface LeadsLogOptions {
-  /** This node. */
+  /** This node's member id. */
   readonly member: MemberId;
-  /** Of the cluster. */
+  /** The members of the cluster. */
   readonly members: readonly MemberId[];
   readonly view: LogView;
   readonly chain: Pick<ShardChain, "hasReplica" | "serves">;
-  /** Nodes with a replica, in the order in which they are to do it if no group of the cluster keeps the log. */
+  /** The nodes with a replica, in order of preference. The order matters only if an external service stores the log. */
   readonly nodes: readonly number[];
 }
 
+/**
+ * True if this node runs the log's maintenance: it leads the log's group, or is the log's only member, or is the first
+ * serving replica of a log in an external service.
+ */
 export function leadsLog({ member, members, view, chain, nodes }: LeadsLogOptions): boolean {
   const { segment, group, segmentMembers } = view;
   if (segment === undefined || !chain.hasReplica) return false;

@@ -1,6 +1,6 @@
 /**
- * The engine `local` in a cluster: the log on the disk of one node, for as long as the cluster has only that one. To others that
- * come later its segments are not here; they get a state snapshot and go on behind them.
+ * Adapts the engine `local` to a cluster: it keeps the log on one node's disk while the cluster has only that node.
+ * Nodes that join later cannot read these segments. They get a snapshot and continue after them.
  */
 import type { MemberId } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
@@ -15,7 +15,7 @@ import {
 export interface LocalInClusterOptions {
   readonly wal: WriteAheadLog;
   readonly member: MemberId;
-  /** Number and members of a new group; `request` is that of {@link LogletEngine.prepare}. */
+  /** Chooses the number and members of a new group. `request` is the argument of {@link LogletEngine.prepare}. */
   readonly plan: (
     request: string | undefined,
   ) => Promise<{ readonly group: number; readonly members: readonly MemberId[] }>;

@@ -1,23 +1,26 @@
-/** The log of one shard as its node sees it: who keeps the present segment, who leads, how far it is. */
+/**
+ * A node's view of one shard's log: the members that store the current segment, their group, and the committed
+ * position.
+ */
 import { isJoint, type MemberId, membersOf } from "@quipu/consensus";
 import type { ConsensusGroup, GroupEngines, VirtualLog } from "@quipu/log";
 import { groupOf, onlyMemberOf, staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
 
 type Segment = ReturnType<VirtualLog["chain"]>["segments"][number];
 
-/** The members of the cluster that keep a segment. */
+/** The members of the cluster that store a segment. */
 export interface SegmentMembers {
   readonly voters: readonly MemberId[];
-  /** Voters and learners; during a change also those that are about to leave. */
+  /** The voters and learners. During a change, this includes the members that are about to leave. */
   readonly members: readonly MemberId[];
-  /** The last change of members is committed. */
+  /** True if the last change of members is committed. */
   readonly isSettled: boolean;
 }
 
 export class LogView {
   #log: VirtualLog;
   readonly #engines: Pick<GroupEngines, "group">;
-  /** Of the present segment: its name is text, which is not taken apart at each look. */
+  /** Caches the group number of the current segment, so that its name is not parsed at each access. */
   #known: { readonly segment: Segment; readonly number: number | undefined } | undefined;
 
   constructor(log: VirtualLog, engines: Pick<GroupEngines, "group">) {
@@ -29,12 +32,15 @@ export class LogView {
     return this.#log;
   }
 
-  /** The log was opened anew: this node has got, or given up, its part of it. */
+  /** Replaces the log after it was reopened, because this node has gained or given up its replica. */
   reopened(log: VirtualLog): void {
     this.#log = log;
   }
 
-  /** Keeps the present segment; undefined: this node has no part in that, or no group of the cluster does it. */
+  /**
+   * The group that stores the current segment. Undefined if this node is not in it, or if no consensus group stores the
+   * segment.
+   */
   get group(): ConsensusGroup | undefined {
     const segment = this.segment;
     if (segment === undefined) return undefined;
@@ -43,19 +49,25 @@ export class LogView {
     return number === undefined ? undefined : this.#engines.group(number);
   }
 
-  /** The present one. */
+  /** The current segment: the last one of the chain. */
   get segment(): Segment | undefined {
     return this.log.chain().segments.at(-1);
   }
 
-  /** Who keeps the present segment; undefined: none of the cluster, or it is not known here. */
+  /**
+   * The members that store the current segment. Undefined if no consensus group stores it, or if this node does not
+   * know them.
+   */
   get members(): readonly MemberId[] | undefined {
     const { segment, group } = this;
     if (segment === undefined) return undefined;
     return staticMembersOf(segment) ?? (group === undefined ? undefined : membersOf(group.configuration));
   }
 
-  /** Who keeps the present segment. "service": etcd, say, and no member of the cluster; undefined: this node does not know yet. */
+  /**
+   * The members that store the current segment, or "service" if an external service such as etcd does. Undefined if
+   * this node does not know yet.
+   */
   get segmentMembers(): SegmentMembers | "service" | undefined {
     const { segment, group } = this;
     if (segment === undefined) return undefined;
@@ -71,7 +83,7 @@ export class LogView {
     return { voters: configuration.voters, members: membersOf(configuration), isSettled };
   }
 
-  /** Undefined where no group of this node keeps the present segment. */
+  /** The last committed position of the log. Undefined if no group on this node stores the current segment. */
   get committedPosition(): number | undefined {
     const { segment, group } = this;
     if (segment === undefined || group === undefined) return undefined;

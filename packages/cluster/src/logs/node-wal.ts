@@ -1,4 +1,4 @@
-/** The write-ahead log of a cluster's node: of a new member always an empty one, of any other what is there, or how it is damaged. */
+/** Opens the write-ahead log of a cluster node, and reports damage. A new member always starts with an empty log. */
 import { type Clock, type Disk, QuipuError, type Random } from "@quipu/core";
 import {
   type LogFailpoint,
@@ -26,11 +26,17 @@ export interface WalOptions {
 
 export interface OpenWal {
   readonly wal: WriteAheadLog;
-  /** What to do when a segment is begun; nothing is listening while the log is opened. */
+  /**
+   * Called when the write-ahead log begins a new segment file. It does nothing until the owner sets it, after the log
+   * is open.
+   */
   onSegmentBegun: () => void;
 }
 
-/** The write-ahead log of this member, or a text that says how it is damaged. Of a new member: always an empty one. */
+/**
+ * Opens this member's write-ahead log, or returns a description of its damage. For a new member, moves any existing log
+ * aside.
+ */
 export async function openWal(options: WalOptions, identity: IdentityRegister): Promise<OpenWal | string> {
   const { disk, failpoints } = options;
   const isNew = identity.present.state === "new";
@@ -56,20 +62,21 @@ export async function openWal(options: WalOptions, identity: IdentityRegister): 
   }
 }
 
-/** Where the log of a cluster's node lies, and what its groups need of it. */
+/** Returns the options of a cluster node's write-ahead log: its directory, and the limits that its groups need. */
 export function clusterWal({ disk, clock, random, onFatal, onTornTail, wal }: WalOptions): WriteAheadLogOptions {
   const limits = { hardStateBytesMax: groupStateBytesMax, ...wal };
-  // What several nodes say in one turn, of several groups, shares a sync: a sync costs more than the rest of the turn.
+  // Writes of all groups in one turn of the event loop share one fsync, which costs more than the rest of the turn.
   const gather = (): Promise<void> => new Promise((resolve) => clock.endOfTurn(resolve));
   const observer = onTornTail === undefined ? {} : { onTornTail };
   return { disk, directory: clusterWalDirectory, clock, random, onFatal, limits, gather, ...observer };
 }
 
-/** A directory with something in it. */
+/** Resolves to true if the directory exists and is not empty. */
 export async function isUsed(disk: Disk, directory: string): Promise<boolean> {
   return (await disk.exists(directory)) && (await disk.list(directory)).length > 0;
 }
 
+/** True if the error means that stored data is corrupt (LOG_CORRUPT). */
 export function isDamage(error: unknown): error is QuipuError {
   return error instanceof QuipuError && error.code === "LOG_CORRUPT";
 }

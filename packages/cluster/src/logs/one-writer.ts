@@ -1,8 +1,9 @@
 /**
- * Whoever leads the cluster writes to a log that a service keeps, for all nodes: two that write at once get into each other's way,
- * and what all have goes into one batch. Nothing depends on it but speed: a node that knows no leader writes by itself, and
- * so does one whose leader says no. What was asked of a leader that does not answer is in doubt, and the replica appends it
- * again under the same record id.
+ * Sends all nodes' appends to a log in an external service through the cluster's leader. Concurrent writers would
+ * conflict, and a single writer can batch the records of all nodes.
+ *
+ * This only affects speed. A node writes directly if it knows no leader, or if the leader refuses. If the leader does
+ * not answer, the outcome is unknown, and the replica appends the record again under the same id.
  */
 import type { MemberId } from "@quipu/consensus";
 import { type Clock, type Lsn, QuipuError, type Random } from "@quipu/core";
@@ -15,10 +16,11 @@ export interface OneWriterOptions {
   readonly hub: PeerHub;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly random: Random;
-  /** Of the metadata group; undefined: nobody is known. */
+  /** Returns the leader of the metadata group, or undefined if none is known. */
   readonly leader: () => MemberId | undefined;
 }
 
+/** Sends appends to external services through the cluster's leader, and performs them if this node is the leader. */
 export class OneWriter {
   readonly #options: OneWriterOptions;
   readonly #logs: Map<number, WrittenForAll> = new Map();
@@ -32,7 +34,7 @@ export class OneWriter {
     });
   }
 
-  /** `engine`, whose loglets every node reads by itself and one writes. */
+  /** Wraps `engine` so that every node reads its loglets directly, but only the leader writes to them. */
   over(engine: LogletEngine): LogletEngine {
     return {
       prepare: (request) => engine.prepare(request),
@@ -82,7 +84,9 @@ export class OneWriter {
   }
 }
 
-/** A loglet of a service: read, sealed and trimmed by this node itself. */
+/**
+ * A loglet in an external service whose appends go through the leader. This node reads, seals and trims it directly.
+ */
 class WrittenForAll implements Loglet {
   readonly inner: Loglet;
   readonly appends: ServiceAppends;

@@ -1,15 +1,16 @@
 /**
- * Stores whether this node is the only voter of its cluster, in its metadata file, which survives a damaged log. If it is, no other node
- * has its data, so its damaged files must not be moved away.
+ * Stores whether this node is the only voter of its cluster. The register is in the node's metadata file, which
+ * survives a damaged log. No other node has the data of an only voter, so its damaged files must not be moved aside.
  *
  * A node is the only voter while either half of the group's configuration is this node alone, committed or not.
  *
- * - Growing: the joint configuration ends when a majority of the new voters has it, and everything before it (Raft §6). From
- *   then on, other nodes have all acknowledged changes.
+ * - Growing: the joint configuration ends when a majority of the new voters has it, and everything before it (Raft §6).
+ *   From then on, other nodes have all acknowledged changes.
  * - Shrinking: the register is written when the change begins, one commit before the other nodes are no longer needed.
  *
- * The register is written beside the log, so after a crash it may be old. While growing, the node then refuses too much.
- * While shrinking, a log that is moved away is kept, and no recovery continues without it (recovery.ts).
+ * The register is not written atomically with the log, so it may be stale after a crash. While growing, the node is
+ * then more cautious than necessary. While shrinking, it may move a log aside, but that log is kept, and no recovery
+ * continues without it (recovery.ts).
  */
 import { type Configuration, type MemberId, memberOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
@@ -18,7 +19,7 @@ import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts"
 import { keepsAlone } from "./kept-alone.ts";
 
 interface StoredVoter {
-  /** Of another member, were it one of this node's disk, it says nothing. */
+  /** The member to which the value applies. It says nothing about other members, even earlier ones on the same disk. */
   readonly member: MemberId;
   readonly isOnly: boolean;
 }
@@ -31,7 +32,7 @@ export class OnlyVoterRegister {
   #version = 0;
   #wanted: StoredVoter | undefined;
   #isWriting = false;
-  /** Groups that this member alone decides for. */
+  /** The groups in which this member is the only voter. */
   readonly #alone: Set<number> = new Set();
 
   constructor(metadata: MetadataStore) {
@@ -45,7 +46,10 @@ export class OnlyVoterRegister {
     this.#stored = decode(stored.value);
   }
 
-  /** What is known durably. Without a word about this member, the initial members say it: who joined was no voter at first. */
+  /**
+   * True if the node is the only voter according to the durable register. Without an entry for this member, the initial
+   * members decide: a node that joined was no voter at first.
+   */
   isOnlyVoter(identity: ClusterIdentity): boolean {
     const member = memberOf(identity.node, identity.generation);
     if (this.#stored?.member === member) return this.#stored.isOnly;
@@ -53,8 +57,9 @@ export class OnlyVoterRegister {
   }
 
   /**
-   * To be told of every configuration in the log of a group. Writes what is new, one after another; the last word counts.
-   * It is so as long as it is so in any group: what one of them keeps may be the only copy.
+   * Must be called with every configuration in the log of every group. Stores changes in the background, one at a time;
+   * the latest wins. The node counts as the only voter while it is that in any group, since that group may have the
+   * only copy of its data.
    */
   onConfiguration(identity: ClusterIdentity, { voters, outgoing }: Configuration, group: number): void {
     const member = memberOf(identity.node, identity.generation);
@@ -78,7 +83,8 @@ export class OnlyVoterRegister {
         this.#stored = next;
       }
     } catch {
-      // A full disk: the next configuration, or the next start, says it again. What is worse the store reports itself.
+      // After a full disk, the next configuration or the next start writes the value again. The store itself reports
+      // worse errors.
       this.#wanted = undefined;
     } finally {
       this.#isWriting = false;
@@ -86,7 +92,9 @@ export class OnlyVoterRegister {
   }
 }
 
-/** Whether a state store that cannot be opened may be made anew: others have the state of a member that is not alone. */
+/**
+ * Resolves to true if a damaged state store may be discarded, because the node can fetch the state from other members.
+ */
 export async function mayRefetch(metadata: MetadataStore): Promise<boolean> {
   const identity = await new IdentityRegister(metadata).load();
   if (identity?.state !== "member") return false;
@@ -95,14 +103,14 @@ export async function mayRefetch(metadata: MetadataStore): Promise<boolean> {
   return !register.isOnlyVoter(identity) && !(await keepsAlone(metadata, identity));
 }
 
-/** In place of putting the log aside. */
+/** Returns the error for a damaged log that must not be moved aside, because no other node has its data. */
 export function onlyVoterDamage(damage: string): QuipuError {
   const what = "No other node has everything that was in this log, so nothing was moved or deleted";
   const advice = "Restore the whole data directory from a copy made while it was not in use";
   return new QuipuError("LOG_CORRUPT", `${damage}. ${what}. ${advice}.`);
 }
 
-/** Of a disk that was set back to an earlier state: its node cannot get from others what is missing. */
+/** Returns the error for a rolled-back disk whose missing data no other node has. */
 export function onlyVoterSetBack(text: string): QuipuError {
   const what =
     "It was its cluster's only voter, or alone kept a part of its log, so no other node can give back what is missing";

@@ -1,9 +1,12 @@
-/** The members of a cluster on which a shard is placed, and who bootstraps the next group that keeps its log. */
+/** Computes the members on which a shard is placed, and the initial members of the next group of its log. */
 import { type Configuration, bootstrapConfiguration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Placement, replicaNodes } from "../placement/placement.ts";
 import type { SegmentMembers } from "./log-view.ts";
 
-/** Those that have a replica, or are to get one. All of the cluster, as they are there, if the shard is not placed. */
+/**
+ * Returns the members that have a replica of the shard or are about to get one. For a shard without a placement,
+ * returns the cluster's configuration.
+ */
 export function placedMembers(cluster: Configuration, placement: Placement | undefined): Configuration {
   if (placement === undefined) return cluster;
   const nodes = replicaNodes(placement);
@@ -14,17 +17,21 @@ export function placedMembers(cluster: Configuration, placement: Placement | und
 export interface NextInitialMembers {
   readonly cluster: Configuration;
   readonly placement: Placement;
-  /** Who keeps the log now; undefined: a service does, or this node does not know. */
+  /**
+   * The members that store the current segment. Undefined if an external service does, or if this node does not know
+   * them.
+   */
   readonly segmentMembers: Pick<SegmentMembers, "voters" | "members"> | undefined;
-  /** Whether the member has the data from before the present segment, and serves. */
+  /** True if the member is serving and has the data from before the current segment. */
   readonly serves: (member: MemberId) => boolean;
-  /** The members of the next group can never change. */
+  /** True if the members of the next group can never change. */
   readonly areFixed: boolean;
 }
 
 /**
- * The voters of the next group that keeps the log. They are those that keep it now, which have all data; where the members of a
- * group never change, new ones come in with the next group, and leave with the one after that, when the others have the data.
+ * Returns the voters of the log's next group. These are the current voters, which have all data. If groups have fixed
+ * members, new members enter with the next group, and old ones leave with the group after that, once the others have
+ * the data.
  */
 export function nextInitialMembers({
   cluster,
@@ -34,11 +41,13 @@ export function nextInitialMembers({
   areFixed,
 }: NextInitialMembers): readonly MemberId[] {
   const placed = membersOf(placedMembers(cluster, placement));
-  // A member that only follows could not follow the next group.
+  // With fixed members, learners are kept too: they could not follow the next group otherwise.
   const keeping = areFixed ? segmentMembers?.members : segmentMembers?.voters;
-  // A node without a replica knows neither the keepers nor who serves. Those that are drained may forget the log at any moment.
+  // The fallback for a node without a replica, which knows neither the segment's members nor which replicas serve.
+  // Drained replicas are left out, because they may delete the log at any moment.
   const staying = placed.filter((member) => !placement.drained.includes(nodeOf(member)));
-  // One that was let go, and could not be replaced in the present group yet, may forget the log at any moment, too.
+  // Also leave out a member that the placement has dropped but that is still in the current group. It too may delete
+  // the log at any moment.
   const present = keeping?.filter((member) => placed.includes(member)) ?? staying.filter(serves);
   if (!areFixed) return present.length > 0 ? present : staying.length > 0 ? staying : placed;
   const wanted = placed.filter((member) => placement.nodes.includes(nodeOf(member)));

@@ -1,8 +1,10 @@
 /**
- * This node's appends to one log that a service keeps, on their way to whoever writes there for all nodes, or to the service
- * itself: in the order of the calls. The writer takes the numbers of a stream one after another, so what the network
- * loses, repeats or holds back lets nothing overtake it; and nothing takes the other way before all that went the one way
- * has its outcome.
+ * Sends this node's appends to a log in an external service, either through the shared writer (the cluster's leader) or
+ * directly. Appends reach the log in the order of the calls.
+ *
+ * Requests to the writer are numbered within a stream, and the writer accepts them only in sequence. So lost,
+ * duplicated or delayed messages cannot reorder them. The node changes between the two routes only when all appends on
+ * the old route have an outcome.
  */
 import type { MemberId } from "@quipu/consensus";
 import { type Clock, lsn, QuipuError, type Random } from "@quipu/core";
@@ -11,33 +13,33 @@ import type { ServiceAppend, ServiceAppendReply } from "@quipu/protocol";
 
 export interface ServiceAppendsOptions {
   readonly inner: Loglet;
-  /** Says which log it is. */
+  /** The number that identifies the log in messages. */
   readonly log: number;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly random: Random;
   readonly member: MemberId;
-  /** Who writes for all. Undefined: nobody is known, and each writes by itself. */
+  /** Returns the member that writes for all nodes. Undefined if none is known; each node then writes directly. */
   readonly leader: () => MemberId | undefined;
   readonly send: (to: MemberId, message: ServiceAppend) => void;
 }
 
-/** Several times what a service takes on a busy machine. */
+/** The timeout for the writer's reply: several times as long as a service takes on a busy machine. */
 const answerMsMax = 3_000;
-/** How often it looks whether its writer is still the one. */
+/** The interval of the check for timeouts and for a change of the writer. */
 const lookMs = 100;
-/** Without an outcome: a replica has a few records on their way. */
+/** The maximum number of appends without an outcome. A replica has only a few records in flight. */
 const appendsMax = 1024;
-/** A request's number is its stream, and its place there. */
+/** The number of requests in one stream. A request's number encodes its stream and its index in the stream. */
 const placesOfStream = 0x1_0000;
 const streamsMax = 2 ** 32;
-/** Nodes whose place in their stream is remembered: more than any cluster has, with those they replaced. */
+/** The maximum number of senders that the writer remembers: more than any cluster has, counting replaced members. */
 const sendersMax = 256;
 
 interface Append {
   readonly records: readonly Uint8Array[];
   readonly resolve: (appended: Appended) => void;
   readonly reject: (error: unknown) => void;
-  /** The writer has refused it: this node tries for itself, and hears the service's own words. */
+  /** True if the writer has refused the append. This node then writes it directly, and gets the service's own error. */
   readonly isRefused: boolean;
 }
 
@@ -50,18 +52,21 @@ interface Sent {
 
 export class ServiceAppends {
   readonly #options: ServiceAppendsOptions;
-  /** Given to nobody, in the order of the calls. */
+  /** The appends that were not sent yet, in the order of the calls. */
   #waiting: Append[] = [];
-  /** With the writer, and without an outcome or refused there. */
+  /** The appends that were sent to the writer and have no outcome yet, or were refused. */
   #sent: Sent[] = [];
-  /** With the service. */
+  /** The number of direct appends to the service that are in flight. */
   #own = 0;
   #writer: MemberId | undefined;
   #stream: number;
   #nextRequest = 0;
-  /** One was refused or got no answer: the stream ends, and what follows waits until all of it has its outcome. */
+  /**
+   * True after an append was refused or timed out. The stream then ends, and later appends wait until all its requests
+   * have an outcome.
+   */
   #isBroken = false;
-  /** The latest one that is in the log. */
+  /** The number of the latest request that is known to be in the log, or -1. */
   #appended = -1;
   #cancelLook: (() => void) | undefined;
 
@@ -108,12 +113,15 @@ export class ServiceAppends {
     else append.reject(unknown("the node that writes to the log does not know"));
   }
 
-  /** What was refused waits again, before all others, once everything that left with it has its outcome. */
+  /**
+   * Once all requests of a broken stream have an outcome, puts the refused ones back at the head of the queue. Then
+   * sends what it can.
+   */
   #settle(): void {
     if (this.#isBroken && this.#sent.every(({ isRefused }) => isRefused)) {
       const again: Append[] = [];
       for (const { append, request } of this.#sent.splice(0)) {
-        // Behind a later one it must not stand.
+        // If a later request is already in the log, a retry would break the order.
         if (request < this.#appended) append.reject(new QuipuError("OVERLOADED", "who writes to the log refused it"));
         else again.push({ ...append, isRefused: true });
       }
@@ -174,7 +182,10 @@ export class ServiceAppends {
     });
   }
 
-  /** What a writer does not answer is in doubt; and so is all that it has, once somebody else is the one. */
+  /**
+   * Fails appends with an unknown outcome if the writer has not answered them in time, or if another member has become
+   * the writer.
+   */
   #look(): void {
     const { clock } = this.#options;
     const leader = this.#options.leader();
@@ -190,24 +201,33 @@ export class ServiceAppends {
   }
 }
 
-/** Where a sender is in its stream. */
+/** A sender's position in its stream. */
 interface Place {
   readonly stream: number;
-  /** Every number below it was taken. */
+  /** The next expected index. All requests below it were accepted. */
   next: number;
-  /** One was refused, and so is all that follows: its sender may have it written otherwise by now. */
+  /**
+   * True once a request was refused. All later ones are refused too, because the sender may have written that one by
+   * another route.
+   */
   isEnded: boolean;
 }
 
-/** A message of a stream that is up to so much older than the known one is late. More may be those of another life. */
+/**
+ * A message from a stream that is at most this far below the known one is late. A lower stream may be from a new
+ * incarnation of the sender.
+ */
 const lateStreamsMax = 4096;
 
-/** What the writer remembers of those who ask: nothing is taken twice, and nothing before what was asked for earlier. */
+/** The writer's record of its senders. It ensures that requests are accepted only once, and only in order. */
 export class SendersInOrder {
-  /** By log and sender, who was heard of last at the end. */
+  /** The positions by log and sender, most recently heard last. */
   readonly #places: Map<string, Place> = new Map();
 
-  /** `leads`: this member writes, and has the log open. Nobody waits for an answer to what is "repeated". */
+  /**
+   * Decides whether to accept a request. `leads` is true if this member is the writer and has the log open. A
+   * "repeated" request needs no reply.
+   */
   take(from: MemberId, { log, request }: ServiceAppend, leads: boolean): "taken" | "refused" | "repeated" {
     const [stream, number] = [Math.floor(request / placesOfStream), request % placesOfStream];
     const key = `${log}/${from}`;

@@ -1,7 +1,9 @@
 /**
- * The virtual log of one shard of a cluster: a chain of its own, kept in a register of the cluster's metadata, and what this node
- * remembers of the groups that keep or kept it. A node without a replica of the shard has the log open all the same, but no part of
- * it: it knows the chain.
+ * Manages the virtual log of one shard on a cluster node: the shard's chain of segments, which is a register of the
+ * cluster's metadata, and this node's records of the groups that store or stored them.
+ *
+ * A node without a replica also opens the log. It knows the chain, but stores no records. A node that gives up its
+ * replica "renounces" the shard's groups: it records durably that it will never take part in them again.
  */
 import { type Configuration, emptyConfiguration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
@@ -42,22 +44,22 @@ export interface ShardChainOptions {
   readonly metadata: MetadataStore;
   readonly link: SnapshotLink;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
-  /** Groups of this node, of all shards. */
+  /** The groups of all shards on this node. */
   readonly groups: GroupEngines;
-  /** Those engines by name, `local` as well. */
+  /** The engines that store logs within the cluster, by name, including `local`. */
   readonly engines: Readonly<Record<string, LogletEngine>>;
-  /** Engines that are no groups of this cluster. */
+  /** The engines of external services, by name. */
   readonly services: Readonly<Record<string, LogletEngine>>;
   readonly floors: GroupFloors;
-  /** Up to which group this node has given up its part in the log: it never takes part in those again. */
+  /** By shard, the highest group that this node has renounced. It never takes part in groups up to that one again. */
   readonly givenUp: GroupFloors;
   readonly identity: IdentityRegister;
   readonly onlyVoter: OnlyVoterRegister;
-  /** Who belongs to the cluster. */
+  /** Returns the members of the cluster. */
   readonly configuration: () => Configuration;
-  /** Of this shard, as this node knows it. */
+  /** Returns the shard's placement, as this node knows it. */
   readonly placement: () => Placement | undefined;
-  /** Whether the archive can do without a sealed segment that ends at this position. */
+  /** True if the archive no longer needs a sealed segment that ends at this position. */
   readonly mayDrop: (upTo: number) => boolean;
   readonly initialEngine: string;
   readonly onFatal: (error: unknown) => void;
@@ -66,17 +68,18 @@ export interface ShardChainOptions {
   readonly clusterFailpoint: ClusterFailpoint | undefined;
 }
 
+/** One shard's virtual log on this node, with its chain of segments and the node's part in their groups. */
 export class ShardChain {
   readonly #options: ShardChainOptions;
   readonly #stored: StoredPositions;
   #log: VirtualLog | undefined;
-  /** As adopted last. */
+  /** The chain that the log adopted last. */
   #chain: Chain | undefined;
-  /** This node has a replica of the shard, or is about to. */
+  /** True if this node has a replica of the shard, or is about to get one. */
   #hasReplica: boolean;
   #initialMembers: readonly MemberId[] = [];
   #isClosed = false;
-  /** This node is giving up its replica, and does not ask to be let into the groups that keep the log. */
+  /** True while this node is giving up its replica. It must not ask to join the log's groups meanwhile. */
   isForgetting = false;
 
   constructor(options: ShardChainOptions) {
@@ -90,7 +93,8 @@ export class ShardChain {
       isNeeded: () => this.#hasReplica && this.#goesByStored,
     });
     const present = placement();
-    // With groups left it may still be needed: whether it is let go is found out as ever.
+    // A node that still has groups of the shard on disk may still be needed. It keeps its replica until the usual
+    // checks release it.
     const isPlacedHere = present === undefined || replicaNodes(present).includes(this.#node);
     this.#hasReplica = isPlacedHere || this.groupsMade.some((group) => group > options.givenUp.of(shard));
   }
@@ -107,27 +111,27 @@ export class ShardChain {
     return this.#options.clusterFailpoint === "comes-back-without-memory";
   }
 
-  /** Undefined before the log is open. */
+  /** A view of the log. Undefined until the log is open. */
   get view(): LogView | undefined {
     return this.#log === undefined ? undefined : new LogView(this.#log, this.#options.groups);
   }
 
-  /** The members of the cluster that have a replica, or are to get one. */
+  /** The members of the cluster that have a replica, or are about to get one. */
   get configuration(): Configuration {
     return placedMembers(this.#options.configuration(), this.#options.placement());
   }
 
-  /** Whether that member serves clients, and has the data from before the present segment in its store. */
+  /** True if the member serves clients and has the data from before the current segment in its store. */
   serves(member: MemberId): boolean {
     return this.#stored.serves(member, this.base - 1);
   }
 
-  /** Of the present segment. */
+  /** The first position of the current segment. */
   get base(): number {
     return this.#chain?.segments.at(-1)?.base ?? 1;
   }
 
-  /** Of the nodes on which the shard is placed. */
+  /** True if all nodes on which the shard is placed are serving and have stored the state up to `upTo`. */
   #haveAll(upTo: number): boolean {
     const { placement, configuration } = this.#options;
     const { nodes, isCopied } = placement() ?? { nodes: [], isCopied: false };
@@ -141,17 +145,20 @@ export class ShardChain {
     return this.#stored.isAlive(member);
   }
 
-  /** The replica of this node, as soon as it serves. */
+  /** Sets the local replica whose progress is reported to the other replicas. Undefined if there is none any more. */
   follow(replica: StoredReplica | undefined): void {
     this.#stored.follow(replica);
   }
 
-  /** Tells the other replicas how far this one is. */
+  /** Reports this replica's stored position to the other replicas immediately. */
   say(): void {
     this.#stored.say();
   }
 
-  /** Undefined: the groups that keep the log follow the members of the cluster. */
+  /**
+   * Returns the membership rules that the placement sets for the log's groups. Undefined if the groups follow the
+   * members of the cluster.
+   */
   groupPlacement(): GroupPlacement | undefined {
     const placement = this.#options.placement();
     if (placement === undefined) return undefined;
@@ -164,7 +171,7 @@ export class ShardChain {
     };
   }
 
-  /** Closes the log, and opens it with or without a part of it on this node. */
+  /** Closes the log and opens it again, with or without a replica on this node. */
   async reopen(hasReplica: boolean): Promise<VirtualLog> {
     await this.#log?.close();
     this.#hasReplica = hasReplica;
@@ -172,23 +179,26 @@ export class ShardChain {
     return await this.open(this.#initialMembers);
   }
 
-  /** Numbers of the shard's groups on this node's disk. */
+  /** The numbers of the shard's groups on this node's disk. */
   get groupsMade(): readonly number[] {
     const { groups, shard } = this.#options;
     return groups.made().filter((group) => group !== metadataGroup && shardOfGroup(group) === shard);
   }
 
-  /** Those that keep the log, and the one that is announced. */
+  /** The numbers of the groups in the chain, including an announced next one. */
   get groupsNamed(): readonly number[] {
     return this.#chain === undefined ? [] : groupsOf(this.#chain);
   }
 
-  /** Of a group that is named. */
+  /** Returns the initial members of a group in the chain. */
   initialMembersOf(group: number): readonly MemberId[] {
     return this.#chain === undefined ? [] : initialMembersIn(this.#chain, group);
   }
 
-  /** No initial member has been let go since the group was prepared. */
+  /**
+   * True if the prepared segment `next` is still usable: none of its initial members has been dropped from the
+   * placement since.
+   */
   #mayKeep(next: LogletName): boolean {
     const placement = this.#options.placement();
     const placed = placement === undefined ? undefined : replicaNodes(placement);
@@ -196,8 +206,9 @@ export class ShardChain {
   }
 
   /**
-   * The last question before this node forgets its part in the log. Resolves to false if a group later than `settled` counts on it. Otherwise
-   * it stores the chain once more as it is: a switch that is about to name this node has to look again then, and finds that it is let go.
+   * The final check before this node deletes its part of the log. Resolves to false if a group later than `settled`
+   * relies on this node. Otherwise it rewrites the chain unchanged, so that a concurrent switch that names this node
+   * has to retry, and then sees that the node has been dropped.
    */
   async confirmLetGo(settled: number): Promise<boolean> {
     const { metadata, shard, link } = this.#options;
@@ -211,7 +222,10 @@ export class ShardChain {
     return !isNeeded && (await metadata.compareAndSet(key, stored.version, stored.value));
   }
 
-  /** The disk has groups that this node has renounced: removing them is the last step in giving up a replica. */
+  /**
+   * True if the disk still has groups that this node has renounced. Deleting them is the last step of removing a
+   * replica.
+   */
   get hasRenounced(): boolean {
     const { givenUp, shard } = this.#options;
     return this.groupsMade.some((group) => group <= givenUp.of(shard));
@@ -222,7 +236,9 @@ export class ShardChain {
     return Math.max(0, ...this.groupsMade, ...this.groupsNamed);
   }
 
-  /** From when this resolves on, this node takes no part in any group up to `newest`, though its disk may still have some. */
+  /**
+   * Records durably that this node will take no part in any group up to `newest`. Its disk may still have some of them.
+   */
   async renounce(newest: number): Promise<void> {
     const { floors, givenUp } = this.#options;
     if (newest === 0) return;
@@ -230,7 +246,7 @@ export class ShardChain {
     await floors.raise(newest);
   }
 
-  /** Removes what the disk has of groups that this node has renounced. */
+  /** Deletes the renounced groups from the disk. */
   async discardRenounced(): Promise<void> {
     const { groups, givenUp, shard } = this.#options;
     for (const group of this.groupsMade) {
@@ -240,8 +256,8 @@ export class ShardChain {
   }
 
   /**
-   * The highest group of the log in which this node must not take part, although the log is kept by it or an earlier one: the
-   * log has to go on in another. 0: there is none.
+   * The highest renounced group, if the log is stored by that group or an earlier one. This node can then rejoin the
+   * log only after it has switched to a new group. Otherwise 0.
    */
   get blockedBy(): number {
     const group = Math.max(0, ...this.groupsNamed);
@@ -255,7 +271,7 @@ export class ShardChain {
     return { engine, parameters: await this.#engine(engine).prepare(String(this.#options.shard)) };
   }
 
-  /** What was prepared is in no chain. */
+  /** Discards a prepared loglet that did not make it into a chain. */
   async discard({ engine, parameters }: LogletName): Promise<void> {
     await this.#engine(engine).discard(parameters);
   }
@@ -267,7 +283,7 @@ export class ShardChain {
     return found;
   }
 
-  /** Rejects as the metadata store does where that has no quorum: to be tried again. */
+  /** Opens the virtual log. Rejects with the metadata store's error if that has no quorum; the caller retries. */
   async open(initialMembers: readonly MemberId[]): Promise<VirtualLog> {
     this.#initialMembers = initialMembers;
     const { shard, metadata, identity, engines, services, failpoint } = this.#options;
@@ -302,14 +318,20 @@ export class ShardChain {
     return log;
   }
 
-  /** Whether a group of this shard of which others speak is one that is still to come, or in the chain. */
+  /**
+   * True if this node may create a group of this shard that a peer's message names: it must be in the chain, or still
+   * to come.
+   */
   mayMake(group: number): boolean {
     if (group <= this.#options.floors.of(this.#options.shard)) return false;
     const numbers = this.#chain === undefined ? [] : groupsOf(this.#chain);
     return numbers.includes(group) || group > Math.max(0, ...numbers);
   }
 
-  /** Not where one group of several nodes keeps the log: that knows what its members have. */
+  /**
+   * True if the replicas must report their stored positions to each other. They need not if a single consensus group
+   * stores the log and the shard is not moving, since the group knows its members' progress.
+   */
   get #goesByStored(): boolean {
     const placement = this.#options.placement();
     if (this.#chain === undefined || (placement !== undefined && isMoving(placement))) return true;
@@ -318,7 +340,7 @@ export class ShardChain {
     return next !== undefined || segments.length > 1 || !segments.every(isGroup);
   }
 
-  /** Nobody is told any more of what this node has. */
+  /** Stops reporting this node's stored position. */
   stop(): void {
     this.#isClosed = true;
     this.#stored.close();
@@ -336,7 +358,10 @@ export class ShardChain {
     });
   }
 
-  /** New groups get a number of this shard; and nothing is given back before this node is sure to remember that. */
+  /**
+   * Wraps an engine for this shard: new groups get a number of the shard, and a group is discarded only after this node
+   * has recorded that durably.
+   */
   #ofShard(engine: LogletEngine): LogletEngine {
     const { shard, floors, identity, onlyVoter } = this.#options;
     return {
@@ -355,7 +380,7 @@ export class ShardChain {
     };
   }
 
-  /** A service has the log for all nodes; those without a replica do not read it. */
+  /** Wraps an external engine so that nodes without a replica do not read the log. */
   #outside(engine: LogletEngine): LogletEngine {
     return {
       prepare: (request) => engine.prepare(request),
@@ -364,11 +389,11 @@ export class ShardChain {
     };
   }
 
-  /** Groups made for switches that came to nothing: later ones are in the chain. */
+  /** Discards the groups of abandoned switches: those that are not in the chain although a later group is. */
   async #dropOrphans(chain: Chain): Promise<void> {
     const { shard, groups } = this.#options;
     const numbers = groupsOf(chain);
-    // Not the floor: a later one may have come to nothing before an earlier one is announced.
+    // Do not use the floor here: a later group may have been abandoned before an earlier one is announced.
     const newest = Math.max(0, ...numbers);
     for (const group of groups.made()) {
       if (group === metadataGroup || shardOfGroup(group) !== shard) continue;
@@ -378,7 +403,10 @@ export class ShardChain {
   }
 }
 
-/** The log of a recovered node begins above its state, and only a group can begin there: on any other engine positions begin at 1. */
+/**
+ * Returns the first engine of a log. The log of a recovered node begins above its state, which only a consensus group
+ * supports: other engines begin at position 1.
+ */
 function engineAbove(startsAfter: number, engine: string): string {
   return startsAfter === 0 || engine === "multi-paxos" ? engine : "raft";
 }

@@ -1,25 +1,31 @@
 /**
- * Whether a node is the only one of its cluster, at present. A node that is alone writes its logs as fast as a server that no other node can
- * join. The configurations in its groups say it: it hears of each one when that is written, before the new member can do anything.
+ * Tracks whether a node is currently the only one in its cluster. While it is, it writes its logs as fast as a server
+ * that no node can join. The tracker sees each configuration of the node's groups when it is written, before a new
+ * member can act.
  */
 import { type Configuration, type MemberId, membersOf } from "@quipu/consensus";
 
 export class SingleNodeTracker {
   readonly #own: MemberId;
   #isAlone = true;
-  /** Called once, before another node can write to a log. */
+  /** Called once, when the first other node appears and before it can write to a log. */
   onFirst: () => void = () => undefined;
 
   constructor(own: MemberId) {
     this.#own = own;
   }
 
-  /** Stays false until the next start, also if all other nodes are removed. */
+  /**
+   * True while the node is alone. Once false, it stays false until the next start, even if all other nodes are removed.
+   */
   get isAlone(): boolean {
     return this.#isAlone;
   }
 
-  /** Must be told of every configuration in the log of every group. A node that has not joined its group yet knows an empty one. */
+  /**
+   * Must be called with every configuration in the log of every group. A node that has not joined its group yet has an
+   * empty one.
+   */
   onConfiguration(configuration: Configuration): void {
     const members = membersOf(configuration);
     if (!this.#isAlone || (members.length === 1 && members[0] === this.#own)) return;

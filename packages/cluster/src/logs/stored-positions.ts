@@ -1,7 +1,10 @@
 /**
- * Up to where the replicas of a shard have the state in synced snapshots, in positions of the virtual log. A log that keeps no
- * members of its own (etcd, ZooKeeper, one node) may be trimmed to what a majority has, and every replica that is alive. A
- * replica that has to go is given up once those that stay have the data. Every replica tells the others now and then.
+ * Tracks up to which position of the virtual log each replica of a shard has its state durably stored. The replicas
+ * report this to each other periodically. It has two uses:
+ *
+ * - A log without members of its own (etcd, ZooKeeper, `local`) is trimmed up to what a majority and every live replica
+ *   have stored.
+ * - A leaving replica is removed once the remaining ones have the data.
  */
 import { type Configuration, type MemberId, membersMax, membersOf, quorumIndex } from "@quipu/consensus";
 import { type Clock, lsn, type Lsn } from "@quipu/core";
@@ -12,14 +15,14 @@ export interface StoredPositionsOptions {
   readonly link: SnapshotLink;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly configuration: () => Configuration;
-  /** Whether the log, or a replica that moves, goes by what is said here. */
+  /** True if trimming or a move currently depends on these reports. */
   readonly isNeeded: () => boolean;
 }
 
-/** The replica of this node. */
+/** The parts of this node's replica that the reports need. */
 export type StoredReplica = Pick<Shard, "isServing" | "parts">;
 
-/** Up to here its state is in the synced store; 0 between two lives. */
+/** Returns the position up to which the replica's state is durably stored, or 0 between two incarnations. */
 export function storedUpTo({ parts }: StoredReplica): number {
   return parts.checkpointer?.statistics.checkpointedUpTo ?? 0;
 }
@@ -31,9 +34,10 @@ interface Heard {
 }
 
 const sayMs = 1_000;
-/** Who was not heard of for so long is not waited for: a snapshot brings what it lacks. */
+/** A replica that has been silent this long no longer holds back trimming. It will catch up from a snapshot. */
 const aliveMs = 5_000;
 
+/** Exchanges, with the other replicas of a shard, the position up to which each has stored its state. */
 export class StoredPositions {
   readonly #options: StoredPositionsOptions;
   #own = 0;
@@ -51,14 +55,17 @@ export class StoredPositions {
     this.#cancelTimer?.();
   }
 
-  /** Tells the others at once of a replica that has just begun to serve. Undefined: this node has none any more. */
+  /**
+   * Sets this node's replica, and reports it to the others immediately. Undefined means that the node has none any
+   * more.
+   */
   follow(replica: StoredReplica | undefined): void {
     this.#replica = replica;
     if (replica === undefined) this.#own = 0;
     else this.say();
   }
 
-  /** Whether the replica of `member` serves, and has the state up to `atLeast` in its store. */
+  /** True if the replica of `member` is serving and has stored the state up to `atLeast`. */
   serves(member: MemberId, atLeast: number): boolean {
     const { link } = this.#options;
     if (member === link.member) return this.#isServing && this.#storedUpTo >= atLeast;
@@ -72,7 +79,10 @@ export class StoredPositions {
     return member === link.member || clock.monotonicMs() - heardMs <= aliveMs;
   }
 
-  /** This node has the state up to `upTo` in a synced store. Returns up to where all have it who count. */
+  /**
+   * Notes that this node has durably stored the state up to `upTo`. Returns the position that a majority and all live
+   * replicas have stored.
+   */
   agreed(upTo: Lsn): Lsn {
     if (upTo > this.#own) {
       this.#own = upTo;
@@ -87,7 +97,7 @@ export class StoredPositions {
     return lsn(agreed);
   }
 
-  /** Up to here some other member that is alive has the state in a synced store. */
+  /** Returns the highest position that any other live member has durably stored. */
   elsewhere(): Lsn {
     const nowMs = this.#options.clock.monotonicMs();
     const alive = [...this.#others.values()].filter(({ heardMs }) => nowMs - heardMs <= aliveMs);
@@ -108,7 +118,7 @@ export class StoredPositions {
     return Math.max(this.#own, this.#replica === undefined ? 0 : storedUpTo(this.#replica));
   }
 
-  /** Tells the others now, not within a second. */
+  /** Reports this replica's position immediately, without waiting for the next periodic report. */
   say(): void {
     const { link, shard } = this.#options;
     for (const peer of link.near()) {
@@ -118,7 +128,7 @@ export class StoredPositions {
 
   #later(): void {
     this.#cancelTimer = this.#options.clock.setTimer(sayMs, () => {
-      // Also nothing: whoever is alive is waited for.
+      // Report even a position of 0: it shows that this replica is alive and must be waited for.
       if (this.#options.isNeeded()) this.say();
       this.#later();
     });

@@ -1,6 +1,4 @@
-/**
- * A state store that is brought up to the end of a log which ends here, so that another log may begin above it, as in a recovery.
- */
+/** Writes a shard's state as of the end of its old log, so that a new log can begin above it, as in a recovery. */
 import { logIndex, type MemberId } from "@quipu/consensus";
 import { type Clock, type KeyValueStore, lsn, type Lsn } from "@quipu/core";
 import { encodeLogWords, bootstrapStart, type VirtualLog } from "@quipu/log";
@@ -11,21 +9,21 @@ import { firstSegmentOf } from "../metadata/group-numbers.ts";
 
 export interface StoredStateOptions {
   readonly shard: number;
-  /** The shard's part of it. */
+  /** The shard's part of the state store. */
   readonly store: KeyValueStore;
   readonly clock: Clock;
   readonly onFatal: (error: unknown) => void;
-  /** With everything applied that is to be in the store. */
+  /** The state to store, with all records applied. */
   readonly machine: CounterMachine;
-  /** Where the state in the store stood before. */
+  /** The position of the state that was in the store before. */
   readonly storedUpTo: Lsn;
-  /** The only initial member of the cluster whose log begins here. */
+  /** The only initial member of the new cluster. */
   readonly initialMember: MemberId;
 }
 
 /**
- * The state at the machine's position, and how a log of one initial member goes on above it: durable when it resolves. The old
- * log is left as it is: should anything go wrong before the store is known to be whole, it is still there.
+ * Durably stores the machine's state, and the start of a single-member log above it. The old log is left untouched, so
+ * that it is still there if anything fails before the store is known to be complete.
  */
 export async function storeState(options: StoredStateOptions): Promise<void> {
   const { shard, store, clock, onFatal, machine, storedUpTo, initialMember } = options;
@@ -37,7 +35,10 @@ export async function storeState(options: StoredStateOptions): Promise<void> {
   await batch.write({ sync: true });
 }
 
-/** How the log of a shard begins above a state at this position, if `initialMember` is the only node. Undefined: it begins at 1. */
+/**
+ * Encodes the start of a shard's log above a state at `position`, with `initialMember` as the only node. Undefined if
+ * the log begins at 1.
+ */
 export function logStartAbove(shard: number, initialMember: MemberId, position: Lsn): Uint8Array | undefined {
   if (position === lsn(0)) return undefined;
   const words = encodeLogStart(bootstrapStart({ members: [initialMember], after: logIndex(position) }));

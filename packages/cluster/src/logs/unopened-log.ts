@@ -1,4 +1,4 @@
-/** Stands for the log of a shard that a split has just created, until this node has opened it. */
+/** A placeholder for the log of a split child, until this node has opened the real one. */
 import { QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { LogView } from "./log-view.ts";

@@ -1,41 +1,46 @@
 /**
- * Messages between nodes that do not belong to a cluster yet, and the port that carries them. JSON values, checked here:
- * whatever a peer sends, nothing throws.
+ * The messages of nodes that do not belong to a cluster yet, and the port that carries them. Messages are JSON values
+ * and are validated here; no input from a peer makes the parser throw.
  */
 import { QuipuError } from "@quipu/core";
 
 /**
- * The server's authenticated control channel between the listed nodes. Best effort: a message may be lost, repeated, late,
- * out of order; it is from whom the channel says.
+ * The server's authenticated control channel between the listed nodes. Messages may be lost, duplicated, delayed or
+ * reordered, but their sender is authentic.
  */
 export interface BootstrapLink {
-  /** Of this node. */
+  /** The name of this node. */
   readonly name: string;
-  /** All listed, this node's included; ascending, without repeats. */
+  /** The names of all listed nodes, including this one: sorted, without duplicates. */
   readonly names: readonly string[];
   send(to: string, message: BootstrapMessage): void;
-  /** The last handler given counts. */
+  /** Sets the handler for incoming messages, replacing any earlier one. */
   onMessage(handler: (from: string, message: unknown) => void): void;
 }
 
-/** A cluster that may come to be. It does once every listed node has it on its disk. */
+/** A proposed cluster. It can be committed once every listed node has stored it on disk. */
 export interface Proposal {
   readonly cluster: number;
   readonly coordinator: string;
   readonly names: readonly string[];
 }
 
-/** Where a node stands. */
+/** A node's state with respect to bootstrap, as it reports it to others. */
 export type Standing =
   | { readonly state: "empty" }
-  /** Its directory was a cluster's and has lost its identity: only a cluster that is there can take it back. */
+  /**
+   * The node's directory belonged to a cluster and has lost its identity. Only an existing cluster can take it back.
+   */
   | { readonly state: "damaged" }
-  /** Empty, and it has accepted that cluster. */
+  /** The node is empty and has accepted the proposal of this cluster. */
   | { readonly state: "bootstrap"; readonly cluster: number; readonly coordinator: string }
-  /** `number`: that of who asks, in the cluster's registry. "unknown": this node cannot tell yet; null: it is not in it. */
+  /**
+   * The node belongs to a cluster. `number` is the asking node's number in the node registry: null if it is not listed,
+   * "unknown" if this node cannot tell yet.
+   */
   | { readonly state: "member"; readonly cluster: number; readonly number: number | "unknown" | null };
 
-/** A node of a cluster, and where others reach it. */
+/** A node of a cluster and its address. */
 export interface KnownNode {
   readonly name: string;
   readonly node: number;
@@ -43,22 +48,24 @@ export interface KnownNode {
   readonly port: number;
 }
 
-/** What a node tells about itself that wants to join a cluster. */
+/** The description that a node sends of itself when it asks to join a cluster. */
 export interface JoinRequest {
-  /** Null: the cluster chooses a name. */
+  /** The node's name. Null if the cluster should choose one. */
   readonly name: string | null;
-  /** Null: the address from which it connects. */
+  /** The host at which other nodes reach it. Null means the address from which it connects. */
   readonly host: string | null;
   readonly port: number;
-  /** The address at which it found the node that it asks, as the operator wrote it. */
+  /** The address of the seed that it asks, as the operator wrote it. */
   readonly dialled: string;
-  /** `key=value`. */
+  /** The node's labels, each as `key=value`. */
   readonly labels: readonly string[];
-  /** The newest feature level that it understands (decision 0012). */
+  /** The newest feature level that the node understands (decision 0012). */
   readonly featureLevelMax: number;
-  /** As its operator expects it of the cluster; null: not said. */
+  /** The number of shards that the node's operator expects the cluster to have. Null if not specified. */
   readonly shards: number | null;
-  /** What it was started with, in a form that the server defines. The cluster refuses a node that lacks one of its secrets. */
+  /**
+   * The node's settings, in a form that the server defines. The cluster refuses a node that lacks one of its secrets.
+   */
   readonly settings?: string | undefined;
 }
 
@@ -68,10 +75,10 @@ export type JoinReply =
       readonly cluster: number;
       readonly node: number;
       readonly name: string;
-      /** Some other nodes, so that the new one is not lost if the one that it asked fails. */
+      /** Some other nodes, so that the new node can still reach the cluster if its seed fails. */
       readonly nodes: readonly KnownNode[];
     }
-  /** `isFinal`: asking again is useless. */
+  /** A refusal. If `isFinal` is true, asking again is useless. */
   | { readonly type: "notJoined"; readonly text: string; readonly isFinal: boolean };
 
 export type BootstrapMessage =
@@ -82,25 +89,34 @@ export type BootstrapMessage =
       readonly standing: Standing;
       readonly names: readonly string[];
     }
-  /** `expects`: the cluster that the addressee has accepted before, else 0. A late one changes nothing. */
+  /**
+   * `expects` is the cluster that the recipient has accepted before, or 0. It keeps a delayed proposal from having any
+   * effect.
+   */
   | { readonly type: "propose"; readonly proposal: Proposal; readonly expects: number }
   | { readonly type: "accepted"; readonly cluster: number }
   | { readonly type: "join"; readonly question: number; readonly request: JoinRequest }
   | (JoinReply & { readonly question: number });
 
-/** As many as the engine promotes to voters: more survive no more failures that come one by one. */
+/**
+ * The maximum number of nodes in a bootstrap list, all of which become voters. More voters do not help against failures
+ * that come one at a time.
+ */
 export const listedNodesMax = 7;
-/** A host name has at most so many characters, and a node's name is no longer. */
+/** The maximum length of a host name, and so of a node's name. */
 const nameCharactersMax = 253;
 const clusterMax = 2 ** 48 - 1;
-/** A joining node needs some that run; it gets the others with the log. They fit a control message of 16 KiB. */
+/**
+ * The maximum number of nodes in a join reply, which must fit into a control message of 16 KiB. A joining node needs
+ * only a few running nodes, and learns the others from the log.
+ */
 export const nodesToldMax = 32;
 const labelsMax = 16;
 const labelCharactersMax = 128;
 const textCharactersMax = 1_000;
 const nodeNumberMax = 1023;
 
-/** Rejects what no cluster can be bootstrapped with. */
+/** Throws INVALID_CONFIGURATION unless a cluster can be bootstrapped with this list of names. */
 export function checkNames({ name, names }: Pick<BootstrapLink, "name" | "names">): void {
   const listed = names.join(", ");
   if (!names.includes(name)) {
@@ -115,7 +131,7 @@ export function isSameNames(left: readonly string[], right: readonly string[]): 
   return left.length === right.length && left.every((name, i) => name === right[i]);
 }
 
-/** Undefined: no message that this version knows. */
+/** Validates a message from a peer. Returns undefined if it is malformed or of an unknown type. */
 export function parseBootstrapMessage(value: unknown): BootstrapMessage | undefined {
   if (!isObject(value)) return undefined;
   const { type, question, cluster, expects, names } = value;
@@ -148,7 +164,7 @@ export function parseBootstrapMessage(value: unknown): BootstrapMessage | undefi
   }
 }
 
-/** A few addresses, host names and hashes. */
+/** The maximum length of a joining node's settings: enough for a few addresses, host names and hashes. */
 const settingsCharactersMax = 32 * 1024;
 
 function parseJoinRequest(value: unknown): JoinRequest | undefined {

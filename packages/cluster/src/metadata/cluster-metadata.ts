@@ -1,8 +1,10 @@
 /**
- * The metadata store of a cluster: registers on a small consensus group of their own, kept by every member, never on a virtual
- * log (which finds its chain here). The registers are written to this node's metadata file after each change, and only then
- * shown to anybody: so a node never forgets what it has acted upon, and the group's log stays short. Members that lack
- * what was trimmed get the whole state, which is small, in one message.
+ * The metadata store of a cluster: registers that every member replicates through a small consensus group of their own.
+ * They cannot be on a virtual log, because virtual logs keep their chains here.
+ *
+ * After each change, the registers are written to this node's metadata file, and only then become visible. So a node
+ * never forgets a value that it has acted on, and the group's log stays short. A member that lacks trimmed records gets
+ * the whole state, which is small, in one message.
  */
 import { crc32 } from "node:zlib";
 import type { MemberId } from "@quipu/consensus";
@@ -20,25 +22,25 @@ import {
 } from "./registers.ts";
 
 export interface ClusterMetadataOptions {
-  /** The metadata group's. */
+  /** The log of the metadata group. */
   readonly log: Loglet;
-  /** This node's own file. */
+  /** This node's own metadata file. */
   readonly file: MetadataStore;
-  /** Register of the file. Another member of this node has another. */
+  /** The key under which the file holds the registers. Each member id of this node has its own key. */
   readonly key: string;
   readonly link: Pick<SnapshotLink, "send" | "handle">;
   readonly clock: Pick<Clock, "setTimer">;
   readonly random: Random;
-  /** A record that does not decode, a failed disk: the owner ends the process. */
+  /** Called if a record does not decode or the disk fails. The owner must end the process. */
   readonly onFatal: (error: unknown) => void;
 }
 
-/** The number under which the registers travel, in messages that otherwise carry the state of a shard. */
+/** The pseudo shard number under which the registers are sent in snapshot messages. */
 export const metadataShard = 0xffff_ffff;
 
-/** A change that was in doubt is asked for again so often. */
+/** The maximum number of attempts for a change whose outcome is unknown. */
 const attemptsMax = 5;
-/** Wait before a full disk is tried again. */
+/** The pause before retrying a write to a full disk. */
 const retryMs = 500;
 
 interface Waiting {
@@ -47,20 +49,24 @@ interface Waiting {
   readonly reject: (error: QuipuError) => void;
 }
 
+/** The registers that all nodes of a cluster share. `get` reads through a quorum; `known` reads this node's copy. */
 export class ClusterMetadata implements MetadataStore {
   readonly #options: ClusterMetadataOptions;
-  /** As of the last record applied. */
+  /** The registers as of the last applied record. */
   #registers: Map<string, Register>;
   #applied: number;
-  /** As it stands in the file: what this node shows. */
+  /** The state that is in the file. Only this state is visible to callers. */
   #stored: MetadataState;
   #fileVersion: number;
   #isStoring = false;
-  /** Of commands of this node in progress: whether one of their copies changed something; undefined: none was applied yet. */
+  /**
+   * The outcomes of this node's commands in flight, by id: true if any copy of the command took effect, undefined if
+   * none was applied yet.
+   */
   readonly #outcomes: Map<number, boolean | undefined> = new Map();
   #waiting: Waiting[] = [];
   readonly #watchers: Set<() => void> = new Set();
-  /** The transfer that this node waits for. */
+  /** The id of the state transfer that this node is waiting for, if any. */
   #transfer: number | undefined;
   #subscription: Subscription | undefined;
   #isClosed = false;
@@ -73,7 +79,10 @@ export class ClusterMetadata implements MetadataStore {
     this.#fileVersion = fileVersion;
   }
 
-  /** Needs no quorum. Rejects with LOG_CORRUPT where the file's register does not decode. */
+  /**
+   * Opens the store from the node's file, without a quorum. Rejects with LOG_CORRUPT if the stored state does not
+   * decode.
+   */
   static async open(options: ClusterMetadataOptions): Promise<ClusterMetadata> {
     const { file, key, log } = options;
     const found = await file.get(key);
@@ -82,7 +91,7 @@ export class ClusterMetadata implements MetadataStore {
         ? { position: 0, words: new Uint8Array(), registers: new Map<string, Register>() }
         : decodeState(`the register ${key}`, found.value);
     const metadata = new ClusterMetadata(options, state, found?.version ?? 0);
-    // What a crash between file and log left undone.
+    // Complete the installation of a state if a crash came between the writes to the file and to the log.
     if (state.words.length > 0) await log.replication?.installed(state.words);
     metadata.#start();
     return metadata;
@@ -102,7 +111,10 @@ export class ClusterMetadata implements MetadataStore {
     return { close: () => void this.#watchers.delete(onChange) };
   }
 
-  /** Rejects with LOG_APPEND_UNKNOWN (unknown) where it stays in doubt; what it was then shows later. */
+  /**
+   * Sets a register if it has `expectedVersion`, and if the register named by `unchanged`, when given, still has the
+   * version known here. Rejects with LOG_APPEND_UNKNOWN if the outcome stays unknown; a later read shows it.
+   */
   async compareAndSet(key: string, expectedVersion: number, value: Uint8Array, unchanged?: string): Promise<boolean> {
     const { log, random } = this.#options;
     const id = random.uint32() * 0x1_0000 + random.below(0x1_0000);
@@ -112,8 +124,8 @@ export class ClusterMetadata implements MetadataStore {
     this.#outcomes.set(id, undefined);
     try {
       for (let attempt = 1; ; attempt++) {
-        // Versions only grow: no copy of this command can succeed any more. Of what the file has: who hears that somebody was
-        // first acts upon it, and must not forget it.
+        // Fail early: versions only grow, so the command cannot succeed any more. Compare with the stored state,
+        // because the caller acts on the failure and the node must not forget its cause.
         const version = this.#stored.registers.get(key)?.version ?? 0;
         if (version !== expectedVersion && attempt === 1) return false;
         try {
@@ -125,7 +137,7 @@ export class ClusterMetadata implements MetadataStore {
         }
         const outcome = this.#outcomes.get(id);
         if (outcome === true) return true;
-        // Had an earlier copy been applied, it would have failed for the same reason as this one.
+        // If an earlier copy had been applied, it would have failed for the same reason as this one.
         if (outcome === false) return false;
       }
     } finally {
@@ -155,7 +167,7 @@ export class ClusterMetadata implements MetadataStore {
     });
   }
 
-  /** Resolves when everything acknowledged before the call is applied here and in the file. */
+  /** Resolves when everything acknowledged before the call is applied and stored in the file. */
   async #reached(): Promise<void> {
     const { tail } = await this.#options.log.tail();
     await this.#until(tail - 1);
@@ -186,7 +198,7 @@ export class ClusterMetadata implements MetadataStore {
     void this.#storeApplied();
   }
 
-  /** Brings the file up to what is applied; what is applied meanwhile goes into the next write. */
+  /** Writes the applied state to the file. Records that are applied meanwhile go into the next write. */
   async #storeApplied(): Promise<void> {
     if (this.#isStoring) return;
     this.#isStoring = true;
@@ -200,7 +212,10 @@ export class ClusterMetadata implements MetadataStore {
     this.#isStoring = false;
   }
 
-  /** False where the disk refuses for good, or this store is closed. */
+  /**
+   * Writes a state to the file and makes it visible. Resolves to false if the disk fails permanently or the store is
+   * closed.
+   */
   async #store(state: MetadataState): Promise<boolean> {
     const { file, key, onFatal } = this.#options;
     for (;;) {
@@ -231,11 +246,11 @@ export class ClusterMetadata implements MetadataStore {
     for (const { resolve } of reached) resolve();
   }
 
-  // The whole state, for members that lack a part of the log
+  // Transfer of the whole state to members that lack a part of the log
 
   #fetch(source: MemberId, atLeast: number): void {
     const { link, random } = this.#options;
-    // Asked again as often as the group says that it is needed: requests and answers may be lost.
+    // Requests and replies may be lost, so the request is repeated each time the group asks for a snapshot.
     this.#transfer ??= random.uint32();
     const nothing = { position: 0, totalBytes: 0, checksum: 0, offset: 0 };
     link.send(source, { type: "snapshotRequest", shard: metadataShard, transfer: this.#transfer, atLeast, ...nothing });
@@ -260,14 +275,17 @@ export class ClusterMetadata implements MetadataStore {
     try {
       state = decodeState("the registers of another member", data);
     } catch {
-      return; // It is asked for again.
+      return; // The state will be requested again.
     }
     if (state.position <= this.#applied) return;
     this.#transfer = undefined;
     void this.#install(state);
   }
 
-  /** First the file, then the log: else a crash in between would leave a log that begins above the registers. */
+  /**
+   * Installs a received state in the file first, then in the log. In the other order, a crash in between would leave a
+   * log that begins above the registers.
+   */
   async #install(state: MetadataState): Promise<void> {
     this.#isStoring = true;
     const isStored = await this.#store(state);

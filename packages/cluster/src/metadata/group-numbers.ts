@@ -1,8 +1,10 @@
 /**
- * Numbers of the groups of a cluster. They are given out by the metadata store, and never again: 1 is the metadata store's own
- * group. Each shard has a range of them for the groups that keep its log, one after another, so a number says whose it is: in a
- * shard's range a higher one is a later one. A node remembers up to which number groups have passed it by, in each range, so
- * that no late word makes it take part, without memory, in one that it has given back.
+ * Allocates and interprets the numbers of a cluster's consensus groups.
+ *
+ * The metadata store issues each number only once. Group 1 is the metadata group. Each shard has its own range of
+ * numbers for the successive groups of its log, so a number identifies its shard, and a higher number in a range is a
+ * later group. For each range, a node stores a floor: the highest group that it has discarded. A delayed message
+ * therefore cannot make it rejoin a group whose state it has deleted.
  */
 import { type LogIndex, logIndex, type MemberId } from "@quipu/consensus";
 import { invariant, QuipuError } from "@quipu/core";
@@ -15,13 +17,17 @@ import {
 } from "@quipu/log";
 import { shardsMax } from "@quipu/routing";
 
+/** The number of the group that stores the cluster's metadata. */
 export const metadataGroup = 1;
-/** In the range of each shard; below it, in the first one, stands the metadata group. */
+/** The offset of the first group in each shard's range. It leaves room for the metadata group in the first range. */
 const firstLogGroup = 2;
-/** Two million segments for the log of each shard; the ranges of all fill half of what 32 bits hold. */
+/**
+ * The size of a shard's range: two million segments for its log. The ranges of all shards fill half of the 32-bit
+ * numbers.
+ */
 const groupsPerShard = 2 ** 21;
 
-/** Of any group but the metadata group. */
+/** Returns the shard whose log a group stores. Not valid for the metadata group. */
 export function shardOfGroup(group: number): number {
   return Math.floor(group / groupsPerShard);
 }
@@ -31,15 +37,17 @@ function firstGroupOf(shard: number): number {
   return shard * groupsPerShard + firstLogGroup;
 }
 
-/** The register that holds the next number of a shard. */
+/** Returns the key of the register with a shard's next group number. */
 function numbersKey(shard: number): string {
   return shard === 0 ? "groups" : `groups/${shard}`;
 }
 
-/** Attempts to be the next one to take a number, among nodes that all want one. */
+/** The limit on compare-and-set attempts while other nodes also take numbers. */
 const attemptsMax = 20;
 
-/** A number that no group has or had, for the log of `shard`. */
+/**
+ * Allocates a group number that was never used, for the log of `shard`. Rejects with OVERLOADED under heavy contention.
+ */
 export async function takeGroupNumber(metadata: MetadataStore, shard: number): Promise<number> {
   for (let attempt = 0; attempt < attemptsMax; attempt++) {
     const stored = await metadata.get(numbersKey(shard));
@@ -53,7 +61,7 @@ export async function takeGroupNumber(metadata: MetadataStore, shard: number): P
   throw new QuipuError("OVERLOADED", "too many want the number of a new group");
 }
 
-/** Engines that every cluster has by itself: groups of its own nodes keep the log. */
+/** The built-in engines, which store the log in groups on the cluster's own nodes. */
 export type ClusterEngine = "raft" | "multi-paxos" | "local";
 
 export function isClusterEngine(engine: string): engine is ClusterEngine {
@@ -61,8 +69,8 @@ export function isClusterEngine(engine: string): engine is ClusterEngine {
 }
 
 /**
- * What the log of a shard is bootstrapped on that nobody has to prepare, the same for all initial members. `startsAfter`: the records up
- * to there are in the state that the only initial member has.
+ * Returns the first segment of a shard's log. It needs no preparation, and all initial members compute the same one.
+ * The records up to `startsAfter` are already in the state of the only initial member.
  */
 export function firstSegmentOf(
   shard: number,
@@ -77,40 +85,40 @@ export function firstSegmentOf(
   };
 }
 
-/** Of a loglet that a group of this cluster keeps; else undefined. */
+/** Returns the number of the group that stores a loglet. Undefined if an external service stores it. */
 export function groupOf({ engine, parameters }: LogletName): number | undefined {
   return isClusterEngine(engine) ? decodeGroupParameters(parameters).group : undefined;
 }
 
-/** The bootstrap voters of a loglet whose members never change. */
+/** Returns the voters of a loglet with fixed members (Multi-Paxos). Undefined for other engines. */
 export function staticMembersOf({ engine, parameters }: LogletName): readonly MemberId[] | undefined {
   return engine === "multi-paxos" ? decodeGroupParameters(parameters).members : undefined;
 }
 
-/** The members of such a loglet that get the log without a vote. */
+/** Returns the learners of a loglet with fixed members (Multi-Paxos). Empty for other engines. */
 export function staticLearnersOf({ engine, parameters }: LogletName): readonly MemberId[] {
   return engine === "multi-paxos" ? (decodeGroupParameters(parameters).learners ?? []) : [];
 }
 
-/** Who keeps a loglet that is on one node. */
+/** Returns the member that stores a loglet of the engine `local`. Undefined for other engines. */
 export function onlyMemberOf({ engine, parameters }: LogletName): MemberId | undefined {
   return engine === "local" ? decodeGroupParameters(parameters).members[0] : undefined;
 }
 
-/** Numbers that the chain names, the announced one too. */
+/** Returns the numbers of the groups in a chain, including an announced next one. */
 export function groupsOf(chain: Chain): readonly number[] {
   return namesIn(chain)
     .map(groupOf)
     .filter((group) => group !== undefined);
 }
 
-/** The first voters of a group that the chain names. */
+/** Returns the initial voters of a group in the chain. Empty if the chain does not have the group. */
 export function initialMembersIn(chain: Chain, group: number): readonly MemberId[] {
   const name = namesIn(chain).find((each) => groupOf(each) === group);
   return name === undefined ? [] : initialMembersOf(name);
 }
 
-/** None of a loglet that a service keeps. */
+/** Returns the initial voters of a loglet. Empty if an external service stores it. */
 export function initialMembersOf({ engine, parameters }: LogletName): readonly MemberId[] {
   return isClusterEngine(engine) ? decodeGroupParameters(parameters).members : [];
 }
@@ -119,13 +127,16 @@ function namesIn({ segments, next }: Chain): readonly LogletName[] {
   return next === undefined ? segments : [...segments, next];
 }
 
-/** The highest number of each shard that has passed this node by, in a register of its metadata file. */
+/**
+ * For each shard, the highest group that this node is finished with and must never create again. Stored in a register
+ * of its metadata file.
+ */
 export class GroupFloors {
   readonly #file: MetadataStore;
   readonly #key: string;
   #version = 0;
   #floors: ReadonlyMap<number, number> = new Map();
-  /** Writes, one after another. */
+  /** The last write. Writes run one at a time. */
   #raising: Promise<void> = Promise.resolve();
 
   constructor(file: MetadataStore, key: string) {
@@ -142,12 +153,15 @@ export class GroupFloors {
     this.#floors = new Map(floors.map((floor) => [shardOfGroup(floor), floor]));
   }
 
-  /** 0: none has. */
+  /** Returns the shard's floor, or 0 if it has none. */
   of(shard: number): number {
     return this.#floors.get(shard) ?? 0;
   }
 
-  /** Durable when it resolves; to be awaited before a group up to `group`, of the same shard, is given back. */
+  /**
+   * Durably raises the floor of the group's shard to `group`. Await it before discarding any group of that shard up to
+   * `group`.
+   */
   raise(group: number): Promise<void> {
     const raised = this.#raising.then(() => this.#raise(group));
     this.#raising = raised.catch(() => undefined);

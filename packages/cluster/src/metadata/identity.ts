@@ -1,44 +1,45 @@
 /**
- * Who a node is, in a register of its metadata file: cluster, node number, generation (of its disk), incarnation (of its
- * process and its replicas), and whether its log may be relied upon.
+ * A node's identity, stored in a register of its metadata file: its cluster, its node number, the generation of its
+ * disk, the incarnation of its replicas, and whether other nodes may rely on its log.
  *
- * A member may have promised something only after its identity says "member", and that is durable before its log is
- * opened; so a log that is found under "new" was never spoken of, and is made again. From then on a log that is gone or
- * damaged means that promises may be lost: the node takes a new generation, durably, before anything else, and is
- * another member from there on.
+ * A node makes promises (votes, acknowledgements) only after its state "member" is durable. So a log that is found in
+ * the state "new" was never relied on, and is recreated. In the state "member", a missing or damaged log means that
+ * promises may be lost. The node then first stores a new generation, which makes it a different member.
  */
 import { type MemberId, memberOf, generationMax } from "@quipu/consensus";
 import { QuipuError, type Random } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import type { StoredMap } from "./stored-map.ts";
 
+/** The durable identity of a cluster node. */
 export interface ClusterIdentity {
   readonly cluster: number;
   readonly node: number;
-  /** 0 for an initial member on its first disk; else random. */
+  /** Distinguishes the members that this node has been: 0 for an initial member on its first disk, otherwise random. */
   readonly generation: number;
-  /** Of the last replica that was started here; each is higher than all before it. */
+  /** The incarnation of the last replica that was started here. Each is higher than all earlier ones. */
   readonly incarnation: number;
   readonly state: "new" | "member";
-  /** Logs begun under this generation: one that a crash left half-made is not gone on with. */
+  /** Counts the logs begun under this generation. A log that a crash left half created is never continued. */
   readonly attempt: number;
-  /** Node numbers that the cluster was bootstrapped with, as this node was told; empty in one that joined. */
+  /** The node numbers with which the cluster was bootstrapped. Empty on a node that joined. */
   readonly initialMembers: readonly number[];
   /**
-   * The log of shard 0 begins above this position: that of the cluster whose state the initial member recovered. 0: at 1.
+   * The position above which the log of shard 0 begins, if the initial member brings a recovered state. 0 if the log
+   * begins at 1.
    */
   readonly startsAfter: number;
-  /** Of a recovered cluster of several shards. */
+  /** The shards of a recovered cluster. Absent if it has only one. */
   readonly shards?: RecoveredShards | undefined;
 }
 
 export interface RecoveredShards {
   readonly map: StoredMap;
-  /** Shards beside 0, with the position above which the log of each begins. */
+  /** For each shard except 0, the position above which its log begins. */
   readonly startAfter: readonly (readonly [shard: number, position: number])[];
 }
 
-/** Above which position the log of a shard begins that this initial member's cluster is bootstrapped with. */
+/** Returns the position above which a shard's log begins when this initial member bootstraps its cluster. */
 export function startOf({ startsAfter, shards }: ClusterIdentity, shard: number): number {
   return shard === 0 ? startsAfter : (shards?.startAfter.find(([of]) => of === shard)?.[1] ?? 0);
 }
@@ -56,7 +57,7 @@ export class IdentityRegister {
     this.#metadata = metadata;
   }
 
-  /** Undefined on a disk without identity. */
+  /** Loads the identity. Resolves to undefined if the disk has none. */
   async load(): Promise<ClusterIdentity | undefined> {
     const stored = await this.#metadata.get(identityKey);
     if (stored === undefined) return undefined;
@@ -74,7 +75,7 @@ export class IdentityRegister {
     return memberOf(this.present.node, this.present.generation);
   }
 
-  /** Durable when it resolves. */
+  /** Stores the identity. It is durable when the promise resolves. */
   async store(identity: ClusterIdentity): Promise<void> {
     const value = new TextEncoder().encode(JSON.stringify(identity));
     if (!(await this.#metadata.compareAndSet(identityKey, this.#version, value))) {
@@ -85,8 +86,8 @@ export class IdentityRegister {
   }
 
   /**
-   * Higher than any that was returned before, and than `above`. Replicas of several shards that start together get the same one: each shard
-   * has its own log, and only one replica here at a time.
+   * Durably raises the incarnation above all earlier ones and above `above`. Replicas of several shards that start
+   * together share one. That is safe because each shard has its own log, and only one replica on this node at a time.
    */
   async raiseIncarnation(above: number = 0): Promise<number> {
     for (;;) {
@@ -107,7 +108,7 @@ export class IdentityRegister {
   }
 }
 
-/** Not 0, which only an initial member's first disk has, and not the one before. */
+/** Draws a generation that differs from `last` and from 0, which is reserved for an initial member's first disk. */
 export function newGeneration(random: Random, last: number | undefined): number {
   for (;;) {
     const generation = 1 + random.below(generationMax);

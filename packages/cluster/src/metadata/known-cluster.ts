@@ -1,14 +1,14 @@
 /**
- * What a node remembers of its cluster, in a register of its metadata file: its own name, and where all nodes were last. With that, a later
- * start needs neither a list of nodes nor the address of one.
+ * The register in a node's metadata file with its own name and the last known addresses of all nodes. With it, a
+ * restart needs neither a list of nodes nor a join address.
  */
 import type { MetadataStore } from "@quipu/log";
 import { isKnownNode, type KnownNode } from "./bootstrap-messages.ts";
 
 export interface KnownCluster {
-  /** Of this node. */
+  /** The name of this node. */
   readonly name: string;
-  /** This node included. */
+  /** The nodes of the cluster, including this one. */
   readonly nodes: readonly KnownNode[];
 }
 
@@ -16,7 +16,7 @@ const key = "neighbours";
 
 export class KnownClusterRegister {
   readonly #metadata: MetadataStore;
-  /** Changes, one after another. */
+  /** The last write. Writes run one at a time. */
   #storing: Promise<void> = Promise.resolve();
 
   constructor(metadata: MetadataStore) {
@@ -28,7 +28,7 @@ export class KnownClusterRegister {
     return stored === undefined ? undefined : decode(stored.value);
   }
 
-  /** Durable when it resolves. */
+  /** Stores the name and addresses. They are durable when the promise resolves. */
   store(cluster: KnownCluster): Promise<void> {
     const stored = this.#storing.then(async () => {
       const present = await this.#metadata.get(key);
@@ -40,7 +40,9 @@ export class KnownClusterRegister {
   }
 }
 
-/** Undefined: it is not valid. The node can learn all of it again from any other one. */
+/**
+ * Returns undefined for an invalid value. That is harmless, because the node can learn everything again from any peer.
+ */
 function decode(value: Uint8Array): KnownCluster | undefined {
   let cluster: unknown;
   try {

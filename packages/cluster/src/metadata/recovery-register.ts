@@ -1,19 +1,20 @@
 /**
- * The recovery that made a node's cluster, or is about to, in a register of its metadata file. It is in progress as long as the
- * identity is that of another cluster: the state store may then be ahead of what the old cluster has decided, so a node that
- * started under the old identity could differ from the others.
+ * The register in a node's metadata file that records a recovery from a lost quorum, finished or in progress.
+ *
+ * A recovery is in progress while the node's identity still names the old cluster. The state store may then be ahead of
+ * what the old cluster committed, so a node that started under the old identity could diverge from the others.
  */
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import type { ClusterIdentity } from "./identity.ts";
 
 export interface Recovery {
-  /** The cluster whose quorum is lost. */
+  /** The id of the old cluster, which has lost its quorum. */
   readonly from: number;
-  /** The new one, and the generation of its initial member. */
+  /** The id of the new cluster. `generation` is that of its initial member. */
   readonly cluster: number;
   readonly generation: number;
-  /** When it was begun, ms since the Unix epoch by that machine's clock. */
+  /** The time at which the recovery began, in ms since the Unix epoch by this machine's clock. */
   readonly atMs: number;
 }
 
@@ -36,12 +37,12 @@ export class RecoveryRegister {
     return this.#recovery;
   }
 
-  /** The one that was begun for this identity and is not through. */
+  /** Returns the unfinished recovery of this identity, or undefined if there is none. */
   pendingFor(identity: ClusterIdentity): Recovery | undefined {
     return this.#recovery?.from === identity.cluster ? this.#recovery : undefined;
   }
 
-  /** Durable when it resolves. */
+  /** Stores the recovery. It is durable when the promise resolves. */
   async store(recovery: Recovery): Promise<void> {
     const value = new TextEncoder().encode(JSON.stringify(recovery));
     if (!(await this.#metadata.compareAndSet(recoveryKey, this.#version, value))) {
@@ -52,7 +53,7 @@ export class RecoveryRegister {
   }
 }
 
-/** Of a node's start: rejects with INVALID_CONFIGURATION while a recovery is in progress. */
+/** Rejects with INVALID_CONFIGURATION while a recovery is in progress. Called when a node starts. */
 export async function requireNoRecovery(metadata: MetadataStore, identity: ClusterIdentity): Promise<void> {
   const register = new RecoveryRegister(metadata);
   await register.load();

@@ -1,31 +1,31 @@
-/** Registers of a cluster: what they are called, in a node's own file and in the metadata that the cluster shares. */
+/** The keys of a cluster's registers, in a node's own metadata file and in the cluster's shared metadata. */
 import { type Chain, decodeChain, type Register } from "@quipu/log";
 import type { ClusterIdentity } from "./identity.ts";
 
-/** In this node's file: the cluster's registers as this member has them. */
+/** Returns the key under which a node's own file holds this member's copy of the cluster's registers. */
 export function metadataKey({ generation, attempt }: ClusterIdentity): string {
   return `cluster-metadata/${generation}.${attempt}`;
 }
 
 const chainKeys = "chain/";
 
-/** Register of a shard's chain, in the cluster's metadata. */
+/** Returns the key of a shard's chain in the cluster's metadata. */
 export function chainKey(shard: number): string {
   return `${chainKeys}${shard}`;
 }
 
-/** Register of a shard's placement. Absent: every node of the cluster has a replica. */
+/** Returns the key of a shard's placement. If that register is absent, every node has a replica of the shard. */
 export function placementKey(shard: number): string {
   return `replicas/${shard}`;
 }
 
-/** Register with the number of replicas that a shard has by default. */
+/** The key of the default number of replicas of a shard. */
 export const replicasKey = "replicas";
 
-/** Register with the numbers of the nodes that are to be switched off. */
+/** The key of the list of nodes that are being drained. */
 export const drainingKey = "draining";
 
-/** By shard, among the registers as a node has them on its disk. */
+/** Decodes the chains, by shard, from a node's stored copy of the registers. */
 export function chainsIn(registers: ReadonlyMap<string, Register>): ReadonlyMap<number, Chain> {
   const stored = [...registers].filter(([key]) => key.startsWith(chainKeys));
   return new Map(

@@ -1,9 +1,11 @@
 /**
- * The state machine of a cluster's metadata: versioned registers, changed by compare-and-set. Pure. Its commands and its
- * whole state as bytes.
+ * The state machine of a cluster's metadata: versioned registers that are changed by compare-and-set. It is pure. This
+ * file also encodes its commands and its state:
  *
- * Command: u8 format, f64 id (random), key, varint expected version, value, and perhaps key and varint version of a second register.
- * State: u8 format, f64 position, words of the log, count, then of each register key, varint version, value.
+ * - Command: u8 format, f64 id (random), key, varint expected version, value, and optionally the key and varint version
+ *   of a guard register.
+ * - State: u8 format, f64 position, encoded log start (`words`), count, and for each register its key, varint version
+ *   and value.
  */
 import { ByteReader, ByteWriter, DecodeError, QuipuError } from "@quipu/core";
 import type { Register } from "@quipu/log";
@@ -12,21 +14,24 @@ import { shardsMax } from "@quipu/routing";
 const commandFormat = 1;
 const stateFormat = 1;
 
-/** Of each shard its chain, the number of its next group and its placement, and a few more. More entries mean a bug in the caller. */
+/**
+ * The maximum number of registers: a chain, a next group number and a placement for each shard, and a few more.
+ * Exceeding it means a bug in the caller.
+ */
 const registersMax = 3 * shardsMax + 64;
 const stateBytesMax = 512 * 1024;
 
 export interface MetadataCommand {
-  /** Tells the command of one caller from every other, also when it is in the log twice. */
+  /** A random id, by which the caller recognizes its command, even if it is in the log twice. */
   readonly id: number;
   readonly key: string;
   readonly expectedVersion: number;
   readonly value: Uint8Array;
-  /** Another register that must have this version. */
+  /** A second register, which must have this version for the command to take effect. */
   readonly guard?: { readonly key: string; readonly version: number } | undefined;
 }
 
-/** The registers as of one position of the log, and how the log goes on above it. */
+/** The registers as of one log position. `words` encodes how the log continues above that position. */
 export interface MetadataState {
   readonly position: number;
   readonly words: Uint8Array;
@@ -47,7 +52,10 @@ export function encodeCommand({ id, key, expectedVersion, value, guard }: Metada
   return writer.copy();
 }
 
-/** Throws LOG_CORRUPT where the bytes are no command: a node that passed over it would differ from the others. */
+/**
+ * Decodes a command. Throws LOG_CORRUPT if the bytes are invalid, since a node that skipped them would diverge from the
+ * others.
+ */
 export function decodeCommand(position: number, bytes: Uint8Array): MetadataCommand {
   return decoded(`the metadata record at ${position}`, bytes, (reader) => {
     if (reader.u8() !== commandFormat) throw new DecodeError("another format");
@@ -61,7 +69,7 @@ export function decodeCommand(position: number, bytes: Uint8Array): MetadataComm
   });
 }
 
-/** Whether the command changed anything. */
+/** Applies a command. Returns false, and changes nothing, if a version differs or a size limit would be exceeded. */
 export function applyCommand(
   registers: Map<string, Register>,
   { key, expectedVersion, value, guard }: MetadataCommand,
@@ -89,7 +97,7 @@ export function encodeState({ position, words, registers }: MetadataState): Uint
   return writer.copy();
 }
 
-/** Throws LOG_CORRUPT. `where` is for people. */
+/** Decodes a state, or throws LOG_CORRUPT. `where` names the source in the error message. */
 export function decodeState(where: string, bytes: Uint8Array): MetadataState {
   return decoded(where, bytes, (reader) => {
     if (reader.u8() !== stateFormat) throw new DecodeError("another format");

@@ -1,6 +1,6 @@
 /**
- * The division of the slots into shards, as a register of the cluster's metadata: written once, by whichever initial member comes first,
- * before any shard has a chain. Clusters of earlier versions have none, and one shard.
+ * The register of the cluster's metadata with the shard map, which assigns slots to shards. The first initial member
+ * creates it before any shard has a chain, and splits change it. A cluster that has a chain but no map has one shard.
  */
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore, Register } from "@quipu/log";
@@ -10,27 +10,30 @@ import { fromStoredMap, type StoredMap, toStoredMap } from "./stored-map.ts";
 
 export interface ShardMapOptions {
   readonly metadata: MetadataStore;
-  /** What this node was told; undefined: nothing, and where it bootstraps the cluster, one shard. */
+  /** The configured number of shards. If undefined, any number is accepted, and a new cluster gets one shard. */
   readonly shards: number | undefined;
-  /** Others wait until it is there. */
+  /** True if this node may create the map. Other nodes wait until it exists. */
   readonly mayFound: boolean;
-  /** The initial member brings the state of shards that are divided so: those of a recovered cluster. */
+  /** The map of the state that the initial member of a recovered cluster brings. Undefined if it brings none. */
   readonly given: ShardMap | undefined;
 }
 
 const mapKey = "shards";
 
-/** Rejects with INVALID_CONFIGURATION where the cluster has another number of shards than this node was told. */
+/**
+ * Reads the shard map, creating it if necessary. Rejects with INVALID_CONFIGURATION if the cluster has another number
+ * of shards than this node is configured with.
+ */
 export async function openShardMap(options: ShardMapOptions): Promise<ShardMap> {
   const map = knownMap(options.metadata) ?? (await storedMap(options));
   const { shards } = options;
-  // A cluster whose division has changed since is not what its nodes were started with.
+  // After a split, the number of shards no longer has to match the configuration.
   if (shards === undefined || shards === map.shards.length || map.epoch > 1) return map;
   const text = `the cluster has ${count(map.shards.length)}, and this node was told ${shards}`;
   throw new QuipuError("INVALID_CONFIGURATION", `${text}: the number is fixed when a cluster is bootstrapped`);
 }
 
-/** What this node knows without a quorum. */
+/** Returns this node's copy of the map, without asking a quorum. Undefined if it has none. */
 export function knownMap(metadata: MetadataStore): ShardMap | undefined {
   const stored = metadata.known?.(mapKey);
   if (stored !== undefined) return decode(stored);
@@ -39,7 +42,7 @@ export function knownMap(metadata: MetadataStore): ShardMap | undefined {
 
 async function storedMap({ metadata, shards, mayFound, given }: ShardMapOptions): Promise<ShardMap> {
   const stored = await metadata.get(mapKey);
-  // Everything acknowledged before is known by now: also a chain without a map.
+  // The read above has brought this node up to date, so a chain without a map would be known too.
   const known = stored === undefined ? knownMap(metadata) : decode(stored);
   if (known !== undefined) return known;
   if (!mayFound) return await appears(metadata);
@@ -67,12 +70,12 @@ function appears(metadata: MetadataStore): Promise<ShardMap> {
   });
 }
 
-/** Attempts to be the next to change the register, among nodes that all want to. */
+/** The limit on compare-and-set attempts while other nodes also change the map. */
 const attemptsMax = 20;
 
 /**
- * Changes the map. `step` gets the present one, perhaps several times; it returns the same object if there is nothing to do. Resolves to what
- * is stored then. Rejects as the metadata store does without a quorum.
+ * Changes the map by compare-and-set, and resolves to the result. `step` gets the current map, possibly several times,
+ * and returns the same object if there is nothing to do. Rejects with the metadata store's error if there is no quorum.
  */
 export async function changeMap(metadata: MetadataStore, step: (present: ShardMap) => ShardMap): Promise<ShardMap> {
   for (let attempt = 0; attempt < attemptsMax; attempt++) {
@@ -84,7 +87,7 @@ export async function changeMap(metadata: MetadataStore, step: (present: ShardMa
   throw new QuipuError("OVERLOADED", "the map of the shards was not changed: too many nodes change it at once");
 }
 
-/** Among the registers as a node has them on its disk. */
+/** Decodes the map from a node's stored copy of the registers. */
 export function mapIn(registers: ReadonlyMap<string, Register>): ShardMap {
   const stored = registers.get(mapKey);
   return stored === undefined ? ShardMap.even(1) : decode(stored);

@@ -1,7 +1,10 @@
-/** The division of the slots into shards as it is stored, in the cluster's metadata and in the identity of a recovered cluster's initial member. */
+/**
+ * The stored form of the shard map, used in the cluster's metadata and in the identity of a recovered cluster's initial
+ * member.
+ */
 import { ShardMap, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
 
-/** `[shard, first, last]` for each range. What a cluster without splits does not need is missing. */
+/** A shard map as JSON. The optional fields are absent in a cluster that has had no split. */
 export interface StoredMap {
   readonly epoch: number;
   readonly ranges: readonly (readonly [shard: number, first: number, last: number])[];
@@ -24,7 +27,7 @@ export function toStoredMap({ epoch, ranges, epochs, nextShard, splits, past }: 
   return { ...stored, epochs: [...epochs], nextShard, splits: splits.map(toStored), past: past.map(toStored) };
 }
 
-/** Throws where it is none. */
+/** Converts a stored map to a {@link ShardMap}. Throws if it is invalid. */
 export function fromStoredMap({ epoch, ranges, epochs, nextShard, splits = [], past = [] }: StoredMap): ShardMap {
   return new ShardMap(
     epoch,
@@ -46,7 +49,7 @@ function fromStored(split: StoredSplit): ShardSplit {
   return { ...split, leaving: SlotSet.of(split.leaving) };
 }
 
-/** For what comes from outside. */
+/** True if untrusted input is a valid stored map. */
 export function isStoredMap(value: unknown): value is StoredMap {
   try {
     fromStoredMap(value as StoredMap);

@@ -1,6 +1,6 @@
 /**
- * What clients of a node ask: the only shard itself, or a router in front of several shards, with a coordinator of transactions. The router
- * comes when the only shard is split.
+ * Provides the request handler for a node's clients. With one shard, that is the shard itself. With several, it is a
+ * router with a transaction coordinator, which is created at the start or at the first split.
  */
 import { membersOf } from "@quipu/consensus";
 import type { Clock, Random } from "@quipu/core";
@@ -16,14 +16,14 @@ import type { CommitProtocol } from "@quipu/state";
 import type { ClusterNode } from "./cluster-node.ts";
 
 export interface ClusterHandlerOptions {
-  /** It serves. */
+  /** The node, which must already be serving. */
   readonly node: ClusterNode;
   readonly clock: Clock;
   readonly random: Random;
   readonly protocol: CommitProtocol;
-  /** Of the node. */
+  /** The node's write gate, which can refuse writes. */
   readonly gate?: WriteGate;
-  /** Clients use another door from now on. */
+  /** Called after the first split, with the request handler that clients must use from then on. */
   readonly onHandler?: (handler: RequestHandler) => void;
 }
 
@@ -54,7 +54,7 @@ export class ClusterHandler {
       shards,
       clock,
       random,
-      // Each start raises the incarnation, so that no two lives of the node use the same transaction numbers.
+      // Each start raises the incarnation, so that transaction numbers are never reused after a restart.
       identity: { node: member, incarnation: identity.incarnation },
       protocol,
       rankOf: (shard) => rankOf(node, shard),
@@ -68,7 +68,10 @@ export class ClusterHandler {
     return router;
   }
 
-  /** The shards let parts of transactions pass, so new ones are refused here. */
+  /**
+   * Applies the write gate to new transactions. This has to happen here, because the shards let the steps of
+   * transactions pass.
+   */
   #behindGate(transactions: TransactionRunner): TransactionRunner {
     const { gate, clock } = this.#options;
     if (gate === undefined) return transactions;
@@ -90,18 +93,21 @@ export class ClusterHandler {
     };
   }
 
-  /** The present one. */
+  /** The current request handler. */
   get handler(): RequestHandler {
     return this.#handler;
   }
 
-  /** Undefined while there is only one shard: a transaction is one record there. */
+  /** The transaction coordinator. Undefined while there is only one shard, where a transaction is a single record. */
   get transactions(): Coordinator | undefined {
     return this.#transactions;
   }
 }
 
-/** The leader of a shard looks after its abandoned transactions first, then the members behind it, in a ring. */
+/**
+ * Returns this node's rank for resolving a shard's abandoned transactions. The shard's leader has rank 0, and the other
+ * members follow in a ring.
+ */
 function rankOf(node: ClusterNode, shard: number): number {
   const { view } = node;
   const members = view === undefined ? [] : [...membersOf(view.configuration)].sort((left, right) => left - right);

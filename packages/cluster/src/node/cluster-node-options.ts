@@ -1,4 +1,4 @@
-/** Options of a node: its home, its ports, its settings and its callbacks. */
+/** The options of a node: its log backend, ports, settings and callbacks. */
 import type { MultiPaxosFailpoint, RaftFailpoint } from "@quipu/consensus";
 import type { Clock, Disk, KeyValueStore, Network, QuipuError, Random } from "@quipu/core";
 import type {
@@ -29,7 +29,7 @@ import type { ClusterBootstrap } from "../backends/node-log.ts";
 import type { ServiceBackendOptions } from "../backends/service-backend.ts";
 import type { ServiceOf } from "../backends/snapshot-places.ts";
 
-/** Tests only: every layer's deliberate bugs. */
+/** Tests only: the failpoints of every layer. */
 export interface ClusterFailpoints {
   readonly counters?: CounterFailpoint;
   readonly log?: LogFailpoint;
@@ -47,85 +47,103 @@ export interface ClusterNodeSettings {
   readonly raft?: Partial<GroupSettings>;
   readonly machine?: Pick<MachineOptions, "idempotencyRefusalRetentionMs" | "beforeApply">;
   readonly replica?: Partial<ReplicaLimits>;
-  /** Of commands on shards whose replicas are on other nodes. */
+  /** The limits for commands on shards whose replicas are on other nodes. */
   readonly remoteShard?: Partial<ReplicaLimits>;
   readonly checkpoints?: Partial<CheckpointSettings>;
   readonly snapshots?: Partial<SnapshotSettings>;
-  /** Of snapshots in a service. */
+  /** The settings for publishing snapshots to an external service. */
   readonly publisher?: Partial<PublisherSettings>;
 }
 
-/** A node of a cluster, alone or with others: logs and registers are on the disks of the cluster's nodes. */
+/**
+ * The options of a node of a cluster, alone or with others. Its logs and registers are on the disks of the cluster's
+ * nodes.
+ */
 export interface ClusterMember {
-  /** Rooted in the data directory. */
+  /** The disk, rooted in the data directory. */
   readonly disk: Disk;
-  /** Undefined: this node is alone, and no other can come as long as this process lives. */
+  /** The network to other nodes. Undefined if this node is alone and no other can join while this process runs. */
   readonly network?: Network;
-  /** Below 2^48. */
+  /** The id of the cluster, below 2^48. */
   readonly cluster: number;
-  /** 1 .. 1023, unique in the cluster. */
+  /** The node's number: from 1 to 1023, and unique in the cluster. */
   readonly node: number;
-  /** Used only where the disk has no identity yet. */
+  /** Used only if the disk has no identity yet. */
   readonly bootstrap: ClusterBootstrap;
   readonly backend?: undefined;
 }
 
-/** A node in front of a service that has the log, its chain and the numbers of the nodes. */
+/** The options of an external-log node. An external service has its log, its chain and the node numbers. */
 export interface ServiceMember {
   readonly backend: ServiceBackendOptions;
 }
 
 export type ClusterNodeOptions = NodeOptions & (ClusterMember | ServiceMember);
 
-/** What every node needs. */
+/** The options that all kinds of nodes have. */
 export interface NodeOptions {
   readonly store: KeyValueStore;
   readonly clock: Clock;
   readonly random: Random;
   readonly settings?: ClusterNodeSettings;
-  /** Of a cluster that is bootstrapped by this start: what keeps its log at first; raft by default. */
+  /** The first engine of the logs, if this start bootstraps the cluster. Default: raft. */
   readonly initialEngine?: string;
   /**
-   * Of a cluster that is bootstrapped by this start: into how many shards its slots are divided; one by default. Of any other: how
-   * many it has to have.
+   * The number of shards. A new cluster is created with this many (default: one); an existing cluster must have this
+   * many.
    */
   readonly shards?: number;
-  /** Of a cluster that is bootstrapped by this start: how many replicas a shard has in a cluster with more nodes; 1, 3, 5 or 7. */
+  /**
+   * The number of replicas of a shard once there are more nodes than that: 1, 3, 5 or 7. Used only if this start
+   * bootstraps the cluster.
+   */
   readonly replicas?: number;
-  /** Engines beside those that every cluster has: external services, by name. */
+  /** The engines of external services, by name, in addition to the built-in ones. */
   readonly engines?: Readonly<Record<string, LogletEngine>>;
-  /** Whether the owner may archive the logs as soon as the node serves. They are kept until then. */
+  /** True if the owner may start archiving the logs once the node serves. The logs are not trimmed until then. */
   readonly isArchived?: () => boolean;
-  /** For snapshots beside a log that a service keeps for fewer than three nodes; undefined: there are none. */
+  /**
+   * Finds the external service of a segment, to store snapshots there while fewer than three nodes have the state. If
+   * undefined, none are stored.
+   */
   readonly serviceOf?: ServiceOf;
-  /** For people: a service that keeps a log is away, and is waited for. */
+  /** Called before each retry while an external service that stores a log is unreachable. */
   readonly onWaiting?: (cause: QuipuError) => void;
-  /** A snapshot could not be published, for now; the log is not trimmed meanwhile. */
+  /** Called if a snapshot could not be published. The log is not trimmed until one is. */
   readonly onPublishFailure?: (error: QuipuError) => void;
   /** See {@link CheckpointerOptions}. */
   readonly isStoreMissing?: () => boolean;
   readonly onGivenUp?: (error: QuipuError) => void;
-  /** A broken invariant or a failed disk: the owner ends the process without stopping the node. */
+  /** Called on a broken invariant or a failed disk. The owner must end the process without stopping the node. */
   readonly onFatal: (error: unknown) => void;
   readonly failpoints?: ClusterFailpoints;
-  /** For the simulator: between the log of a shard and its replica. Passes on `replication`. */
+  /** For the simulator: wraps the log of a shard before its replica gets it. The wrapper must pass on `replication`. */
   readonly observeLog?: (log: VirtualLog, shard: number) => VirtualLog;
-  /** For the simulator: after every step of a group. */
+  /** For the simulator: called after every step of a group. */
   readonly observeGroup?: (group: number, raft: ConsensusGroup) => void;
-  /** The highest feature level understood; tests stand in for other versions with it. */
+  /** The highest feature level that the node understands. Tests set it to imitate other versions. */
   readonly featureLevelMax?: number;
-  /** The log is open, and was damaged: why this node came back under a new generation. Before a quorum is waited for. */
+  /**
+   * Called with the damage that makes this node rejoin under a new generation, after the log is open and before waiting
+   * for a quorum.
+   */
   readonly onDamage?: (text: string) => void;
-  /** The log ended in a frame that was being written when the process or the machine stopped: for logs. */
+  /** For logging: called if the log ended in a frame that was being written when the process or the machine stopped. */
   readonly onTornTail?: (torn: TornTail) => void;
-  /** Replicas were found to differ: for logs and metrics. */
+  /** For logging and metrics: called when replicas are found to differ. */
   readonly onDivergence?: (report: DivergenceReport) => void;
-  /** Applying a record has thrown, and the replica of the shard has stopped: for logs. Absent: that is fatal. */
+  /**
+   * For logging: called when applying a record has thrown and the shard's replica has stopped. If absent, such a
+   * failure is fatal.
+   */
   readonly onApplyFailure?: (shard: number, failure: ApplyFailure) => void;
-  /** Closed while another cluster has taken over from this one. */
+  /** Refuses writes while a standby has been promoted in place of this cluster. */
   readonly gate?: WriteGate;
-  /** For metrics: takes the times of writes, of all shards. */
+  /** For metrics: records the durations of writes on all shards. */
   readonly writeTimes?: WriteTimes;
-  /** A shard has loaded its state and replayed its log. Called in each life of its replica, before it serves. */
+  /**
+   * Called when a shard has loaded its state and replayed its log: in each incarnation of its replica, before it
+   * serves.
+   */
   readonly recovered?: (shard: number) => void;
 }

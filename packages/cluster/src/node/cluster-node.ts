@@ -1,11 +1,11 @@
 /**
- * A node without its protocol servers: everything from the disk up to the doors of its shards, wired together. The server and the
- * simulator build on this.
+ * A node without its protocol servers. It wires together everything from the disk up to the request handlers of its
+ * shards. The server and the simulator build on it.
  *
- *   home: the cluster's groups, or a service → virtual logs ─┐
- *   state store → machines ───────────────────────────────┴→ shards: replica, checkpointer → door
+ *   log backend → virtual logs ─┐
+ *   state store → machines ─────┴→ shards: replica, checkpointer → request handler
  *
- * {@link LogBackend} says what kinds of homes there are.
+ * {@link LogBackend} describes the kinds of log backends.
  */
 import { type Configuration, type CoreView, type MemberId, membersOf, nodeOf, type Role, term } from "@quipu/consensus";
 import { invariant, QuipuError } from "@quipu/core";
@@ -42,32 +42,42 @@ import { shardExtras } from "./shard-extras.ts";
 export interface ClusterNodeStatus {
   readonly member: MemberId;
   readonly identity: ClusterIdentity;
-  /** Why this node came back under a new generation at this start; undefined if it did not. */
+  /** The damage that made this node rejoin under a new generation at this start. Undefined if there was none. */
   readonly damage: string | undefined;
   readonly network: PeerHubStatistics;
-  /** Of the first shard; undefined until the chains of the logs are known, which at the first start takes a quorum. */
+  /**
+   * The status of the first shard. Undefined until the chains of the logs are known, which needs a quorum at the first
+   * start.
+   */
   readonly shard: ShardStatus | undefined;
 }
 
 /** A cluster as one of its nodes sees it. */
 export interface ClusterView {
   readonly member: MemberId;
-  /** Who belongs to the cluster. */
+  /** The members of the cluster. */
   readonly configuration: Configuration;
-  /** In the group that keeps the present segment of the only log; where no group does, or there are several, in the metadata group. */
+  /**
+   * This node's role in the group of the only log. If there are several logs, or no group stores the log, its role in
+   * the metadata group.
+   */
   readonly role: Role;
   readonly term: number;
   readonly leader: MemberId | undefined;
-  /** Of the metadata group: carries out what operators ask. */
+  /** The leader of the metadata group, which executes operators' requests. */
   readonly clusterLeader: MemberId | undefined;
-  /** Position in the log of the first shard. */
+  /** The last committed position in the log of the first shard. */
   readonly committedPosition: number;
 }
 
+/**
+ * A node with its logs, shards and controllers, but without protocol servers. Call {@link ClusterNode.start} before
+ * using it.
+ */
 export class ClusterNode {
   readonly #options: ClusterNodeOptions;
   #backend: LogBackend | undefined;
-  /** The home of a node of a cluster. */
+  /** The log backend of a cluster node. Undefined on an external-log node. */
   #log: ClusterLog | undefined;
   #opening: Promise<LogBackend> | undefined;
   #logs: Map<number, LogView> = new Map();
@@ -77,11 +87,11 @@ export class ClusterNode {
   #placement: NodePlacement | undefined;
   #splits: SplitController | undefined;
   #shards: NodeShards | undefined;
-  /** Doors to shards whose replicas are on other nodes. */
+  /** The request handlers for shards whose replicas are on other nodes. */
   #remoteShards: RemoteShards | undefined;
   #snapshots: Map<number, ServiceSnapshots> = new Map();
   #damage: string | undefined;
-  /** The disk was set back: the log is about to be closed, and opened as another member's. */
+  /** True after a disk rollback was detected, until the log is reopened under a new member id. */
   #isLeaving = false;
   #isStopped = false;
 
@@ -89,7 +99,10 @@ export class ClusterNode {
     this.#options = options;
   }
 
-  /** Resolves when the node serves, which takes a quorum of its cluster. Rejects where it cannot, or is stopped before. */
+  /**
+   * Starts the node. Resolves when it serves, which needs a quorum of its cluster. Rejects if it cannot start, or is
+   * stopped first.
+   */
   async start(): Promise<void> {
     const options = this.#options;
     if (options.backend === undefined) return this.#startInCluster(options);
@@ -124,14 +137,17 @@ export class ClusterNode {
       if (this.#isStopped) await this.stop();
       setBack = await this.#serveUnlessSetBack(log);
       if (setBack === undefined) return;
-      // Nothing was served yet, and nothing said: what comes next is another member, on the same state.
+      // The node has not served clients or sent any group's messages yet, so it can restart as a new member with the
+      // same state.
       await this.#stopServing();
       if (this.#isStopped) throw new QuipuError("SHUTTING_DOWN", "the node is stopping");
       await log.leaveMember(setBack);
     }
   }
 
-  /** Resolves to undefined when the node serves. */
+  /**
+   * Resolves to undefined when the node serves, or to the rollback if one is detected first. A later rollback is fatal.
+   */
   async #serveUnlessSetBack(log: ClusterLog): Promise<SetBack | undefined> {
     const { setBack } = log.ages;
     const serving = this.#serveCluster(log);
@@ -150,12 +166,15 @@ export class ClusterNode {
   async #serveCluster(log: ClusterLog): Promise<void> {
     const opened = await log.opened;
     await log.ages.settled;
-    // This may be the log of the member that the node was before its disk was found set back: closed, and heard of late.
+    // After a rollback, the log of the previous member may finish opening late. It is closed, so ignore it.
     if (this.#isLeaving || this.#log !== log) return;
     await this.#serve(log, opened, log);
   }
 
-  /** `clusterLog`: the same home, if the node belongs to a cluster. */
+  /**
+   * Starts the controllers and shards. `clusterLog` is the same object as `backend` on a cluster node, otherwise
+   * undefined.
+   */
   async #serve(backend: LogBackend, { map, logs }: ShardLogs, clusterLog?: ClusterLog): Promise<void> {
     const { store, clock, random, onFatal, observeLog, initialEngine } = this.#options;
     const groups = clusterLog?.opening.engines ?? noGroups;
@@ -210,7 +229,7 @@ export class ClusterNode {
       failpoint: this.#options.failpoints?.cluster,
     });
     this.#shards = shards;
-    // Before anything is trimmed.
+    // Set up snapshots before the shards start, because they limit how far the logs are trimmed.
     for (const [shard, view] of this.#logs) this.#snapshotsOf(backend, shards, shard, view);
     if (this.#isStopped) await this.stop();
     const started = shards.start();
@@ -221,26 +240,26 @@ export class ClusterNode {
     await started;
   }
 
-  /** Only for a node in front of a service: the id of the log that the nodes share. */
+  /** The id of the log that the nodes share. Undefined except on external-log nodes. */
   get logId(): string | undefined {
     return this.#backend?.logId;
   }
 
-  /** Only for a node in front of a service. */
+  /** The reports of stopped replicas. Undefined except on external-log nodes. */
   get stopReports(): StopReports | undefined {
     return this.#backend?.stopReports;
   }
 
   readonly #isDraining = (node: number): boolean => this.placements?.draining.includes(node) === true;
 
-  /** What the nodes of a cluster arrange among themselves: their clocks, and who leads which log. */
+  /** Starts the tasks that only cluster nodes have: exchanging clock readings and spreading leaders. */
   #followCluster({ hub, opening }: ClusterLog): void {
     const { clock, random } = this.#options;
     const cluster = (): Configuration | undefined => this.metadataGroup?.inspect().configuration;
     const onTold = (): void => this.#shards?.all().forEach(({ parts }) => parts.replica?.stampNowMs());
     opening.singleNode.onFirst = (): void => this.#shards?.share();
     const { network } = this.#options as ClusterMember;
-    // Without a network, no other clock is heard.
+    // Without a network, there are no other clocks.
     if (network !== undefined) this.#clocks = new WallClocks({ hub, clock, cluster, onTold });
     const placementOf = (shard: number): Placement | undefined => this.placements?.of(shard);
     const isDraining = this.#isDraining;
@@ -309,21 +328,24 @@ export class ClusterNode {
     this.#logs = new Map();
   }
 
-  /** Answers what is in progress, writes a last checkpoint, closes everything but the ports it was given. */
+  /**
+   * Answers the requests in flight, writes a last checkpoint, and closes everything except the ports that were passed
+   * in.
+   */
   async stop(): Promise<void> {
     this.#isStopped = true;
     await this.#stopShards();
-    // Whoever stops a node that reads its log closes the disk next.
+    // Wait for a log that is still being opened, because the caller closes the disk next.
     const log = await this.#opening?.catch(() => undefined);
     await log?.close();
   }
 
-  /** While there is a reason, everything that would be written is refused with it, and reads go on. */
+  /** Refuses all writes with `reason`, until this is called with undefined. Reads continue. */
   suspend(reason: QuipuError | undefined): void {
     this.#backend?.suspend(reason);
   }
 
-  /** No other node belongs to the cluster. */
+  /** True if no other node belongs to the cluster. */
   get isAlone(): boolean {
     return this.#backend?.isAlone() === true;
   }
@@ -333,26 +355,26 @@ export class ClusterNode {
     return this.#backend.member;
   }
 
-  /** Undefined until the logs are open. */
+  /** This node's shards. Undefined until the logs are open. */
   get openShards(): NodeShards | undefined {
     return this.#shards;
   }
 
-  /** The map of the cluster, and the doors. From the moment at which the logs are open; so are the next ones. */
+  /** The shard map and the shards' request handlers. Must not be read before the logs are open. */
   get shards(): ShardSet {
     invariant(this.#shards !== undefined, "the node has not opened its log yet");
     return this.#shards;
   }
 
-  /** How the log of a shard is doing, as this node sees it. */
+  /** Returns this node's view of a shard's log. Must not be called before the logs are open. */
   logOf(shard: number): LogView {
     invariant(this.#shards !== undefined, "the node has not opened its log yet");
     return this.#logs.get(shard) ?? unopenedLog;
   }
 
   /**
-   * Who leads the log of a shard, as this node knows; of one that no group of the cluster keeps, who leads the cluster. Of a shard whose replicas
-   * are on other nodes, only those know.
+   * Returns the leadership of a shard's log, as this node knows it. If no consensus group stores the log, returns that
+   * of the metadata group. The leader is unknown if the shard's replicas are on other nodes.
    */
   leadershipOf(shard: number): Pick<CoreView, "role" | "term" | "leader"> {
     const { group: ofLog, segmentMembers } = this.logOf(shard);
@@ -364,8 +386,8 @@ export class ClusterNode {
   }
 
   /**
-   * Whether this node does what only one replica has to do for a shard. Unlike {@link leadershipOf}, it also finds one if the shard is on some nodes
-   * and no group keeps its log.
+   * True if this node runs the shard's maintenance tasks. Unlike {@link leadershipOf}, this also picks a replica for a
+   * placed shard whose log is not in a consensus group.
    */
   leads(shard: number): boolean {
     const placement = this.placements?.of(shard);
@@ -378,19 +400,21 @@ export class ClusterNode {
     return leadsLog({ member: this.member, members: membersOf(cluster), view, chain, nodes });
   }
 
-  /** Where the replicas of the shards are. Undefined: on every node, because the nodes are in front of a service; or not known yet. */
+  /**
+   * The placements of the shards. Undefined until the log is open, and on external-log nodes, which all have a replica.
+   */
   get placements(): Placements | undefined {
     return this.#log?.opening.placements;
   }
 
-  /** Registers of the cluster. Undefined: the nodes are in front of a service, or the log is not open yet. */
+  /** The registers of the cluster. Undefined until the log is open, and on external-log nodes. */
   get metadata(): MetadataStore | undefined {
     return this.#log?.opening.metadata;
   }
 
   /**
-   * The versions of the chains of the shards that have a replica on every node, added up: grows with each switch of a log. Placed shards
-   * move by themselves when the members of the cluster change.
+   * The sum of the chain versions of the shards that are on every node. It grows with each switch of a log. Placed
+   * shards are left out, because they move by themselves when the cluster's members change.
    */
   get chainVersions(): number {
     return versionsOf(this.#everywhere);
@@ -401,14 +425,14 @@ export class ClusterNode {
   }
 
   /**
-   * The same, of the shards that this node serves and whose state has reached the present segment of the log. A node with the sum of
-   * the leader needs nothing any more that only earlier segments have.
+   * Like {@link chainVersions}, but only of the shards that this node serves and whose state has reached the log's
+   * current segment. A node that has reached the leader's sum needs no earlier segment any more.
    */
   get chainVersionsReached(): number {
     return versionsReached(this.#everywhere, this.#shards);
   }
 
-  /** Of every log that a group of the cluster keeps. */
+  /** True if this node knows a leader for every log that a consensus group stores. */
   get knowsLeaders(): boolean {
     return areLeadersKnown(this.#logs, this.#shards, this.metadataGroup);
   }
@@ -418,9 +442,9 @@ export class ClusterNode {
     return problemOf(this.#logs);
   }
 
-  // The first shard: the only one of many clusters; it holds the system database.
+  // The first shard. It holds the system database, and is the only shard in many clusters.
 
-  /** Undefined until the log is open. */
+  /** The first shard. Undefined until the log is open. */
   get openShard(): Shard | undefined {
     return this.#shards?.of(0);
   }
@@ -442,12 +466,18 @@ export class ClusterNode {
     return this.logOf(0).log;
   }
 
-  /** Keeps the present segment of the log; undefined: this node has no part in that, or no group of the cluster does it. */
+  /**
+   * The group that stores the current segment of the first shard's log. Undefined if this node is not in it, or if no
+   * consensus group stores the segment.
+   */
   get logGroup(): ConsensusGroup | undefined {
     return this.#logs.get(0)?.group;
   }
 
-  /** Who keeps the present segment of the log; undefined: none of the cluster, or it is not known here. */
+  /**
+   * The members that store the current segment of the first shard's log. Undefined if no consensus group stores it, or
+   * if this node does not know them.
+   */
   get logMembers(): readonly MemberId[] | undefined {
     return this.#logs.get(0)?.members;
   }
@@ -462,17 +492,20 @@ export class ClusterNode {
     return this.#log?.opening.engines.groups() ?? [];
   }
 
-  /** Numbers of those that have something on this node's disk, open or not. */
+  /** The numbers of the groups that have data on this node's disk, open or not. */
   get groupsMade(): readonly number[] {
     return this.#log?.opening.engines.made() ?? [];
   }
 
-  /** Who belongs to the cluster stands in its configuration. */
+  /**
+   * The metadata group, whose members are the members of the cluster. Undefined until it is open, and on external-log
+   * nodes.
+   */
   get metadataGroup(): ConsensusGroup | undefined {
     return this.#log?.opening.engines.group(metadataGroup);
   }
 
-  /** Who leads the log, who belongs to the cluster, how far the log is; undefined before the disk is read. */
+  /** The log's leader and committed position, and the cluster's members. Undefined until the metadata group is open. */
   get view(): ClusterView | undefined {
     const cluster = this.metadataGroup?.inspect();
     if (cluster === undefined) return undefined;
@@ -494,7 +527,10 @@ export class ClusterNode {
     };
   }
 
-  /** For the next start. Rejects with DISK_FULL, or if the node is being stopped. */
+  /**
+   * Stores the node's name and its peers' addresses for the next start. Rejects with DISK_FULL, or if the node is
+   * stopping.
+   */
   async remember(cluster: KnownCluster): Promise<void> {
     await this.#log?.known.store(cluster);
   }
@@ -511,7 +547,7 @@ export class ClusterNode {
 
 type GroupsOfLogs = ConstructorParameters<typeof LogView>[1];
 
-/** Of a node in front of a service. */
+/** The groups of an external-log node: it has none. */
 const noGroups = { group: (): undefined => undefined };
 
 function setBackWhileServing(text: string): QuipuError {
@@ -521,7 +557,7 @@ function setBackWhileServing(text: string): QuipuError {
   );
 }
 
-/** Where the log of one node goes on when others keep it too. */
+/** Returns the engine to which a single node's log switches when other nodes replicate it. */
 function engineOfSeveral(initialEngine: string | undefined): string {
   return initialEngine === "multi-paxos" ? initialEngine : "raft";
 }

@@ -1,4 +1,4 @@
-/** What the log of a cluster's node gets of the node's own options. */
+/** Derives the options of a cluster node's log backend from the node's options. */
 import type { ClusterLogOptions } from "../backends/node-log.ts";
 import type { ClusterMember, ClusterNodeOptions } from "./cluster-node-options.ts";
 

@@ -1,4 +1,4 @@
-/** What each shard of a node gets of the node's own options. */
+/** Derives the options that all shards of a node share from the node's options. */
 import type { ClusterFailpoint, ShardFailpoint, ShardOptions } from "@quipu/shard";
 import { serviceReplicaLimits } from "../backends/service-backend.ts";
 import type { ClusterNodeOptions } from "./cluster-node-options.ts";

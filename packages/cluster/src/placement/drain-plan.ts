@@ -1,21 +1,21 @@
-/** Where the replicas of a node go when it is to be switched off. Pure. */
+/** Chooses new nodes for the replicas of a node that is being drained. Pure. */
 import { QuipuError } from "@quipu/core";
 import type { Placement } from "./placement.ts";
 
 export interface DrainRequest {
   readonly node: number;
-  /** Those of all placed shards. */
+  /** The placements of all placed shards, by shard. */
   readonly placements: ReadonlyMap<number, Placement>;
-  /** Other nodes of the cluster that run, and are not to be switched off themselves. */
+  /** The nodes that may take a replica: the other running nodes that are not being drained. */
   readonly takers: readonly number[];
-  /** How many replicas a shard is to have. */
+  /** The number of replicas that a shard should have. */
   readonly replicas: number;
   readonly nameOf: (node: number) => string;
 }
 
 /**
- * The new nodes of each shard that has a replica on the node. Each replica goes to the node with the fewest; one that is more than a shard
- * needs is given up. Throws INVALID_ARGUMENT if there are too few nodes.
+ * Returns the new nodes of each shard that has a replica on the drained node. Each replica goes to the node with the
+ * fewest; a surplus replica is dropped. Throws INVALID_ARGUMENT if there are too few nodes.
  */
 export function drainPlan(request: DrainRequest): ReadonlyMap<number, readonly number[]> {
   const { node, placements, takers, nameOf } = request;
@@ -44,7 +44,7 @@ export function drainPlan(request: DrainRequest): ReadonlyMap<number, readonly n
       );
     }
     replicas.set(taker, (replicas.get(taker) ?? 0) + 1);
-    // Last: the first one is to lead.
+    // The new node goes last, because the first node is the preferred leader.
     plan.set(shard, [...staying, taker]);
   }
   return plan;

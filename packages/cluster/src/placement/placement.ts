@@ -1,58 +1,72 @@
 /**
- * Which nodes have a replica of a shard, and the steps in which a replica moves. Pure: {@link Placements} stores it.
+ * The placement of a shard: the nodes that have a replica, and the progress of a move. Pure; {@link Placements} stores
+ * it. A move has these steps:
  *
- *   place ──► nodes copy the data ──► isCopied ──► leaving nodes finish what their clients asked ──► drained
- *                                                                                                      │
- *   forget the replica ◄── settled ◄── the group that keeps the log lets the drained nodes go ◄────────┘
+ *   1. `place` names the new nodes, and marks the old ones as `leaving`
+ *   2. the new nodes copy the data (`isCopied`)
+ *   3. the leaving nodes finish their clients' requests (`drained`)
+ *   4. the log's group removes the drained nodes (`settled`)
+ *   5. these nodes delete their replicas
  *
- * Without a placement every node of the cluster has a replica. Shard 0 never has one: it holds the system database.
+ * A shard that has a placement is called placed. Without one, every node of the cluster has a replica. Shard 0 is never
+ * placed, because it holds the system database.
  */
 import { nodeNumberMax } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 
+/** The nodes of a shard's replicas, and the progress of its last move. */
 export interface Placement {
-  /** Numbers of the nodes that are to have a replica. The first one that is healthy leads. */
+  /** The numbers of the nodes that should have a replica. The first healthy one leads. */
   readonly nodes: readonly number[];
-  /** Nodes that have to give up their replica. They serve their clients until `isCopied`. */
+  /** The nodes that must give up their replica. They serve their clients until `isCopied`. */
   readonly leaving: readonly number[];
-  /** Nodes that have to give up their replica, and use it no more. They still count in the group that keeps the log. */
+  /** The nodes that must give up their replica and have stopped using it. They are still members of the log's group. */
   readonly drained: readonly number[];
-  /** All of `nodes` have the data and serve. */
+  /** True when all of `nodes` have the data and serve. */
   readonly isCopied: boolean;
   /**
-   * The log has to go on in a group with a higher number than this: a node that is to have a replica has given up its part in
-   * the groups up to here, and must not come back to them without its memory.
+   * The log must continue in a group with a higher number than this. A node that should have a replica has deleted its
+   * state of the groups up to this one, and must not rejoin them.
    */
   readonly renewAbove: number;
-  /** The shard is being split, and does not move meanwhile: its replicas make those of the new shard. */
+  /**
+   * True while the shard is being split. It must not move meanwhile, because its replicas create those of the new
+   * shard.
+   */
   readonly isPinned: boolean;
-  /** From here on no other node was a member of the group that keeps the log. */
+  /** The configuration from which the log's group has had no members outside `nodes`. */
   readonly settled: SettledAt;
-  /** For people. */
+  /** The reason for the last change, for operators. */
   readonly reason: string;
-  /** When `nodes` changed last, ms since the Unix epoch. */
+  /** The time of the last change of `nodes`, in ms since the Unix epoch. */
   readonly sinceMs: number;
 }
 
-/** A configuration of a group. */
+/** Identifies a configuration of a group, by the group's number and the log index of the configuration. */
 export interface SettledAt {
   readonly group: number;
   readonly index: number;
 }
 
-/** More replicas do not help against failures that come one at a time, and each one slows down appends. */
+/**
+ * The maximum number of replicas of a shard. More do not help against failures that come one at a time, and each one
+ * slows down appends.
+ */
 export const replicasMax = 7;
 const reasonLengthMax = 120;
 
 export interface PlaceRequest {
   readonly nodes: readonly number[];
-  /** Nodes of the cluster: without a placement all of them have a replica. */
+  /** All nodes of the cluster. They have the replicas if the shard has no placement yet. */
   readonly clusterNodes: readonly number[];
   readonly reason: string;
   readonly nowMs: number;
 }
 
-/** The replicas are to be on these nodes. Returns `present` if they are already. */
+/**
+ * Returns the placement that starts a move to the requested nodes, or `present` if it names them already. Throws
+ * INVALID_ARGUMENT for an invalid list, and OVERLOADED while the shard is being split.
+ */
 export function place(present: Placement | undefined, request: PlaceRequest): Placement {
   const { nodes, clusterNodes, reason, nowMs } = request;
   const isValid = nodes.length >= 1 && nodes.length <= replicasMax && new Set(nodes).size === nodes.length;
@@ -82,22 +96,25 @@ export function place(present: Placement | undefined, request: PlaceRequest): Pl
   };
 }
 
-/** Every node that has a replica, or is to get one. */
+/** Returns every node that has a replica or is about to get one. */
 export function replicaNodes({ nodes, leaving, drained }: Placement): readonly number[] {
   return [...nodes, ...leaving, ...drained];
 }
 
-/** Whether the replica of a node that starts is sure to have data, and not about to go. */
+/** True if the replica of a starting node is certain to have the data and is not about to be removed. */
 export function servesFromStart({ nodes, leaving, isCopied }: Placement, node: number): boolean {
   return (isCopied ? nodes : leaving).includes(node);
 }
 
-/** Some node still has to copy the data, or to give up its replica. */
+/** True if some node still has to copy the data or to give up its replica. */
 export function isMoving({ leaving, drained, isCopied }: Placement): boolean {
   return !isCopied || leaving.length > 0 || drained.length > 0;
 }
 
-/** These nodes have answered all commands that their clients gave to their replicas, or are gone. */
+/**
+ * Moves `nodes` from `leaving` to `drained`, because they have answered all their clients' commands or are gone. Has no
+ * effect before `isCopied`.
+ */
 export function drain(placement: Placement, nodes: readonly number[]): Placement {
   const gone = placement.leaving.filter((node) => nodes.includes(node));
   if (gone.length === 0 || !placement.isCopied) return placement;
@@ -108,7 +125,7 @@ export function drain(placement: Placement, nodes: readonly number[]): Placement
   };
 }
 
-/** As JSON, without what is as in most placements. */
+/** Encodes a placement as JSON, leaving out fields that have their default value. */
 export function encodePlacement(placement: Placement): Uint8Array {
   const { leaving, drained, isCopied, isPinned, renewAbove, settled, ...always } = placement;
   const stored = {
@@ -123,7 +140,7 @@ export function encodePlacement(placement: Placement): Uint8Array {
   return new TextEncoder().encode(JSON.stringify(stored));
 }
 
-/** Throws LOG_CORRUPT if the bytes are no placement. */
+/** Decodes a placement. Throws LOG_CORRUPT if the bytes are invalid. */
 export function decodePlacement(key: string, bytes: Uint8Array): Placement {
   try {
     const stored = JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(bytes)) as Record<string, unknown> | null;

@@ -1,18 +1,24 @@
-/** The {@link Placement} of each shard, in registers of the cluster's metadata, which every node knows. */
+/**
+ * Reads and changes the {@link Placement} of each shard. Placements are registers of the cluster's metadata, of which
+ * every node has a copy.
+ */
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore, Subscription } from "@quipu/log";
 import { drainingKey, placementKey, replicasKey } from "../metadata/register-names.ts";
 import { decodePlacement, encodePlacement, type Placement } from "./placement.ts";
 
-/** Numbers of replicas that a cluster can have by default: an even number survives no more failures than the odd one below. */
+/**
+ * The allowed values for the default number of replicas. An even number tolerates no more failures than the odd number
+ * below it.
+ */
 export const replicaCounts = [1, 3, 5, 7] as const;
 const replicasDefault = 3;
 
-/** Attempts to be the next to change a register, among nodes that all want to. */
+/** The limit on compare-and-set attempts while other nodes also change the register. */
 const attemptsMax = 20;
 
 export interface PlacementsOptions {
-  /** Absent `known`: the nodes are in front of a service, and every one has all shards. */
+  /** The cluster's metadata. It has no `known` on external-log nodes, where every node has all shards. */
   readonly metadata: Pick<MetadataStore, "get" | "compareAndSet" | "known" | "watch">;
 }
 
@@ -23,14 +29,14 @@ interface Decoded {
 
 export class Placements {
   readonly #metadata: PlacementsOptions["metadata"];
-  /** By shard: a register is decoded once. */
+  /** A cache of the decoded registers, by shard. */
   readonly #decoded: Map<number, Decoded> = new Map();
 
   constructor({ metadata }: PlacementsOptions) {
     this.#metadata = metadata;
   }
 
-  /** As this node knows it. Undefined: every node of the cluster has a replica. */
+  /** Returns this node's copy of the shard's placement. Undefined if every node has a replica. */
   of(shard: number): Placement | undefined {
     const key = placementKey(shard);
     const stored = this.#metadata.known?.(key);
@@ -48,8 +54,9 @@ export class Placements {
   }
 
   /**
-   * Changes one placement. `step` gets the present one, perhaps several times, because others may be faster; it returns the same object
-   * if there is nothing to do. Resolves to what is stored then. Rejects as the metadata store does without a quorum.
+   * Changes a placement by compare-and-set, and resolves to the result. `step` gets the current placement, possibly
+   * several times, and returns the same object if there is nothing to do. Rejects with the metadata store's error if
+   * there is no quorum.
    */
   async change(
     shard: number,
@@ -69,14 +76,17 @@ export class Placements {
     throw new QuipuError("OVERLOADED", `the placement of shard ${shard} was not changed: too many change it at once`);
   }
 
-  /** How many replicas a shard gets that nobody places by hand. */
+  /** The default number of replicas of a shard, used unless an operator places it by hand. */
   get replicas(): number {
     const stored = this.#metadata.known?.(replicasKey);
     const replicas = stored === undefined ? replicasDefault : Number(new TextDecoder().decode(stored.value));
     return replicaCounts.find((count) => count === replicas) ?? replicasDefault;
   }
 
-  /** The planner follows. Rejects with INVALID_ARGUMENT if no cluster can have that number. */
+  /**
+   * Sets the default number of replicas; the planner then adjusts the shards. Rejects with INVALID_ARGUMENT unless it
+   * is in {@link replicaCounts}.
+   */
   async setReplicas(replicas: number): Promise<void> {
     if (!replicaCounts.some((count) => count === replicas)) {
       throw new QuipuError("INVALID_ARGUMENT", `a shard has ${replicaCounts.join(", ")} replicas, not ${replicas}`);
@@ -84,14 +94,14 @@ export class Placements {
     await this.#set(replicasKey, String(replicas));
   }
 
-  /** The first initial member of a cluster that says a number is right. */
+  /** Stores the default number of replicas at bootstrap. The first initial member to store a number wins. */
   async found(replicas: number): Promise<void> {
     const value = new TextEncoder().encode(String(replicas));
     if ((await this.#metadata.get(replicasKey)) === undefined)
       await this.#metadata.compareAndSet(replicasKey, 0, value);
   }
 
-  /** Numbers of nodes that are to be switched off: they get no replicas and lead nothing. */
+  /** The numbers of the nodes that are being drained. They get no replicas and no leaderships. */
   get draining(): readonly number[] {
     const stored = this.#metadata.known?.(drainingKey);
     const text = stored === undefined ? "" : new TextDecoder().decode(stored.value);
@@ -111,6 +121,7 @@ export class Placements {
   }
 }
 
+/** Returns the error for an attempt to place shard 0. */
 export function onEveryNode(): QuipuError {
   return new QuipuError("INVALID_ARGUMENT", "shard 0 has the system database, and so a replica on every node");
 }

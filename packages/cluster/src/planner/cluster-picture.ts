@@ -1,61 +1,79 @@
-/** What the planner is told of a cluster: its nodes, its shards, and what it wants. Plain data, with no clock in it. */
+/**
+ * The planner's input: the cluster's nodes, its shards, and the wanted number of replicas. It is plain data, with
+ * durations instead of clock times.
+ */
 import type { SlotRange } from "@quipu/routing";
 
 /** Slots `first` to `last`, inclusive. */
 export type SlotSpan = Pick<SlotRange, "first" | "last">;
 
+/** A node as the planner sees it. */
 export interface PlannedNode {
   /** The number of the node in its cluster. */
   readonly node: number;
   readonly name: string;
-  /** What its operator says of it. `zone`: what fails together; `size`: how much more than a node of size 1 it can do. */
+  /**
+   * The labels set by the operator. `zone` names a failure domain; `size` is the node's capacity relative to a node of
+   * size 1.
+   */
   readonly labels: Readonly<Record<string, string>>;
   readonly isAlive: boolean;
-  /** For how long it has been alive, or away. */
+  /** The time since `isAlive` last changed. */
   readonly sinceMs: number;
-  /** Its operator wants to switch it off: it is drained. */
+  /** True if the node is being drained, so that it can be shut down. */
   readonly isDraining: boolean;
-  /** Of its processor time, 0 to 1, over the last minute or so. */
+  /** The share of its processor time in use over about the last minute, from 0 to 1. */
   readonly cpuShare: number;
-  /** Memory that it has for shards; undefined: not known. */
+  /** The memory that the node has for shards. Undefined if unknown. */
   readonly bytesMax: number | undefined;
 }
 
 export interface PlannedReplica {
   readonly node: number;
-  /** It has the state of the shard, and follows the log. */
+  /** True if the replica has the state of the shard and follows the log. */
   readonly isServing: boolean;
 }
 
+/** A shard as the planner sees it. */
 export interface PlannedShard {
   readonly shard: number;
   readonly slots: readonly SlotSpan[];
   readonly bytes: number;
-  /** Over the last minute or so. */
+  /** The shard's command rate over about the last minute. */
   readonly commandsPerSecond: number;
-  /** Numbers of the nodes that are to have a replica, the preferred leader first; undefined: all nodes of the cluster. */
+  /**
+   * The numbers of the nodes that should have a replica, the preferred leader first. Undefined means all nodes of the
+   * cluster.
+   */
   readonly placement: readonly number[] | undefined;
-  /** Those that exist, also on nodes that are no longer to have one. */
+  /** The existing replicas, including those on nodes that should no longer have one. */
   readonly replicas: readonly PlannedReplica[];
   readonly leader: number | undefined;
-  /** Slots with the most commands, as far as they are known. */
+  /** The slots with the most commands, as far as they are known. */
   readonly busiestSlots: readonly { readonly slot: number; readonly commandsPerSecond: number }[];
-  /** It is being split, or its log is moving to another engine. */
+  /** True if the shard must be left alone, for example because it is being split or its log is switching engines. */
   readonly isBusy: boolean;
-  /** Its size and load may still be those from before a split, so it is not split again yet. Default: false. */
+  /**
+   * True if the size and load may still date from before a split, so that the shard must not be split again yet.
+   * Default: false.
+   */
   readonly isJustSplit?: boolean;
-  /** Since a replica of it was last moved for the sake of balance; Infinity: never. */
+  /** The time since a replica was last moved for balance. Infinity if none ever was. */
   readonly movedAgoMs: number;
-  /** The same of its leader. */
+  /** The time since the planner last changed the shard's leader. Infinity if it never has. */
   readonly ledAgoMs: number;
 }
 
+/** The state of a cluster from which the planner makes one plan. */
 export interface ClusterPicture {
   readonly nodes: readonly PlannedNode[];
   readonly shards: readonly PlannedShard[];
-  /** How many replicas a shard is to have. */
+  /** The number of replicas that a shard should have. */
   readonly replicas: number;
 }
 
-/** Has the system database, so it has a replica on every node; only its leader is planned, and its slots are given away. */
+/**
+ * The shard with the system database. It has a replica on every node, so the planner never moves it, but may split
+ * slots off it.
+ */
 export const systemShard = 0;

@@ -1,6 +1,7 @@
 /**
- * The cluster as it will be when everything that is in progress, and every step of this plan so far, is done: which nodes have which
- * shards, and how much work that makes. The rules of the planner look at it, and change it with each step that they add.
+ * The planner's working model: the cluster as it will be once all moves in progress and all steps planned so far are
+ * done. It tracks which nodes have which shards, and the resulting load. Each planner rule reads it, and updates it
+ * with every step that it adds.
  */
 import { invariant } from "@quipu/core";
 import { type ClusterPicture, type PlannedNode, type PlannedShard, systemShard } from "./cluster-picture.ts";
@@ -8,39 +9,43 @@ import type { PlannerSettings } from "./planner-settings.ts";
 import type { PlannerStep } from "./steps.ts";
 import { leaderWork, replicaWork, sizeLabel } from "./work.ts";
 
-/** `new`: it is alive, but not for long enough to be given anything. `away`: it may come back. `lost`: it will not. */
+/**
+ * A node's availability for planning. `well`: healthy. `new`: alive, but not long enough to be given work. `away`:
+ * down, but expected back. `lost`: not expected back.
+ */
 export type Standing = "well" | "new" | "draining" | "away" | "lost";
 
 export interface DraftNode extends PlannedNode {
   readonly standing: Standing;
   readonly size: number;
-  /** Undefined where zones are not considered. */
+  /** The node's failure domain. Undefined if zones are not considered. */
   readonly zone: string | undefined;
-  /** Of all replicas that it is to have. */
+  /** The total load of the replicas that the node will have: see {@link replicaWork}. */
   work: number;
-  /** Of all shards that it is to lead. */
+  /** The total load of the shards that the node will lead: see {@link leaderWork}. */
   leading: number;
   bytes: number;
-  /** Replicas that are being copied to it. */
+  /** The number of replicas that are being copied to the node. */
   copies: number;
 }
 
 export interface DraftShard extends PlannedShard {
-  /** Nodes that are to have a replica in the end. */
+  /** The nodes that will have a replica when the plan is done. */
   nodes: readonly number[];
   leader: number | undefined;
-  /** No step for it any more in this plan: it has one, or something else is in progress. */
+  /** True if the shard gets no further step in this plan, because it has one or something else is in progress. */
   isTaken: boolean;
 }
 
+/** A plan in the making: the steps so far, and the cluster as it will be after them. */
 export class Draft {
   readonly settings: PlannerSettings;
-  /** Ascending, by number. */
+  /** The nodes, sorted by number. */
   readonly nodes: readonly DraftNode[];
   readonly shards: readonly DraftShard[];
   readonly steps: PlannerStep[] = [];
   readonly remarks: string[] = [];
-  /** How many replicas a shard is to have: as asked for, but not more than there are nodes. */
+  /** The number of replicas that a shard should have: as configured, but at most the number of nodes. */
   readonly replicas: number;
   readonly #byNumber: ReadonlyMap<number, DraftNode>;
 
@@ -58,7 +63,7 @@ export class Draft {
     for (const shard of this.shards) this.#count(shard);
   }
 
-  /** Undefined: it has left the cluster. */
+  /** Returns the node with this number, or undefined if it has left the cluster. */
   find(node: number): DraftNode | undefined {
     return this.#byNumber.get(node);
   }
@@ -77,14 +82,14 @@ export class Draft {
     return this.find(number)?.standing ?? "lost";
   }
 
-  /** Adds a step; the shard gets no other one in this plan. */
+  /** Adds a step to the plan. The shard gets no other step in this plan. */
   add(shard: DraftShard, step: PlannerStep): void {
     invariant(!shard.isTaken, `shard ${shard.shard} gets a second step`);
     shard.isTaken = true;
     this.steps.push(step);
   }
 
-  /** Counts the shard on other nodes than before. If its leader is none of them, the first one leads. */
+  /** Moves the shard and its load to `nodes` in the model. If its leader is not among them, the first one leads. */
   place(shard: DraftShard, nodes: readonly number[]): void {
     const work = replicaWork(shard);
     for (const number of shard.nodes) this.#carry(number, -work, -shard.bytes);
@@ -103,7 +108,7 @@ export class Draft {
     shard.leader = number;
   }
 
-  /** Pairs of replicas that fail together; 0 is best. */
+  /** Returns the number of pairs of these nodes that share a zone. 0 is best. */
   crowding(nodes: readonly number[]): number {
     const counts = new Map<string, number>();
     let pairs = 0;
@@ -126,7 +131,7 @@ export class Draft {
 
   #placementOf({ shard, placement, leader }: PlannedShard): readonly number[] {
     if (placement !== undefined && shard !== systemShard) return placement;
-    // The leader first, where there is one: it need not change.
+    // Put the current leader first, so that it need not change.
     const all = this.nodes.map(({ node }) => node);
     return all.toSorted((left, right) => Number(right === leader) - Number(left === leader));
   }
@@ -142,7 +147,7 @@ export class Draft {
     }
   }
 
-  /** By node. Zones say something only if every node has one. */
+  /** Returns each node's zone. The map is empty unless every node has a zone label. */
   #zonesOf(nodes: readonly PlannedNode[]): ReadonlyMap<number, string> {
     const zones = new Map(nodes.flatMap(({ node, labels: { zone } }) => (zone === undefined ? [] : [[node, zone]])));
     const without = nodes.filter(({ node }) => !zones.has(node)).map(({ name }) => name);
@@ -159,13 +164,13 @@ export function isServing({ replicas }: PlannedShard, node: number): boolean {
   return replicas.some((replica) => replica.node === node && replica.isServing);
 }
 
-/** Every replica that it is to have is there, and no other one. */
+/** True if all wanted replicas of the shard are serving, and no live node has another one. */
 export function isSettled(draft: Draft, shard: DraftShard): boolean {
   const isThere = shard.nodes.every((node) => isServing(shard, node));
   return isThere && shard.replicas.every(({ node }) => shard.nodes.includes(node) || !draft.find(node)?.isAlive);
 }
 
-/** Work for its size. */
+/** Returns the node's load relative to its size. */
 export function burden({ work, size }: DraftNode): number {
   return work / size;
 }
@@ -177,7 +182,7 @@ function draftNode(node: PlannedNode, zones: ReadonlyMap<number, string>, settin
 }
 
 function standingOf({ isAlive, sinceMs, isDraining }: PlannedNode, { lostMs, wellMs }: PlannerSettings): Standing {
-  // A node that is being drained was going to be switched off anyway.
+  // A draining node that is down counts as lost at once, since it was going to be shut down anyway.
   if (!isAlive) return isDraining || sinceMs >= lostMs ? "lost" : "away";
   if (isDraining) return "draining";
   return sinceMs >= wellMs ? "well" : "new";

@@ -1,24 +1,34 @@
 /**
- * Who leads which shard: a node that stays, and every node about as much work for its size. Shards that all nodes have are not planned
- * here: their leaders are spread by a rule that each node follows by itself (leader-spread.ts).
+ * Plans the leaders of placed shards: moves them off draining nodes, and balances them by load relative to node size.
+ * Shards that are on all nodes are not planned here; their leaders are spread by leader-spread.ts.
  */
 import { type Draft, type DraftNode, type DraftShard, isServing, isSettled } from "./draft.ts";
 import { smallest, sum } from "./smallest.ts";
 import { leaderWork } from "./work.ts";
 
-/** Leading costs less than having a replica, and another leader costs clients an election: this may be less even. */
+/**
+ * The tolerated deviation from the average leader load. It is larger than for replicas, because leading costs less than
+ * a replica, and a change costs clients an election.
+ */
 const unevenMin = 0.2;
 const gainMin = 0.1;
-/** Not all clients should wait for an election at the same time. */
+/**
+ * At most one in this many shards changes its leader for balance in one plan, so that not all clients wait for an
+ * election at once.
+ */
 const shareAtOnce = 8;
 
+/** Adds the steps that move leaders off draining nodes and balance them. */
 export function planLeaders(draft: Draft): void {
   for (const shard of draft.shards) if (!shard.isTaken && shard.placement !== undefined) leaveDraining(draft, shard);
   const atOnce = Math.ceil(draft.shards.length / shareAtOnce);
   for (let handed = 0; handed < atOnce && evenOut(draft); handed++);
 }
 
-/** Also of shards whose replica cannot leave yet: its clients should not notice when the node is switched off. */
+/**
+ * Moves the shard's leader off a draining node, even if the replica cannot leave yet, so that clients do not notice the
+ * shutdown.
+ */
 function leaveDraining(draft: Draft, shard: DraftShard): void {
   if (shard.leader === undefined || draft.standingOf(shard.leader) !== "draining") return;
   const taker = smallest(heirsOf(draft, shard), (node) => [(node.leading + leaderWork(shard)) / node.size]);
@@ -60,7 +70,7 @@ function mayHandOver(draft: Draft, shard: DraftShard): boolean {
   return shard.ledAgoMs >= draft.settings.leaderRestMs && isSettled(draft, shard);
 }
 
-/** Nodes that can lead the shard next. */
+/** Returns the nodes that can take over as the shard's leader. */
 function heirsOf(draft: Draft, shard: DraftShard): readonly DraftNode[] {
   return draft.nodes.filter(
     ({ node, standing }) =>

@@ -1,33 +1,35 @@
-/** When the planner acts, and how much at once. */
+/** The planner's thresholds: when it acts, and how much it does at once. */
 export interface PlannerSettings {
-  /** A node that is away for so long does not come back: its replicas are made anew on others. */
+  /** A node that is down this long counts as lost, and its replicas are recreated on other nodes. */
   readonly lostMs: number;
-  /** A node has to be alive for so long before it is given anything. */
+  /** The time for which a node must be alive before it gets replicas or leaderships. */
   readonly wellMs: number;
-  /** For the sake of balance alone, the same shard is not moved again before this time, except to a node that has come since. */
+  /** The minimum time between two moves of a shard for balance, except to a node that has come up since the first. */
   readonly restMs: number;
-  /** The same for its leader, which costs its clients an election. */
+  /** The minimum time between two changes of a shard's leader for balance. Each costs its clients an election. */
   readonly leaderRestMs: number;
-  /** Replicas that are being copied to one node at the same time. */
+  /** The maximum number of replicas that are copied to one node at the same time. */
   readonly copiesPerNodeMax: number;
-  /** A node that is busier takes nothing for the sake of balance: copying would slow down its clients. */
+  /** A node above this processor share gets no replicas for balance, because copying would slow down its clients. */
   readonly cpuShareMax: number;
-  /** Share of its memory that a node fills with shards. */
+  /** The maximum share of a node's memory that is filled with shards. */
   readonly memoryShareMax: number;
-  /** Below both, a shard is not worth a log of its own, however uneven the nodes are. */
+  /** A shard below both this size and `splitCommandsMin` (per second) is not split, however uneven the load is. */
   readonly splitBytesMin: number;
   readonly splitCommandsMin: number;
-  /** A larger shard takes too long to copy. */
+  /** A shard above this size is split, because it would take too long to copy. */
   readonly shardBytesMax: number;
-  /** Each shard costs every node that has a replica some work. */
+  /**
+   * The limit on the number of shards, per node of the cluster. Each shard is overhead for every node with a replica.
+   */
   readonly shardsPerNodeMax: number;
 }
 
 export const defaultPlannerSettings: PlannerSettings = {
-  // A machine takes a few minutes to restart; to copy everything that it has, only to delete it again, is the larger harm.
+  // A machine takes a few minutes to restart. Waiting does less harm than copying all its data only to delete it again.
   lostMs: 600_000,
   wellMs: 5_000,
-  // Loads change within minutes, and a move pays only if it lasts.
+  // Load changes within minutes, and a move pays off only if it lasts.
   restMs: 300_000,
   leaderRestMs: 60_000,
   copiesPerNodeMax: 2,

@@ -1,9 +1,14 @@
 /**
- * Decides what is placed where in a cluster, and which shard is divided: from how the cluster is now to the next few steps. A pure function: it
- * remembers nothing, so any node can make the next plan, and a step that was lost is in that one again.
+ * The planner: computes the next few moves, splits and leader changes from the current state of the cluster. It is a
+ * pure function without memory, so any node can make the next plan, and a step that was lost is simply planned again.
  *
- * In this order, and at most one step for each shard: replicas that are lost or missing, shards that are too large, replicas in
- * different zones, work evenly over the nodes, leaders evenly over the nodes (decision 0043).
+ * Each shard gets at most one step. In order of priority (decision 0043):
+ *
+ *   1. replace lost or missing replicas
+ *   2. split shards that are too large
+ *   3. spread replicas over zones
+ *   4. balance the load over the nodes
+ *   5. balance the leaders over the nodes
  */
 import type { ClusterPicture } from "./cluster-picture.ts";
 import { Draft } from "./draft.ts";
@@ -14,6 +19,7 @@ import { planSplit } from "./splits.ts";
 import type { Plan } from "./steps.ts";
 import { remarkWishes } from "./wishes.ts";
 
+/** Returns the next steps for a cluster. Plans none unless a majority of its nodes is reachable. */
 export function planCluster(picture: ClusterPicture, settings: PlannerSettings = defaultPlannerSettings): Plan {
   const alive = picture.nodes.filter(({ isAlive }) => isAlive).length;
   if (alive * 2 <= picture.nodes.length) {

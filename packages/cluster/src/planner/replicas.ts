@@ -1,7 +1,8 @@
 /**
- * Where replicas are: first enough of them, on nodes that stay; then in different zones; then evenly.
+ * Plans the placement of replicas. First each shard needs enough replicas on nodes that stay, then they should be in
+ * different zones, and then the load should be even.
  *
- * A step says where the replicas are to be. Whoever carries it out keeps the old ones until the new ones have the data, so that a shard
+ * A step only names the new nodes. The controllers keep the old replicas until the new ones have the data, so a shard
  * never has fewer than before.
  */
 import { systemShard } from "./cluster-picture.ts";
@@ -9,14 +10,14 @@ import { burden, type Draft, type DraftNode, type DraftShard, isServing, isSettl
 import { smallest, sum } from "./smallest.ts";
 import { replicaWork } from "./work.ts";
 
-/** Nodes are even enough if all are within this share of the average. */
+/** The load counts as balanced if every node is within this share of the average. */
 const unevenMin = 0.1;
-/** A move has to make the busier of its two nodes so much less busy, as a share of the average. */
+/** A move must reduce the load of the busier of its two nodes by at least this share of the average. */
 const gainMin = 0.05;
 
 const remarkMs = 30_000;
 
-/** Replicas that are lost, missing, or on a node that is to be drained; and those that are too many. */
+/** Replaces replicas that are lost, missing or on a draining node, and removes surplus ones. */
 export function repairReplicas(draft: Draft): void {
   for (const shard of placed(draft)) {
     if (isOnEveryNode(draft, shard)) continue;
@@ -27,18 +28,21 @@ export function repairReplicas(draft: Draft): void {
   }
 }
 
-/** Replicas of a shard in different zones; then the work evenly over the nodes. While a node is away, both wait for it. */
+/**
+ * Spreads each shard's replicas over zones, and then balances the load. Does neither while a node is down but expected
+ * back.
+ */
 export function spreadReplicas(draft: Draft): void {
   const away = draft.nodes.find(({ standing }) => standing === "away");
   if (away !== undefined) {
-    // A node that joins, or starts again, is not worth a word.
+    // A node that is only joining or restarting needs no remark.
     if (away.sinceMs < remarkMs) return;
     draft.remarks.push(`nothing is moved for the sake of balance while ${away.name} is away`);
     return;
   }
   for (const shard of placed(draft)) if (isSettled(draft, shard)) spreadOverZones(draft, shard);
   while (evenOut(draft)) {
-    // Each move makes the busier of two nodes less busy, and takes a shard that no later one can: this ends.
+    // This terminates: each move uses up a shard, which gets no second step.
   }
 }
 
@@ -46,12 +50,15 @@ function placed({ shards }: Draft): readonly DraftShard[] {
   return shards.filter(({ shard, isTaken }) => shard !== systemShard && !isTaken);
 }
 
-/** A cluster that is no larger than its shards need: nothing is written down, and every node has everything. */
+/** True if the shard needs no placement, because the cluster has no more nodes than a shard has replicas. */
 function isOnEveryNode({ nodes, replicas }: Draft, { placement }: DraftShard): boolean {
   return placement === undefined && nodes.length <= replicas;
 }
 
-/** Of two replicas, one may never have got the data: then the other one leads alone. */
+/**
+ * True if the shard has a serving leader or a live majority. The leader suffices because, of two replicas, one may
+ * never have got the data, and the other then leads alone.
+ */
 function hasMajority(draft: Draft, shard: DraftShard): boolean {
   const { nodes, leader } = shard;
   if (leader !== undefined && isServing(shard, leader) && draft.find(leader)?.isAlive === true) return true;
@@ -59,8 +66,8 @@ function hasMajority(draft: Draft, shard: DraftShard): boolean {
 }
 
 /**
- * A shard that all nodes have, in a cluster that has become larger than that needs: it stays on some of those that have it already.
- * This copies nothing, so there is no limit to how many do it at once.
+ * Places a shard that is on all nodes on only some of them, once the cluster has more nodes than it needs. This copies
+ * nothing, so any number of shards can do it at once.
  */
 function settleOnFew(draft: Draft, shard: DraftShard): void {
   const stays = (node: number): boolean => draft.find(node)?.isAlive === true && draft.standingOf(node) !== "draining";
@@ -70,12 +77,12 @@ function settleOnFew(draft: Draft, shard: DraftShard): void {
   place(draft, shard, onlyNeeded(draft, able), why);
 }
 
-/** One replica at a time. */
+/** Plans the repair of one replica of the shard. Further repairs follow in later plans. */
 function repair(draft: Draft, shard: DraftShard): void {
   const { nodes } = shard;
   const lost = nodes.find((node) => draft.standingOf(node) === "lost");
   if (lost === undefined && !isSettled(draft, shard)) {
-    // Something is being copied, or a node is away and may come back.
+    // Wait: a replica is being copied, or a node is down and may come back.
     shard.isTaken = true;
     return;
   }
@@ -98,7 +105,7 @@ function onlyNeeded(draft: Draft, nodes: readonly number[]): readonly number[] {
 function addReplica(draft: Draft, shard: DraftShard, staying: readonly number[], why: string): void {
   const taker = bestTaker(draft, shard, staying);
   if (taker === undefined) {
-    // A node that has left the cluster never comes back, and what waits for it would wait for ever.
+    // A node that has left the cluster never comes back, so drop it from the placement even without a replacement.
     const hasLeft = shard.nodes.some((node) => !staying.includes(node) && draft.find(node) === undefined);
     return hasLeft && staying.length > 0 ? place(draft, shard, staying, why) : remarkNoTaker(draft, shard, why);
   }
@@ -106,7 +113,7 @@ function addReplica(draft: Draft, shard: DraftShard, staying: readonly number[],
   place(draft, shard, [...staying, taker.node], `${why}; ${taker.name} gets a replica`);
 }
 
-/** Only what waiting does not cure. */
+/** Remarks that no node can take a replica, unless waiting will solve that. */
 function remarkNoTaker(draft: Draft, { shard, nodes }: DraftShard, text: string): void {
   const others = draft.nodes.filter(({ node, standing }) => !nodes.includes(node) && isPromising(standing));
   if (others.some((node) => node.copies >= draft.settings.copiesPerNodeMax)) return;
@@ -123,7 +130,7 @@ function isPromising(standing: DraftNode["standing"]): boolean {
   return standing === "well" || standing === "new";
 }
 
-/** The node that is best given another replica: in another zone than the others, and with the least to do. */
+/** Returns the best node for a new replica: preferably in another zone than the others, and then the least loaded. */
 function bestTaker(draft: Draft, shard: DraftShard, others: readonly number[]): DraftNode | undefined {
   const work = replicaWork(shard);
   const able = draft.nodes.filter((node) => !others.includes(node.node) && canTake(draft, node, shard));
@@ -135,7 +142,10 @@ function canTake({ settings }: Draft, node: DraftNode, { bytes }: DraftShard): b
   return node.bytesMax === undefined || node.bytes + bytes <= node.bytesMax * settings.memoryShareMax;
 }
 
-/** Of nodes that all have a replica: one that is lost; else without it, the others are in the most different zones, and it has the most to do. */
+/**
+ * Returns the node whose replica is best dropped: a lost one, or else the one whose removal leaves the best spread over
+ * zones, and then the most loaded.
+ */
 function leastMissed(draft: Draft, nodes: readonly number[]): number {
   const rank = (number: number): readonly number[] => {
     const node = draft.find(number);
@@ -155,7 +165,7 @@ function spreadOverZones(draft: Draft, shard: DraftShard): void {
   place(draft, shard, next, `${taker.name} gets a replica: it is in zone ${taker.zone}, where no other one is`);
 }
 
-/** One move from a busy node to one that has less to do. False: there is none that is worth it. */
+/** Plans one move from a busy node to a less busy one. Returns false if no move is worthwhile. */
 function evenOut(draft: Draft): boolean {
   const members = draft.nodes.filter(({ standing }) => standing === "well");
   const average = sum(members, ({ work }) => work) / sum(members, ({ size }) => size);
@@ -181,7 +191,10 @@ interface Move {
   readonly taker: DraftNode;
 }
 
-/** The one after which the busier of the two nodes has the least to do, and less than `burdenMax`. */
+/**
+ * Returns the move from `giver` that leaves the busier of the two nodes with the lowest load, if that is below
+ * `burdenMax`.
+ */
 function bestMove(draft: Draft, giver: DraftNode, takers: readonly DraftNode[], burdenMax: number): Move | undefined {
   let best: Move | undefined;
   let least = burdenMax;
@@ -190,11 +203,12 @@ function bestMove(draft: Draft, giver: DraftNode, takers: readonly DraftNode[], 
     const work = replicaWork(shard);
     const rest = without(shard.nodes, giver.node);
     const present = draft.crowding(shard.nodes);
-    // They are in the order of their work, so the first that can is the best, but for differences in size.
+    // The takers are sorted by load, so the first eligible one is the best, apart from differences in size.
     const taker = takers.find(
       ({ node, sinceMs }) =>
         !shard.nodes.includes(node) &&
-        // A shard rests after a move, but not for a node that has come since: nodes often join one after another.
+        // The pause after a move does not apply to a node that has come up since, because nodes often join one after
+        // another.
         shard.movedAgoMs >= Math.min(draft.settings.restMs, sinceMs + 1) &&
         draft.crowding([...rest, node]) <= present &&
         canTake(draft, draft.node(node), shard),

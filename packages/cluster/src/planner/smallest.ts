@@ -1,6 +1,9 @@
-/** Choices of the planner: always the same one for the same cluster, so that a plan can be made again. */
+/** Deterministic helpers for the planner's choices, so that the same cluster always gives the same plan. */
 
-/** The item with the smallest key, compared number by number; of equal ones the first. Undefined: there is none. */
+/**
+ * Returns the item with the smallest key, comparing keys element by element. The first wins a tie. Undefined if there
+ * are no items.
+ */
 export function smallest<Item>(items: readonly Item[], keyOf: (item: Item) => readonly number[]): Item | undefined {
   let found: Item | undefined;
   let least: readonly number[] | undefined;

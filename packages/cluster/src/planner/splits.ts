@@ -1,28 +1,33 @@
 /**
- * Which shard is divided next: one that takes too long to copy, or that is too much of a node's work to be placed evenly. Where half
- * of its commands are for one slot, that slot gets a shard of its own, and with it the hottest counter.
+ * Chooses the next shard to split: one that takes too long to copy, or that is too large a share of a node's load to be
+ * balanced. If half of its commands are for one slot, that slot, with the hottest counter, gets a shard of its own.
  *
- * In a large cluster the first shard gives away all slots but one: every node has a replica of it, so its keys cost all of them.
+ * In a large cluster, the first shard gives away all slots but one. Every node has a replica of it, so its keys are a
+ * cost on all nodes.
  *
- * Only in a cluster with more nodes than a shard has replicas: with fewer, every node has everything anyway, and one log is faster.
+ * Shards are split only if the cluster has more nodes than a shard has replicas. Otherwise every node has all data
+ * anyway, and one log is faster.
  */
 import { type SlotSpan, systemShard } from "./cluster-picture.ts";
 import { type Draft, type DraftShard, isSettled } from "./draft.ts";
 import { smallest, sum } from "./smallest.ts";
 import { replicaWork } from "./work.ts";
 
-/** Nodes can be even to about this share of their work. */
+/**
+ * A shard with more than this share of a node's average load may be split. Nodes can then be balanced to about this
+ * share.
+ */
 const shareMax = 0.2;
-/** Of a shard's commands, for one slot. */
+/** A slot with at least this share of its shard's commands is split off alone. */
 const hotShareMin = 0.5;
 
 interface Cause {
   readonly text: string;
-  /** What the halves should have as much of as each other. */
+  /** The quantity that the split should divide evenly. */
   readonly of: "keys" | "commands";
 }
 
-/** One at a time: what is even after it is better known then. */
+/** Plans at most one split, because the resulting load is known only afterwards. */
 export function planSplit(draft: Draft): void {
   const { nodes, replicas, shards, settings } = draft;
   if (nodes.length <= replicas || shards.length >= settings.shardsPerNodeMax * nodes.length) return;
@@ -41,7 +46,10 @@ export function planSplit(draft: Draft): void {
   draft.add(shard, { type: "split", shard: shard.shard, slots, reason: `${cause.text}; ${how}` });
 }
 
-/** If most nodes would not need its keys, and what they spend on them is worth a shard. */
+/**
+ * Splits all slots but one off the first shard, if most nodes would not need its keys and the wasted effort justifies a
+ * new shard.
+ */
 function spareFirstShard(draft: Draft, able: readonly DraftShard[]): void {
   const { nodes, replicas, settings } = draft;
   const first = able.find(({ shard }) => shard === systemShard);
@@ -80,8 +88,9 @@ function hottestSlot({ settings }: Draft, { busiestSlots, commandsPerSecond }: D
 }
 
 /**
- * The last slots of a shard, with half of its keys, which are spread evenly, or of its commands, as far as it is known which slots
- * they are for. At least one slot leaves, and one stays; an only slot cannot be divided, and is returned.
+ * Returns the upper slots of a shard that have half of its keys (assumed to be spread evenly), or half of its commands
+ * (as far as their slots are known). At least one slot leaves and one stays. If the shard has only one slot, returns
+ * that.
  */
 export function upperHalf(
   { slots, busiestSlots, commandsPerSecond }: Pick<DraftShard, "slots" | "busiestSlots" | "commandsPerSecond">,
@@ -96,7 +105,7 @@ export function upperHalf(
   let staying = 1;
   for (let weight = weightOf(numbers[0] as number); staying < count - 1; staying++) {
     const next = weightOf(numbers[staying] as number);
-    // The nearer side of a slot that the middle is in.
+    // If the midpoint falls within a slot, cut at the nearer side of it.
     if (weight + next / 2 > half) break;
     weight += next;
   }

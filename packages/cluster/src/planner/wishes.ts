@@ -1,4 +1,4 @@
-/** Wishes that the cluster cannot fulfil as they are, in words: what the planner does instead. */
+/** Adds remarks for operators about settings that the cluster cannot meet, and what the planner does instead. */
 import { type Draft } from "./draft.ts";
 import { sizeLabel } from "./work.ts";
 
@@ -17,7 +17,10 @@ export function remarkWishes(draft: Draft, replicas: number): void {
   remarkLonelyZones(draft);
 }
 
-/** Where there are as many zones as replicas, or fewer, each zone gets a replica of every shard, also one with a single node. */
+/**
+ * Warns of zones with a single node. With no more zones than replicas, each zone gets a replica of every shard, so that
+ * node gets them all.
+ */
 function remarkLonelyZones({ nodes, replicas, remarks }: Draft): void {
   const zones = new Map<string, string[]>();
   for (const { zone, name } of nodes) {

@@ -1,29 +1,33 @@
 /**
- * One number for how much a shard asks of a node, so that nodes can be compared: 1 is about what a node of size 1 can do. The
- * constant part makes idle shards count as well, and keeps small changes of small loads from moving anything.
+ * The planner's measure of load ("work"): one number for what a shard costs a node, where 1 is about the capacity of a
+ * node of size 1. A constant part makes idle shards count too, and keeps small changes of small loads from causing
+ * moves.
  */
 import type { PlannedNode, PlannedShard } from "./cluster-picture.ts";
 
-/** Only their ratios matter to the planner. Measured on one core: docs/benchmarks.md. */
+/**
+ * The commands per second that a node of size 1 can handle, measured on one core (docs/benchmarks.md). Only the ratios
+ * of these constants matter.
+ */
 const commandsPerNode = 100_000;
 const bytesPerNode = 4 * 1024 ** 3;
-/** Of an idle shard: heartbeats, checkpoints, a table entry. As much as 1,000 commands/s. */
+/** The load of an idle shard (heartbeats, checkpoints, a table entry). It equals 1,000 commands/s. */
 const idleWork = 0.01;
 
-/** Sizes beyond this are typing errors. */
+/** The largest valid `size` label. Larger values are taken for typing errors. */
 const sizeMax = 1_000;
 
-/** Of each replica: all of them apply every change, and have every key. */
+/** Returns the load of one replica of the shard. Every replica applies every change and stores every key. */
 export function replicaWork({ bytes, commandsPerSecond }: PlannedShard): number {
   return idleWork + commandsPerSecond / commandsPerNode + bytes / bytesPerNode;
 }
 
-/** What its leader does beside that: it sends every record to the others. */
+/** Returns the additional load of the shard's leader, which sends every record to the other replicas. */
 export function leaderWork({ commandsPerSecond }: PlannedShard): number {
   return idleWork + commandsPerSecond / commandsPerNode;
 }
 
-/** Undefined: the label says no size. */
+/** Returns the node's `size` label as a number. Undefined if it is missing or invalid. */
 export function sizeLabel({ labels }: PlannedNode): number | undefined {
   const { size } = labels;
   const number = Number(size);

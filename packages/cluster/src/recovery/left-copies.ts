@@ -1,6 +1,6 @@
 /**
- * What several nodes that remain of a cluster have together. In a cluster with more nodes than a shard has replicas, none of them may have every
- * shard. Of a shard that several have, the copy that is furthest ahead counts.
+ * Combines the data of several surviving nodes for a recovery. In a cluster with more nodes than a shard has replicas,
+ * no single node may have every shard. If several have a shard, the most advanced copy is used.
  */
 import { QuipuError } from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";
@@ -10,10 +10,13 @@ import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts"
 import { toStoredMap } from "../metadata/stored-map.ts";
 import { type LeftLogs, type LeftLogsOptions, type LeftShard, nothing, replayLeftLogs } from "./left-logs.ts";
 
-/** The data directory of another node of the same cluster, which is stopped too. It is only read. */
+/** The data directory of another stopped node of the same cluster. It is only read. */
 export type OtherDirectory = Pick<LeftLogsOptions, "disk" | "store">;
 
-/** `own` with what the others have beside it. Rejects if one of them is of another cluster. */
+/**
+ * Adds the shards of the other directories to `own`. Rejects with INVALID_CONFIGURATION if one belongs to another
+ * cluster or has another shard map.
+ */
 export async function withOthers(
   options: LeftLogsOptions,
   present: ClusterIdentity,

@@ -1,6 +1,6 @@
 /**
- * What a cluster's node that is left alone has of the cluster's logs: the state of each shard in its store, and above that what its
- * write-ahead log holds, committed or not.
+ * Reconstructs the shards of a surviving node for a recovery: loads each shard's state from the store, and replays the
+ * write-ahead log above it, committed or not.
  */
 import { type LogIndex, type MemberId, memberOf, membersOf } from "@quipu/consensus";
 import { type Clock, type Disk, type KeyValueStore, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
@@ -26,7 +26,7 @@ import { mapIn } from "../metadata/shard-map-register.ts";
 import { decodePlacement, type Placement, replicaNodes } from "../placement/placement.ts";
 
 export interface LeftLogsOptions {
-  /** Rooted in the data directory, which this process holds: no node runs on it. */
+  /** The disk, rooted in the data directory. This process has locked it, so no node runs on it. */
   readonly disk: Disk;
   readonly store: KeyValueStore;
   readonly clock: Clock;
@@ -35,57 +35,65 @@ export interface LeftLogsOptions {
   readonly onFatal: (error: unknown) => void;
 }
 
-/** A part of the log that is not on this node's disk, and not in its state. */
+/** A part of the log that is neither on this node's disk nor included in its state. */
 export interface MissingLog {
-  /** `local`: another node alone. */
+  /** The engine that stored the part. `local` means the disk of one other node. */
   readonly engine: string;
-  /** Up to where the chain says that it went; undefined: the log went on there. */
+  /** The end of the part according to the chain. Undefined if it is the log's last segment. */
   readonly end: Lsn | undefined;
 }
 
+/** A shard as it was reconstructed from a surviving node's data directory. */
 export interface LeftShard {
   readonly shard: number;
-  /** Up to here the cluster had decided for sure, as far as this node knew. */
+  /** The position of the stored state. Everything up to it is known to be committed. */
   readonly storedPosition: Lsn;
-  /** Records above that, of which this node cannot know whether a majority had them: they are kept. */
+  /**
+   * The number of records above `storedPosition`. They are kept, although this node cannot know whether a majority had
+   * them.
+   */
   readonly keptRecords: number;
-  /** Where the new cluster's log goes on. */
+  /** The position above which the new cluster's log continues. */
   readonly position: Lsn;
-  /** Who kept what comes above that: this node has nothing of it. */
+  /** The part of the log above `position` that this node lacks, if any. */
   readonly missing: MissingLog | undefined;
   /** The state at `position`. */
   readonly machine: CounterMachine;
-  /** Where its last checkpoint is. */
+  /** The store with the shard's last checkpoint. */
   readonly store: KeyValueStore;
-  /** It is in the data directory that is recovered. */
+  /** True if this copy is in the data directory that is being recovered. */
   readonly isOwn: boolean;
 }
 
-/** A shard that has its replicas on other nodes. */
+/** A shard whose replicas are all on other nodes. */
 export interface ShardElsewhere {
   readonly shard: number;
-  /** Their numbers. */
+  /** The numbers of these nodes. */
   readonly nodes: readonly number[];
 }
 
+/** All shards that were reconstructed from the surviving nodes, and those that are missing. */
 export interface LeftLogs {
   readonly map: ShardMap;
-  /** In the order of their numbers. */
+  /** The shards of which there is a copy, sorted by number. */
   readonly shards: readonly LeftShard[];
-  /** Shards of which this node has nothing. */
+  /** The shards of which this node has no copy. */
   readonly elsewhere: readonly ShardElsewhere[];
-  /** Whose votes the cluster needed. */
+  /** The voters of the old cluster. */
   readonly voters: readonly MemberId[];
 }
 
-/** The part of the state store that each shard has. One shard has all of it. */
+/** Returns a function that gives each shard its part of the state store. An only shard has the whole store. */
 export function storesOf(store: KeyValueStore, { shards }: ShardMap): (shard: number) => KeyValueStore {
   if (shards.length === 1 && shards[0] === 0) return () => store;
   const stores = new ShardStores(store);
   return (shard) => stores.of(shard);
 }
 
-/** Rejects with INVALID_CONFIGURATION where the cluster needs no recovery from here, LOG_CORRUPT, STORE_CORRUPT where data are damaged. */
+/**
+ * Replays all shards of a stopped node in memory. Rejects with INVALID_CONFIGURATION if there is nothing to recover
+ * from this node, and with LOG_CORRUPT or STORE_CORRUPT if its data is damaged.
+ */
 export async function replayLeftLogs(
   options: LeftLogsOptions,
   metadata: MetadataStore,
@@ -102,7 +110,8 @@ export async function replayLeftLogs(
     const splitChildren = new Map<number, CounterMachine>();
     const shards: LeftShard[] = [];
     const elsewhere: ShardElsewhere[] = [];
-    // A split gives the new shard a higher number, and may have been applied after this node has heard of the map.
+    // Go in ascending order and update the map on the way: the replay may reveal a split that the stored map lacks, and
+    // its child has a higher number.
     for (let shard = 0; shard < map.nextShard; shard++) {
       if (!map.shards.includes(shard)) continue;
       const segments = segmentsOf(shard);
@@ -135,7 +144,7 @@ export async function replayLeftLogs(
       }
       shards.push({ shard, storedPosition, ...replayed, position: machine.appliedLsn, machine, store, isOwn: true });
     }
-    // A cluster that this node alone decides for has lost nothing but what a service kept for it.
+    // If this node is the only voter, the cluster can have lost only a log in an external service.
     if (isAlone && elsewhere.length === 0 && shards.every(({ missing }) => missing === undefined)) {
       throw nothing("is that of its cluster's only voter, which needs nobody else: start it, as ever");
     }
@@ -148,12 +157,12 @@ export async function replayLeftLogs(
   }
 }
 
-/** A node that was still copying the data of a shard may have a part of them only. */
+/** True if the node has a complete copy of the shard. One that was still copying may have only a part. */
 function hasCopy({ nodes, leaving, drained, isCopied }: Placement, node: number): boolean {
   return leaving.includes(node) || drained.includes(node) || (isCopied && nodes.includes(node));
 }
 
-/** Applies to the machine what the log has above its state. */
+/** Applies the log's records above the machine's state, up to the first segment that this node lacks. */
 async function replayShard(
   wal: WriteAheadLog,
   segments: readonly RecoverableSegment[],
@@ -162,10 +171,10 @@ async function replayShard(
 ): Promise<Pick<LeftShard, "keptRecords" | "missing">> {
   let keptRecords = 0;
   for (const { base, end, engine, group } of segments) {
-    // The state has all of it.
+    // The state already includes this whole segment.
     if (end !== undefined && end - 1 <= machine.appliedLsn) continue;
     if (group === undefined) {
-      // Nothing behind it can be applied, either.
+      // Later segments cannot be applied without this one.
       return { keptRecords, missing: { engine, end: end === undefined ? undefined : lsn(end) } };
     }
     const replay = engine === "local" ? replayLocal : replaySegment;
@@ -174,7 +183,7 @@ async function replayShard(
   return { keptRecords, missing: undefined };
 }
 
-/** Who decides for the cluster, as the log of this group has it, committed or not. */
+/** Returns the cluster's voters according to the last configuration in the group's log, committed or not. */
 async function decidersOf(
   wal: WriteAheadLog,
   group: number,
@@ -190,7 +199,7 @@ async function decidersOf(
   return { voters, isMember: membersOf(configuration).includes(self), isAlone };
 }
 
-/** Applies what this node has of the segment, up to its seal, or up to what it lacks. Returns how many records. */
+/** Applies this node's records of a group's segment, up to its seal or the first gap. Returns the number of records. */
 async function replaySegment(
   wal: WriteAheadLog,
   { base, group }: KeptSegment,
@@ -206,7 +215,7 @@ async function replaySegment(
   let kept = 0;
   let next = start.index + 1;
   for (const entry of entries) {
-    // Accepted out of order: what came before is not known here.
+    // Stop at a gap: an entry that was accepted out of order has predecessors that this node lacks.
     if (entry.index !== next++ || entry.kind === "seal") break;
     const position = positionOf(entry.index);
     if (entry.kind !== "record" || position <= machine.appliedLsn) continue;
@@ -216,7 +225,7 @@ async function replaySegment(
   return kept;
 }
 
-/** The same of a segment that this node kept alone. */
+/** Applies the records of a segment of the engine `local`. Returns the number of records. */
 async function replayLocal(
   wal: WriteAheadLog,
   { base, group }: KeptSegment,
@@ -238,7 +247,7 @@ async function replayLocal(
 
 type ApplyRecord = (position: Lsn, record: Uint8Array) => void;
 
-/** The record has split the shard: of its state, and of that of the new one. */
+/** A split that a record has caused, with the state of the new shard. */
 type StateSplit = NonNullable<CounterMachine["stateSplit"]>;
 
 function apply(machine: CounterMachine, position: Lsn, record: Uint8Array, stateSplits: StateSplit[]): void {
@@ -252,7 +261,7 @@ function apply(machine: CounterMachine, position: Lsn, record: Uint8Array, state
   stateSplits.push(stateSplit);
 }
 
-/** In a group of this node's write-ahead log. */
+/** A segment that is stored in a group of this node's write-ahead log. */
 interface KeptSegment {
   readonly base: number;
   readonly group: number;
@@ -262,18 +271,18 @@ interface RecoverableSegment {
   readonly base: number;
   readonly end: number | undefined;
   readonly engine: string;
-  /** Undefined: nothing of it is on this node. */
+  /** The group that stores the segment. Undefined if this node has none of it. */
   readonly group: number | undefined;
 }
 
 interface LeftChains {
   readonly voided: VoidedCommands;
   readonly map: ShardMap;
-  /** Undefined: this node never heard of its chain. */
+  /** Returns the shard's segments, or undefined if this node never learned its chain. */
   readonly segmentsOf: (shard: number) => readonly RecoverableSegment[] | undefined;
-  /** Undefined: the shard has a replica on every node. */
+  /** Returns the shard's placement, or undefined if it has a replica on every node. */
   readonly placementOf: (shard: number) => Placement | undefined;
-  /** Its configuration says who decides for the cluster. */
+  /** The group whose configuration names the cluster's voters. */
   readonly decidingGroup: number;
 }
 
@@ -299,11 +308,11 @@ async function chainsOf(metadata: MetadataStore, present: ClusterIdentity): Prom
   return { map: mapIn(registers), segmentsOf, placementOf, decidingGroup: metadataGroup, voided };
 }
 
-/** Of the first version of clusters: one Raft group, and its chain in the node's own file. */
+/** Reads a chain in the first format: one Raft group, with the chain in the node's own file. */
 function formerChainOf({ segments }: Chain): LeftChains {
   const [segment] = segments;
   if (segments.length !== 1 || segment?.engine !== "raft") throw damaged("the chain is not that of one Raft group");
-  // A number alone in the first days, later the group's parameters.
+  // In that format, the parameters are either a bare group number or encoded group parameters.
   const { base, parameters } = segment;
   const group = /^\d+$/.test(parameters) ? Number(parameters) : decodeGroupParameters(parameters).group;
   const segmentsOf = (): readonly RecoverableSegment[] => [{ base, end: undefined, engine: "raft", group }];
@@ -315,7 +324,10 @@ function damaged(what: string): QuipuError {
   return new QuipuError("LOG_CORRUPT", `${what}: this node cannot vouch for what it had. Recover another one instead.`);
 }
 
-/** Its log was begun anew: the state in the store may be all that it has of what it once acknowledged. */
+/**
+ * Returns the error for a node whose log was recreated. Its stored state may be all that is left of what it once
+ * acknowledged.
+ */
 function outsider(voters: readonly MemberId[]): QuipuError {
   const who = voters.length === 0 ? "knows no voter" : "is no member of the configuration that its log has";
   const what = `this node ${who}: its former log was lost or damaged (see ${clusterWalDirectory}.damaged-*), and the cluster has not`;
@@ -323,11 +335,16 @@ function outsider(voters: readonly MemberId[]): QuipuError {
   return new QuipuError("INVALID_CONFIGURATION", `${what} taken it back since. ${advice}.`);
 }
 
+/** Returns the error for a state store that is behind the position at which the log continues. */
 export function storeLacks(found: number, needed: number): QuipuError {
   const what = `the state store stands at position ${found}, the log goes on only after ${needed}`;
   return new QuipuError("STORE_CORRUPT", `${what}: was store/ removed? Recover another node instead.`);
 }
 
+/**
+ * Returns the error for a data directory with nothing to recover. `what` completes the sentence "the data directory
+ * ...".
+ */
 export function nothing(what: string): QuipuError {
   return new QuipuError("INVALID_CONFIGURATION", `there is nothing to recover: the data directory ${what}`);
 }

@@ -1,17 +1,17 @@
 /**
- * Recovery from a quorum, or a service with the log, that is lost for good: a node's directory becomes that of the only
- * initial member of a *new* cluster, which goes on from everything that this node has. Offline; an operator's decision, for it may
- * lose what others had.
+ * Recovers from the permanent loss of a quorum, or of the external service with the log. It turns one node's data
+ * directory into the only initial member of a *new* cluster, which continues from everything that this node has. It
+ * runs offline and only at an operator's request, because changes that only other nodes had are lost.
  *
- *   begun      the register `recovery` names the new cluster: from here on the directory starts as no cluster's
- *   stored     the log, its uncommitted end included, is replayed into the state store, which says how a log goes on there
- *   recovered  the identity is that of the new cluster; the old log is put out of the way
+ *   begun      the register `recovery` names the new cluster; no node can start on the directory
+ *   stored     the log, with its uncommitted tail, is replayed into the state store, with the start of the new log
+ *   recovered  the identity names the new cluster; the old log is moved aside
  *
- * Each step may be begun again after a crash. The new cluster has another id, so nobody of the old one can speak to it; its
- * initial member has another generation, so it is another member and another writer than any before; its incarnations go on.
+ * Each step can be repeated after a crash. The new cluster has a new id, so nodes of the old one cannot talk to it. Its
+ * initial member has a new generation, so it is a new member and a new writer. Its incarnation numbers continue.
  *
- * Why the end of the log is kept, although it may not be committed: it may hold what was acknowledged (the leader needed
- * this node's copy and one that is lost), and nobody is left who could contradict it.
+ * The uncommitted tail is kept because it may contain acknowledged changes (committed by this node's copy and a lost
+ * one), and no node is left that could contradict it.
  */
 import { type MemberId, memberOf } from "@quipu/consensus";
 import { QuipuError, type Random } from "@quipu/core";
@@ -45,28 +45,34 @@ import {
 } from "./left-logs.ts";
 
 export interface RecoverClusterOptions extends LeftLogsOptions {
-  /** False: only looks, and says what would be done. */
+  /** False for a dry run, which only reports what would be done. */
   readonly isMeant: boolean;
-  /** Of other nodes that remain. */
+  /** The data directories of other surviving nodes. */
   readonly others?: readonly OtherDirectory[];
 }
 
 export interface RecoveryReport {
-  /** `would`: nothing was changed. `already`: an earlier call did it, and the node was not started since. */
+  /**
+   * `would`: a dry run, which changed nothing. `already`: an earlier call did the recovery, and the node has not been
+   * started since.
+   */
   readonly outcome: "would" | "recovered" | "already";
   readonly node: number;
   readonly fromCluster: number;
-  /** Undefined where nothing was changed. */
+  /** The id of the new cluster. Undefined after a dry run. */
   readonly toCluster: number | undefined;
-  /** In the order of their numbers. */
+  /** The recovered shards, sorted by number. */
   readonly shards: readonly LeftShard[];
-  /** Shards that no directory has. Only where nothing was changed. */
+  /** The shards that none of the directories has. It can be non-empty only after a dry run. */
   readonly elsewhere: readonly ShardElsewhere[];
-  /** Whose votes the old cluster needed. */
+  /** The voters of the old cluster. */
   readonly oldVoters: readonly MemberId[];
 }
 
-/** Rejects with INVALID_CONFIGURATION where there is nothing to recover, LOG_CORRUPT or STORE_CORRUPT where data are damaged. */
+/**
+ * Turns a data directory into a new single-node cluster. Rejects with INVALID_CONFIGURATION if there is nothing to
+ * recover or a shard is missing, and with LOG_CORRUPT or STORE_CORRUPT if the data is damaged.
+ */
 export async function recoverCluster(options: RecoverClusterOptions): Promise<RecoveryReport> {
   const { disk, clock, random, isMeant, onFatal } = options;
   if (!(await isUsed(disk, clusterMetadataDirectory))) throw nothing("is empty, or lacks its metadata/");
@@ -120,7 +126,7 @@ async function finish(
   const { node, incarnation } = present;
   const fresh = { state: "new", attempt: present.attempt + 1, initialMembers: [node] } as const;
   await identity.store({ cluster, node, generation, incarnation, ...fresh, ...startsOf(map, shards) });
-  // The next start would do it as well: a log under a new identity is never gone on with.
+  // The next start would also do this, because a log under a new identity is never continued.
   await setAside(options.disk, clusterWalDirectory);
 }
 
@@ -135,7 +141,7 @@ function startsOf(map: ShardMap, shards: readonly LeftShard[]): Pick<ClusterIden
   return { startsAfter, shards: recovered };
 }
 
-/** A crash behind the last step but one, or a second call. */
+/** Handles a repeated call, or a crash after the new identity was stored. */
 async function alreadyRecovered(
   { disk, store, clock, isMeant }: RecoverClusterOptions,
   present: ClusterIdentity,

@@ -1,6 +1,6 @@
 /**
- * The door of a shard that a split has just created on this node: keeps what clients ask, in order, until the replica of the new shard serves.
- * Requests that wait for as long as a log may take are refused.
+ * The request handler of a shard that a split has just created on this node. It buffers requests in order until the new
+ * shard's replica serves, and refuses those that wait beyond the request deadline.
  */
 import { type Clock, lsn, type Lsn, QuipuError } from "@quipu/core";
 import {
@@ -35,7 +35,7 @@ export class BufferingHandler implements ShardHandler {
   #target: ShardHandler | undefined;
   #cancelWatch: (() => void) | undefined;
 
-  /** `stampNowMs`: that of the shard which was split. */
+  /** `stampNowMs` returns the current timestamp of the parent shard. */
   constructor(clock: Pick<Clock, "setTimer" | "monotonicMs">, stampNowMs: () => number) {
     this.#clock = clock;
     this.#stampNowMs = stampNowMs;
@@ -66,25 +66,28 @@ export class BufferingHandler implements ShardHandler {
     };
   }
 
-  /** `target` serves: it gets everything that has come so far, and what still comes here. */
+  /** Passes all buffered requests, and all later ones, to `target`, which has begun to serve. */
   release(target: ShardHandler): void {
     this.#target = target;
     this.#cancelWatch?.();
     for (const { caller, tag, take } of this.#held.splice(0)) target.submit(caller, tag, take());
   }
 
-  /** The shard is split again, so some of the requests may belong to another one. */
+  /**
+   * Removes and returns the buffered requests. Used when the shard is split again, since some may then belong to
+   * another shard.
+   */
   takeBack(): readonly TakenBack[] {
     return this.#held.splice(0).map(({ caller, tag, take }) => ({ caller, tag, request: take() }));
   }
 
-  /** The node stops. */
+  /** Fails all buffered requests with `error`, because the node is stopping. */
   close(error: QuipuError): void {
     this.#cancelWatch?.();
     this.#refuse(this.#held.length, error);
   }
 
-  /** The oldest ones. */
+  /** Fails the oldest `count` requests. */
   #refuse(count: number, error: QuipuError): void {
     for (const { caller, tag, take } of this.#held.splice(0, count)) {
       if (take().type === "localReply") caller.localReply(tag);
@@ -93,7 +96,7 @@ export class BufferingHandler implements ShardHandler {
     }
   }
 
-  /** As for requests that wait for a log, checked now and then only. */
+  /** Checks the deadlines periodically instead of with a timer for each request, as a replica does. */
   #watchDeadlines(): void {
     this.#cancelWatch ??= this.#clock.setTimer(requestDeadlineMs / 4, () => {
       this.#cancelWatch = undefined;

@@ -2,7 +2,10 @@
 import type { Clock } from "@quipu/core";
 import { defaultSnapshotSettings } from "@quipu/shard";
 
-/** What an archiver is asked before records are deleted in another way than by a trim. */
+/**
+ * The checks that an archiver must pass before a segment is dropped or a replica is removed. Both delete records
+ * without a trim.
+ */
 export interface ArchiveNeeds {
   mayDrop(shard: number, upTo: number): boolean;
   mayLeave(shard: number): boolean;
@@ -10,27 +13,31 @@ export interface ArchiveNeeds {
 
 interface KeptLog {
   readonly position: number;
-  /** Size of the records that the replica had applied when this began. */
+  /** The total size of the records that the replica had applied when the log began to be kept. */
   readonly recordBytesBefore: number;
 }
 
-/** A standby cluster that was restarted goes on where it was if it is back within this time. */
+/** The time for which a standby cluster may be away, as for a restart, and still continue from its position. */
 const absenceMsMax = 30_000;
 
+/** Limits the trimming of logs for backups, the archive and standby clusters. */
 export class KeptLogs {
-  /** Standby clusters that read lately need them too. */
+  /**
+   * The number of positions that are kept for standby clusters. While there are any, the logs of new shards are kept
+   * whole too.
+   */
   #newLately = 0;
-  /** By shard, the position from which a standby cluster has read lately. */
+  /** By shard, the lowest position from which a standby cluster has read recently. */
   readonly #lately = new Map<number, number>();
   readonly #isArchived: () => boolean;
   readonly #kept = new Map<number, Set<KeptLog>>();
 
-  /** `isArchived`: an archive needs the logs of new shards from their beginning. */
+  /** `isArchived` returns true if an archive needs the logs of new shards from their beginning. */
   constructor(isArchived: () => boolean) {
     this.#isArchived = isArchived;
   }
 
-  /** Ends when the returned function is called. */
+  /** Keeps the shard's log above `position` until the returned function is called. */
   add(shard: number, position: number, recordBytesBefore: number): () => void {
     const kept = { position, recordBytesBefore };
     const ofShard = this.#kept.get(shard) ?? new Set<KeptLog>();
@@ -38,13 +45,13 @@ export class KeptLogs {
     return () => void ofShard.delete(kept);
   }
 
-  /** A standby cluster reads from this position on, and will come again. */
+  /** Keeps the log above `position` for a while, because a standby cluster is reading from there and will return. */
   expectAgain(shard: number, position: number, recordBytesBefore: number, clock: Pick<Clock, "setTimer">): void {
     if (position >= (this.#lately.get(shard) ?? Infinity)) return;
     this.#lately.set(shard, position);
     const release = this.add(shard, position, recordBytesBefore);
     this.#newLately += 1;
-    // The next request after that says how far the reader is now.
+    // After this time, the standby's next request sets a newer position.
     clock.setTimer(absenceMsMax, () => this.#lately.delete(shard));
     clock.setTimer(2 * absenceMsMax, () => {
       release();
@@ -52,7 +59,10 @@ export class KeptLogs {
     });
   }
 
-  /** Up to where the log of the shard may be trimmed. Who is too slow finds a gap. */
+  /**
+   * Returns the position up to which the shard's log may be trimmed. A reader that is too far behind is ignored, and
+   * will find a gap.
+   */
   limitOf(shard: number, recordBytes: number): number {
     if ((this.#isArchived() || this.#newLately > 0) && !this.#kept.has(shard))
       return recordBytes > defaultSnapshotSettings.heldLogBytesMax ? Infinity : 0;

@@ -1,6 +1,6 @@
 /**
- * The shards of a cluster's node: a replica of each that is placed here, on one state store and under one number for their writers.
- * Replicas come and go while the node runs.
+ * The shards of a node: one replica of each shard that is placed here. All share one state store and one writer id.
+ * Replicas are added and removed while the node runs.
  */
 import { invariant, type KeyValueStore, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
@@ -32,30 +32,31 @@ import { NodeSplits, type SendAgain } from "./node-splits.ts";
 
 export interface NodeShardsOptions {
   readonly map: ShardMap;
-  /** Of the shards that have a replica here, by their numbers. */
+  /** The logs of the shards that have a replica here, by shard. */
   readonly logs: ReadonlyMap<number, VirtualLog>;
   readonly store: KeyValueStore;
   readonly linkOf: (shard: number) => SnapshotLink;
-  /** What is the same for all. */
+  /** The options that all shards share. */
   readonly common: Omit<ShardOptions, "shard" | "log" | "store" | "link" | "groupCommit" | "trimLimit">;
   /** See {@link ShardOptions.trimLimit}. */
   readonly trimLimitOf: (shard: number) => number;
-  /** The replica of the shard is still empty, or about to go: the node starts without it. */
+  /** True if the shard's replica is still empty or about to be removed. The node does not wait for it at the start. */
   readonly isElsewhere: (shard: number) => boolean;
-  /** This node is to have a replica of the shard. */
+  /** True if this node should have a replica of the shard. */
   readonly takesPart: (shard: number) => boolean;
-  /** Serve the clients of this node that use a shard whose replicas are on other nodes. */
+  /** The remote shards, which forward this node's requests for shards whose replicas are on other nodes. */
   readonly remoteShards: Pick<RemoteShards, "of" | "find" | "commandsAnswered">;
-  /** Whether an archiver may come when the node serves. Until then, all logs are kept for it. */
+  /** True if an archiver may be started once the node serves. Until then, all logs are kept for it. */
   readonly isArchived?: (() => boolean) | undefined;
   readonly observeLog?: (log: VirtualLog, shard: number) => VirtualLog;
   /** Tests only. */
   readonly failpoint?: ClusterFailpoint | undefined;
 }
 
-/** An archiver that has not come so long after the start will not come, and moves go on without it. */
+/** The time after the start for which the node waits for an archiver. After that, moves proceed without it. */
 const archiverMsMax = 60_000;
 
+/** The replicas on one node, and the request handler for every shard of the cluster. */
 export class NodeShards implements ShardSet {
   readonly #options: NodeShardsOptions;
   readonly #groupCommit: GroupCommit;
@@ -64,15 +65,17 @@ export class NodeShards implements ShardSet {
   readonly #keySampler: KeySampler;
   readonly #splits: NodeSplits;
   readonly #shards: Map<number, Shard> = new Map();
-  /** Shards whose replica on this node serves no client: it is still empty, or about to go. */
+  /** The shards whose local replica serves no clients, because it is still empty or about to be removed. */
   readonly #elsewhere: Set<number> = new Set();
-  /** Of these, shards whose replica takes over from the door elsewhere as soon as that has nothing in progress. */
+  /**
+   * The shards in `#elsewhere` whose replica takes over from the remote shard as soon as that has no request in flight.
+   */
   readonly #arriving: Set<number> = new Set();
-  /** By shard whose replica the node waits for before it serves: ends the waiting. */
+  /** For each replica that the node's start waits for, the function that ends the wait. */
   readonly #awaited: Map<number, () => void> = new Map();
   readonly #keptLogs = new KeptLogs(() => this.#archiver !== undefined || this.#options.isArchived?.() === true);
   #archiver: ArchiveNeeds | undefined;
-  /** When the node began to serve. */
+  /** The time at which the node began to serve. */
   #startedMs = Infinity;
   #isStopped = false;
 
@@ -103,16 +106,22 @@ export class NodeShards implements ShardSet {
     };
   }
 
-  /** A new object if the shards of the cluster have changed, or the doors through which this node reaches them. */
+  /**
+   * The shard map. It is a new object whenever the cluster's shards or this node's request handlers for them have
+   * changed.
+   */
   get map(): ShardMap {
     return this.#splits.map;
   }
 
-  /** Resolves when all of them serve that clients of this node need, or have failed on a record; rejects where one is stopped before, or cannot. */
+  /**
+   * Starts the replicas. Resolves when each one that this node's clients need is serving or has failed on a record.
+   * Rejects if one cannot start, or is stopped first.
+   */
   async start(): Promise<void> {
     const starting = [...this.#shards].map(async ([number, shard]) => {
       const started = shard.start().catch((error: unknown) => {
-        // Its replica was moved to another node meanwhile. What is fatal has been reported.
+        // Ignore the error if the replica was moved to another node meanwhile. Fatal errors have already been reported.
         if (this.#isStopped || (this.#shards.get(number) === shard && !this.#elsewhere.has(number))) throw error;
       });
       if (this.#elsewhere.has(number)) started.catch(() => undefined);
@@ -128,16 +137,16 @@ export class NodeShards implements ShardSet {
     await Promise.all(this.all().map((shard) => shard.stop()));
   }
 
-  /** The first other node joins the cluster; see {@link Shard.share}. */
+  /** Tells all replicas that a second node is joining the cluster; see {@link Shard.share}. */
   share(): void {
     for (const shard of this.#shards.values()) shard.share();
   }
 
-  // Replicas that come and go
+  // Adding and removing replicas
 
   /**
-   * The node gets a replica of the shard, which copies the state from another node. Its clients are served elsewhere until it serves;
-   * then `onServing` is called.
+   * Adds a replica of the shard, which copies the state from another node. Other nodes serve this node's clients until
+   * it is ready; then `onServing` is called.
    */
   open(shard: number, log: VirtualLog, onServing: () => void): void {
     invariant(!this.#shards.has(shard), `shard ${shard} is opened twice`);
@@ -149,12 +158,12 @@ export class NodeShards implements ShardSet {
       () => {
         if (this.#shards.get(shard) === opened) onServing();
       },
-      // What is fatal has been reported. Else it was closed before it served.
+      // Either a fatal error was already reported, or the replica was closed before it served.
       () => undefined,
     );
   }
 
-  /** Clients of this node use its own replica, once others have answered their earlier commands. */
+  /** Switches this node's clients to the local replica, once other nodes have answered their earlier commands. */
   serveHere(shard: number): void {
     if (!this.#elsewhere.has(shard) || this.#arriving.has(shard)) return;
     this.#arriving.add(shard);
@@ -169,7 +178,10 @@ export class NodeShards implements ShardSet {
     });
   }
 
-  /** Clients of this node use the replicas of other nodes from now on. Their new commands wait until this one has done the earlier ones. */
+  /**
+   * Switches this node's clients to the replicas of other nodes. Their new commands wait until the local replica has
+   * finished the earlier ones.
+   */
   serveElsewhere(shard: number): void {
     this.#arriving.delete(shard);
     if (this.#elsewhere.has(shard)) return;
@@ -183,7 +195,7 @@ export class NodeShards implements ShardSet {
     this.handlersChanged();
   }
 
-  /** Stops the replica, which others do not need any more. Its state stays in the store. */
+  /** Stops a replica that is no longer needed. Its state stays in the store. */
   async close(shard: number): Promise<void> {
     const closed = this.#shards.get(shard);
     this.#shards.delete(shard);
@@ -194,33 +206,36 @@ export class NodeShards implements ShardSet {
     await closed?.abandon(new QuipuError("OVERLOADED", `shard ${shard} has moved to other nodes`));
   }
 
-  /** Deletes the state of a shard that has no replica here. Rejects with SHUTTING_DOWN if a part is left. */
+  /**
+   * Deletes the state of a shard that has no replica here. Rejects with SHUTTING_DOWN if the node stops before all of
+   * it is deleted.
+   */
   async removeState(shard: number): Promise<void> {
     invariant(!this.#shards.has(shard), `the state of shard ${shard} is in use`);
     const isRemoved = await removeState(this.#storeOf(shard), () => this.#isStopped);
     if (!isRemoved) throw stopping();
   }
 
-  /** A part of the state may be gone. */
+  /** Resolves to true if the shard's stored state is marked as unusable, because a part of it may be gone. */
   isStateRejected(shard: number): Promise<boolean> {
     return isStateRejected(this.#storeOf(shard));
   }
 
-  /** The store has a state of the shard, or a part of one. */
+  /** Resolves to true if the store has a state of the shard, or a part of one. */
   hasState(shard: number): Promise<boolean> {
     return hasState(this.#storeOf(shard));
   }
 
   // Splits
 
-  /** What the cluster's metadata say of the division of the slots. */
+  /** Takes note of the shard map in the cluster's metadata. */
   learn(register: ShardMap): void {
     this.#splits.learn(register);
   }
 
   /**
-   * The log of a shard that a split creates, or has created. The replica waits for its state: from the replica of the shard that is split, or
-   * from another node.
+   * Creates the replica of a split child on its log. The replica waits for its state, which comes from the local
+   * replica of the parent shard or from another node.
    */
   expect(shard: number, log: VirtualLog): void {
     if (this.#isStopped || this.#shards.has(shard)) return;
@@ -235,19 +250,22 @@ export class NodeShards implements ShardSet {
     );
   }
 
-  /** Who sends commands again that were on their way when their shard was split: the router, once there is one. */
+  /**
+   * Sets the function that resubmits commands that were in flight when their shard was split. The router provides it,
+   * once there is one.
+   */
   set sendAgain(sendAgain: SendAgain) {
     this.#splits.sendAgain = sendAgain;
   }
 
-  /** A guest's host has refused these, because the shard was split since `epoch`. */
+  /** Takes back requests that a forwarding service has refused, because the shard was split since `epoch`. */
   returned(shard: number, epoch: number, takenBack: readonly TakenBack[]): void {
     this.#splits.returned(shard, epoch, takenBack);
   }
 
   // The shards
 
-  /** With the numbers of the shards that have a replica here, ascending. */
+  /** Returns the local replicas with their shard numbers, in ascending order. */
   entries(): Iterable<readonly [number, Shard]> {
     return [...this.#shards].sort(([left], [right]) => left - right);
   }
@@ -256,12 +274,12 @@ export class NodeShards implements ShardSet {
     return [...this.entries()].map(([, shard]) => shard);
   }
 
-  /** Undefined: the replicas of the shard are on other nodes. */
+  /** Returns the local replica of the shard, or undefined if there is none. */
   find(shard: number): Shard | undefined {
     return this.#shards.get(shard);
   }
 
-  /** By shard: commands of this node's clients, answered by its replicas and by those of other nodes. */
+  /** By shard, the number of this node's client commands that were answered, by local or remote replicas. */
   get commandsAnswered(): ReadonlyMap<number, number> {
     const answered = (shard: number): number => {
       const here = this.#shards.get(shard)?.parts.replica?.statistics.commandsAnswered ?? 0;
@@ -270,24 +288,24 @@ export class NodeShards implements ShardSet {
     return new Map(this.map.shards.map((shard) => [shard, answered(shard)]));
   }
 
-  /** Of each shard with a replica here, the slot that gets many of its changes. */
+  /** For each shard with a local replica, the slot that gets a large share of its changes. */
   get busiestSlots(): readonly BusySlot[] {
     return this.#sampler.busiest;
   }
 
-  /** Of all shards that have a replica here. */
+  /** Returns the busiest keys of all shards with a local replica. */
   busiestKeys(countMax: number): readonly BusyKey[] {
     return this.#keySampler.busiest(countMax);
   }
 
-  /** Of a shard that has a replica here. */
+  /** Returns the local replica of the shard, which must exist. */
   of(shard: number): Shard {
     const found = this.#shards.get(shard);
     invariant(found !== undefined, `this node has no replica of shard ${shard}`);
     return found;
   }
 
-  /** What the clients of this node use: its own replica, or those of other nodes. */
+  /** Returns the request handler that this node's clients use for the shard: the local replica or the remote shard. */
   handler(shard: number): ShardHandler {
     const held = this.#splits.handlerOf(shard);
     if (held !== undefined) return held;
@@ -304,8 +322,9 @@ export class NodeShards implements ShardSet {
   }
 
   /**
-   * Replicas that copy their state for the first time do not count: others serve in their place. Nor do those that have failed on a record,
-   * unless there is no other shard: that may last, and happen on all nodes.
+   * True if the node can serve. Replicas that are still copying their state are ignored, since other nodes serve for
+   * them. So are replicas that failed on a record, unless all shards did: such a failure may last, and may happen on
+   * all nodes.
    */
   get isServing(): boolean {
     let failed = 0;
@@ -317,32 +336,37 @@ export class NodeShards implements ShardSet {
     return failed < this.map.shards.length;
   }
 
-  /** A record from the log of the shard as others must get it: see {@link VoidedCommands.mark}. */
+  /**
+   * Returns a record of the shard's log with its voided commands marked, for readers outside the node: see
+   * {@link VoidedCommands.mark}.
+   */
   markVoided(shard: number, position: number, record: Uint8Array): Uint8Array {
     return this.#options.common.voided?.mark(shard, position, record) ?? record;
   }
 
-  /** The router asks for the doors again. */
+  /** Makes the router look up the request handlers again. */
   handlersChanged(): void {
     this.#splits.handlersChanged();
   }
 
-  /** No other node has a replica of any shard. */
+  /** True if no other node has a replica of any shard. */
   get isAlone(): boolean {
     return this.#options.common.isAlone?.() === true;
   }
 
-  /** From now on, the log of each shard is kept whole until the archiver calls {@link keepLog} for it. */
+  /**
+   * Registers the archiver. The log of each shard is then kept whole until the archiver calls {@link keepLog} for it.
+   */
   archiveWith(archiver: ArchiveNeeds): void {
     this.#archiver = archiver;
   }
 
-  /** Whether the archive can do without a sealed segment of the log that ends at `upTo`. */
+  /** True if the archive no longer needs a sealed segment of the log that ends at `upTo`. */
   mayDrop(shard: number, upTo: number): boolean {
     return this.#archiver?.mayDrop(shard, upTo) ?? !this.#awaitsArchiver;
   }
 
-  /** Whether the archive can do without the replica on this node. If not, ask again within a second. */
+  /** True if the archive no longer needs the replica on this node. If false, ask again within a second. */
   mayLeave(shard: number): boolean {
     return this.#archiver?.mayLeave(shard) ?? !this.#awaitsArchiver;
   }
@@ -352,12 +376,17 @@ export class NodeShards implements ShardSet {
     return isArchived?.() === true && common.clock.monotonicMs() - this.#startedMs < archiverMsMax;
   }
 
-  /** Records above `position` are not trimmed until the returned function is called, or they are too many. */
+  /**
+   * Keeps the records above `position` from being trimmed, until the returned function is called or they exceed the
+   * size limit.
+   */
   keepLog(shard: number, position: number): () => void {
     return this.#keptLogs.add(shard, position, this.#recordBytesOf(shard));
   }
 
-  /** A standby cluster reads from this position on, and will come again: the same for some time. */
+  /**
+   * Keeps the records above `position` for a while, because a standby cluster is reading from there and will return.
+   */
   expectAgain(shard: number, position: number): void {
     this.#keptLogs.expectAgain(shard, position, this.#recordBytesOf(shard), this.#options.common.clock);
   }
@@ -387,14 +416,14 @@ export class NodeShards implements ShardSet {
       },
       onRecord: (record) => {
         this.#keySampler.applied(record);
-        // A node that is alone has no other one to give a slot to.
+        // A single node has no other node to give a busy slot to, so it does not sample slots.
         if (common.isAlone?.() !== true) this.#sampler.applied(shard, record);
       },
     });
   }
 }
 
-/** The shards of a node, as readers of events see them. */
+/** Returns a view of a node's shards for readers of events. */
 export function watchedShards(shards: NodeShards, cluster?: string): WatchedShards {
   return {
     map: shards.map,

@@ -1,9 +1,9 @@
 /**
- * What a node does when shards are split (decision 0041): it changes its own map at the moment from which on its clients use the new shard, and
- * sends again what was on its way then.
+ * Applies splits to one node's routing (decision 0041). The node updates its own shard map at the moment when its
+ * clients switch to the new shard, and resubmits the requests that were in flight.
  *
- * Where the replica of this node serves the clients, that is when it applies the split. Where a guest does, it is when the guest has no record
- * of the old epoch in progress any more. So the maps of two nodes may differ for a while.
+ * If the local replica serves the clients, that moment is when it applies the split. If a remote shard serves them, it
+ * is when that has no record of the old epoch in flight any more. So the maps of two nodes may differ for a while.
  */
 import type { Clock } from "@quipu/core";
 import type { ShardMap, ShardSplit, SlotSet } from "@quipu/routing";
@@ -22,7 +22,7 @@ import type { RemoteShards } from "./remote-shards.ts";
 import { BufferingHandler } from "./buffering-handler.ts";
 import { SplitChildren } from "./split-children.ts";
 
-/** `slots`: those that the shard had before. */
+/** Resubmits requests that a split has interrupted. `slots` are the slots that the shard had before the split. */
 export type SendAgain = (takenBack: readonly TakenBack[], slots: SlotSet) => void;
 
 export interface NodeSplitsOptions {
@@ -30,9 +30,9 @@ export interface NodeSplitsOptions {
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly remoteShards: Pick<RemoteShards, "of" | "find">;
   readonly shardOf: (shard: number) => Shard | undefined;
-  /** Shards with a replica on this node whose clients use replicas on other nodes. */
+  /** The shards that have a replica on this node, but whose clients use replicas on other nodes. */
   readonly elsewhere: Set<number>;
-  /** The store has a state of the shard, or a part of one. */
+  /** Resolves to true if the store has a state of the shard, or a part of one. */
   readonly hasState: (shard: number) => Promise<boolean>;
   readonly takesPart: (shard: number) => boolean;
   readonly serveHere: (shard: number) => void;
@@ -40,26 +40,30 @@ export interface NodeSplitsOptions {
   readonly failpoint: ClusterFailpoint | undefined;
 }
 
-/** If the replica of a new shard has its state and does not serve after this time, clients of this node use that of another one. */
+/**
+ * The time for which requests wait for the local replica of a split child after it has its state. They then go to a
+ * replica on another node.
+ */
 const heldMsMax = 5_000;
 
+/** Keeps a node's own shard map, and switches its clients to the new shard at a split. */
 export class NodeSplits {
   readonly #options: NodeSplitsOptions;
   readonly #states: SplitChildren;
   #map: ShardMap;
-  /** As the cluster's metadata have it. */
+  /** The shard map in the cluster's metadata. */
   #register: ShardMap;
-  /** Of new shards whose replica on this node does not serve yet. */
+  /** The handlers that buffer requests for split children whose local replica does not serve yet. */
   readonly #held = new Map<number, BufferingHandler>();
-  /** Shards whose guest finishes what it has in progress. */
+  /** The shards whose remote shard is finishing its requests in flight. */
   readonly #retiring = new Set<number>();
-  /** Refused by hosts, and not sent again yet. */
+  /** By shard, the requests that a forwarding service has refused and that were not resubmitted yet. */
   readonly #returned = new Map<number, readonly TakenBack[]>();
-  /** Of shards that were split: their slots before the last time. */
+  /** For each shard that was split, its slots before its last split. */
   readonly #slotsBefore = new Map<number, SlotSet>();
   #onLearned: (() => void)[] = [];
   #isStopped = false;
-  /** The router, once there is one. */
+  /** Resubmits requests through the router. Until there is a router, it refuses them. */
   sendAgain: SendAgain = refuseAll;
 
   constructor(options: NodeSplitsOptions) {
@@ -86,12 +90,15 @@ export class NodeSplits {
     this.#tellLearned();
   }
 
-  /** A replica may ask after `stop` has released all who waited. Nobody would answer it then, and the node would never stop. */
+  /**
+   * Returns the initial state of a split child. After `stop`, resolves at once: nothing would answer the replica, and
+   * the node would never finish stopping.
+   */
   #bornState(child: number): ReturnType<SplitChildren["of"]> {
     return this.#isStopped ? Promise.resolve(undefined) : this.#states.of(child);
   }
 
-  /** This node has no replica of the shard any more. */
+  /** Called when this node no longer has a replica of the shard. */
   closed(shard: number): void {
     this.#states.closed(shard);
     this.#release(shard);
@@ -99,12 +106,12 @@ export class NodeSplits {
 
   // The map
 
-  /** Of this node's clients. */
+  /** The shard map by which this node's clients are routed. */
   get map(): ShardMap {
     return this.#map;
   }
 
-  /** The router asks for the doors again. */
+  /** Replaces the map with a copy, which makes the router look up the request handlers again. */
   handlersChanged(): void {
     this.#map = this.#map.copy();
   }
@@ -121,7 +128,7 @@ export class NodeSplits {
     for (const resolve of this.#onLearned.splice(0)) resolve();
   }
 
-  /** From here on clients of this node use the new shard. */
+  /** Updates the map, so that this node's clients use the new shard, and resubmits the interrupted requests. */
   #divide({ shard, child }: ShardSplit, takenBack: readonly TakenBack[]): void {
     const slots = this.#map.slotsOf(shard);
     const returned = this.#returned.get(shard) ?? [];
@@ -130,7 +137,7 @@ export class NodeSplits {
     this.#slotsBefore.set(shard, slots);
     this.#map = this.#map.divide(child);
     this.sendAgain([...takenBack, ...returned, ...held], slots);
-    // The new shard may have been split, too.
+    // The new shard may itself have been split already.
     this.#followForwarder(child);
     if (this.#options.shardOf(child)?.isServing === true) void this.#followReplica(child);
   }
@@ -140,7 +147,7 @@ export class NodeSplits {
   ofShard(shard: number): ShardSplits {
     return {
       born: async () => {
-        // What is damaged has to be repaired, not replaced by something older.
+        // Treat a damaged state as present: it must be repaired, not replaced by the older state from the split.
         const isStored = await this.#options.hasState(shard).catch(() => true);
         return isStored ? undefined : await this.#bornState(shard);
       },
@@ -154,16 +161,17 @@ export class NodeSplits {
     const { elsewhere, takesPart } = this.#options;
     const split = { shard, child, epoch, leaving };
     const slots = leaving.with(staying);
-    // A state from another node may be past splits that the map lacks. The map must follow those first.
+    // A state fetched from another node may already include splits that the map lacks. The map must apply those first.
     const isNext = this.#map.shards.includes(shard) && this.#map.slotsOf(shard).without(slots).size === 0;
-    // The record may come before the news of its announcement.
+    // The split record may arrive before the metadata that announces it.
     if (isNext) this.#map = this.#map.learn({ past: [], splits: [split] });
     const divided = this.#states.divide(split, state);
     if (elsewhere.has(shard)) {
       this.sendAgain(takenBack, slots);
       void divided.then(() => this.#followForwarder(shard));
     } else if (isNext && this.#map.epochOf(shard) < epoch) {
-      // Such a replica would take commands for slots that it has given away, so it serves only when the map has followed.
+      // A child replica that is ahead of the map would accept commands for slots that it has given away. It serves only
+      // once the map has caught up.
       const isAhead = (this.#options.shardOf(child)?.machine.epoch ?? 0) > epoch;
       if (isAhead) elsewhere.add(child);
       else if (takesPart(child)) this.#hold(child, shard, divided);
@@ -171,20 +179,23 @@ export class NodeSplits {
     } else this.sendAgain(takenBack, slots);
   }
 
-  /** A state that was fetched from another node may be behind splits that this node's replica has never applied. */
+  /**
+   * Called when a replica's state has reached `epoch`. A state fetched from another node may include splits that this
+   * node never applied.
+   */
   async #reached(shard: number, epoch: number, isServing: boolean): Promise<void> {
     this.#states.reached(shard, epoch);
     if (isServing) await this.#followReplica(shard);
   }
 
-  /** Resolves when the map has all splits of the shard that its replica has, if clients use that replica. */
+  /** If clients use the local replica, resolves when the map shows all splits that this replica has applied. */
   async #followReplica(shard: number): Promise<void> {
     const { elsewhere, shardOf } = this.#options;
     const isBehind = (): boolean => this.#map.epochOf(shard) < (shardOf(shard)?.machine.epoch ?? 0);
     while (!this.#isStopped && !elsewhere.has(shard) && isBehind()) {
       const split = this.#map.splitOf(shard);
       if (split !== undefined && this.#map.shards.includes(shard)) this.#divide(split, []);
-      // Its parent comes first, and then this is called again.
+      // The parent's split must be applied first, which calls this again.
       else if (!this.#map.shards.includes(shard)) return;
       else await new Promise<void>((resolve) => void this.#onLearned.push(resolve));
     }
@@ -192,7 +203,10 @@ export class NodeSplits {
 
   // New shards
 
-  /** Keeps what clients ask of the new shard until its replica on this node serves. `divided`: it can have its state. */
+  /**
+   * Buffers the requests for a split child until its local replica serves. `divided` resolves when the child's state is
+   * ready.
+   */
   #hold(child: number, parent: number, divided: Promise<void>): void {
     const { shardOf, clock, elsewhere, remoteShards } = this.#options;
     elsewhere.delete(child);
@@ -203,13 +217,13 @@ export class NodeSplits {
       clock.setTimer(heldMsMax, () => {
         if (this.#held.get(child) !== handler || this.#isStopped) return;
         const remoteShard = remoteShards.of(child);
-        // A server that is alone has only its own replica.
+        // A single node has no other replica to turn to, so it keeps waiting.
         if (!remoteShard.hasHosts) return releaseLate();
         elsewhere.add(child);
         this.#release(child, remoteShard);
       });
     };
-    // Other nodes divide a large state for as long as this one.
+    // Start the timeout only when the state is ready, because other nodes need just as long to split a large state.
     void divided.then(releaseLate);
   }
 
@@ -221,42 +235,42 @@ export class NodeSplits {
     this.handlersChanged();
   }
 
-  /** The replica of a new shard on this node is waited for. */
+  /** True while requests are buffered for the local replica of this split child. */
   isAwaited(shard: number): boolean {
     return this.#held.has(shard);
   }
 
-  /** Of a shard that {@link NodeSplits.isAwaited}. */
+  /** Returns the buffering handler of a shard that {@link NodeSplits.isAwaited}, otherwise undefined. */
   handlerOf(shard: number): ShardHandler | undefined {
     return this.#held.get(shard);
   }
 
-  /** The replica of a new shard serves. */
+  /** Called when the local replica of a split child begins to serve. */
   serves(child: number, { handler }: Pick<Shard, "handler">): void {
     if (this.#held.has(child)) this.#release(child, handler);
     else this.#options.serveHere(child);
   }
 
-  // Guests
+  // Remote shards
 
-  /** The replica on this node, and the clients of this node, are at the same epoch. */
+  /** True if the local replica is at the same epoch as the map by which clients are routed. */
   isUpToDate(shard: number): boolean {
     const isSame = this.#options.shardOf(shard)?.machine.epoch === this.#map.epochOf(shard);
     if (!isSame) this.#followForwarder(shard);
     return isSame && !this.#retiring.has(shard);
   }
 
-  /** Another node has said that the shard was split, or the metadata say it. */
+  /** True if a replica or the cluster's metadata shows that the split has happened. */
   #isSplit({ shard, child, epoch }: ShardSplit): boolean {
     const { shardOf, remoteShards } = this.#options;
     const heard = Math.max(shardOf(shard)?.machine.epoch ?? 0, remoteShards.find(shard)?.serviceEpoch ?? 0);
     return heard >= epoch || this.#register.past.some((split) => split.child === child);
   }
 
-  /** Clients that use replicas on other nodes change over. */
+  /** Applies a split to the map for a shard whose clients use replicas on other nodes. */
   #followForwarder(shard: number): void {
     const { elsewhere, shardOf, remoteShards, serveHere } = this.#options;
-    // A shard that the map lacks is followed when its parent has been.
+    // A shard that is not in the map yet is handled after its parent's split.
     const split = this.#map.shards.includes(shard) ? this.#map.splitOf(shard) : undefined;
     const hasForwarder = elsewhere.has(shard) || shardOf(shard) === undefined;
     if (split === undefined || !hasForwarder || this.#retiring.has(shard) || !this.#isSplit(split)) return;
@@ -273,13 +287,16 @@ export class NodeSplits {
     remoteShard.changeOver(changeOver);
   }
 
-  /** The host of a guest has refused what was sent under this epoch. */
+  /**
+   * Takes back requests that a forwarding service has refused because `epoch` is outdated. They are resubmitted once
+   * the map has the split.
+   */
   returned(shard: number, epoch: number, takenBack: readonly TakenBack[]): void {
     const slots = this.#slotsBefore.get(shard);
     if (slots !== undefined && this.#map.epochOf(shard) > epoch) return this.sendAgain(takenBack, slots);
     const kept = [...(this.#returned.get(shard) ?? []), ...takenBack];
     this.#returned.set(shard, kept);
-    // This node may hear nothing of the cluster's metadata.
+    // Refuse the requests after a timeout, because this node may be cut off from the cluster's metadata.
     this.#options.clock.setTimer(heldMsMax, () => {
       if (this.#returned.get(shard) !== kept) return;
       this.#returned.delete(shard);

@@ -1,4 +1,7 @@
-/** The doors of a node to the shards of which it has no replica. Each is opened when it is first needed, and stays for the life of the process. */
+/**
+ * A node's request handlers for the shards of which it has no replica. Each is created when it is first needed, and
+ * kept until the process ends.
+ */
 import { firstEpoch, type ShardMap } from "@quipu/routing";
 import {
   drainInTime,
@@ -10,12 +13,12 @@ import {
 } from "@quipu/shard";
 import type { LogBackend } from "../backends/log-backend.ts";
 
-/** What guests need to know of the node's shards. */
+/** The parts of the node's shards that remote shards need. */
 interface ShardsOfNode {
   readonly map: ShardMap;
   handlersChanged(): void;
   find(shard: number): Pick<Shard, "isServing" | "parts"> | undefined;
-  /** A host has refused these, because the shard was split since `epoch`. */
+  /** Takes back requests that a forwarding service has refused, because the shard was split since `epoch`. */
   returned(shard: number, epoch: number, takenBack: readonly TakenBack[]): void;
 }
 
@@ -24,7 +27,7 @@ export interface RemoteShardsOptions {
   readonly node: Pick<ShardOptions, "clock" | "random" | "writeTimes" | "gate"> & {
     readonly settings?: { readonly remoteShard?: Partial<ReplicaLimits> };
   };
-  /** Of this node; undefined while it starts. */
+  /** Returns this node's shards, or undefined while the node starts. */
   readonly shards: () => ShardsOfNode | undefined;
 }
 
@@ -53,12 +56,14 @@ export class RemoteShards {
       identity: () => backend.nextIdentity(),
       hosts: () => {
         const others = link.peers();
-        // The only replica may have moved to this node while a record was in doubt. The guest has to end that record first.
+        // The only replica may have moved to this node while a record's outcome was unknown. The remote shard must
+        // resolve that record first, so it forwards to this node.
         return others.length === 0 && shards()?.find(shard)?.isServing === true ? [link.member] : others;
       },
       epoch: () => shards()?.map.epochOf(shard) ?? firstEpoch,
       onSentBack: (epoch, takenBack) => shards()?.returned(shard, epoch, takenBack),
-      // Every node has a replica of the first shard, and log time follows the clocks of the cluster in all shards.
+      // Use the clock of the first shard: every node has a replica of it, and log time follows the cluster's clocks in
+      // all shards.
       logClock: () => {
         const first = shards()?.find(0);
         return first?.isServing === true ? first.parts.replica?.logClock : undefined;
@@ -72,17 +77,17 @@ export class RemoteShards {
     return remoteShard;
   }
 
-  /** Undefined: no client of this node has used its door. */
+  /** Returns the remote shard, or undefined if no client of this node has used it yet. */
   find(shard: number): RemoteShard | undefined {
     return this.#remoteShards.get(shard);
   }
 
-  /** Of a shard, so far; 0 if no client of this node has used its door. */
+  /** Returns the number of commands that a remote shard has answered so far, or 0 if it was never used. */
   commandsAnswered(shard: number): number {
     return this.#remoteShards.get(shard)?.commandsAnswered ?? 0;
   }
 
-  /** Answers what is in progress, as far as hosts reply in time. */
+  /** Closes all remote shards. Requests in flight are answered if the other nodes reply in time. */
   async close(): Promise<void> {
     const { clock } = this.#options.node;
     const close = async (remoteShard: RemoteShard): Promise<void> => {

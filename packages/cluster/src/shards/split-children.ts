@@ -1,33 +1,35 @@
 /**
- * The states of new shards, between the replica that has made them in a split and the replicas that go on with them (decision 0041).
+ * Hands the state of a split child from the parent's replica, which creates it, to the child's replica (decision 0041).
  *
- * The old shard writes no checkpoint above the split before the new one is in the store. So after a crash its replica splits the shard again,
- * and makes the same state.
+ * The parent writes no checkpoint above the split until the child's state is in the store. So after a crash, the
+ * parent's replica applies the split again and produces the same state.
  */
 import type { CounterMachine } from "@quipu/state";
 import type { ShardSplit } from "@quipu/routing";
 
 export interface SplitChildrenOptions {
-  /** The split that creates a shard; undefined: the cluster was bootstrapped with it. */
+  /** Returns the split that creates a shard. Undefined if the shard has existed since bootstrap. */
   readonly birthOf: (shard: number) => ShardSplit | undefined;
-  /** This node has a replica of the shard. */
+  /** True if this node has a replica of the shard. */
   readonly hasReplica: (shard: number) => boolean;
-  /** The store has a state of the new shard, or this node needs none. */
+  /** True if the store has a state of the new shard, or this node needs none. */
   readonly isSafe: (child: number) => boolean;
 }
 
 interface SplitChild {
   readonly parent: number;
-  /** Undefined until it is divided from the old shard's, and when the new replica has it. */
+  /**
+   * The child's state. Undefined until it is split from the parent's, and again after the child's replica has taken it.
+   */
   state: CounterMachine | undefined;
   isDivided: boolean;
 }
 
 export class SplitChildren {
   readonly #options: SplitChildrenOptions;
-  /** By the number of the new shard. */
+  /** The split children that are not safely stored yet, by shard. */
   readonly #splitChildren = new Map<number, SplitChild>();
-  /** Of the replicas on this node: up to which epoch their states are. */
+  /** The epoch that the state of each local replica has reached, by shard. */
   readonly #epochs = new Map<number, number>();
   readonly #waiting = new Map<number, (state: CounterMachine | undefined) => void>();
 
@@ -35,7 +37,10 @@ export class SplitChildren {
     this.#options = options;
   }
 
-  /** The state with which a shard without one in the store begins. Undefined: no replica of this node makes it, so it is fetched. */
+  /**
+   * Resolves to the initial state of a shard that has none in the store. Undefined if no local replica will produce it,
+   * so that it must be fetched from another node.
+   */
   of(child: number): Promise<CounterMachine | undefined> {
     const { birthOf, hasReplica } = this.#options;
     const birth = birthOf(child);
@@ -47,7 +52,7 @@ export class SplitChildren {
     return new Promise((resolve) => this.#waiting.set(child, resolve));
   }
 
-  /** The replica of the old shard divides its state. Resolves when it has. */
+  /** Registers a split that the parent's replica is carrying out. Resolves when the child's state is ready. */
   async divide(
     { shard: parent, child, epoch }: ShardSplit,
     dividing: Promise<CounterMachine | undefined>,
@@ -55,7 +60,7 @@ export class SplitChildren {
     const splitChild: SplitChild = { parent, state: undefined, isDivided: false };
     this.#splitChildren.set(child, splitChild);
     const state = await dividing;
-    // The replica was stopped in between. Its successor divides the state again.
+    // The replica was stopped meanwhile. Its next incarnation splits the state again.
     if (state === undefined) return void this.#splitChildren.delete(child);
     this.#epochs.set(parent, epoch);
     splitChild.state = state;
@@ -63,7 +68,9 @@ export class SplitChildren {
     this.#hand(child, () => take(splitChild));
   }
 
-  /** The replica of a shard has a state of this epoch, so it does not make the shards that were created before. */
+  /**
+   * Notes that the parent's replica has a state of this epoch, so it will not produce the children of earlier splits.
+   */
   reached(parent: number, epoch: number): void {
     this.#epochs.set(parent, epoch);
     for (const child of [...this.#waiting.keys()]) {
@@ -73,7 +80,7 @@ export class SplitChildren {
     }
   }
 
-  /** The replica is gone, or is about to go. */
+  /** Forgets a replica that is gone or about to go, and ends all waits that depend on it. */
   closed(shard: number): void {
     this.#epochs.delete(shard);
     this.#splitChildren.delete(shard);
@@ -83,7 +90,7 @@ export class SplitChildren {
     }
   }
 
-  /** Whether a shard that was created from this one is in no store yet. */
+  /** True if a child of this shard is not in the store yet. The parent must then write no checkpoint. */
   isHeld(parent: number): boolean {
     for (const [child, splitChild] of this.#splitChildren) {
       if (splitChild.parent !== parent) continue;

@@ -1,4 +1,4 @@
-/** How many nodes are wanted, and what is said about it. */
+/** The number of nodes that the autoscaler wants, and the reasons that it gives. */
 import { describe, expect, test } from "vitest";
 import { type AutoscaleMemory, type NodeLoad, usefulNodes, wish, type Wish } from "../../src/autoscaler/autoscaler.ts";
 import { expectedUntil, learn, noShape, slotsPerDay } from "../../src/autoscaler/day-shape.ts";
@@ -9,7 +9,7 @@ const limits = { min: 3, max: 9 };
 const nodes = (count: number, busyShare: number, memoryShare: number = 0): readonly NodeLoad[] =>
   Array.from({ length: count }, () => ({ busyShare, memoryShare }));
 
-/** The same load for some minutes. */
+/** Runs the autoscaler with a constant load for some minutes. */
 function after(minutes: number, memory: AutoscaleMemory | undefined, load: readonly NodeLoad[], fromMs = 0): Wish {
   let last = wish(memory, fromMs, load, limits);
   for (let minute = 1; minute <= minutes; minute++) last = wish(last, fromMs + minute * minuteMs, load, limits);

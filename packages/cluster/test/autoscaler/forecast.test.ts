@@ -1,6 +1,6 @@
 /**
- * Whether the forecast is worth its code: on recorded days it wants nodes earlier than the same autoscaler without it, so that the cluster is
- * short of nodes for less time, and not more of them over the day (decision 0044).
+ * Shows that the forecast pays off. On recorded days, the autoscaler asks for nodes earlier with it, so the cluster is
+ * short of nodes for less time, and uses no more of them over the day (decision 0044).
  */
 import { readFileSync } from "node:fs";
 import path from "node:path";
@@ -10,7 +10,7 @@ import { type AutoscaleMemory, defaultAutoscaleSettings, wish } from "../../src/
 const stepMs = 600_000;
 const stepsPerDay = 144;
 const learningDays = 7;
-/** A node that is wanted now is of use so much later. */
+/** The number of steps from asking for a node until it is ready. */
 const readyAfterSteps = 2;
 const minNodes = 3;
 
@@ -26,7 +26,7 @@ interface Days {
   readonly changes: number;
 }
 
-/** The busiest ten minutes take `peak` nodes. All figures are for a day. */
+/** Replays a series whose busiest ten minutes need `peak` nodes. All results are per day. */
 function live(series: readonly number[], peak: number, usesForecast: boolean): Days {
   const busiest = Math.max(...series);
   const settings = { ...defaultAutoscaleSettings, usesForecast };
@@ -42,7 +42,7 @@ function live(series: readonly number[], peak: number, usesForecast: boolean): D
   const steps = series.map((_, step) => step).slice(learningDays * stepsPerDay);
   const days = steps.length / stepsPerDay;
   const ready = (step: number): number => Math.min(...wanted.slice(step - readyAfterSteps, step + 1));
-  // Three quarters busy: a node that fails then takes others with it.
+  // The cluster is short of nodes above three quarters busy, because one failure would then overload the others.
   const isShort = (step: number): boolean => ((series[step] as number) / busiest) * peak > 1.25 * ready(step);
   return {
     wanted,
@@ -52,7 +52,7 @@ function live(series: readonly number[], peak: number, usesForecast: boolean): D
   };
 }
 
-/** How much earlier in the day the second one wants as many nodes, in minutes. */
+/** Returns by how many minutes the second run asks for the same number of nodes earlier in the day. */
 function earlierBy(first: Days, second: Days, peak: number): number {
   const gains: number[] = [];
   for (let from = learningDays * stepsPerDay; from < first.wanted.length; from += stepsPerDay) {

@@ -1,4 +1,4 @@
-/** What holds for every cluster: the planner comes to an end, evenly, and moves little for it. */
+/** Properties of the planner on any cluster: it terminates, balances the load, and needs few moves. */
 import { SeededRandom } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import { slotCount } from "@quipu/routing";
@@ -6,7 +6,7 @@ import { describe, expect, test } from "vitest";
 import { replicaWork } from "../../src/planner/work.ts";
 import { fillAtRandom, ToyCluster } from "./toy-cluster.ts";
 
-/** Work of each node that is to have any, for its size, as a share of the average. */
+/** Returns the load of each eligible node, relative to its size, as a share of the average. */
 function burdens(cluster: ToyCluster): readonly number[] {
   const work = cluster.nodes.map(({ node }) =>
     cluster.picture.shards.reduce((sum, shard) => {
@@ -88,7 +88,7 @@ test.each([3, 4, 7])("a node that joins %i others has its part within a minute",
   cluster.fill(2_000 * 1024 ** 2, 100_000);
   cluster.settle(400);
   cluster.join();
-  // To copy a shard takes two seconds.
+  // Copying a shard takes two seconds.
   for (let seconds = 0; seconds < 60; seconds += 2) cluster.advance(2_000);
   const all = burdens(cluster);
   expect(Math.min(...all)).toBeGreaterThan(0.8);

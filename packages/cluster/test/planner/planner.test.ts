@@ -1,4 +1,4 @@
-/** What the planner does in a given cluster, and why. */
+/** The planner's steps and reasons for given clusters. */
 import { describe, expect, test } from "vitest";
 import { planCluster } from "../../src/planner/planner.ts";
 import { defaultPlannerSettings } from "../../src/planner/planner-settings.ts";
@@ -8,7 +8,7 @@ import { ToyCluster } from "./toy-cluster.ts";
 const minuteMs = 60_000;
 const mebibyte = 1024 ** 2;
 
-/** Every shard but the first has its replicas on these nodes. */
+/** Places every shard but the first on these nodes. */
 function pin(cluster: ToyCluster, ...nodes: readonly number[]): void {
   for (const shard of cluster.shards.slice(1)) {
     shard.placement = nodes;

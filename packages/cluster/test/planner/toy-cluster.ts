@@ -1,6 +1,6 @@
 /**
- * A cluster that does what the planner says, without any real node: what its steps lead to. As a real one, it keeps the replicas that are to
- * leave until the new ones have the data. It refuses steps that no real cluster could carry out.
+ * A model cluster that executes the planner's steps without real nodes. Like a real cluster, it keeps leaving replicas
+ * until the new ones have the data. It refuses steps that no real cluster could execute.
  */
 import { type Random } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
@@ -20,10 +20,10 @@ interface ToyShard {
   readonly shard: number;
   slots: readonly SlotSpan[];
   placement: readonly number[] | undefined;
-  /** By node: whether it serves. */
+  /** The replicas by node. The value is true if the replica serves. */
   readonly replicas: Map<number, boolean>;
   leader: number | undefined;
-  /** Replicas that had the data, and are gone. */
+  /** The number of replicas that had the data and are gone. */
   lost: number;
   movedAtMs: number;
   ledAtMs: number;
@@ -39,12 +39,12 @@ export class ToyCluster {
   /** By slot. */
   readonly bytes = new Float64Array(slotCount);
   readonly commands = new Float64Array(slotCount);
-  /** A slot with more is told of by itself. */
+  /** A slot with more commands than this is reported individually. */
   readonly hotCommands = 1_000;
   copied = 0;
   stepsTaken = 0;
 
-  /** The first nodes, and shards of about the same number of slots, all on all nodes. */
+  /** Creates the first nodes, and shards with about equal numbers of slots, each on all nodes. */
   constructor(nodes: number, shards: number) {
     for (let index = 0; index < nodes; index++) this.join();
     const firstOf = (shard: number): number => Math.ceil((shard * slotCount) / shards);
@@ -70,7 +70,7 @@ export class ToyCluster {
     return joined;
   }
 
-  /** It does not answer any more, since so long. */
+  /** Marks a node as down for `sinceMs`. */
   lose(node: number, sinceMs: number): void {
     const lost = this.node(node);
     lost.isAlive = false;
@@ -91,7 +91,7 @@ export class ToyCluster {
     return found;
   }
 
-  /** The same load and size for each slot, and a total. */
+  /** Spreads a total size and load evenly over all slots. */
   fill(bytes: number, commandsPerSecond: number): void {
     this.bytes.fill(bytes / slotCount);
     this.commands.fill(commandsPerSecond / slotCount);
@@ -105,7 +105,7 @@ export class ToyCluster {
   settle(plansMax: number, everyMs = 1_000): number {
     for (let plans = 0; plans <= plansMax; plans++) {
       if (this.advance(everyMs).steps.length === 0 && !this.#isCopying) {
-        // What waits for its turn is not settled.
+        // Skip ahead, so that steps that only wait for a pause to end are planned too.
         this.nowMs += 1e9;
         if (planCluster(this.picture).steps.length === 0) return plans;
       }
@@ -117,7 +117,7 @@ export class ToyCluster {
   advance(ms: number): Plan {
     this.nowMs += ms;
     const plan = planCluster(this.picture);
-    // What was being copied is there by now.
+    // All copies in progress have finished.
     for (const shard of this.shards) this.#finishCopies(shard);
     for (const step of plan.steps) this.take(step);
     return plan;
@@ -167,7 +167,7 @@ export class ToyCluster {
       shard.replicas.set(node, false);
       this.copied += 1;
     }
-    // Somebody has to have the data that are copied.
+    // Some replica must have the data that is copied.
     if (![...shard.replicas.values()].includes(true)) throw new Error(`shard ${shard.shard} is lost`);
     shard.placement = nodes;
     if (shard.leader === undefined || !nodes.includes(shard.leader)) shard.leader = nodes[0];
@@ -224,7 +224,7 @@ function spansOf(slots: readonly number[]): readonly SlotSpan[] {
   return spans;
 }
 
-/** Loads and sizes that differ, with some hot slots. */
+/** Gives the slots random loads and sizes, with some hot slots. */
 export function fillAtRandom(cluster: ToyCluster, random: Random): void {
   cluster.fill(random.below(10_000) * 1024 ** 2, random.below(500_000));
   for (let hot = random.below(4); hot > 0; hot--) cluster.commands[random.below(slotCount)] = random.below(100_000);

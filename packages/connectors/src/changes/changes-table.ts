@@ -1,7 +1,8 @@
 /**
- * Writes values of counters into `quipu_changes`, together with the position up to which all changes are there.
+ * Writes values of counters into `quipu_changes`, together with the position up to which the table has all changes.
  *
- * Each write needs what the last one has left. So it notices if the database went back in time, or if another process writes (decision 0058).
+ * Each write is conditional on the version that the previous one stored. So this process notices if the database was
+ * rolled back, or if another process writes (decision 0058).
  */
 import pg from "pg";
 import { randomUUID } from "node:crypto";
@@ -13,7 +14,7 @@ import { tableNameSql } from "../outbox/table-name.ts";
 import { schema, writerSetting } from "./schema.ts";
 
 export interface Progress {
-  /** Null: not all counters have been read. */
+  /** The position up to which the table has all changes. Null until all counters have been read. */
   readonly position: string | null;
   readonly round: bigint;
 }
@@ -24,28 +25,34 @@ interface PositionRow {
   readonly version: string;
 }
 
-/** Null: the key is no counter any more. */
+/** Values by key. Null means that the key is no longer a counter. */
 export type Values = ReadonlyMap<string, bigint | null>;
 
-/** Keys of Quipu may be longer, but PostgreSQL has at most 2,704 bytes for one in an index. */
+/**
+ * The longest key that the table stores. Keys of Quipu may be longer, but an index entry of PostgreSQL has at most
+ * 2,704 bytes.
+ */
 const keyBytesMax = 2_600;
 
 export class ChangesTable {
   readonly #link: PostgresLink;
   readonly #prefix: string;
   readonly #onLeftOut: (key: string) => void;
-  /** What the last write has left, and what the next one leaves. */
+  /** The version that the last write stored, and the one that the next write stores. */
   #version: string = randomUUID();
   #nextVersion: string = randomUUID();
 
-  /** `onLeftOut`: called for each change of a key that the table cannot have. */
+  /** `onLeftOut` is called for each change of a key that the table cannot store. */
   constructor(address: string, prefix: string, onLeftOut: (key: string) => void = () => undefined) {
     this.#link = new PostgresLink({ address, name: "quipu changes" });
     this.#prefix = prefix;
     this.#onLeftOut = onLeftOut;
   }
 
-  /** @throws QuipuError INVALID_CONFIGURATION: there is no table, and it is not to be created; or it cannot be kept right */
+  /**
+   * Checks the table, or creates it if it is missing and `creates` is true.
+   * @throws QuipuError INVALID_CONFIGURATION if the table is missing and may not be created, or cannot be kept correct
+   */
   async prepare(creates: boolean): Promise<void> {
     const [row] = await this.#link.query<{ readonly found: boolean }>(
       "SELECT to_regclass('quipu_changes') IS NOT NULL AS found",
@@ -55,7 +62,10 @@ export class ChangesTable {
     else throw new QuipuError("INVALID_CONFIGURATION", "the database has no table quipu_changes: add --create");
   }
 
-  /** @throws QuipuError INVALID_CONFIGURATION: this process would not notice that rows are wrong or missing */
+  /**
+   * Checks that this process would notice wrong or missing rows.
+   * @throws QuipuError INVALID_CONFIGURATION otherwise
+   */
   async #requireUsable(): Promise<void> {
     const whole = await this.#link.query(`SELECT FROM pg_trigger
 WHERE tgrelid = to_regclass('quipu_changes') AND tgname = 'quipu_changes_refill' AND tgenabled IN ('O', 'A')
@@ -66,7 +76,8 @@ WHERE tgrelid = to_regclass('quipu_changes') AND tgname = 'quipu_changes_refill'
       throw new QuipuError("INVALID_CONFIGURATION", text);
     }
     for (const table of ["quipu_changes", "quipu_changes_position"]) await requireAllRows(this.#link, table);
-    // Each process would delete the rows that the other one has written last, because they have another round.
+    // With overlapping prefixes, each process would delete the rows that the other has written last, because their
+    // round differs.
     const own = pg.escapeLiteral(this.#prefix);
     const [other] = await this.#link.query<{ readonly prefix: string }>(`SELECT prefix FROM quipu_changes_position
 WHERE prefix <> ${own} AND (starts_with(prefix, ${own}) OR starts_with(${own}, prefix))`);
@@ -76,17 +87,17 @@ WHERE prefix <> ${own} AND (starts_with(prefix, ${own}) OR starts_with(${own}, p
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
 
-  /** The lock of the processes that write into this table has it in its name. */
+  /** Returns the name that identifies this table in the name of its writers' lock. */
   async name(): Promise<string> {
     const [row] = await this.#link.query<{ readonly name: string }>(tableNameSql("quipu_changes"));
     return row?.name ?? "quipu_changes";
   }
 
-  /** How far the table is. From here on, this process writes. */
+  /** Reads the position and round of the table, and adopts its version for this process's next write. */
   async progress(): Promise<Progress> {
     await this.#requireUsable();
     const prefix = pg.escapeLiteral(this.#prefix);
-    // If somebody has deleted the position, the next round must still differ from that of all rows.
+    // If the position row was deleted, the next round must still differ from that of all rows.
     const [row] = await this.#link.query<PositionRow>(`${changing}
 INSERT INTO quipu_changes_position (prefix, round, version)
 SELECT ${prefix}, (SELECT coalesce(max(round), 0) FROM quipu_changes WHERE starts_with(key, ${prefix})), '${randomUUID()}'
@@ -98,7 +109,10 @@ SELECT position, round, version FROM quipu_changes_position WHERE prefix = ${pre
     return { position: row.position, round: BigInt(row.round) };
   }
 
-  /** False: the table is not as this process left it. Call {@link ChangesTable.progress}, and continue from there. */
+  /**
+   * True if the table is as this process left it. If it is not, call {@link ChangesTable.progress} and continue from
+   * there.
+   */
   async isAsLeft(): Promise<boolean> {
     await this.#requireUsable();
     const rows = await this.#link.query(`SELECT FROM quipu_changes_position WHERE ${this.#isAsLeft()}`);
@@ -106,9 +120,11 @@ SELECT position, round, version FROM quipu_changes_position WHERE prefix = ${pre
   }
 
   /**
-   * One statement: all or nothing. If it fails, it can be repeated. `isComplete`: counters of other rounds do not exist any more.
+   * Writes values and the progress atomically, in one statement that can be retried. If `isComplete`, also deletes the
+   * rows of other rounds, whose counters no longer exist.
    *
-   * Resolves to false if the table is not as this process left it; see {@link ChangesTable.isAsLeft}. Then nothing is written.
+   * Resolves to false and writes nothing if the table is not as this process left it; see
+   * {@link ChangesTable.isAsLeft}.
    */
   async write(values: Values, { position, round }: Progress, isComplete: boolean = false): Promise<boolean> {
     const lacking = await charactersLacking(this.#link, [...values.keys()]);
@@ -145,13 +161,17 @@ SELECT prefix FROM held`);
     return this.#link.close();
   }
 
-  /** The next version is there if a write was done, but its answer was lost. */
+  /**
+   * Returns the SQL condition for an unchanged table. It also accepts the next version, which is stored if a write
+   * succeeded but its reply was lost.
+   */
   #isAsLeft(): string {
     return `prefix = ${pg.escapeLiteral(this.#prefix)} AND version IN ('${this.#version}', '${this.#nextVersion}')`;
   }
 
   #fits(key: string, lacking: ReadonlySet<string>): boolean {
-    // A text in PostgreSQL has no NUL. U+FFFD stands for bytes that are no text, and keys with different ones would share a row.
+    // PostgreSQL text cannot contain NUL. U+FFFD replaces bytes that are not UTF-8, so different such keys would share
+    // a row.
     const isText = !/[\0\uFFFD]/.test(key) && !hasAny(key, lacking);
     const fits = isText && Buffer.byteLength(key) <= keyBytesMax;
     if (!fits) this.#onLeftOut(key);

@@ -1,17 +1,20 @@
 /**
  * Follows the counters with a prefix, and writes their values into the table.
  *
- * It begins where the table ends. Only if there is nothing yet, or events are missing, it reads all counters. Changes that come while a write is in
- * progress are written together, and of each counter only the last one.
+ * It resumes at the table's position, and reads all counters only if there is no position yet or events are missing.
+ * Changes that arrive during a write are written together, and only the last one of each counter.
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { WatchEvent, WatchOptions } from "quipudb-client";
 import type { ChangesTable, Progress, Values } from "./changes-table.ts";
 
-/** So many counters with unwritten changes; then reading waits for the database. */
+/** The maximum number of counters with unwritten changes. At this number, reading waits for the database. */
 const unwrittenMax = 10_000;
 const retryMs = 200;
-/** If no counter changes, nobody else would notice that the database went back in time. */
+/**
+ * The interval between checks of the table. If no counter changes, nothing else would notice that the database was
+ * rolled back.
+ */
 const lookMs = 1_000;
 
 export interface FollowOptions {
@@ -19,16 +22,16 @@ export interface FollowOptions {
   readonly prefix: string;
   readonly signal: AbortSignal;
   readonly watch: (options: WatchOptions) => AsyncIterable<WatchEvent>;
-  /** The present position. */
+  /** Returns the current position of Quipu's events. */
   readonly position: () => Promise<string>;
-  /** All counters with the prefix. */
+  /** Reads all counters with the prefix, in pages. */
   readonly pages: () => AsyncIterable<Values>;
   readonly clock: Pick<Clock, "setTimer">;
   readonly pause: (ms: number) => Promise<void>;
   readonly onTrouble: (why: string | undefined) => void;
 }
 
-/** Resolves when `signal` aborts. */
+/** Keeps the table in sync with the counters. Resolves when `signal` aborts. */
 export async function followChanges(options: FollowOptions): Promise<void> {
   const { signal, table, pause, onTrouble } = options;
   while (!signal.aborted) {
@@ -44,14 +47,17 @@ export async function followChanges(options: FollowOptions): Promise<void> {
   }
 }
 
-/** Undefined: the table is not as this process left it, or `signal` aborted. */
+/**
+ * Writes all counters into the table. Resolves to undefined if the table is not as this process left it, or if `signal`
+ * aborted.
+ */
 async function readAll(options: FollowOptions, { round: lastRound }: Progress): Promise<Progress | undefined> {
   const { table, position, pages } = options;
   let round = lastRound;
   return persistently(options, async () => {
-    // Also for each attempt: a counter that the last one has found may be gone.
+    // Each attempt has its own round, because a counter that the previous attempt found may be gone.
     round += 1n;
-    // Changes from here on are told again later.
+    // Changes after this position arrive again later, as events.
     const start = await position();
     for await (const page of pages()) if (!(await table.write(page, { position: null, round }))) return undefined;
     const progress = { position: start, round };
@@ -59,7 +65,10 @@ async function readAll(options: FollowOptions, { round: lastRound }: Progress): 
   });
 }
 
-/** Resolves when all has to be read again, or `signal` aborts. Undefined: the table is not as this process left it. */
+/**
+ * Writes changes as they arrive. Resolves when all counters have to be read again or `signal` aborts, and to undefined
+ * if the table is not as this process left it.
+ */
 async function follow(options: FollowOptions, { position, round }: Progress): Promise<Progress | undefined> {
   const { watch, prefix, signal, table, clock } = options;
   const failing = new AbortController();
@@ -104,7 +113,8 @@ async function follow(options: FollowOptions, { position, round }: Progress): Pr
       }
       if (event.type !== "change") continue;
       unwritten.set(event.key, event.holds === "integer" ? event.value : null);
-      // Null: there are more changes of this moment. After a crash, those that are written already are told again.
+      // The position is null if more changes of the same moment follow. After a crash, those already written arrive
+      // again.
       last = event.position ?? last;
       startWriting();
       if (unwritten.size >= unwrittenMax) await writing;
@@ -116,7 +126,7 @@ async function follow(options: FollowOptions, { position, round }: Progress): Pr
   return isAsLeft ? { position: last, round } : undefined;
 }
 
-/** Repeats the work until it succeeds. Undefined: `signal` aborted before. */
+/** Retries `work` while the connection is lost. Resolves to undefined if `signal` aborts first. */
 async function persistently<Result>(
   { signal, pause, onTrouble }: FollowOptions,
   work: () => Promise<Result>,

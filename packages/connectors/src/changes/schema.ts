@@ -1,15 +1,20 @@
-/** The table `quipu_changes`: the last value of each counter, for joins and reports. `quipu changes` keeps it up to date. */
+/**
+ * The table `quipu_changes`: the last value of each counter, for joins and reports. `quipu changes` keeps it up to
+ * date.
+ */
 
-/** `quipu changes` sets this in its own transactions. */
+/** The PostgreSQL setting with which `quipu changes` marks its own transactions, so that the trigger ignores them. */
 export const writerSetting = "quipu.writes_changes";
 
 /**
- * `round` belongs to `quipu changes`: after it has read all counters anew, rows of an older round are those of counters that no longer exist.
- * The second table says up to where changes are written down. `version` is another one after each write (decision 0058).
+ * The SQL that creates the tables. `round` is internal to `quipu changes`: after it has read all counters again, rows
+ * of an older round belong to counters that no longer exist. The second table has the position up to which changes are
+ * written. Its `version` changes with each write (decision 0058).
  *
- * If anybody else changes the rows, the trigger forgets all positions, so that the counters are read anew. It runs before the statement, so that
- * both writers lock the position first, and with the rights of its owner, so that the other writer needs none for the second table.
- * `ALWAYS`: also under `session_replication_role = replica`, with which tools load and clean databases.
+ * If anybody else changes the rows, the trigger clears all positions, so that the counters are read again. It runs
+ * before the statement, so that both writers lock the position first, and with the rights of its owner, so that the
+ * other writer needs none for the second table. `ALWAYS` makes it run even under `session_replication_role = replica`,
+ * with which tools load and clean databases.
  */
 export const schema: string = `CREATE TABLE quipu_changes (
   key text PRIMARY KEY,

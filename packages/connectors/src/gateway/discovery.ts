@@ -7,11 +7,14 @@ export interface NodeAddresses {
   readonly name: string;
   readonly resp: ListenAddress;
   readonly http: ListenAddress;
-  /** Its clients have to use TLS. */
+  /** True if the node's clients have to use TLS. */
   readonly isTls: boolean;
 }
 
-/** `askedUrl`: the HTTP address under which this process reached the answering node. The nodes of a cluster all use TLS, or none. */
+/**
+ * Returns the nodes listed in a status. `askedUrl` is the HTTP address at which this process reached the answering
+ * node. Either all nodes of a cluster use TLS, or none.
+ */
 export function nodesIn(status: NodeStatus, askedUrl: string): readonly NodeAddresses[] {
   const asked = addressOf(askedUrl);
   const isTls = new URL(askedUrl).protocol === "https:";

@@ -1,6 +1,7 @@
 /**
- * The nodes behind a gateway. The gateway finds them through the cluster's status, asks each whether it is ready, and chooses
- * one with a {@link Balancer}. A node that refuses a connection is not used again until it reports that it is ready.
+ * The nodes behind a gateway. The gateway finds them through the cluster's status, asks each whether it is ready, and
+ * chooses one with a {@link Balancer}. A node that refuses a connection is not used again until it reports that it is
+ * ready.
  */
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
@@ -14,14 +15,14 @@ export interface GatewayNodesOptions {
   /** HTTP addresses of some nodes; the gateway finds the others. */
   readonly endpoints: readonly string[];
   readonly policy: PolicyName;
-  /** For `weighted` and `locality`, by node name. */
+  /** The weights for `weighted` and the zones for `locality`, by node name. */
   readonly weights: ReadonlyMap<string, number>;
   readonly zones: ReadonlyMap<string, string>;
   /** Zone of the gateway itself. */
   readonly zone: string | undefined;
   /** The token with which the gateway reads the cluster's status. Clients send their own tokens. */
   readonly token: string | undefined;
-  /** Use only nodes that require a token, because the gateway accepts connections from other machines. */
+  /** If true, only nodes that require a token are used, because the gateway accepts connections from other machines. */
   readonly mustRequireToken: boolean;
   readonly clock: Clock;
   readonly random: Random;
@@ -34,7 +35,7 @@ export interface GatewayNode {
   readonly index: number;
   addresses: NodeAddresses;
   isReady: boolean;
-  /** When it was last found not ready, in monotonic ms. */
+  /** The monotonic time in milliseconds at which the node became not ready. */
   unreadySinceMs: number;
 }
 
@@ -58,8 +59,8 @@ export class GatewayNodes {
   }
 
   /**
-   * Checks the nodes once, and then periodically. Resolves even if no node answers yet. Rejects if waiting cannot help: a
-   * node refuses the token, or does not require one although the gateway accepts other machines.
+   * Checks the nodes once, and then periodically. Resolves even if no node answers yet. Rejects if waiting cannot help:
+   * a node refuses the token, or does not require one although the gateway accepts other machines.
    */
   async start(): Promise<void> {
     await this.#discover(true);
@@ -77,7 +78,8 @@ export class GatewayNodes {
   }
 
   /**
-   * Chooses a node for a new connection or request, but none of `tried`. The caller reports the result with {@link finished}.
+   * Chooses a node for a new connection or request, but none of `tried`. The caller reports the result with
+   * {@link finished}.
    */
   take(tried: ReadonlySet<GatewayNode>): GatewayNode | undefined {
     const nodes = this.all;
@@ -88,7 +90,7 @@ export class GatewayNodes {
     return node;
   }
 
-  /** As {@link take}, but the same one each time, as long as it is ready. */
+  /** Like {@link take}, but chooses the same node each time, as long as that node is ready. */
   takeSame(tried: ReadonlySet<GatewayNode>): GatewayNode | undefined {
     const ready = this.all.filter((node) => node.isReady && !tried.has(node));
     const [node] = ready.toSorted((left, right) => (left.name < right.name ? -1 : 1));
@@ -121,7 +123,8 @@ export class GatewayNodes {
         const { token } = this.#options;
         const status = await fetchStatus(endpoint, token === undefined ? {} : { QUIPU_TOKEN: token });
         for (const addresses of nodesIn(status, endpoint)) await this.#add(addresses, isFirst);
-        // The first time, ask all configured endpoints: each node knows best under which address this process reaches it.
+        // The first time, ask all configured endpoints: each node knows best under which address this process reaches
+        // it.
         if (!isFirst) return;
       } catch (error) {
         if (isFirst && error instanceof QuipuError && error.code !== "CONNECTION_LOST") throw error;
@@ -137,7 +140,7 @@ export class GatewayNodes {
     const { name } = addresses;
     const known = this.#nodes.get(name);
     if (known !== undefined) {
-      // It may have moved to another port or machine.
+      // The node may have moved to another port or machine.
       if (!known.isReady) known.addresses = addresses;
       return;
     }
@@ -203,7 +206,7 @@ async function readiness(addresses: NodeAddresses): Promise<string | undefined> 
   }
 }
 
-/** Returns whether the node answers requests without a token. */
+/** Finds out if the node requires a token, by sending a request without one. */
 async function requiredBy(addresses: NodeAddresses): Promise<"a token" | "none" | "unknown"> {
   try {
     await fetchStatus(urlOf(addresses), {});

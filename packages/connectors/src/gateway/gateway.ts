@@ -1,6 +1,6 @@
 /**
- * `quipu gateway`: one address for a whole cluster, for clients that support only one. It stores nothing, so you can run
- * several.
+ * `quipu gateway`: one address for a whole cluster, for clients that support only one. It stores nothing, so you can
+ * run several.
  */
 import type { Server } from "node:net";
 import type { Clock, Random } from "@quipu/core";
@@ -20,7 +20,7 @@ export interface GatewayOptions {
   /** HTTP addresses of some nodes. */
   readonly endpoints: readonly string[];
   readonly bind: string;
-  /** 0 chooses a free port. */
+  /** The ports to listen on. 0 chooses a free port. */
   readonly respPort: number;
   readonly httpPort: number;
   readonly policy: PolicyName;
@@ -28,7 +28,7 @@ export interface GatewayOptions {
   readonly zones?: ReadonlyMap<string, string>;
   readonly zone?: string;
   readonly token?: string | undefined;
-  /** Clients have to use TLS. */
+  /** If set, clients have to use TLS. */
   readonly tls?: ClientTls | undefined;
   readonly clock: Clock;
   readonly random: Random;

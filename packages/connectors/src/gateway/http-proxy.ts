@@ -1,7 +1,7 @@
 /**
- * The gateway's HTTP side. It chooses a node for each request, and keeps its connections to the nodes open. If a request
- * certainly changed nothing (no connection was made, or it only reads), the gateway tries the next node. Otherwise the client
- * gets an error with outcome "unknown".
+ * The gateway's HTTP side. It chooses a node for each request, and keeps its connections to the nodes open. If a
+ * request certainly changed nothing (no connection was made, or it only reads), the gateway tries the next node.
+ * Otherwise the client gets an error with outcome "unknown".
  */
 import {
   Agent,
@@ -32,31 +32,34 @@ export interface HttpProxyOptions {
   readonly clock: Clock;
   readonly log: Log;
   readonly connectionsMax?: number;
-  /** Clients of the gateway have to use TLS. */
+  /** If set, clients of the gateway have to use TLS. */
   readonly tls?: ClientTls | undefined;
 }
 
 const agentOptions = { keepAlive: true, maxFreeSockets: idleHttpSocketsMax, noDelay: true };
 
 /**
- * Headers of a connection, not of the request (RFC 9110 §7.6.1). The framing of a body is passed on, because both connections
- * use the same.
+ * Headers of a connection, not of the request (RFC 9110 §7.6.1). The framing of a body is passed on, because both
+ * connections use the same.
  */
 const connectionHeaders = new Set(["connection", "keep-alive", "proxy-connection", "te", "upgrade", "expect"]);
 
-/** The request may be a command of the Redis protocol (http/upstash.ts). */
+/** True if the request may be a command of the Redis protocol (http/upstash.ts). */
 function isCommand({ url = "" }: IncomingMessage): boolean {
   return !url.startsWith("/v1/");
 }
 
-/** What a node remembers of the last day is its own, so charts of several nodes would be mixed. */
+/**
+ * True for requests that should always go to the same node. Each node has its own history of the last day, so charts
+ * would otherwise mix several nodes.
+ */
 function isOfOneNode({ url = "" }: IncomingMessage): boolean {
   return /^\/v1\/(?:overview\b|counters\/[^?]*\/curve(?:\?|$))/.test(url);
 }
 
 /**
- * True if the request has no effect, and no body that a first attempt would consume, so it may be sent to several nodes. Commands have an
- * effect also with GET: `/incr/visits`.
+ * True if the request has no effect, and no body that a first attempt would consume, so it may be sent to several
+ * nodes. Commands have an effect also with GET: `/incr/visits`.
  */
 function isRepeatable(request: IncomingMessage): boolean {
   const { method, headers } = request;
@@ -71,7 +74,7 @@ interface InProgress {
   readonly upstream: ClientRequest;
 }
 
-/** How a request ended. `left`: the client disconnected, which says nothing about the node. */
+/** The result of forwarding a request. `left` means that the client disconnected, which says nothing about the node. */
 type Fate = "answered" | "left" | "unreachable" | "lost";
 
 export class HttpProxy {
@@ -125,8 +128,8 @@ export class HttpProxy {
   }
 
   /**
-   * Ends requests to nodes that have not been ready for long. A dead or hanging machine closes no connection, so the client
-   * would wait for the TCP timeout. The delay is the same as for RESP connections.
+   * Ends requests to nodes that have not been ready for long. A dead or hanging machine closes no connection, so the
+   * client would wait for the TCP timeout. The delay is the same as for RESP connections.
    */
   leaveUnready(): void {
     const { nodes, clock } = this.#options;
@@ -148,7 +151,7 @@ export class HttpProxy {
   }
 }
 
-/** What all requests share. */
+/** The state that all requests share. */
 interface Shared {
   readonly shares: TokenShares;
   readonly agents: { readonly plain: Agent; readonly tls: TlsAgent };
@@ -221,7 +224,8 @@ class Forwarding {
       if (!request.complete) upstream.flushHeaders();
       request.pipe(upstream);
     });
-    // A node answers a request without a valid token at once. So one that is still open waits for a lock, or for events.
+    // A node rejects a request without a valid token at once. So count a request that is still open as logged in: it
+    // waits for a lock or for events.
     upstream.on("finish", () => {
       if (!response.headersSent) this.#loggedIn();
     });
@@ -257,7 +261,7 @@ class Forwarding {
     this.#shared.shares.setLoggedIn(this.#request.socket, true);
   }
 
-  /** No node has accepted a token with this request. */
+  /** Closes the connection after this response, because no node has accepted a token with this request. */
   #closeAfterResponse(): void {
     this.#response.shouldKeepAlive = false;
     this.#shared.unauthenticated.loggedOut(this.#request.socket);
@@ -275,7 +279,10 @@ class Forwarding {
   }
 }
 
-/** Fails the request if that takes too long. `ClientRequest.setTimeout` cannot do this: it begins only when the socket is connected. */
+/**
+ * Calls `connected` when the socket is connected, and fails the request if that takes too long.
+ * `ClientRequest.setTimeout` cannot do this, because it starts only once the socket is connected.
+ */
 function whenConnected(upstream: ClientRequest, isTls: boolean, clock: Clock, connected: () => void): void {
   upstream.on("socket", (socket) => {
     if (!socket.connecting) return connected();

@@ -1,6 +1,6 @@
 /**
- * The gateway's Redis side. Each client connection is forwarded to one node for its whole life, because the node stores its
- * state (MULTI, WATCH, database, read mode). Bytes pass unchanged, with back pressure in both directions.
+ * The gateway's Redis side. Each client connection is forwarded to one node for its whole life, because the node stores
+ * its state (MULTI, WATCH, database, read mode). Bytes pass unchanged, with back pressure in both directions.
  */
 import { connect, isIP, type Server, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
@@ -19,7 +19,7 @@ export interface RespProxyOptions {
   readonly clock: Clock;
   readonly log: Log;
   readonly connectionsMax?: number;
-  /** Clients of the gateway have to use TLS. */
+  /** If set, clients of the gateway have to use TLS. */
   readonly tls?: ClientTls | undefined;
 }
 
@@ -30,14 +30,17 @@ interface Joined {
   isEnding: boolean;
 }
 
-/** Before the login, a node replies only with errors, and to RESET. To QUIT too, but then it closes the connection. */
+/**
+ * Matches a reply that shows that the client has logged in. Before the login, a node replies only with errors, to
+ * RESET, and to QUIT, after which it closes the connection.
+ */
 const replyToUser = /^(?!\+RESET)[+:$*%_]/m;
 
 export class RespProxy {
   readonly #options: RespProxyOptions;
   readonly #server: Server;
   readonly #clients = new Set<Socket>();
-  /** The node closes those that do not log in in time. */
+  /** The clients that have not logged in. They need no timeout here, because the node closes such connections. */
   readonly #unauthenticated = new UnauthenticatedConnections();
   readonly #joined = new Set<Joined>();
   readonly #shares: TokenShares;
@@ -66,7 +69,10 @@ export class RespProxy {
     return this.#clients.size;
   }
 
-  /** Ends connections to nodes that have not been ready for long, if another node is ready for the client's next connection. */
+  /**
+   * Ends connections to nodes that have not been ready for long, if another node is ready for the client's next
+   * connection.
+   */
   leaveUnready(): void {
     const nowMs = this.#options.clock.monotonicMs();
     if (!this.#options.nodes.all.some(({ isReady }) => isReady)) return;
@@ -154,7 +160,10 @@ export class RespProxy {
     if (this.#isClosed) this.#end(joined);
   }
 
-  /** Reads both directions until the client has logged in. Call it before they are piped, so that the node gets nothing of a refused login. */
+  /**
+   * Reads both directions until the client has logged in. Call it before they are piped, so that the node gets nothing
+   * of a refused login.
+   */
   #watchLogin(client: Socket, upstream: Socket): void {
     const parser = new RespRequestParser();
     parser.authenticated = false;
@@ -178,7 +187,9 @@ export class RespProxy {
     upstream.on("data", noticeLogin).once("close", () => client.off("data", noticeTokens));
   }
 
-  /** Closes the sending side towards the node. The node answers what it has received, and then closes the connection. */
+  /**
+   * Closes the sending side towards the node. The node answers what it has received, and then closes the connection.
+   */
   #end(joined: Joined): void {
     if (joined.isEnding) return;
     joined.isEnding = true;
@@ -193,8 +204,9 @@ export class RespProxy {
   }
 
   /**
-   * Closes the client's connection after the last replies. Further input is read and dropped: closing a socket with unread
-   * bytes resets the connection, and the client would lose those replies. A new connection may take its place meanwhile.
+   * Closes the client's connection after the last replies. Further input is read and dropped: closing a socket with
+   * unread bytes resets the connection, and the client would lose those replies. A new connection may take its place
+   * meanwhile.
    */
   #release(client: Socket): void {
     this.#unauthenticated.loggedOut(client);
@@ -208,7 +220,10 @@ export class RespProxy {
   }
 }
 
-/** The words of the parser's command that a node may take for a token: in `AUTH [user] token` and `HELLO 3 AUTH user token`. */
+/**
+ * Returns the words of the parser's command that a node may treat as a token: in `AUTH [user] token` and `HELLO 3 AUTH
+ * user token`.
+ */
 function tokensIn(parser: RespRequestParser): readonly string[] {
   const name = nameAt([parser.argument(0)], 0);
   if (name !== "auth" && name !== "hello") return [];

@@ -1,19 +1,24 @@
 /**
- * Counts the connections of a gateway by the tokens that they have sent, so that no user takes all places (decision 0077). The gateway does not know
- * users, and cannot check tokens. But a wrong token counts only against itself, and its connection gives up its place to any other.
+ * Counts a gateway's connections by the tokens that they have sent, so that no user can take all connections (decision
+ * 0077). The gateway does not know users and cannot check tokens. But a wrong token counts only against itself, and its
+ * connection is evicted in favour of any other.
  */
 import { createHash } from "node:crypto";
 import type { Duplex } from "node:stream";
 import { isWithinShare } from "@quipu/state";
 
-/** A client that has sent so many different tokens without logging in is guessing. */
+/**
+ * The maximum number of different tokens on one connection. A client that sends more without logging in is guessing.
+ */
 const tokensPerConnectionMax = 16;
 
 export const tooManyWithToken =
   "this token has as many connections to the gateway as it may have; close some, or use another gateway";
 
 interface Counted {
-  /** Hashes, because the client chooses the length of a token. */
+  /**
+   * The hashes of the connection's tokens. Hashes have a fixed size, while the client chooses the length of a token.
+   */
   readonly tokens: Set<string>;
   isLoggedIn: boolean;
 }
@@ -21,18 +26,18 @@ interface Counted {
 export class TokenShares {
   readonly #max: number;
   readonly #connections = new WeakMap<Duplex, Counted>();
-  /** By token: its connections, and those of them that have not logged in yet. */
+  /** For each token hash, the number of its connections, and of those that have not logged in yet. */
   readonly #counts = new Map<string, { all: number; pending: number }>();
   #loggedIn = 0;
 
-  /** `max`: the connections of all tokens together. */
+  /** `max` is the limit on the connections of all tokens together. */
   constructor(max: number) {
     this.#max = max;
   }
 
   /**
-   * Counts the connection for this token too, until it closes. False: the token has its share. Call it before a node gets the token, so that a
-   * refused client has done nothing.
+   * Counts the connection for this token too, until it closes. Returns false if the token has used up its share. Call
+   * it before a node gets the token, so that a refused client has done nothing.
    */
   claim(connection: Duplex, token: string): boolean {
     const hash = hashOf(token);
@@ -40,14 +45,18 @@ export class TokenShares {
     if (counted.tokens.has(hash) || connection.destroyed) return true;
     const { all, pending } = this.#counts.get(hash) ?? { all: 0, pending: 0 };
     const others = this.#loggedIn - (counted.isLoggedIn ? 1 : 0);
-    // Those that have sent other tokens may be strangers, who must not make the share of a user smaller.
+    // Pending connections with other tokens are not counted: they may be unauthenticated clients, which must not reduce
+    // a user's share.
     if (counted.tokens.size === tokensPerConnectionMax || !isWithinShare(all, others + pending, this.#max))
       return false;
     this.#change(counted, () => counted.tokens.add(hash));
     return true;
   }
 
-  /** As {@link TokenShares.claim}, but instead of earlier tokens: a load balancer sends the requests of many users on one connection. */
+  /**
+   * Like {@link TokenShares.claim}, but replaces the connection's earlier tokens, because a load balancer sends the
+   * requests of many users on one connection.
+   */
   claimOnly(connection: Duplex, token: string): boolean {
     const counted = this.#connections.get(connection);
     if (counted?.tokens.has(hashOf(token)) === true) return true;
@@ -55,7 +64,7 @@ export class TokenShares {
     return this.claim(connection, token);
   }
 
-  /** True: a node has accepted a token of the connection. */
+  /** Records if a node has accepted a token of the connection. */
   setLoggedIn(connection: Duplex, isLoggedIn: boolean): void {
     const counted = this.#connections.get(connection);
     if (counted?.isLoggedIn === !isLoggedIn) this.#change(counted, () => (counted.isLoggedIn = isLoggedIn));

@@ -1,38 +1,48 @@
 /**
- * Adds to counters, each time exactly once, also if this process dies in between and another one continues.
+ * Adds to counters exactly once, even if this process dies and another one continues.
  *
- * Additions are numbered batches of a session (`Q.BATCH`), and are on disk before they are sent. After a crash, the same batches are sent
- * again under the same numbers, and Quipu returns its first replies. It remembers these only until the import has stored the result.
- * Idempotency keys would stay for a day, and frequent imports would fill the server with them.
+ * Additions are numbered batches of a session (`Q.BATCH`), and are on disk before they are sent. After a crash, the
+ * same batches are sent again under the same numbers, and Quipu returns its first replies. It remembers these only
+ * until the import has stored the result. Idempotency keys would stay for a day, and frequent imports would fill the
+ * server with them.
  */
 import { appendCommand, ReplyError, type ReplyValue, type RespWriter } from "@quipu/protocol";
 import { type SessionLink, sessionMs } from "../links/session-link.ts";
 import { nameFrom } from "./entry.ts";
 import type { Addition, AdditionJob, ImportDirectory } from "./import-directory.ts";
 
-/** Reply to one addition. Undefined: it was made. */
+/** A problem with one addition. An addition that succeeded has undefined instead. */
 export interface AdditionProblem {
   readonly why: string;
-  /** False: nothing was added. */
+  /** False if certainly nothing was added. */
   readonly isMade: boolean;
 }
 
-/** A server keeps the replies to 1,024 open batches: enough for four jobs. */
+/**
+ * The maximum number of batches in a job. A server keeps the replies to 1,024 open batches, which is enough for four
+ * jobs.
+ */
 const batchesPerJob = 200;
-/** With the expiry these are up to three operations each; a batch has at most 1,024. */
+/**
+ * The maximum number of additions in a batch. With its expiry, an addition is up to three operations, and a batch has
+ * at most 1,024.
+ */
 const additionsPerBatch = 340;
-/** Far below what one record of a log holds. */
+/** The maximum size of the keys in a batch, far below the size of a log record. */
 const batchBytesMax: number = 256 * 1024;
 const batchesInFlight = 8;
 
-/** More than any run needs. Each run begins with new numbers, so that none is used twice. */
+/**
+ * The batch numbers reserved for each run, more than any run needs. Each run begins with new numbers, so that none is
+ * used twice.
+ */
 const numbersPerRun = 10_000_000;
 export class Additions {
   readonly #directory: ImportDirectory;
   readonly #server: SessionLink;
-  /** By part: on disk, and not yet finished. */
+  /** The jobs that are on disk and not finished yet, by part. */
   readonly #jobs: Map<number, AdditionJob>;
-  /** Those that an earlier run has begun. */
+  /** The jobs that an earlier run has begun. */
   readonly #interrupted: ReadonlySet<AdditionJob>;
   #session: Promise<string> | undefined;
   #nextNumber = 0;
@@ -48,12 +58,15 @@ export class Additions {
     return new Additions(directory, server, await directory.additionJobs());
   }
 
-  /** What an interrupted run has begun to add. It must be made again before anything else of this part. */
+  /**
+   * Returns the job that an interrupted run has begun for this part. It must be repeated before any other change of the
+   * part.
+   */
   unfinished(part: number): AdditionJob | undefined {
     return this.#jobs.get(part);
   }
 
-  /** Takes as many of the additions as fit into one job. */
+  /** Creates a job with as many of the additions as fit, and saves it to disk. */
   async begin(part: number, additions: readonly Addition[]): Promise<AdditionJob> {
     const session = await (this.#session ??= this.#openSession());
     const taken: Addition[] = [];
@@ -70,7 +83,7 @@ export class Additions {
     return job;
   }
 
-  /** The results, in the order of the additions. */
+  /** Sends the job's additions, and resolves to their results in the same order. */
   async make(job: AdditionJob): Promise<readonly (AdditionProblem | undefined)[]> {
     const { session, firstNumber, additions } = job;
     const batches = [...batchesOf(additions)];
@@ -86,13 +99,13 @@ export class Additions {
     return results.flat();
   }
 
-  /** The result is stored. The server may forget the replies. */
+  /** Removes a job whose result has been stored, so that the server may forget its replies. */
   async finish(part: number): Promise<void> {
     await this.#directory.removeAdditions(part);
     this.#jobs.delete(part);
   }
 
-  /** One session serves many runs. */
+  /** Reuses the session of an earlier run if enough of its lifetime is left, and otherwise opens a new one. */
   async #openSession(): Promise<string> {
     const { session, nextNumber } = this.#directory.progress;
     const nowMs = Date.now();
@@ -148,7 +161,7 @@ function* batchesOf(additions: readonly Addition[]): Generator<readonly Addition
   if (batch.length > 0) yield batch;
 }
 
-/** The addition, and then the commands for its expiry. */
+/** Returns the command for the addition, followed by the commands for its expiry. */
 function commandsOf({
   key,
   delta,
@@ -160,7 +173,7 @@ function commandsOf({
   if (expiresAtMs === undefined) return [add];
   if (expiresAtMs === null) return [add, ["PERSIST", name]];
   const expire = ["PEXPIREAT", name, String(expiresAtMs)];
-  // GT alone would leave a counter without an expiry as it is.
+  // GT alone would not set the expiry of a counter that has none.
   return keepsLaterExpiry === true ? [add, [...expire, "NX"], [...expire, "GT"]] : [add, expire];
 }
 

@@ -6,22 +6,25 @@ import { namedMax } from "./limits.ts";
 export interface Difference {
   readonly key: string;
   readonly source: string;
-  /** Null: Quipu has no such key. */
+  /** The value or expiry in Quipu. Null if Quipu has no such key. */
   readonly quipu: string | null;
 }
 
 export class Comparison {
   compared = 0;
   same = 0;
-  /** Not in Quipu. */
+  /** The number of entries that are missing in Quipu. */
   missing = 0;
-  /** In Quipu with another value or expiry. */
+  /** The number of entries that have another value or expiry in Quipu. */
   different = 0;
-  /** The source changed meanwhile, so its value cannot be compared. */
+  /** The number of entries that changed in the source meanwhile, and so cannot be compared. */
   changing = 0;
   readonly differences: Difference[] = [];
 
-  /** Keys that have changed meanwhile were not the same at any of the two looks. */
+  /**
+   * True if all entries are equal. Entries that changed meanwhile count as unequal, because they differed at both
+   * readings.
+   */
   get isAllSame(): boolean {
     return this.same === this.compared;
   }
@@ -31,7 +34,7 @@ type Read = (names: readonly EntryName[]) => Promise<readonly (Entry | undefined
 
 export interface ComparedStores {
   readonly quipu: Read;
-  /** To look again at what differs. Missing if the source is a file, which does not change. */
+  /** Reads differing entries from the source again. Undefined if the source is a file, which does not change. */
   readonly source?: Read;
   readonly expiryToleranceMs: number;
 }

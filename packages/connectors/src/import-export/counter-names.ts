@@ -1,9 +1,12 @@
-/** Tells which keys and fields the user has named as counters, with `--counters`. Only these are added up. */
+/** Matches the keys and fields that the user has named as counters with `--counters`. Only these get additions. */
 import { globMatches } from "@quipu/state";
 import { encodeUtf8 } from "@quipu/protocol";
 import type { EntryName } from "./entry.ts";
 
-/** A pattern is a glob for keys, or two with a space between them for the key and the field of a hash: `user:* logins`. */
+/**
+ * Returns a test for names that match one of the patterns. A pattern is a glob for keys, or two globs separated by a
+ * space for the key and the field of a hash: `user:* logins`.
+ */
 export function counterTest(patterns: readonly string[]): (name: EntryName) => boolean {
   const globs = patterns.map((pattern) => {
     const space = pattern.indexOf(" ");

@@ -11,11 +11,11 @@ export type Target = Pick<Client, "run">;
 
 export interface Targets {
   readonly target: Target;
-  /** For scripts. */
+  /** The connection for scripts. */
   readonly server: ScriptLink;
 }
 
-/** A target in the database of the link, because the SDK only uses database 0. A command may be sent twice. */
+/** Returns a target in the link's database, because the SDK only uses database 0. It may send a command twice. */
 export function targetOn(server: ScriptLink): Target {
   const wordOf = (word: CommandWords[number]): string | Uint8Array =>
     word instanceof Uint8Array ? word : String(word);
@@ -23,8 +23,8 @@ export function targetOn(server: ScriptLink): Target {
 }
 
 /**
- * `overwrites`: the entry replaces another value that Quipu has. Most changes of an import come here, so there are few promises: they cost
- * memory.
+ * Creates an entry. If `overwrites`, it replaces a different value in Quipu. Most changes of an import come here, so
+ * this function creates few promises, which cost memory.
  */
 export function create({ target, server }: Targets, entry: Entry, overwrites: boolean): Promise<Result> {
   const { key, value, expiresAtMs } = entry;
@@ -62,7 +62,7 @@ local present = redis.call('GET', KEYS[1])
 if not present then redis.call('INCRBY', KEYS[1], ARGV[1]) end
 return present`;
 
-/** Under the rule ONLYUP, counters come into being only by additions. They never expire. */
+/** Creates a counter under the rule ONLYUP, which allows only additions to create one. Such counters never expire. */
 async function createByAdding(server: ScriptLink, entry: Entry): Promise<Result> {
   try {
     if (integerOf(entry.value) === undefined)
@@ -75,7 +75,7 @@ async function createByAdding(server: ScriptLink, entry: Entry): Promise<Result>
   }
 }
 
-/** With its exceptions from the rules. */
+/** Creates an entry together with its own bounds, which are exceptions from the rules. */
 export async function createBounded(targets: Targets, entry: BoundedEntry, overwrites: boolean): Promise<Result> {
   const { key, value, min, max } = entry;
   const { target } = targets;
@@ -88,7 +88,8 @@ export async function createBounded(targets: Targets, entry: BoundedEntry, overw
       return result;
     }
     if (result.next === "left alone") return result;
-    // The rule excludes the value, and the exception allows it. So the exception comes first, with a counter that is 0.
+    // The rule excludes the value, but the counter's own bounds allow it. So set the bounds first, which creates the
+    // counter with 0.
     await target.run(["Q.BOUND", key, ...words, "FORCE"]);
     await target.run(["Q.CAS", key, "0", value]);
     if (entry.expiresAtMs !== null) await target.run(expiryWords(entry));

@@ -12,12 +12,12 @@ export function isField(entry: Entry): entry is FieldEntry {
   return entry.field !== undefined;
 }
 
-/** Scripts run on a connection of their own: the SDK sends only single commands. */
+/** A separate connection for scripts, because the SDK sends only single commands. */
 export type ScriptLink = Pick<SessionLink, "ask">;
 
 /**
- * One step, so that a new hash never exists without its expiry, and that it can be made twice without harm. Returns the value that the field
- * had. A hash that Quipu had before keeps its expiry when it gets a new field.
+ * The script that writes a field. It is atomic, so a new hash never exists without its expiry, and it is safe to run
+ * twice. It returns the field's previous value. An existing hash keeps its expiry when it gets a new field.
  */
 const script = `
 local key, field, value, expiry, mode, from = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
@@ -32,7 +32,7 @@ return present`;
 
 const none = new Uint8Array(0);
 
-/** `overwrites`: the entry replaces another value that Quipu has. */
+/** Creates a field. If `overwrites`, it replaces a different value in Quipu. */
 export async function createField(server: ScriptLink, entry: FieldEntry, overwrites: boolean): Promise<Result> {
   try {
     const present = await write(server, entry, overwrites ? "overwrite" : "create", none);
@@ -44,7 +44,7 @@ export async function createField(server: ScriptLink, entry: FieldEntry, overwri
   }
 }
 
-/** If the field has another value than `from`, or is deleted, this stays. */
+/** Replaces the value `from`. A field that has another value, or was deleted, stays as it is. */
 export async function replaceField(server: ScriptLink, entry: FieldEntry, from: Uint8Array): Promise<Result> {
   const present = await write(server, entry, "replace", from);
   if (present === null) return different(entry, null);
@@ -59,7 +59,7 @@ async function write(
   from: Uint8Array,
 ): Promise<Uint8Array | null> {
   const expiry = expiresAtMs === null ? "" : String(expiresAtMs);
-  // Under the rule ONLYUP, counters come into being only by additions.
+  // Under the rule ONLYUP, only an addition may create a counter.
   const command = integerOf(value) === undefined ? "HSET" : "HINCRBY";
   const words = ["EVAL", script, "1", key, field, value, expiry, mode, from, command];
   const reply = await server.ask((out) => appendCommand(out, words));

@@ -1,17 +1,17 @@
 /**
- * Creates counters and strings that Quipu does not have yet: most changes of a first import. Hundreds are one numbered batch, so that
- * there is no promise for each. What the server refuses, the caller tries again alone (create-entry.ts).
+ * Creates counters and strings that Quipu does not have yet, which are most changes of a first import. Hundreds go into
+ * one numbered batch, to avoid a promise for each. The caller retries refused entries one by one (create-entry.ts).
  */
 import { encodeUtf8, type ReplyValue, type RespWriter } from "@quipu/protocol";
 import type { SessionLink } from "../links/session-link.ts";
 import type { Entry } from "./entry.ts";
 
-/** A batch has at most 1,024 operations. */
+/** The maximum number of entries in a batch. The server's limit is 1,024 operations. */
 export const creationsPerBatch = 500;
-/** Far below what one record of a log holds. Longer values do not belong in a batch. */
+/** The maximum size of a batch, far below that of a log record. Longer entries are sent alone. */
 export const creationBytesMax: number = 256 * 1024;
 
-/** In a batch, the number of its words stands before each command. */
+/** In a batch, each command is preceded by the number of its words. */
 const command = encodeUtf8("$2\r\n*5\r\n$3\r\nSET\r\n");
 const commandWithExpiry = encodeUtf8("$2\r\n*7\r\n$3\r\nSET\r\n");
 const ifAbsent = encodeUtf8("$2\r\nNX\r\n$3\r\nGET\r\n");
@@ -28,7 +28,10 @@ export class Creations {
     this.#server = server;
   }
 
-  /** For each entry null if it was created, otherwise what Quipu has, or an error. Undefined: the session has ended. */
+  /**
+   * Creates the entries. For each one, the result is null if it was created, and otherwise the existing value or an
+   * error. Resolves to undefined if the session has ended.
+   */
   async make(entries: readonly Entry[]): Promise<readonly ReplyValue[] | undefined> {
     const session = await (this.#session ??= this.#server.openSession().then(({ id }) => id));
     const number = this.#nextNumber++;

@@ -1,4 +1,4 @@
-/** CSV (RFC 4180). The first line names the columns, in any order; others than ours are ignored. */
+/** Reads and writes CSV (RFC 4180). The first line names the columns, in any order; unknown columns are ignored. */
 import { QuipuError } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
 import { entryFrom, type FieldName, fieldNames, type Fields, type FileRecord, LineProblem } from "./file-record.ts";
@@ -10,12 +10,12 @@ export class CsvReader {
   /** A row whose quotes are still open: it continues on the next line. */
   #open: string | undefined;
 
-  /** The present row continues on the next line. */
+  /** True if the current row continues on the next line. */
   get isOpen(): boolean {
     return this.#open !== undefined;
   }
 
-  /** Undefined: the line has the names of the columns, or its row continues. */
+  /** Reads one line. Returns undefined for the header, and if the row continues on the next line. */
   read(line: string): FileRecord | undefined {
     const row = this.#open === undefined ? line : `${this.#open}\n${line}`;
     if (row.length > rowCharactersMax) {
@@ -38,16 +38,16 @@ export class CsvReader {
     return entryFrom(fields.field === "" ? { ...fields, field: undefined } : fields);
   }
 
-  /** Call it after the last line. */
+  /** Checks that no quote is open. Call it after the last line. */
   finish(): void {
     if (this.#open !== undefined) throw new LineProblem("a quote is not closed, so no later line was read");
   }
 }
 
-/** As long as a line may be. */
+/** The maximum length of a row, the same as that of a line. */
 const rowCharactersMax: number = 8 * 1024 * 1024;
 
-/** Without these, no line can be used. */
+/** Checks that the header has `key` and `value`, without which no line can be used. */
 function columnsFrom(cells: readonly string[]): readonly string[] {
   if (!cells.includes("key") || !cells.includes("value")) {
     const text = "the first line of a CSV file must name the columns, for example: key,value";
@@ -56,7 +56,7 @@ function columnsFrom(cells: readonly string[]): readonly string[] {
   return cells;
 }
 
-/** Undefined: a quote is still open. */
+/** Splits a row into cells. Returns undefined if a quote is still open. */
 function cellsOf(row: string): readonly string[] | undefined {
   if (!row.includes('"')) return row.split(",");
   const cells: string[] = [];
@@ -81,7 +81,10 @@ function cellsOf(row: string): readonly string[] | undefined {
 
 export const csvHeader: string = `${fieldNames.join(",")}\n`;
 
-/** Undefined: CSV cannot represent the entry. It has bytes that are not text, or its field has an empty name. */
+/**
+ * Formats an entry as a row. Returns undefined if CSV cannot represent it: it has bytes that are not text, or its field
+ * has an empty name.
+ */
 export function writeCsvRow(entry: BoundedEntry): string | undefined {
   if (!isText(entry.key) || !isText(entry.value)) return undefined;
   const { field, expiresAtMs, min, max } = entry;

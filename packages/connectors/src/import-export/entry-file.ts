@@ -1,6 +1,6 @@
 /**
- * Directories with entries in 256 files, in which each key has its place: two of them are compared file by file, so that neither is in
- * memory as a whole.
+ * Directories that partition entries into 256 files by the hash of their name. Two directories are compared file by
+ * file, so that neither is in memory as a whole.
  */
 import { closeSync, fsync, mkdirSync, openSync, writeSync } from "node:fs";
 import { open, readFile, rename } from "node:fs/promises";
@@ -10,22 +10,25 @@ import { type Entry, type EntryName, nameText } from "./entry.ts";
 
 const syncFile = promisify(fsync);
 
-/** An entry that was taken over, or that could not be. */
+/** An entry that an earlier run has imported, or could not import. */
 export interface Taken extends Entry {
-  /** Quipu had another value of its own, which stays. */
+  /** True if Quipu had a different value of its own, which was kept. */
   readonly isLeftAlone: boolean;
 }
 
-/** Of a hundred million keys, 400,000 are in memory at a time. */
+/** The number of files in a directory. Of a hundred million keys, each has 400,000, which are in memory together. */
 export const partCount = 256;
 
-/** What is written at once. All parts together buffer 16 MiB. */
+/** The write buffer of one part. All parts together buffer 16 MiB. */
 const bufferBytes = 64 * 1024;
 
-/** Lengths of name and value, the expiry as a double (NaN: none), and flags. */
+/** The size of an entry's header: the lengths of name and value, the expiry as a double (NaN for none), and flags. */
 const headerBytes = 17;
 const leftAloneFlag = 1;
-/** The name is that of a field: the length of the key in two bytes, the key, and the field. Otherwise it is the key. */
+/**
+ * Set if the name is that of a field: the length of the key in two bytes, the key, and the field. Otherwise the name is
+ * the key.
+ */
 const fieldFlag = 2;
 const keyLengthBytes = 2;
 
@@ -33,7 +36,10 @@ function nameBytes({ key, field }: EntryName): number {
   return field === undefined ? key.length : keyLengthBytes + key.length + field.length;
 }
 
-/** FNV-1a. Unlike the hash slot, it spreads keys with the same hash tag, and the fields of a hash. */
+/**
+ * Returns the part of a name, by FNV-1a. Unlike the hash slot, it spreads keys with the same hash tag, and the fields
+ * of a hash.
+ */
 function partOf({ key, field }: EntryName): number {
   let hash = 0x811c9dc5;
   for (let index = 0; index < key.length; index++) hash = Math.imul(hash ^ (key[index] as number), 0x01000193);
@@ -102,7 +108,10 @@ export class EntryWriter {
     file.add(entry);
   }
 
-  /** All entries are on disk when it resolves. The files are synced together, because the disk needs hardly longer for all than for one. */
+  /**
+   * All entries are on disk when it resolves. The files are synced together, because the disk needs hardly longer for
+   * all than for one.
+   */
   async finish(): Promise<void> {
     await Promise.all([...this.#parts.values()].map((file) => file.finish()));
   }
@@ -112,7 +121,10 @@ export class EntryWriter {
   }
 }
 
-/** By name: see {@link nameText}. Of several entries with the same name, the last one. Empty if there is no such file. */
+/**
+ * Reads the entries of a part, keyed by {@link nameText}. If several have the same name, the last one wins. The result
+ * is empty if the file does not exist.
+ */
 export async function readPart(directory: string, part: number): Promise<Map<string, Taken>> {
   const entries = new Map<string, Taken>();
   const bytes = await readFile(partFile(directory, part)).catch((error: NodeJS.ErrnoException) => {
@@ -125,7 +137,7 @@ export async function readPart(directory: string, part: number): Promise<Map<str
     const expiresAtMs = bytes.readDoubleLE(at + 8);
     const flags = bytes[at + 16] as number;
     const name = readName(bytes.subarray(at + headerBytes, valueAt), flags);
-    // Not by spreading the name: V8 would make a slow object of each entry, and an import would take twice as long.
+    // Do not spread `name`: V8 would make a slow object of each entry, and an import would take twice as long.
     entries.set(nameText(name), {
       key: name.key,
       field: name.field,
@@ -144,7 +156,7 @@ function readName(name: Buffer, flags: number): EntryName {
   return { key: name.subarray(keyLengthBytes, fieldAt), field: name.subarray(fieldAt) };
 }
 
-/** Replaces the file as a whole, also if the machine loses power meanwhile. */
+/** Replaces the file of a part atomically, even if the machine loses power meanwhile. */
 export async function replacePart(directory: string, part: number, entries: readonly Taken[]): Promise<void> {
   const bytes = Buffer.allocUnsafe(
     entries.reduce((sum, entry) => sum + headerBytes + nameBytes(entry) + entry.value.length, 0),
@@ -165,7 +177,7 @@ export async function replaceFile(file: string, content: Uint8Array | string): P
   await rename(`${file}.new`, file);
 }
 
-/** Returns where the next one begins. */
+/** Writes an entry at `at`, and returns the offset of the next one. */
 function writeEntry(buffer: Buffer, at: number, entry: Entry, isLeftAlone: boolean): number {
   const { key, field, value, expiresAtMs } = entry;
   const valueAt = at + headerBytes + nameBytes(entry);

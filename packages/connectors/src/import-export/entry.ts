@@ -1,22 +1,22 @@
-/** A counter, a string, or a field of a hash on its way from one store to another. */
+/** An entry that is copied from one store to another: a counter, a string, or a field of a hash. */
 import { int64Parse } from "@quipu/core";
 
 export interface EntryName {
   readonly key: Uint8Array;
-  /** Undefined: the key has the value itself, and is no hash. */
+  /** The field of a hash. Undefined if the key is not a hash. */
   readonly field?: Uint8Array | undefined;
 }
 
 export interface Entry extends EntryName {
   readonly value: Uint8Array;
-  /** Unix time at which the key expires. Null: it does not. */
+  /** The Unix time in milliseconds at which the key expires. Null if it does not expire. */
   readonly expiresAtMs: number | null;
 }
 
-/** No byte: it separates key and field. */
+/** Separates key and field in a name. No byte maps to this character. */
 const fieldMark = "\u0100";
 
-/** One character for each byte, so that it can be the key of a map. */
+/** Encodes a name with one character for each byte, so that it can be the key of a map. */
 export function nameText({ key, field }: EntryName): string {
   return field === undefined ? latin1(key) : `${latin1(key)}${fieldMark}${latin1(field)}`;
 }
@@ -41,13 +41,13 @@ export function isEqual(left: Uint8Array, right: Uint8Array): boolean {
   return Buffer.compare(left, right) === 0;
 }
 
-/** For messages. Bytes that are not text are shown as such. */
+/** Decodes bytes for a message, and shortens a long text. Bytes that are not UTF-8 appear as replacement characters. */
 export function shownText(bytes: Uint8Array): string {
   const text = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("utf8");
   return text.length <= shownCharactersMax ? text : `${text.slice(0, shownCharactersMax)}…`;
 }
 
-/** Key and field have a space between them, as in the messages of the server. */
+/** Formats a name with a space between key and field, as in the messages of the server. */
 export function shownName({ key, field }: EntryName): string {
   return field === undefined ? shownText(key) : `${shownText(key)} ${shownText(field)}`;
 }

@@ -1,6 +1,6 @@
 /**
- * Writes counters, strings, hashes and rules page by page: as CSV or JSON lines, which `quipu import` reads, or as commands for Redis, which
- * `redis-cli --pipe` reads.
+ * Writes counters, strings, hashes and rules page by page: as CSV or JSON lines, which `quipu import` reads, or as
+ * commands for Redis, which `redis-cli --pipe` reads.
  */
 import { appendCommand, encodeUtf8, RespWriter } from "@quipu/protocol";
 import { csvHeader, writeCsvRow } from "./csv.ts";
@@ -13,9 +13,9 @@ export type ExportFormat = (typeof exportFormats)[number];
 export interface ExportOptions {
   readonly reader: QuipuReader;
   readonly format: ExportFormat;
-  /** Only keys that begin with this, and rules whose prefix does. */
+  /** Exports only the keys and the rules' prefixes that begin with this text. */
   readonly prefix: string;
-  /** That of the reader. Commands for Redis select it, unless it is 0. Default: 0. */
+  /** The database of the reader; 0 by default. Commands for Redis select it, unless it is 0. */
   readonly database?: number;
   /** Resolves when more can be written. */
   readonly write: (bytes: Uint8Array) => Promise<void>;
@@ -25,7 +25,7 @@ export interface ExportOptions {
 export interface ExportResult {
   entries: number;
   rules: number;
-  /** Entries that CSV cannot represent. */
+  /** The number of entries that were left out because CSV cannot represent them. */
   omitted: number;
 }
 
@@ -39,7 +39,7 @@ export async function exportAll(options: ExportOptions): Promise<ExportResult> {
     await write(out.take());
   }
   if (format === "jsonl") {
-    // First, so that they hold for the counters when these are imported.
+    // Rules come first, so that they apply to the counters when those are imported.
     for (const [rule, properties] of await reader.rules(prefix)) {
       await write(encodeUtf8(`${JSON.stringify({ rule, properties })}\n`));
       result.rules += 1;

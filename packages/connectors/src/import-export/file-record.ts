@@ -1,6 +1,6 @@
 /**
- * What a line of a file says: a counter, string or field of a hash, or a rule. Both formats have the same fields, and `quipu export` writes them as
- * `quipu import` reads them.
+ * The content of one line of a file: a counter, a string, a field of a hash, or a rule. Both formats have the same
+ * fields, and `quipu export` writes them as `quipu import` reads them.
  */
 import { int64Parse } from "@quipu/core";
 import { encodeUtf8, utf8Length } from "@quipu/protocol";
@@ -9,7 +9,7 @@ import type { BoundedEntry } from "./quipu-reader.ts";
 
 export interface RuleRecord {
   readonly rule: string;
-  /** As `Q.RULE SET` takes them. */
+  /** The properties in the syntax of `Q.RULE SET`. */
   readonly properties: string;
 }
 
@@ -18,12 +18,12 @@ export type FileRecord = BoundedEntry | RuleRecord;
 export const fieldNames = ["key", "value", "expiresAtMs", "min", "max", "field"] as const;
 export type FieldName = (typeof fieldNames)[number];
 
-/** A line cannot be used; the message says why. */
+/** Thrown if a line cannot be used; the message says why. */
 export class LineProblem extends Error {}
 
 export type Fields = Readonly<Partial<Record<FieldName, string | undefined>>>;
 
-/** Empty texts count as missing, except for the value and the name of a field. */
+/** Converts the fields of a line to an entry. An empty expiry or bound counts as missing. */
 export function entryFrom({ key, field, value, expiresAtMs, min, max }: Fields): BoundedEntry {
   if (key === undefined) throw new LineProblem("there is no key");
   if (value === undefined) throw new LineProblem("there is no value");
@@ -45,7 +45,7 @@ function bytesOf(text: string, bytesMax: number, what: string): Uint8Array {
   return encodeUtf8(text);
 }
 
-/** A time that Quipu accepts: up to 2^52. */
+/** Parses a Unix time in milliseconds. Quipu accepts up to 2^52. */
 function timeFrom(text: string): number {
   const time = /^\d{1,16}$/.test(text) ? Number(text) : Number.NaN;
   if (!(time <= 2 ** 52)) throw new LineProblem(`expiresAtMs is not a Unix time in milliseconds: ${text}`);

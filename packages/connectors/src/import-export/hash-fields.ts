@@ -5,19 +5,19 @@ import { refusal, type RespLink } from "../links/resp-link.ts";
 import type { Entry, EntryName } from "./entry.ts";
 import { stringBytesMax } from "./limits.ts";
 
-/** Asked for together. The values of their pages are in memory at a time. */
+/** The number of hashes that are read together. One page of each is in memory at a time. */
 const hashesPerQuestion = 50;
 const fieldsPerPage = 100;
-/** In a row, for one page. */
+/** The maximum number of consecutive attempts to read one page. */
 const attemptsMax = 100;
 
 export interface HashSource {
   readonly link: Pick<RespLink, "ask" | "name">;
   /** PEXPIRETIME returns the time at which a key expires, PTTL the time that it has left. */
   readonly expiryCommand: "PEXPIRETIME" | "PTTL";
-  /** By the clock of the store. Only for PTTL. */
+  /** Returns the time by the store's clock. Needed only for PTTL. */
   readonly nowMs: () => Promise<number>;
-  /** Two readings of the same expiry differ by no more. */
+  /** The largest difference between two readings of the same expiry. */
   readonly expiryToleranceMs: number;
   /** Counts a field that Quipu cannot store. */
   readonly skip: (what: string) => void;
@@ -30,8 +30,8 @@ interface Place {
 }
 
 /**
- * Page by page. A field that exists the whole time comes at least once. Value and expiry belong together: a page is read again if the hash
- * was deleted, or has got another expiry, meanwhile.
+ * Reads the fields of hashes, page by page. A field that exists the whole time appears at least once. Values and expiry
+ * are consistent: a page is read again if the hash was deleted or got another expiry meanwhile.
  */
 export async function* readHashes(
   source: HashSource,
@@ -49,7 +49,7 @@ export async function* readHashes(
   }
 }
 
-/** Returns where to read on. */
+/** Reads one page of each hash into `entries`, and returns the cursors of the hashes that are not finished. */
 async function readPages(source: HashSource, places: readonly Place[], entries: Entry[]): Promise<readonly Place[]> {
   const { link, expiryCommand } = source;
   const timeMs = expiryCommand === "PTTL" ? await source.nowMs() : 0;
@@ -63,7 +63,7 @@ async function readPages(source: HashSource, places: readonly Place[], entries: 
   const rest: Place[] = [];
   for (const [index, place] of places.entries()) {
     const [before, page = null, after] = replies.slice(index * 3, index * 3 + 3);
-    // It is another type now.
+    // The key has changed its type since it was found.
     if (page instanceof ReplyError && page.code === "WRONGTYPE") continue;
     if (page instanceof ReplyError) throw refusal(link.name, "HSCAN", page);
     if (typeof before !== "number" || typeof after !== "number") throw invalid(source, expiryCommand);
@@ -95,12 +95,12 @@ function addFields(
   }
 }
 
-/** -1: it does not expire. -2: it does not exist. */
+/** Compares two readings of an expiry, in which -1 means no expiry and -2 a missing key. */
 function isSameExpiry(before: number, after: number, toleranceMs: number): boolean {
   return before === after || (before >= 0 && after >= 0 && Math.abs(before - after) <= toleranceMs);
 }
 
-/** The present entries of some fields; undefined for those that do not exist. */
+/** Reads the current entries of some fields; undefined for those that do not exist. */
 async function readFields(source: HashSource, names: readonly EntryName[]): Promise<readonly (Entry | undefined)[]> {
   if (names.length === 0) return [];
   const { link, expiryCommand } = source;
@@ -119,7 +119,7 @@ async function readFields(source: HashSource, names: readonly EntryName[]): Prom
   });
 }
 
-/** Reads keys and fields, each in its way, and returns the entries in the order of the names. */
+/** Reads keys with `readKeys` and fields with HGET, and returns the entries in the order of the names. */
 export async function readEntries(
   source: HashSource,
   names: readonly EntryName[],

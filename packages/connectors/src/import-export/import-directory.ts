@@ -1,6 +1,7 @@
 /**
- * What an import remembers, in a directory: `read` has what this run has found in Redis, `taken` what Quipu has of it, and `adding` the
- * additions that are in progress. So an import continues after a crash. `conflicts.txt` has what the user must look at.
+ * The state directory of an import, which lets it continue after a crash. `read` has the entries that this run has
+ * found in Redis, `taken` those imported into Quipu, and `adding` the additions in progress. `conflicts.txt` lists the
+ * conflicts that the user must resolve.
  */
 import path from "node:path";
 import { createReadStream, existsSync } from "node:fs";
@@ -14,39 +15,48 @@ import type { Report } from "./report.ts";
 import type { ServerMark } from "./source-history.ts";
 
 export interface ImportNames {
-  /** Of Redis and of Quipu: "2 to 0". */
+  /** The database numbers in Redis and in Quipu, as in "2 to 0". */
   readonly database: string;
   readonly match: string;
 }
 
 export interface Progress extends ImportNames {
-  /** When all was read, so that changes can be made. Null: nothing is read yet. */
+  /** The time at which the reading of Redis ended, so that changes can be made. Null until it has ended. */
   readonly readAtMs: number | null;
-  /** Keys that were not read, by reason. */
+  /** The number of skipped keys, by reason. */
   readonly skipped: Readonly<Record<string, number>>;
-  /** Every key was copied once. */
+  /** True once every key has been copied. */
   readonly isCopied: boolean;
-  /** Quipu had some integers before the first copy. Another directory may be importing them. */
+  /**
+   * True if Quipu had some of the integers before the first copy, so that an import with another directory may be
+   * copying them too.
+   */
   readonly hasRival: boolean;
-  /** The servers when the last reading began, and when it ended. Empty: there was none. */
+  /** The marks of the servers at the start and at the end of the last reading. Empty before the first one. */
   readonly marksBefore: readonly ServerMark[];
   readonly marksAfter: readonly ServerMark[];
-  /** Of the last reading. An interrupted run continues with these, whatever the next command line says. */
+  /**
+   * The `--counters` patterns of the last reading. An interrupted run continues with these, whatever the next command
+   * line says.
+   */
   readonly counters: readonly string[];
   readonly mayHaveLost: boolean;
-  /** The session of additions, and its first number that was never used. */
+  /** The session for additions. `nextNumber` is its first batch number that was never used. */
   readonly session?: { readonly id: string; readonly expiresAtMs: number };
   readonly nextNumber: number;
 }
 
 export interface Addition {
-  /** Of a counter or field: see `nameText`. */
+  /** The name of a counter or field: see `nameText`. */
   readonly key: string;
-  /** Decimal: JSON has no exact 64-bit integers. */
+  /** The amount to add, in decimal, because JSON has no exact 64-bit integers. */
   readonly delta: string;
-  /** What Redis has, in decimal digits. Quipu has at least as much after the addition, because both sides only count up. */
+  /**
+   * The value in Redis, in decimal. After the addition, Quipu should have at least as much, because both sides only
+   * count up.
+   */
   readonly total: string;
-  /** The expiry of the counter from now on; null: none. Undefined: it stays. */
+  /** The new expiry of the counter. Null removes the expiry, and undefined keeps it. */
   readonly expiresAtMs?: number | null;
   readonly keepsLaterExpiry?: boolean;
 }
@@ -59,7 +69,7 @@ export interface AdditionJob {
 }
 
 export interface PartContent {
-  /** By name: see `nameText`. */
+  /** The entries by name: see `nameText`. */
   readonly read: ReadonlyMap<string, Taken>;
   readonly taken: Map<string, Taken>;
 }
@@ -77,9 +87,9 @@ export class ImportDirectory {
     this.progress = progress;
   }
 
-  /** Only one process can use the directory at a time. */
+  /** Opens the directory. Only one process can use it at a time. */
   static async open(directory: string, names: ImportNames): Promise<ImportDirectory> {
-    // An empty LevelDB: the operating system releases its lock when the process dies (data-directory.ts).
+    // An empty LevelDB serves as a lock, which the operating system releases when the process dies (data-directory.ts).
     const guard = await LevelStore.open(path.join(directory, "guard")).catch((cause: unknown) => {
       if (!(cause instanceof QuipuError) || cause.code !== "DATA_DIRECTORY_IN_USE") throw cause;
       throw new QuipuError("DATA_DIRECTORY_IN_USE", `another import is using the directory ${directory}`, { cause });
@@ -101,7 +111,7 @@ export class ImportDirectory {
     await replaceFile(path.join(this.#directory, progressName), JSON.stringify(this.progress));
   }
 
-  /** For what Redis has now. Deletes what an interrupted run has read. */
+  /** Returns a writer for the current entries of Redis. Deletes the entries that an interrupted run has read. */
   async newReading(): Promise<EntryWriter> {
     await rm(this.#read, { recursive: true, force: true });
     return new EntryWriter(this.#read);
@@ -117,12 +127,12 @@ export class ImportDirectory {
     await replacePart(this.#taken, part, entries);
   }
 
-  /** By part. */
+  /** Reads the unfinished addition jobs, by part. */
   async additionJobs(): Promise<Map<number, AdditionJob>> {
     await mkdir(this.#adding, { recursive: true, mode: 0o700 });
     const jobs = new Map<number, AdditionJob>();
     for (const name of await readdir(this.#adding)) {
-      // Others were not written to their end, so nothing of them was sent.
+      // Other files were not written completely, so none of their additions was sent.
       if (!/^\d+$/.test(name)) continue;
       jobs.set(Number(name), JSON.parse(await readFile(path.join(this.#adding, name), "utf8")) as AdditionJob);
     }
@@ -137,7 +147,7 @@ export class ImportDirectory {
     return rm(path.join(this.#adding, String(part)));
   }
 
-  /** They are on disk when it resolves. Each is one line. */
+  /** Appends conflicts, one line each. They are on disk when it resolves. */
   async addConflicts(texts: readonly string[]): Promise<void> {
     if (texts.length === 0) return;
     const time = new Date().toISOString();
@@ -145,7 +155,7 @@ export class ImportDirectory {
     await appendFile(this.#conflicts, lines.join(""), { mode: 0o600, flush: true });
   }
 
-  /** Those of all runs, until the user deletes the file. */
+  /** Reads the conflicts of all runs. They stay until the user deletes the file. */
   async conflicts(): Promise<Report["conflicts"]> {
     const file = this.#conflicts;
     if (!existsSync(file)) return undefined;
@@ -156,7 +166,7 @@ export class ImportDirectory {
     return count === 0 ? undefined : { file, count, first };
   }
 
-  /** The next run reads Redis again. */
+  /** Marks the run as finished, so that the next one reads Redis again. */
   async finishRun(): Promise<void> {
     await this.save({ readAtMs: null, isCopied: true });
     await rm(this.#read, { recursive: true, force: true });

@@ -1,4 +1,4 @@
-/** Imports a CSV or JSON lines file as a stream. Lines that cannot be used are named, and the others imported. */
+/** Imports a CSV or JSON lines file as a stream. Unusable lines are reported, and the others are imported. */
 import { QuipuError } from "@quipu/core";
 import type { Client } from "quipudb-client";
 import { Window } from "quipudb/common/in-flight-window";
@@ -14,13 +14,13 @@ import { readLines } from "./lines.ts";
 import type { BoundedEntry } from "./quipu-reader.ts";
 import { Report } from "./report.ts";
 
-/** Perhaps the file has seconds where milliseconds belong. */
+/** The reason reported for expired entries. They may mean that the file has seconds instead of milliseconds. */
 const expired = "entry whose expiresAtMs is in the past";
 
 export const fileFormats = ["csv", "jsonl"] as const;
 export type FileFormat = (typeof fileFormats)[number];
 
-/** Undefined: the name does not say it. */
+/** Returns the format that a file's extension indicates, or undefined if it is unknown. */
 export function formatOf(file: string): FileFormat | undefined {
   if (/\.csv$/i.test(file)) return "csv";
   return /\.(?:jsonl|ndjson|json)$/i.test(file) ? "jsonl" : undefined;
@@ -32,13 +32,13 @@ export interface ReadOptions {
   readonly onBytes?: (bytes: number) => void;
 }
 
-/** The records of the file, with the number of their line. Bad lines go to the report. */
+/** Reads the records of a file. Bad lines are added to the report, with their line numbers. */
 export async function* readRecords(
   { file, format, onBytes }: ReadOptions,
   report: Report,
 ): AsyncGenerator<FileRecord, void, undefined> {
   const csv = new CsvReader();
-  /** Where the present row begins. */
+  /** The line on which the current row begins. */
   let first = 0;
   const attempt = (read: () => FileRecord | undefined): FileRecord | undefined => {
     try {
@@ -66,11 +66,11 @@ export async function* readRecords(
 
 export interface FileImportOptions extends ReadOptions {
   readonly target: Pick<Client, "run" | "setRule">;
-  /** Another connection to the same server, for hashes. */
+  /** Opens another connection to the same server, for hashes. */
   readonly openLink: () => Promise<BatchLink>;
-  /** Between attempts, while the server cannot answer. */
+  /** Waits between attempts while the server cannot answer. */
   readonly pause: (ms: number) => Promise<void>;
-  /** The file is right where Quipu has another value. */
+  /** If true, the file's values replace different values in Quipu. */
   readonly overwrites: boolean;
   readonly onProgress?: (records: number) => void;
 }

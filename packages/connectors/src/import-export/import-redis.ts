@@ -1,6 +1,7 @@
 /**
- * Copies counters, strings and hashes from a running Redis. Later runs add what the named counters have gained since, so that an application can move to Quipu
- * instance by instance: whatever an old instance counts in Redis arrives in Quipu, once.
+ * Copies counters, strings and hashes from a running Redis. Later runs add the increase of the named counters, so that
+ * an application can move to Quipu instance by instance: everything that an old instance counts in Redis arrives in
+ * Quipu exactly once.
  *
  * A run first reads all of Redis to disk, which takes a third of the time. Then it makes the changes.
  */
@@ -24,8 +25,8 @@ async function run(options: ImportOptions): Promise<Report> {
   if (directory.progress.isCopied) await checkTarget(options);
   await checkRival(options);
   if (directory.progress.readAtMs !== null) {
-    // The changes of an interrupted run are perhaps made, so they come first, and are not worked out from newer values.
-    // Its conflicts are on disk, and the run below meets its other problems again.
+    // The changes of an interrupted run may have been made, so finish them first and do not recompute them from newer
+    // values. Its conflicts are on disk, and the run below finds its other problems again.
     const earlier = await makeChanges(options, new Report(), true);
     if (earlier.isStopped) return earlier;
   }
@@ -34,7 +35,7 @@ async function run(options: ImportOptions): Promise<Report> {
   return report.isStopped ? report : makeChanges(options, report, false);
 }
 
-/** The values of another Redis would pass for what this one has counted. */
+/** Refuses a different Redis than that of the last run, because its values would be mistaken for new counts. */
 function checkSource(options: ImportOptions, marks: readonly ServerMark[]): void {
   const earlier = options.directory.progress.marksAfter;
   if (earlier.length === 0 || options.isSameSource || isSameSource(earlier, marks)) return;
@@ -44,7 +45,7 @@ function checkSource(options: ImportOptions, marks: readonly ServerMark[]): void
   );
 }
 
-/** Two directories would each add what Redis has counted. */
+/** Refuses to add if another import may have the same source, because both would add what Redis has counted. */
 async function checkRival({ directory, counters, takesOver }: ImportOptions): Promise<void> {
   if (!directory.progress.hasRival) return;
   if (takesOver) return await directory.save({ hasRival: false });
@@ -55,10 +56,12 @@ async function checkRival({ directory, counters, takesOver }: ImportOptions): Pr
   );
 }
 
-/** So many keys of earlier runs are looked up in Quipu. */
+/** The number of keys of earlier runs that are looked up in Quipu. */
 const checkedKeys = 100;
 
-/** Another Quipu would get only what has been counted since the last run. */
+/**
+ * Refuses a Quipu that has none of the keys of earlier runs, because it would get only the counts since the last run.
+ */
 async function checkTarget({ directory, target }: ImportOptions): Promise<void> {
   let checked = 0;
   for (let part = 0; part < partCount && checked < checkedKeys; part++) {
@@ -93,7 +96,7 @@ async function readAll(options: ImportOptions, marksBefore: readonly ServerMark[
   }
   const skipped = Object.fromEntries(source.skipped);
   const marksAfter = await source.marks();
-  // From the start of the last reading too, because Redis may have lost a key just after it was read.
+  // Also compare with the start of the last reading, because Redis may have lost a key just after it was read.
   const loss =
     lossSince(directory.progress.marksAfter, marksAfter) ?? lossSince(directory.progress.marksBefore, marksAfter);
   if (loss !== undefined)

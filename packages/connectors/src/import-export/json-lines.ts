@@ -1,11 +1,13 @@
-/** JSON lines: `{"key":"stock:7","value":"12"}`. Integers are strings, as over HTTP; safe integers may also be numbers. */
+/**
+ * JSON lines: `{"key":"stock:7","value":"12"}`. Integers are strings, as over HTTP; safe integers may also be numbers.
+ */
 import { decodeUtf8 } from "@quipu/protocol";
 import { z } from "zod";
 import { entryFrom, type FileRecord, LineProblem } from "./file-record.ts";
 import { isText } from "./lines.ts";
 import type { BoundedEntry } from "./quipu-reader.ts";
 
-/** JSON.parse has already rounded larger numbers. */
+/** A string, or a safe integer. Larger numbers are refused, because JSON.parse has already rounded them. */
 const text = z.union([z.string(), z.int().transform(String)], {
   error: "expected a string, or an integer below 2^53; larger ones are exact only as strings",
 });
@@ -16,7 +18,7 @@ const entrySchema = z.object({
   key: z.string().optional(),
   field: z.string().optional(),
   value: text.optional(),
-  // Instead of those above, for bytes that are not text.
+  // These replace `key`, `field` and `value` for bytes that are not text.
   keyBase64: bytes.optional(),
   fieldBase64: bytes.optional(),
   valueBase64: bytes.optional(),

@@ -1,14 +1,17 @@
-/** The lines of a file or of standard input, as a stream. `readline` would also end lines at characters that JSON allows in strings. */
+/**
+ * The lines of a file or of standard input, as a stream. `readline` would also end lines at characters that JSON allows
+ * in strings.
+ */
 import { isUtf8 } from "node:buffer";
 import { createReadStream } from "node:fs";
 
 export interface Line {
   readonly number: number;
-  /** Undefined: the line is not UTF-8 text, or too long. */
+  /** The text of the line. Undefined if it is not UTF-8, or too long. */
   readonly text: string | undefined;
 }
 
-/** A string of 1 MiB may need six characters for each byte. */
+/** The longest line. A value of 1 MiB may need six characters for each byte in JSON. */
 export const lineBytesMax: number = 8 * 1024 * 1024;
 
 const newline = 10;
@@ -17,7 +20,7 @@ export function isText(bytes: Uint8Array): boolean {
   return isUtf8(bytes);
 }
 
-/** `-`: standard input. `onBytes` gets the number of bytes read so far. */
+/** Reads the lines of a file, or of standard input if `file` is `-`. `onBytes` gets the number of bytes read so far. */
 export async function* readLines(
   file: string,
   onBytes?: (bytes: number) => void,
@@ -43,14 +46,14 @@ export async function* readLines(
       yield finish(chunk.subarray(start, end));
       start = end + 1;
     }
-    // Of a line that is too long, only the length matters.
+    // If the line is too long, keep only its length.
     if (restBytes <= lineBytesMax) rest.push(chunk.subarray(start));
     restBytes += chunk.length - start;
   }
   if (restBytes > 0) yield finish(Buffer.alloc(0));
 }
 
-/** Without the byte order mark with which some programs begin a file. */
+/** Decodes a line, without the byte order mark with which some programs begin a file. */
 function textOf(bytes: Buffer, number: number): string {
   const text = bytes.toString("utf8");
   return number === 1 ? text.replace(/^\uFEFF/, "") : text;

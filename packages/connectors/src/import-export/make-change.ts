@@ -1,4 +1,4 @@
-/** Makes one change in Quipu, but for additions: see `additions.ts`. Each can be made twice without harm. */
+/** Makes one change in Quipu, except for additions (see `additions.ts`). Each change is safe to repeat. */
 import { unreachable } from "@quipu/core";
 import { appendCommand } from "@quipu/protocol";
 import type { Change, Step } from "./change.ts";
@@ -11,9 +11,9 @@ export interface OtherChange extends Change {
   readonly step: Exclude<Step, { readonly type: "add" }>;
 }
 
-/** `overwrites`: the entry replaces another value that Quipu has. */
+/** Makes the change. If `overwrites`, the entry replaces a different value in Quipu. */
 export function makeChange(targets: Targets, change: OtherChange, overwrites: boolean): Promise<Result> {
-  // Without async functions in between: most changes of an import are of this kind, and each promise costs memory.
+  // Create without async functions in between: most changes of an import are creations, and each promise costs memory.
   const { entry, step } = change;
   if (step.type === "create") {
     return isField(entry) ? createField(targets.server, entry, overwrites) : create(targets, entry, overwrites);
@@ -47,13 +47,16 @@ async function changeExpiry(targets: Targets, change: OtherChange, overwrites: b
   return overwrites ? makeChange(targets, { ...change, step: { type: "create" } }, true) : different(entry, null);
 }
 
-/** One step, so that no client finds the key missing, and a value that a rule refuses leaves the old one. Returns the value that the key had. */
+/**
+ * The script that replaces a value. It is atomic, so no client finds the key missing, and the old value stays if a rule
+ * refuses the new one. It returns the key's previous value.
+ */
 const replacingScript = `
 local present = redis.call('GET', KEYS[1])
 if present == ARGV[1] then redis.call('SET', KEYS[1], unpack(ARGV, 2)) end
 return present`;
 
-/** If Quipu has another value than `from`, or has deleted the key, this stays. */
+/** Replaces the value `from`. A key that has another value in Quipu, or was deleted, stays as it is. */
 async function replace(server: ScriptLink, entry: Entry, from: Uint8Array): Promise<Result> {
   const { key, value, expiresAtMs } = entry;
   const expiry = expiresAtMs === null ? [] : ["PXAT", String(expiresAtMs)];

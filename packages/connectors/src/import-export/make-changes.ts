@@ -1,4 +1,7 @@
-/** Makes all changes of a run: for each key, what brings Quipu from what was taken over to what Redis has. */
+/**
+ * Makes all changes of a run: for each key, applies to Quipu the difference between the last imported value and the
+ * value in Redis.
+ */
 import { Window } from "quipudb/common/in-flight-window";
 import { expiryMsMax } from "quipudb/common/limits";
 import { SessionLink } from "../links/session-link.ts";
@@ -16,12 +19,15 @@ import { makeChange, type OtherChange } from "./make-change.ts";
 import type { Report } from "./report.ts";
 import { problem, type Problem, type Result } from "./result.ts";
 
-/** Parts in progress at a time, so that the server has work while one is stored. */
+/** The number of parts in progress at a time, so that the server has work while one part is being saved. */
 const workers = 4;
 
 const kibibyte = 1024;
 
-/** `isResumed`: an interrupted run may have made some of the changes. */
+/**
+ * Makes the changes and adds their results to `report`. `isResumed` is true if an interrupted run may have made some of
+ * them.
+ */
 export async function makeChanges(options: ImportOptions, report: Report, isResumed: boolean): Promise<Report> {
   const { directory, openLink, pause, isStopped, onTaken } = options;
   const server = new SessionLink(openLink, pause);
@@ -36,7 +42,7 @@ export async function makeChanges(options: ImportOptions, report: Report, isResu
     }
   };
   const stop = (error: unknown): never => {
-    // The others finish their part.
+    // The other workers finish their current part.
     next = partCount;
     throw error;
   };
@@ -55,7 +61,7 @@ class ChangeRun {
   readonly #creations: Creations;
   readonly #targets: Targets;
   readonly #isResumed: boolean;
-  /** Not on disk yet. */
+  /** The conflicts that are not on disk yet. */
   readonly #conflicts: string[] = [];
   #hasRival = false;
   #findingsSaved: Promise<void> = Promise.resolve();
@@ -81,7 +87,7 @@ class ChangeRun {
     }
   }
 
-  /** Makes all changes but additions, which it returns. */
+  /** Makes all changes except additions, and returns the additions. */
   async #changeOthers(part: number, content: PartContent): Promise<readonly Addition[]> {
     const plan = await this.#plan();
     const window = new Window(changesOpenMax / workers);
@@ -93,7 +99,7 @@ class ChangeRun {
       this.#report.read += 1;
       const change = changeFor(entry, content.taken.get(name), plan);
       if (change === undefined) this.#report.count("unchanged");
-      // The server refuses the whole batch that has such a command.
+      // Leave the entry out, because the server would refuse the whole batch for its expiry.
       else if ((entry.expiresAtMs ?? 0) > expiryMsMax) this.#note(content, name, endsTooLate(entry));
       else if (change.step.type === "add" && BigInt.asIntN(64, change.step.delta) !== change.step.delta) {
         hasOthers = true;
@@ -122,7 +128,10 @@ class ChangeRun {
     return additions;
   }
 
-  /** If such a key comes back, it is not compared with its old value. True if there is one. */
+  /**
+   * Reports imported numbers that are gone from Redis, and returns true if there are any. If such a key comes back, it
+   * is not compared with its old value.
+   */
   #noteLost({ read, taken }: PartContent, plan: Plan): boolean {
     const lost = [...taken].filter(([name, entry]) => !read.has(name) && isLost(entry, plan));
     for (const [name, entry] of lost) {
@@ -156,7 +165,7 @@ class ChangeRun {
           if (present === null) this.#note(content, name, "created");
           else if (present instanceof Uint8Array && isEqual(present, change.entry.value) && !this.#options.overwrites)
             this.#note(content, name, this.#judge(content, name, change, "unchanged"));
-          // It was refused, or Quipu has another value.
+          // The creation was refused, or Quipu has another value.
           else this.#change(content, name, change, window);
         }
         window.leave(creations.size);
@@ -178,7 +187,10 @@ class ChangeRun {
     await this.#additions.finish(part);
   }
 
-  /** After the first copy, a value of Quipu's own means that both sides have changed the key. */
+  /**
+   * Detects conflicts in the result of a change. After the first copy, an unexpected value in Quipu means that both
+   * sides have changed the key.
+   */
   #judge({ taken }: PartContent, name: string, { entry }: Change, result: Result): Result {
     const { isCopied, counters } = this.#options.directory.progress;
     const isInteger = integerOf(entry.value) !== undefined;
@@ -187,14 +199,15 @@ class ChangeRun {
     this.#hasRival ||= !isCopied && (isFound || (isInteger && isOther));
     if (!isCopied || result === "replaced") return result;
     const before = taken.get(name);
-    // The user may have given Quipu the value of Redis. But if Redis has only just reached that of Quipu, it is by chance.
+    // The user may have resolved a conflict by giving Quipu the value of Redis. But if Redis has only just reached
+    // Quipu's value, they are equal by chance.
     if (before?.isLeftAlone === true && (!isFound || isEqual(before.value, entry.value))) return result;
     const advice = isInteger && !counterTest(counters)(entry) ? "; if it is a counter, name it with --counters" : "";
     if (isFound && !this.#options.overwrites) {
       const why = `both sides have changed it to ${shownText(entry.value)}, and Quipu lacks whatever Redis has counted for this`;
       return problem(entry, why + advice, "taken");
     }
-    // What was taken over stays known, so that the difference can still be added.
+    // Keep the last imported value, so that the difference can still be added.
     if (typeof result === "string" || result.next !== "left alone") return result;
     return { ...result, why: result.why + advice, next: "again" };
   }
@@ -215,7 +228,8 @@ class ChangeRun {
 
   async #save(part: number, { read, taken }: PartContent): Promise<void> {
     const { directory } = this.#options;
-    // First, because no later run meets them again. Another part may be writing those of this one.
+    // Save the conflicts first, because no later run finds them again. Wait for earlier saves, because another part may
+    // be writing this part's conflicts.
     const conflicts = this.#conflicts.splice(0);
     await (this.#findingsSaved = this.#findingsSaved.then(async () => {
       await directory.addConflicts(conflicts);

@@ -6,10 +6,13 @@ import type { Entry, EntryName } from "./entry.ts";
 import { type HashSource, readEntries, readHashes } from "./hash-fields.ts";
 
 const keysPerPage = 1000;
-/** So many keys are searched for a page if few of them have the prefix. */
+/** The maximum number of keys scanned for one page, reached if few keys have the prefix. */
 const searchedKeysMax = 10_000;
 
-/** A counter with its exceptions from the rules, which `Q.BOUND` sets. "NONE": no bound, although the rule has one. */
+/**
+ * An entry with its own bounds, which `Q.BOUND` sets as exceptions from the rules. "NONE" means no bound, although the
+ * rule has one.
+ */
 export interface BoundedEntry extends Entry {
   readonly min: string | null;
   readonly max: string | null;
@@ -21,12 +24,12 @@ export class QuipuReader {
 
   private constructor(link: RespLink) {
     this.#link = link;
-    // What Quipu stores is never too long for it.
+    // Nothing is skipped, because a value read from Quipu is never too long for Quipu.
     const skip = (): void => undefined;
     this.#hashes = { link, expiryCommand: "PEXPIRETIME", nowMs: async () => 0, expiryToleranceMs: 0, skip };
   }
 
-  /** `address`: see {@link openFirst}. */
+  /** Connects to `address`: see {@link openFirst}. */
   static async open(address: string): Promise<QuipuReader> {
     return new QuipuReader(await openFirst(address));
   }
@@ -35,9 +38,9 @@ export class QuipuReader {
     return Number(await this.#link.run("DBSIZE"));
   }
 
-  /** True if the database has a key that begins with this. */
+  /** True if the database has a key that begins with `prefix`. */
   async hasKeys(prefix: string): Promise<boolean> {
-    // A user with rights for some prefixes may not count keys, and has to search.
+    // A user with rights for only some prefixes may not count keys, and has to scan.
     const count = await this.keyCount().catch((error: unknown) => {
       if (!(error instanceof QuipuError) || error.code !== "NOT_PERMITTED") throw error;
     });
@@ -46,7 +49,7 @@ export class QuipuReader {
     return false;
   }
 
-  /** [prefix, properties] of each rule whose prefix begins with this. */
+  /** Returns the prefix and the properties of each rule whose prefix begins with `prefix`. */
   async rules(prefix: string): Promise<readonly (readonly [prefix: string, properties: string])[]> {
     const rules = listOf(await this.#link.run("Q.RULE", "LIST", prefix));
     return rules.map((rule) => {
@@ -56,7 +59,8 @@ export class QuipuReader {
   }
 
   /**
-   * All entries whose key begins with this. The values of a page are from one moment, except for those of several hashes. An entry that exists the whole time comes exactly once.
+   * Reads all entries whose key begins with `prefix`. The values of a page are from one moment, except for those of
+   * different hashes. An entry that exists the whole time appears exactly once.
    */
   async *pages(prefix: string): AsyncGenerator<readonly BoundedEntry[], void, undefined> {
     let cursor = "0";
@@ -79,12 +83,15 @@ export class QuipuReader {
     } while (cursor !== "0");
   }
 
-  /** The present entries; undefined for those that do not exist. The values of keys are from one moment. */
+  /**
+   * Reads the current entries; undefined for those that do not exist. The values of keys (not fields) are from one
+   * moment.
+   */
   read(names: readonly EntryName[]): Promise<readonly (Entry | undefined)[]> {
     return readEntries(this.#hashes, names, (keys) => this.#readKeys(keys));
   }
 
-  /** Which of the keys are hashes. */
+  /** Returns, for each key, true if it is a hash. */
   async areHashes(keys: readonly Uint8Array[]): Promise<readonly boolean[]> {
     if (keys.length === 0) return [];
     const replies = await this.#link.ask(keys.length, (out) => {
@@ -102,7 +109,7 @@ export class QuipuReader {
     this.#link.close();
   }
 
-  /** The counters and strings among the keys, and the keys of the hashes. */
+  /** Returns the counters and strings among the keys as entries, and the keys of the hashes. */
   async #describe(
     keys: readonly Uint8Array[],
   ): Promise<{ readonly entries: readonly BoundedEntry[]; readonly hashes: readonly Uint8Array[] }> {
@@ -112,7 +119,7 @@ export class QuipuReader {
       const entry = entryOf(key, replies, index);
       const lines = listOf(replies[1 + keys.length + index] ?? null).map(listOf);
       const own = (property: string): string | null => {
-        // Without a prefix: an exception of this counter.
+        // A property without a prefix belongs to the counter itself, not to a rule.
         const line = lines.find(([name = null, , prefix]) => replyText(name) === property && prefix === null);
         return replyText(line?.[1] ?? null) ?? null;
       };
@@ -122,7 +129,7 @@ export class QuipuReader {
     return { entries, hashes };
   }
 
-  /** The reply to MGET, and then those to each command for all keys. */
+  /** Sends MGET, and each of `commands` for every key. Returns the replies in that order. */
   async #ask(keys: readonly Uint8Array[], commands: readonly (readonly string[])[]): Promise<readonly ReplyValue[]> {
     if (keys.length === 0) return [];
     const replies = await this.#link.ask(1 + keys.length * commands.length, (out) => {
@@ -135,7 +142,10 @@ export class QuipuReader {
   }
 }
 
-/** The first reply has the values, and the following ones the expiries: -1 for none, -2 for a key that is gone. */
+/**
+ * Builds the entry of one key. The first reply has the values, and the following ones the expiries: -1 for none, -2 for
+ * a key that is gone.
+ */
 function entryOf(key: Uint8Array, replies: readonly ReplyValue[], index: number): Entry | undefined {
   const value = listOf(replies[0] ?? null)[index];
   const expiry = replies[1 + index];

@@ -11,8 +11,8 @@ export interface Primary {
 }
 
 /**
- * The primaries with slots, as the server behind `link` knows them, by their first slot. Rejects while that server moves a slot, because a key on
- * its way can be missed on both servers.
+ * Returns the primaries that have slots, as the server behind `link` knows them, sorted by first slot. Rejects while
+ * that server is moving a slot, because a moving key can be missed on both servers.
  */
 export async function clusterPrimaries(link: RespLink, address: RespAddress): Promise<readonly Primary[]> {
   const lines = (replyText(await link.run("CLUSTER", "NODES")) ?? "").trim().split("\n");

@@ -1,6 +1,7 @@
 /**
- * Reads counters, strings and hashes from a running Redis, page by page, without stopping or changing it. `SCAN` returns every key that exists
- * the whole time, some of them twice. A Redis Cluster is read as a whole, so it does not matter on which primary a key is.
+ * Reads counters, strings and hashes from a running Redis, page by page, without stopping or changing it. `SCAN`
+ * returns every key that exists the whole time, some of them twice. A Redis Cluster is read as a whole, so it does not
+ * matter on which primary a key is.
  */
 import { QuipuError } from "@quipu/core";
 import { appendCommand, ReplyError, replyText, type ReplyValue, type RespWriter } from "@quipu/protocol";
@@ -13,10 +14,13 @@ import { stringBytesMax, keyBytesMax } from "./limits.ts";
 import { clusterPrimaries, type Primary, slotsMove } from "./redis-primaries.ts";
 import { infoField, markOf, type ServerMark } from "./source-history.ts";
 
-/** Redis serves nobody else while it reads one page: about a millisecond. */
+/** The `COUNT` of one SCAN. Redis serves no other client while it reads a page, which takes about a millisecond. */
 const keysPerPage = 1000;
 
-/** Counters and most strings fit. Only longer ones are read on their own, so that a page needs little memory. */
+/**
+ * The number of bytes read of each value at first. Counters and most strings fit. Longer values are read separately, so
+ * that a page needs little memory.
+ */
 const shortBytesMax = 4096;
 
 export interface Page {
@@ -24,12 +28,12 @@ export interface Page {
   readonly isLast: boolean;
 }
 
-/** What one SCAN has found. */
+/** The result of one SCAN. */
 interface Found {
   readonly entries: readonly Entry[];
   /** Keys of hashes, whose fields are not read yet. */
   readonly hashes: readonly Uint8Array[];
-  /** Where the next page begins. "0": there is none. */
+  /** The cursor of the next page; "0" at the end. */
   readonly next: string;
 }
 
@@ -42,10 +46,10 @@ export class RedisSource {
   readonly name: string;
   /** Entries with an expiry may differ from earlier readings by this much. */
   readonly expiryToleranceMs: number;
-  /** Number of keys that were not read, by reason: `list`, `set` and others. */
+  /** The number of skipped keys, by reason: `list`, `set` and others. */
   readonly skipped: Map<string, number>;
   readonly #servers: readonly RedisServer[];
-  /** In the order of the servers. Undefined: it is no cluster. */
+  /** The primaries, in the order of `#servers`. Undefined if the source is not a Redis Cluster. */
   readonly #cluster: readonly Primary[] | undefined;
 
   private constructor(
@@ -84,7 +88,7 @@ export class RedisSource {
     }
   }
 
-  /** Of the whole database, whatever `match` says. */
+  /** Returns the number of keys in the whole database, regardless of `match`. */
   async keyCount(): Promise<number> {
     const counts = await Promise.all(this.#servers.map((server) => server.keyCount()));
     return counts.reduce((sum, count) => sum + count, 0);
@@ -95,12 +99,14 @@ export class RedisSource {
     return this.#first.databases();
   }
 
-  /** By the clock of its first server. */
+  /** Returns the Unix time in milliseconds by the clock of the first server. */
   nowMs(): Promise<number> {
     return this.#first.nowMs();
   }
 
-  /** One for each server. Rejects if one is a replica, or if slots have moved since {@link RedisSource.open}. */
+  /**
+   * Returns a mark for each server. Rejects if one is a replica, or if slots have moved since {@link RedisSource.open}.
+   */
   marks(): Promise<readonly ServerMark[]> {
     const slotsOf = (primaries: readonly Primary[]): string => JSON.stringify(primaries.map(({ slots }) => slots));
     return Promise.all(
@@ -120,7 +126,7 @@ export class RedisSource {
     }
   }
 
-  /** The present entries, undefined for those that do not exist or hold something else. */
+  /** Reads the current entries; undefined for those that do not exist or have another type. */
   async read(names: readonly EntryName[]): Promise<readonly (Entry | undefined)[]> {
     const places = names.map(({ key }) => {
       const slot = keySlot(key);
@@ -206,12 +212,12 @@ class RedisServer {
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
 
-  /** Of the whole database, whatever `match` says. */
+  /** Returns the number of keys in the whole database, regardless of `match`. */
   async keyCount(): Promise<number> {
     return Number(await this.#link.run("DBSIZE"));
   }
 
-  /** By its clock. */
+  /** Returns the Unix time in milliseconds by this server's clock. */
   async nowMs(): Promise<number> {
     return unixTimeMs(await this.#link.run("TIME"));
   }
@@ -232,7 +238,7 @@ class RedisServer {
     }
   }
 
-  /** The present entries, undefined for those that do not exist or hold something else. */
+  /** Reads the current entries; undefined for those that do not exist or have another type. */
   read(names: readonly EntryName[]): Promise<readonly (Entry | undefined)[]> {
     return readEntries(this.#hashes, names, (keys) => this.#readKeys(keys));
   }
@@ -274,7 +280,7 @@ class RedisServer {
     return { entries: entries.filter((entry) => entry !== undefined), hashes, next: replyText(next) ?? "0" };
   }
 
-  /** Reads again what was cut, one after the other. */
+  /** Reads the values that were truncated again in full, one after the other. */
   async #withLongValues(entries: (Entry | undefined)[]): Promise<readonly (Entry | undefined)[]> {
     for (const [index, entry] of entries.entries()) {
       if (entry === undefined || entry.value.length < shortBytesMax) continue;
@@ -287,13 +293,13 @@ class RedisServer {
     return entries;
   }
 
-  /** Counts the others. */
+  /** Returns the keys that are hashes, and counts the others as skipped. */
   async #hashesOf(keys: readonly Uint8Array[]): Promise<readonly Uint8Array[]> {
     const hashes: Uint8Array[] = [];
     const ask = (out: RespWriter): void => keys.forEach((key) => appendCommand(out, ["TYPE", key]));
     for (const [index, reply] of (await this.#link.ask(keys.length, ask)).entries()) {
       const type = replyText(reply);
-      // "none": it was deleted or has expired meanwhile.
+      // The type "none" means that the key was deleted or has expired meanwhile.
       if (type === "hash") hashes.push(keys[index] as Uint8Array);
       else if (type === "string") this.#skip("string that is too long", 1);
       else if (type !== undefined && type !== "none") this.#skip(type, 1);
@@ -306,7 +312,7 @@ class RedisServer {
   }
 }
 
-/** The reply to TIME: seconds and microseconds. */
+/** Converts the reply to TIME, which has seconds and microseconds. */
 function unixTimeMs(reply: ReplyValue): number {
   const [seconds = 0, microseconds = 0] = Array.isArray(reply)
     ? reply.map((part: ReplyValue) => Number(replyText(part)))

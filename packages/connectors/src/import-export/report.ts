@@ -1,4 +1,4 @@
-/** What an import has done. */
+/** The report of an import: its counts and its problems. */
 import { namedMax } from "./limits.ts";
 import type { Problem, Result } from "./result.ts";
 
@@ -10,23 +10,26 @@ export interface BadLine {
 export class Report {
   read = 0;
   created = 0;
-  /** Counters to which the difference was added. */
+  /** The number of counters to which a difference was added. */
   added = 0;
   replaced = 0;
   unchanged = 0;
-  /** All problems; some of them are in `problems`. */
+  /** The number of all problems. `problems` lists only the first ones. */
   problemCount = 0;
   readonly problems: Problem[] = [];
-  /** Of all runs: what only the user can correct, and where it is written down. Undefined: there is nothing. */
+  /**
+   * The conflicts of all runs, which only the user can resolve, and the file that lists them. Undefined if there are
+   * none.
+   */
   conflicts: { readonly file: string; readonly count: number; readonly first: readonly string[] } | undefined =
     undefined;
-  /** Keys of Redis that Quipu cannot store, by type. */
+  /** The number of Redis keys that Quipu cannot store, by type. */
   skipped: Readonly<Record<string, number>> = {};
-  /** Of a file. */
+  /** The number of rules set from a file. */
   rules = 0;
   badLineCount = 0;
   readonly badLines: BadLine[] = [];
-  /** Ended early, because the user stopped it. */
+  /** True if the user stopped the import before its end. */
   isStopped = false;
 
   count(result: Result): void {

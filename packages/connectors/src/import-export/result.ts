@@ -1,4 +1,4 @@
-/** What became of one entry. */
+/** The result of importing one entry. */
 import { type ErrorCode, QuipuError } from "@quipu/core";
 import type { Reply } from "quipudb-client";
 import { type Entry, shownName, shownText } from "./entry.ts";
@@ -9,13 +9,14 @@ export interface Problem {
   readonly key: string;
   readonly why: string;
   /**
-   * What becomes of the entry. `again`: the next run tries the same again. `left alone`: Quipu has a value of its own, which stays. `taken`:
-   * the next run continues from the present value of the source, so the problem is a conflict that the import directory keeps.
+   * The next step for the entry. `again`: the next run tries the same change again. `left alone`: Quipu has its own
+   * value, which stays. `taken`: the next run continues from the current value of the source, so the problem is a
+   * conflict that the import directory records.
    */
   readonly next: "again" | "left alone" | "taken";
 }
 
-/** Errors about this one counter. After others the import stops, and continues in the next run. */
+/** The errors that concern only one counter. Any other error stops the import, which continues in the next run. */
 const counterErrors: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   ...(["OUT_OF_BOUNDS", "OVERFLOW", "NOT_AN_INTEGER", "ONLY_UP", "HELD", "INVALID_ARGUMENT"] as const),
   ...(["VALUE_TOO_LARGE", "KEY_TOO_LARGE", "CONFLICT", "BOUND_EXCLUDES_VALUE", "WRONG_TYPE"] as const),
@@ -25,7 +26,10 @@ export function problem(entry: Entry, why: string, next: Problem["next"]): Probl
   return { key: shownName(entry), why, next };
 }
 
-/** Throws errors that are not about this one counter, and those after which the change may have been made. */
+/**
+ * Converts a refusal to a problem. Rethrows errors that do not concern only this counter, and those after which the
+ * change may have been made.
+ */
 export function refused(entry: Entry, error: unknown): Problem {
   const isRefusal = error instanceof QuipuError && error.outcome === "definite" && counterErrors.has(error.code);
   if (!isRefusal) throw error;

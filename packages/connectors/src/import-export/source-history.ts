@@ -1,37 +1,37 @@
 /**
- * Tells from `INFO` whether a Redis is the one that an import has read before, and whether it may have lost data since (decision 0073).
- * The fields are those of https://redis.io/docs/latest/commands/info/.
+ * Tells from `INFO` whether a Redis is the one that an import has read before, and whether it may have lost data since
+ * (decision 0073). The fields are those of https://redis.io/docs/latest/commands/info/.
  */
 
-/** One primary at one moment. */
+/** The identity and statistics of one primary at one moment. */
 export interface ServerMark {
   readonly name: string;
-  /** Another one after each start. */
+  /** The `run_id`, which changes with each start. */
   readonly runId: string;
-  /** Of its stream of writes, and how long that is. */
+  /** The id of the server's replication stream, and the stream's length. */
   readonly replicationId: string;
   readonly offset: number;
-  /** The stream that it followed before it became a primary, and the first offset that it did not get. */
+  /** The stream that the server followed before it became a primary, and the first offset that it did not get. */
   readonly formerId: string;
   readonly formerEnd: number;
-  /** Since its start. */
+  /** The numbers of evicted keys and of flushes since the server's start. */
   readonly evictions: number;
   readonly flushes: number;
   readonly canEvict: boolean;
 }
 
-/** Empty if there is no such field. */
+/** Returns a field of an `INFO` reply, or an empty string if it is missing. */
 export function infoField(info: string, name: string): string {
   return new RegExp(`^${name}:(.*)$`, "m").exec(info)?.[1] ?? "";
 }
 
-/** `info`: the reply to `INFO all`. */
+/** Builds a mark from `info`, the reply to `INFO all`. */
 export function markOf(name: string, info: string): ServerMark {
   const field = (each: string): string => infoField(info, each);
   const calls = (command: string): number => Number(/calls=(\d+)/.exec(field(`cmdstat_${command}`))?.[1] ?? 0);
   return {
     name,
-    // Some servers that speak the protocol have none.
+    // Some Redis-compatible servers have no `run_id`.
     runId: field("run_id") || name,
     replicationId: field("master_replid"),
     offset: Number(field("master_repl_offset")),
@@ -52,7 +52,10 @@ function wasReplicaOf({ formerId }: ServerMark, old: ServerMark): boolean {
   return formerId !== "" && formerId === old.replicationId;
 }
 
-/** Why the servers may have lost keys or writes since the earlier marks. Undefined: they have lost nothing. */
+/**
+ * Returns the reason why the servers may have lost keys or writes since the earlier marks, or undefined if they have
+ * lost nothing.
+ */
 export function lossSince(earlier: readonly ServerMark[], now: readonly ServerMark[]): string | undefined {
   if (earlier.length === 0) return undefined;
   for (const old of earlier) {

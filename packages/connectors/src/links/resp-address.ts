@@ -22,7 +22,7 @@ export function isRespAddress(text: string): boolean {
   return [...protocols.keys()].some((protocol) => text.startsWith(`${protocol}//`));
 }
 
-/** One address for each host of a list, because URLs have no lists. */
+/** Splits an address with a list of hosts into one address for each host, because URLs have no lists. */
 export function splitHosts(text: string): readonly string[] {
   const [, start = "", hosts = text, end = ""] = /^([a-z]+:\/\/(?:[^/@]*@)?)([^/?#@]*)(.*)$/s.exec(text) ?? [];
   return hosts.split(",").map((host) => `${start}${host}${end}`);
@@ -38,7 +38,7 @@ export function withDatabase(text: string, database: number): string {
   return text.replace(/^([a-z]+:\/\/[^/?#]*)(?:\/\d*)?/, `$1/${database}`);
 }
 
-/** Messages do not contain the address, because it may have a password. */
+/** Parses an address. Error messages do not contain it, because it may have a password. */
 export function parseRespAddress(text: string): RespAddress {
   const url = URL.canParse(text) ? new URL(text) : undefined;
   const [isTls, defaultPort] = protocols.get(url?.protocol ?? "") ?? [];
@@ -66,7 +66,7 @@ function decode(part: string): string {
   }
 }
 
-/** Without the password, for messages. */
+/** Formats an address for messages, without the password. */
 export function nameOfAddress({ host, port, database, isTls }: RespAddress): string {
   const name = host.includes(":") ? `[${host}]` : host;
   return `${isTls ? "rediss" : "redis"}://${name}:${port}${database === 0 ? "" : `/${database}`}`;

@@ -1,6 +1,6 @@
 /**
- * A connection to Redis or Quipu that reads a thousand keys in one round trip. Client libraries make a promise and several objects for
- * each command, which costs eight times as much as everything here.
+ * A connection to Redis or Quipu that reads a thousand keys in one round trip. Client libraries make a promise and
+ * several objects for each command, which costs eight times as much as everything here.
  */
 import { connect as connectTcp, isIP, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
@@ -8,9 +8,9 @@ import { QuipuError } from "@quipu/core";
 import { appendCommand, ReplyError, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
 import { nameOfAddress, parseRespAddress, type RespAddress, splitHosts } from "./resp-address.ts";
 
-/** A server that is busy with one slow command may need seconds. */
+/** The timeout of a reply. A server that is busy with one slow command may need seconds. */
 const silenceTimeoutMs = 30_000;
-/** For the first reply. A server without TLS says nothing to a client with TLS. */
+/** The timeout of connecting and logging in. A server without TLS never answers a client with TLS. */
 const connectTimeoutMs = 10_000;
 
 interface Question {
@@ -25,7 +25,7 @@ export class RespLink {
   readonly #socket: Socket;
   readonly #parser = new RespReplyParser();
   readonly #out = new RespWriter(2, (bytes) => Buffer.allocUnsafe(bytes));
-  /** In the order of their replies. */
+  /** The pending requests, in the order of their replies. */
   readonly #questions: Question[] = [];
   #end: Error | undefined = undefined;
 
@@ -63,7 +63,7 @@ export class RespLink {
     }
   }
 
-  /** `write` appends `count` commands. Resolves to their replies, in order; errors of single commands are among them. */
+  /** Sends the `count` commands that `write` appends. Resolves to their replies in order, including error replies. */
   ask(count: number, write: (out: RespWriter) => void): Promise<readonly ReplyValue[]> {
     return new Promise((resolve, reject) => {
       if (this.#end !== undefined) throw this.#end;
@@ -74,7 +74,7 @@ export class RespLink {
     });
   }
 
-  /** One command. Rejects if the server replies with an error. */
+  /** Sends one command. Rejects if the server replies with an error. */
   async run(...words: readonly string[]): Promise<ReplyValue> {
     const [reply = null] = await this.ask(1, (out) => appendCommand(out, words));
     if (reply instanceof ReplyError) throw refusal(this.name, words[0] ?? "", reply);
@@ -110,7 +110,10 @@ export class RespLink {
   }
 }
 
-/** `quipu://host1:7379,host2:7379`: connects to the first node that answers. `from`: how many to pass over at first. */
+/**
+ * Connects to the first node of `quipu://host1:7379,host2:7379` that answers. Starts at the host with index `from`, and
+ * wraps around.
+ */
 export async function openFirst(address: string, from: number = 0): Promise<RespLink> {
   let failure: unknown;
   const hosts = splitHosts(address);
@@ -131,7 +134,7 @@ function reasonOf(error: NodeJS.ErrnoException): string {
   return error.message;
 }
 
-/** The reply of a server that does not run a command. */
+/** Converts a server's error reply to a QuipuError. */
 export function refusal(server: string, command: string, { text, code }: ReplyError): QuipuError {
   const why = `${server} refused ${command}: ${text}`;
   if (code === "NOAUTH" || code === "WRONGPASS") {
@@ -140,7 +143,7 @@ export function refusal(server: string, command: string, { text, code }: ReplyEr
       `${why}; give the password in the address: redis://user:password@host:port`,
     );
   }
-  // It has just started, and answers soon.
+  // The server has just started, and will answer soon.
   if (code === "LOADING") return new QuipuError("CONNECTION_LOST", why, { outcome: "definite" });
   return code === "NOPERM"
     ? new QuipuError("NOT_PERMITTED", `${why}; if this user may only read some keys, name their prefix`)

@@ -1,4 +1,7 @@
-/** A connection for numbered batches of a session (`Q.BATCH`). The server applies each once, so they are sent again until it answers. */
+/**
+ * A connection for numbered batches of a session (`Q.BATCH`). The server applies each once, so they are sent again
+ * until it answers.
+ */
 import { QuipuError } from "@quipu/core";
 import { appendCommand, ReplyError, type ReplyValue, type RespWriter } from "@quipu/protocol";
 import { refusal, type RespLink } from "./resp-link.ts";
@@ -10,10 +13,12 @@ export interface OpenedSession {
   readonly expiresAtMs: number;
 }
 
-/** As long as a server allows: an interrupted import can continue within this time. */
+/** The lifetime of a session, the longest that a server allows. An interrupted import can continue within this time. */
 export const sessionMs: number = 7 * 24 * 3_600_000;
 
-/** A node that is overloaded, or a cluster that elects a leader, answers again in seconds. */
+/**
+ * The pause between attempts. An overloaded node, or a cluster that is electing a leader, answers again within seconds.
+ */
 const retryMs = 200;
 const attemptsMax = 300;
 const temporary: ReadonlySet<string> = new Set([
@@ -25,7 +30,10 @@ const temporary: ReadonlySet<string> = new Set([
   "TRYAGAIN",
 ]);
 
-/** The session has ended, or the number of a batch was used for other operations. No repetition tells what became of it. */
+/**
+ * The errors which mean that the session has ended, or that a batch number was used for other operations. No retry can
+ * reveal the batch's outcome.
+ */
 const unanswerable: ReadonlySet<string> = new Set(["SESSIONEXPIRED", "SESSIONNUMBER", "IDEMPOTENCYMISMATCH"]);
 
 export class SessionLink {
@@ -46,7 +54,10 @@ export class SessionLink {
     return { id: Buffer.from(id).toString(), expiresAtMs: Number(expiresAtMs) };
   }
 
-  /** The replies to the operations of a batch. Undefined: the server cannot tell them any more. */
+  /**
+   * Sends a batch, and resolves to the replies to its operations. Resolves to undefined if the server no longer knows
+   * them.
+   */
   async send(write: (out: RespWriter) => void): Promise<readonly ReplyValue[] | undefined> {
     const reply = await this.ask(write);
     if (reply instanceof ReplyError) return undefined;
@@ -55,7 +66,10 @@ export class SessionLink {
     throw new QuipuError("INDOUBT", "the server sent an invalid reply to Q.BATCH");
   }
 
-  /** Repeats the command until the server answers it. An error as result: it cannot tell the reply to a batch any more. */
+  /**
+   * Retries the command until the server answers it. Resolves to an error reply only if the server no longer knows the
+   * reply to a batch.
+   */
   async ask(write: (out: RespWriter) => void): Promise<ReplyValue> {
     for (let attempt = 1; ; attempt++) {
       if (this.#isClosed) throw new QuipuError("CONNECTION_LOST", "the import has ended");
@@ -79,7 +93,7 @@ export class SessionLink {
     }
   }
 
-  /** Ends repetitions, too. */
+  /** Closes the connection and ends all retries. */
   async close(): Promise<void> {
     this.#isClosed = true;
     const link = await this.#link?.catch(() => undefined);

@@ -1,18 +1,24 @@
 /** Reads the text of a command: words as in redis-cli, or a JSON array, which needs no quoting. */
 import { requestLimits, splitInline } from "@quipu/protocol";
 
-/** The words; a string says why there are none. */
+/** Returns the words of a command, or an error text if it cannot be sent. */
 export function wordsOf(command: string): readonly Uint8Array[] | string {
   const words = command.trimStart().startsWith("[") ? wordsOfJson(command) : wordsOfLine(command);
   return typeof words !== "string" && isTooLong(words) ? "ERR the command is too long for Quipu" : words;
 }
 
-/** `Q.ONCE key AT time Q.FENCE lock token`, with their headers, and the longest header of a word. */
+/**
+ * The allowances for the prefix `Q.ONCE key AT time Q.FENCE lock token`, in words and bytes, and for the RESP header of
+ * each word.
+ */
 const aroundWords = 7;
 const aroundBytesMax = 1024;
 const headerBytesMax = 16;
 
-/** A server closes the connection on which such a command comes, and so those of other rows would be lost, again and again. */
+/**
+ * True if the command exceeds the server's request limits. The server would close the connection, so the commands of
+ * other rows would be lost on every attempt.
+ */
 function isTooLong(words: readonly Uint8Array[]): boolean {
   const { argumentsMax, bulkBytesMax, commandBytesMax } = requestLimits;
   let bytes = aroundBytesMax;

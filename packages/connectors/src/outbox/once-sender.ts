@@ -1,8 +1,9 @@
 /**
- * Sends the commands of rows to Quipu, each with the idempotency key of its row, and repeats them until they are answered.
+ * Sends the commands of rows to Quipu, each with the idempotency key of its row, and retries them until they are
+ * answered.
  *
- * `AT` says when the row was first sent. So if Quipu has forgotten the key since, it refuses the command instead of running it twice. `Q.FENCE`
- * refuses it if another process serves the table by now (decision 0055).
+ * `AT` says when the row was first sent. So if Quipu has forgotten the key since, it refuses the command instead of
+ * running it twice. `Q.FENCE` refuses the command if another process has taken the table's lock (decision 0055).
  */
 import { type Clock, redisErrorText } from "@quipu/core";
 import { appendCommand, ReplyError, type ReplyValue } from "@quipu/protocol";
@@ -16,7 +17,7 @@ import { doubtsMax, Reign, Round, type Sending, type Verdict } from "./sending.t
 import { accessOf, wavesOf } from "./waves.ts";
 
 export interface OnceSenderOptions {
-  /** `attempt` counts up, so that each can begin with another node. */
+  /** Opens a connection. `attempt` increases, so that each attempt can begin with another node. */
   readonly openLink: (attempt: number) => Promise<CommandLink>;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   /** Called for each reason why commands have to wait. */
@@ -24,17 +25,20 @@ export interface OnceSenderOptions {
 }
 
 export interface Sent extends Settled {
-  /** Rows that have to wait, some because an earlier one on the same key does. Send them again, with those behind them. */
+  /**
+   * The number of rows that have to wait, some because an earlier row on the same key does. Send them again, with the
+   * rows behind them.
+   */
   readonly open: number;
-  /** True: a refusal counts only under a new token. Take the lock anew. */
+  /** True if the lock must be acquired again, because a refusal is final only under a new fencing token. */
   readonly needsNewToken: boolean;
 }
 
-/** A node that is overloaded, or a cluster that elects a leader, answers again soon. */
+/** The pause between attempts. An overloaded node, or a cluster that is electing a leader, answers again soon. */
 const retryMs = 50;
-/** Then the rows behind those that wait get their turn. */
+/** The time for which a wave is retried. After it, the rows behind the waiting ones get their turn. */
 const retriesMsMax = 1_000;
-/** The command is not to blame. */
+/** The errors that are not caused by the command, so that it is retried. */
 const temporary: ReadonlySet<string> = new Set([
   "OVERLOADED",
   "INDOUBT",
@@ -47,15 +51,23 @@ const temporary: ReadonlySet<string> = new Set([
   "SERVERERROR",
 ]);
 
-/** They are repeatable by themselves, and over several shards they cannot be fenced. */
+/**
+ * The commands that are sent without a fence. They are safe to repeat anyway, and cannot be fenced over several shards.
+ */
 const unfenced: ReadonlySet<string> = new Set(["q.settle", "q.release"]);
 
 /** Commands that can have a fence of their own. */
 const withFences: ReadonlySet<string> = new Set(["q.fence", "q.transaction"]);
 
-/** What Quipu has stored for a command that it has done, and whose reply is too long to store. Other replies with INDOUBT say more. */
+/**
+ * The reply that Quipu stores for an executed command whose real reply is too long to store. Other INDOUBT replies have
+ * more text.
+ */
 const storedDoubt = redisErrorText("INDOUBT");
-/** The same words can come once from a node that has lost its connection to another. */
+/**
+ * The number of times that `storedDoubt` must be seen before it is believed. A node that has lost its connection to
+ * another can send the same text once.
+ */
 const storedDoubtsMin = 3;
 
 export class OnceSender {
@@ -68,7 +80,10 @@ export class OnceSender {
     this.#links = new RetryingLinks(options);
   }
 
-  /** Undefined: the lock is lost, or `signal` aborted, before all rows had their turn. The next process settles them. */
+  /**
+   * Runs the commands of `rows`. Resolves to undefined if the lock is lost or `signal` aborts before all rows had their
+   * turn; the next process then settles them.
+   */
   async settle(rows: readonly CommandRow[], fence: Fence, signal: AbortSignal): Promise<Sent | undefined> {
     if (this.#reign.token !== fence.token) this.#reign = new Reign(fence.token);
     const reign = this.#reign;
@@ -80,7 +95,7 @@ export class OnceSender {
       else sendings.push({ row, words, access: accessOf(words) });
     }
     const { answers } = reign;
-    // An answer whose row is not here any more is dropped. Should the row come back, Quipu repeats it.
+    // Late answers for rows that are not in this call are dropped. If such a row comes back, Quipu repeats the answer.
     reign.answers = new Map();
     for (const wave of wavesOf(sendings)) {
       if (!(await this.#settleWave(wave, answers, { round, fence, signal }))) return undefined;
@@ -93,7 +108,7 @@ export class OnceSender {
     this.#links.close();
   }
 
-  /** False: the lock is lost, or `signal` aborted. */
+  /** Sends one wave, with retries. Resolves to false if the lock is lost or `signal` aborted. */
   async #settleWave(
     wave: readonly Sending[],
     answers: ReadonlyMap<string, ReplyValue>,
@@ -129,7 +144,7 @@ export class OnceSender {
     return true;
   }
 
-  /** Returns those to be sent again. Undefined: the lock is lost. */
+  /** Records the verdict for each reply. Returns the commands to send again, or undefined if the lock is lost. */
   #judgeAll(
     sendings: readonly Sending[],
     replies: readonly ReplyValue[],
@@ -163,7 +178,7 @@ export class OnceSender {
     const refusal = (verdict: Verdict): Verdict => (doubts.has(row.once) && isFenced(words) ? "unsure" : verdict);
     if (!(reply instanceof ReplyError)) {
       const meaning = meaningOf(words, reply);
-      // Quipu forgets a no as soon as any other refusal.
+      // Treat a "no" like any other refusal, because Quipu forgets it just as soon.
       if (typeof meaning !== "string") return refusal({ error: meaning.no, reply: jsonOf(reply) });
       return meaning === "yes" && !row.hasReference ? "done" : { reply: jsonOf(reply) };
     }
@@ -178,7 +193,10 @@ export class OnceSender {
     return refusal({ error: errorOf(reply) });
   }
 
-  /** Undefined: they are in progress, and their answers come later. */
+  /**
+   * Sends the commands. Resolves to undefined if they are still in flight after the timeout; their answers are then
+   * stored when they arrive.
+   */
   async #ask(sendings: readonly Sending[], fence: Fence): Promise<readonly ReplyValue[] | undefined> {
     const asked = await this.#links.ask(sendings.length, (out) => {
       for (const { row, words } of sendings) appendCommand(out, [...headOf(row, words, fence), ...words]);
@@ -193,14 +211,17 @@ export class OnceSender {
         const reply = replies[index] ?? null;
         reign.inProgress.delete(row.once);
         reign.answers.set(row.once, reply);
-        // The answer may be dropped, but not this.
+        // Record the doubt separately, because the answer itself may be dropped.
         if (reply instanceof ReplyError && reply.code === "INDOUBT") reign.doubts.add(row.once);
       }
     });
     return undefined;
   }
 
-  /** Without a connection, each command has an error that says whether it may have been done. */
+  /**
+   * Returns a reply for each command. If the connection failed, each gets an error that says whether it may have been
+   * executed.
+   */
   #repliesOf(answer: Answer, count: number): readonly ReplyValue[] {
     if (answer.type !== "answered") {
       this.#options.onTrouble(`Quipu: ${answer.why}`);
@@ -222,7 +243,10 @@ function headOf({ once, sentAtMs }: CommandRow, words: CommandArguments, { name,
   return isFenced(words) ? [...head, "Q.FENCE", name, token.toString()] : head;
 }
 
-/** True if this process no longer serves the table. A command may have a fence of its own, on another lock. */
+/**
+ * True if this process has lost the table's lock. A command may have its own fence on another lock, whose failure does
+ * not count.
+ */
 function isLost({ code, text }: ReplyError, { name }: Fence, words: CommandArguments): boolean {
   const mayBeFenced = withFences.has(nameAt(words, 0) ?? "");
   return code === "FENCED" && (!mayBeFenced || text.includes(name));

@@ -4,15 +4,19 @@ import { cancelStatement } from "@quipu/log-postgresql";
 import pg from "pg";
 
 const connectTimeoutMs = 10_000;
-/** All statements take milliseconds; a server that has gone away without a word never answers. */
+/**
+ * The default timeout of a query. All statements take milliseconds, but a server that has silently disappeared never
+ * answers.
+ */
 const answerTimeoutMsDefault = 30_000;
 
 /**
- * The first part of a message that changes rows. Such a message is one transaction, and the settings end with it, also behind a proxy.
+ * The settings that begin each message that changes rows. Such a message is one transaction, and the settings end with
+ * it, even behind a proxy.
  *
- * `synchronous_commit`: the role may have `off`, and then a transaction of the application can be visible, and yet be lost in a crash. PostgreSQL writes its log in
- * order. So when our commit is on the disk, and on that of the synchronous standby, so is everything that we have read.
- * `client_min_messages`: see {@link PostgresLink.query}.
+ * `synchronous_commit`: the role may have `off`, and then a transaction of the application can be visible, and yet be
+ * lost in a crash. PostgreSQL writes its log in order. So when our commit is on the disk, and on that of the
+ * synchronous standby, so is everything that we have read. `client_min_messages`: see {@link PostgresLink.query}.
  */
 export const changing = `SET LOCAL synchronous_commit = on;
 SET LOCAL client_min_messages = warning;
@@ -30,7 +34,7 @@ export interface PostgresLinkOptions {
 export class PostgresLink {
   readonly #options: PostgresLinkOptions;
   #client: Promise<pg.Client> | undefined;
-  /** Someone has cancelled the wait for the standby: the server says so in a warning only. */
+  /** True if the wait for the standby was cancelled during this query. The server reports that only as a warning. */
   #isUnreplicated = false;
 
   constructor(options: PostgresLinkOptions) {
@@ -38,7 +42,8 @@ export class PostgresLink {
   }
 
   /**
-   * The rows of the last statement in `text`. A commit that the synchronous standby has not confirmed is a failure.
+   * Runs `text`, and resolves to the rows of its last statement. A commit that the synchronous standby has not
+   * confirmed is a failure.
    * @throws QuipuError CONNECTION_LOST, whatever the reason
    */
   async query<Row extends pg.QueryResultRow>(text: string): Promise<readonly Row[]> {
@@ -77,7 +82,7 @@ export class PostgresLink {
     // A lost connection also rejects the query in progress, or else the next one.
     client.on("error", () => undefined);
     client.on("notice", ({ routine }) => {
-      // The text depends on the language of the server.
+      // Match the routine, because the text depends on the language of the server.
       if (routine === "SyncRepWaitForLSN") this.#isUnreplicated = true;
     });
     try {
@@ -90,7 +95,10 @@ export class PostgresLink {
   }
 }
 
-/** A statement that waits for a lock, or for a standby, would keep its connection of the server, and each attempt one more. */
+/**
+ * Closes a connection, and first cancels its statement if that was not answered. A statement that waits for a lock or a
+ * standby would otherwise keep its server connection, and each attempt would add one.
+ */
 async function drop(client: pg.Client, isAnswered: boolean): Promise<void> {
   if (!isAnswered) await cancelStatement(client, client.host, client.port);
   await client.end();

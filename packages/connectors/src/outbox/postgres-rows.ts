@@ -11,10 +11,10 @@ import { Vacuum } from "./vacuum.ts";
 
 const name = "quipu outbox";
 
-/** Somebody may switch row-level security on while this process runs. */
+/** The interval between checks for row-level security, which somebody may switch on while this process runs. */
 const securityCheckMs = 1_000;
 
-/** The result for a row that stays. Null: the column is null. */
+/** The result for a row that stays in the table. Null is stored as NULL. */
 interface Kept {
   readonly row: CommandRow;
   readonly error: string | null;
@@ -22,13 +22,15 @@ interface Kept {
 }
 
 /**
- * One message, and so one commit: removes the rows that are done, writes the results into those that stay, and takes the next ones.
+ * Returns one message, and so one commit, that deletes the finished rows, writes the results into those that stay, and
+ * takes the next ones.
  *
- * Nobody else has rows in progress, so an open row that another process has taken was left behind by it, and is taken too. `once` tells rows
- * apart, because a restored database counts its ids again.
+ * Only one process has rows in progress, so an open row that another process has taken was left behind, and is taken
+ * too. `once` identifies rows, because a restored database reuses ids.
  *
- * Deleted rows stay in the index until the next vacuum. Only a plain scan of the index marks them, so that the next one passes them quickly. For this the
- * planner is told to use no other. `SET LOCAL` ends with the message, also behind a proxy. It allows no parameters in the message.
+ * Deleted rows stay in the index until the next vacuum. Only a plain index scan marks them as dead, so that the next
+ * scan skips them quickly; therefore the other kinds of scan are disabled. `SET LOCAL` ends with the message, even
+ * behind a proxy. A message with several statements cannot have parameters.
  */
 function exchangeSql(done: readonly CommandRow[], kept: readonly Kept[], limit: number): string {
   const ids = (rows: readonly CommandRow[]): string => `'{${rows.map(({ id }) => id).join()}}'::bigint[]`;
@@ -64,7 +66,7 @@ interface TableRow {
   readonly command: string;
   readonly sent_at: Date;
   readonly has_reference: boolean;
-  /** That of the table. */
+  /** The name of the table, from `tableNameSql`. */
   readonly name: string;
 }
 
@@ -81,7 +83,7 @@ export class PostgresRows {
     this.#vacuum = new Vacuum(this.#vacuumLink);
   }
 
-  /** Resolves to false if there was a table already. */
+  /** Creates the table. Resolves to false if it exists already. */
   async create(): Promise<boolean> {
     if (await this.#exists()) return false;
     // Several statements in one message are one transaction.
@@ -89,7 +91,10 @@ export class PostgresRows {
     return true;
   }
 
-  /** A name for the table, for the lock of those who serve it. @throws QuipuError INVALID_CONFIGURATION: there is no table, or this role cannot see all its rows */
+  /**
+   * Returns the name that identifies the table in the lock of the processes that serve it.
+   * @throws QuipuError INVALID_CONFIGURATION if there is no table, or this role cannot see all its rows
+   */
   async name(): Promise<string> {
     if (!(await this.#exists())) {
       const text =
@@ -102,7 +107,10 @@ export class PostgresRows {
     return this.#name;
   }
 
-  /** Tables with the same name in other schemas. This process does not see the rows that an application inserts there. */
+  /**
+   * Returns the tables with the same name in other schemas. This process does not see the rows that an application
+   * inserts there.
+   */
   async namesakes(): Promise<readonly string[]> {
     const rows = await this.#link.query<{ readonly name: string }>(
       "SELECT oid::regclass::text AS name FROM pg_class WHERE relname = 'quipu_outbox' AND oid <> 'quipu_outbox'::regclass",
@@ -111,9 +119,11 @@ export class PostgresRows {
   }
 
   /**
-   * Writes down what is settled, and takes up to `limit` rows, in the order of their ids. If it fails, it can be repeated.
+   * Stores the results in `settled`, and takes up to `limit` rows, in the order of their ids. It can be retried after a
+   * failure.
    *
-   * Undefined: the address leads to another table than when {@link PostgresRows.name} was called, and others may serve it under its own lock.
+   * Resolves to undefined if the address leads to another table than when {@link PostgresRows.name} was called. Other
+   * processes may serve that table under its own lock.
    */
   async exchange(settled: Settled, limit: number): Promise<readonly CommandRow[] | undefined> {
     if (performance.now() - this.#checkedAtMs >= securityCheckMs) {
@@ -139,7 +149,7 @@ export class PostgresRows {
     await Promise.all([this.#link.close(), this.#vacuumLink.close()]);
   }
 
-  /** Errors and replies can have any character. */
+  /** Replaces the characters in errors and replies that the database cannot store with question marks. */
   async #storable({ answered, refused }: Settled): Promise<readonly Kept[]> {
     const kept = [...answered, ...refused].map((each): Kept => ({ error: null, reply: null, ...each }));
     const texts = kept.flatMap(({ error, reply }) => [error ?? "", reply ?? ""]);

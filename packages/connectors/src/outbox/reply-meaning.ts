@@ -1,6 +1,6 @@
 /**
- * Tells whether a reply that is no error means that the command did what it was asked. Many commands say no with an ordinary reply:
- * `SET … NX` with null, `Q.CAS` with `[0, value]`, `Q.SETTLE` with `GONE`.
+ * Tells whether a reply that is not an error means that the command succeeded. Many commands decline with an ordinary
+ * reply: `SET … NX` with null, `Q.CAS` with `[0, value]`, `Q.SETTLE` with `GONE`.
  */
 import { ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
 import { type CommandArguments, keywordAt, nameAt } from "quipudb/arguments/command-arguments";
@@ -8,10 +8,16 @@ import { fenceName, fenceWords } from "quipudb/resp/commands/inner-command";
 import { strictTransactionName } from "quipudb/resp/commands/strict-transaction";
 import { operationsOfTransaction } from "quipudb/resp/commands/transaction-words";
 
-/** `unknown`: only the application can tell, as for a script, or a command that may do a part of what it was asked. */
+/**
+ * The meaning of a reply. It is `unknown` if only the application can tell, as for a script or a command that may
+ * succeed in part.
+ */
 export type Meaning = "yes" | "unknown" | { readonly no: string };
 
-/** `reply`: what the server has answered to `words`, which are therefore a valid command. */
+/**
+ * Returns the meaning of `reply`, the server's answer to `words`. Since the server accepted them, the words are a valid
+ * command.
+ */
 export function meaningOf(words: CommandArguments, reply: ReplyValue): Meaning {
   let start = 0;
   while (nameAt(words, start) === fenceName) start += fenceWords;
@@ -28,7 +34,7 @@ export function meaningOf(words: CommandArguments, reply: ReplyValue): Meaning {
   return meanings.includes("unknown") ? "unknown" : "yes";
 }
 
-/** They reply 0 if their condition does not hold. */
+/** The commands that reply 0 if their condition does not hold. */
 const zeroIsNo: ReadonlySet<string> = new Set([
   ...["setnx", "msetnx", "hsetnx", "renamenx"],
   ...["expire", "pexpire", "expireat", "pexpireat"],
@@ -43,7 +49,7 @@ function meaningOfOne(name: string, words: CommandArguments, reply: ReplyValue):
   if (zeroIsNo.has(name)) return noIf(reply === 0);
   switch (name) {
     case "set":
-      // With GET, the reply is the value from before.
+      // With GET, the reply is the previous value.
       if (has("NX", 3)) return noIf(has("GET", 3) ? reply !== null : reply === null);
       return noIf(has("XX", 3) && reply === null);
     case "getex":
@@ -80,7 +86,10 @@ function itemsOf(reply: ReplyValue): readonly ReplyValue[] {
   return Array.isArray(reply) ? (reply as readonly ReplyValue[]) : [];
 }
 
-/** The reply as JSON, with exact integers. Bytes that are no text become U+FFFD, and NUL, which PostgreSQL refuses, a question mark. */
+/**
+ * Converts a reply to JSON, with exact integers. Bytes that are not UTF-8 become U+FFFD, and NUL, which PostgreSQL
+ * refuses, becomes a question mark.
+ */
 export function jsonOf(reply: ReplyValue): string {
   if (Array.isArray(reply)) return `[${itemsOf(reply).map(jsonOf).join()}]`;
   if (typeof reply === "number" || typeof reply === "bigint") return String(reply);

@@ -1,8 +1,9 @@
 /**
  * Connections to Quipu on which one slow answer does not hold up the next commands.
  *
- * The replies of a connection come in the order of its commands. So if a node or a shard does not answer soon, its connection is left to wait alone,
- * and the next commands go to another node. Nothing is cancelled: whoever asked gets the late answer too.
+ * The replies of a connection come in the order of its commands. So if a node or a shard does not answer soon, its
+ * connection is set aside to wait, and the next commands go to another node. Nothing is cancelled: the caller gets the
+ * late answer too.
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { ReplyValue, RespWriter } from "@quipu/protocol";
@@ -11,25 +12,31 @@ import type { RespLink } from "../links/resp-link.ts";
 export type CommandLink = Pick<RespLink, "ask" | "close">;
 
 export interface RetryingLinksOptions {
-  /** `attempt` counts up, so that each can begin with another node. */
+  /** Opens a connection. `attempt` increases, so that each attempt can begin with another node. */
   readonly openLink: (attempt: number) => Promise<CommandLink>;
   readonly clock: Pick<Clock, "setTimer">;
 }
 
 export type Answer =
   | { readonly type: "answered"; readonly replies: readonly ReplyValue[] }
-  /** `unsent`: no server was reached. `lost`: the connection ended before all replies, so the commands may have been done. */
+  /**
+   * `unsent`: no server was reached. `lost`: the connection ended before all replies, so the commands may have been
+   * done.
+   */
   | { readonly type: "unsent" | "lost"; readonly why: string };
 
 export type Asked = Answer | { readonly type: "slow"; readonly answer: Promise<Answer> };
 
-/** A thousand commands take some 10 ms. */
+/** The time after which a connection counts as slow and is set aside. A thousand commands take some 10 ms. */
 const timeoutMs = 1_000;
-/** With TLS and over a long distance. */
+/** The timeout for connecting, enough for TLS over a long distance. */
 const connectMsMax = 5_000;
-/** A node answers everything after 12.5 s, if only with INDOUBT. Later, the node itself is gone. */
+/**
+ * The longest wait for an answer. A node answers every request within 12.5 s, if only with INDOUBT, so a longer silence
+ * means that the node is gone.
+ */
 const answerMsMax = 15_000;
-/** Connections that wait alone. Each has up to some thousand commands. */
+/** The maximum number of slow connections that are set aside. Each has up to a few thousand commands. */
 const slowLinksMax = 8;
 
 export class RetryingLinks {
@@ -53,7 +60,7 @@ export class RetryingLinks {
     return soon;
   }
 
-  /** The next commands go to another node. */
+  /** Closes the current connection, so that the next commands go to another node. */
   useNext(): void {
     this.#attempt += 1;
     const opening = this.#opening;
@@ -73,7 +80,7 @@ export class RetryingLinks {
       const link = await this.#within(opening, connectMsMax);
       if (link !== undefined) return link;
     } catch (error) {
-      // Whatever the reason (too many connections, a node that starts, a token that is being replaced), it can end.
+      // Any reason may be temporary: too many connections, a node that is starting, a token that is being replaced.
       if (!(error instanceof QuipuError)) throw error;
       why = error.message;
     }
@@ -95,7 +102,7 @@ export class RetryingLinks {
     }
   }
 
-  /** Undefined: it takes longer. */
+  /** Resolves like `promise`, or to undefined if that takes longer than `ms`. */
   async #within<Result>(promise: Promise<Result>, ms: number): Promise<Result | undefined> {
     let cancel = (): void => undefined;
     const late = new Promise<undefined>((resolve) => {

@@ -1,9 +1,12 @@
-/** Row-level security hides rows from a role without any error. A process that works on a table must see all of them. */
+/**
+ * Row-level security hides rows from a role without any error. A process that works on a table must see all of them.
+ */
 import { QuipuError } from "@quipu/core";
 import type { PostgresLink } from "./postgres-link.ts";
 
 /**
- * Accepts a table without row-level security for this role, or with a policy that lets the role do everything and none that restricts it.
+ * Accepts a table without row-level security for this role, or with a policy that lets the role do everything and none
+ * that restricts it.
  * @throws QuipuError INVALID_CONFIGURATION: the table may have rows that the role cannot see or change
  */
 export async function requireAllRows(link: Pick<PostgresLink, "query">, table: string): Promise<void> {

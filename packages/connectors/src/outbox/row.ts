@@ -1,4 +1,4 @@
-/** What the parts of `quipu outbox` tell each other about rows. */
+/** The types of rows and results that the parts of `quipu outbox` share. */
 
 /** A row whose command is to be run. */
 export interface CommandRow {
@@ -6,29 +6,29 @@ export interface CommandRow {
   /** The idempotency key. */
   readonly once: string;
   readonly command: string;
-  /** When a process first took this row, by the clock of the database. */
+  /** The time at which a process first took this row, by the clock of the database. */
   readonly sentAtMs: number;
-  /** The application has given the row an id of its own, and wants to read the result. */
+  /** True if the application has given the row its own id, and wants to read the result. */
   readonly hasReference: boolean;
 }
 
 export interface RefusedRow {
   readonly row: CommandRow;
   readonly error: string;
-  /** As JSON, if the command has said no with an ordinary reply. */
+  /** The reply as JSON, if the command declined with an ordinary reply. */
   readonly reply?: string;
 }
 
 /** A row whose command was run, and that stays until the application has read the reply. */
 export interface AnsweredRow {
   readonly row: CommandRow;
-  /** As JSON. */
+  /** The reply as JSON. */
   readonly reply: string;
 }
 
 /** The result of some rows, not yet written into the table. */
 export interface Settled {
-  /** These are deleted. */
+  /** The rows that succeeded and will be deleted. */
   readonly done: readonly CommandRow[];
   readonly answered: readonly AnsweredRow[];
   readonly refused: readonly RefusedRow[];

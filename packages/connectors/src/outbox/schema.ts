@@ -1,18 +1,20 @@
 /**
- * The table `quipu_outbox`. An application inserts commands in its own transactions; `quipu outbox` runs them and deletes their rows, or
- * writes the result into them. Decisions 0055 and 0074.
+ * The table `quipu_outbox`. An application inserts commands in its own transactions; `quipu outbox` runs them and
+ * deletes their rows, or writes the result into them. Decisions 0055 and 0074.
  */
 
-/** Commands of one row are in memory with those of a thousand others. */
+/** The longest command. It is limited because the commands of a thousand rows are in memory together. */
 const commandCharactersMax = 65_536;
 
 /** The condition for rows whose command is still to be run. */
 export const isOpenSql = "error IS NULL AND done_at IS NULL";
 
 /**
- * - `once` is the idempotency key. It is random, so that a database which was restored, and counts its ids again, never repeats one.
- * - Rows live for milliseconds. So vacuum starts after a number of dead rows, not after a share of the table, and leaves the file as long as
- *   it is: making it shorter needs a lock that stops the application.
+ * The SQL that creates the table.
+ *
+ * - `once` is the idempotency key. It is random, so that a restored database, which reuses ids, never repeats one.
+ * - Rows live for milliseconds. So vacuum starts after a number of dead rows, not after a share of the table, and does
+ *   not truncate the file: that needs a lock that blocks the application.
  */
 export const schema: string = `CREATE TABLE quipu_outbox (
   id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,

@@ -1,10 +1,13 @@
-/** What `OnceSender` keeps in mind about the commands that it sends. */
+/** The state that `OnceSender` keeps about the commands that it sends. */
 import type { ReplyValue } from "@quipu/protocol";
 import type { CommandArguments } from "quipudb/arguments/command-arguments";
 import type { AnsweredRow, CommandRow, RefusedRow } from "./row.ts";
 import type { Access } from "./waves.ts";
 
-/** Rows whose last answer is unknown. Those that somebody deletes from the table stay here until the next token. */
+/**
+ * The maximum number of rows with an unknown outcome, above which the sender needs a new token. Rows that somebody
+ * deletes from the table stay in the count until then.
+ */
 export const doubtsMax = 10_000;
 
 export interface Sending {
@@ -13,13 +16,16 @@ export interface Sending {
   readonly access: Access;
 }
 
-/** What is known of commands under one token, by idempotency key. Commands with earlier tokens are not done any more. */
+/**
+ * The state of the commands sent under one fencing token, by idempotency key. Commands with earlier tokens can no
+ * longer be executed.
+ */
 export class Reign {
   readonly token: bigint;
   readonly inProgress: Set<string> = new Set();
-  /** Late ones. */
+  /** The answers that arrived after the timeout. */
   answers: Map<string, ReplyValue> = new Map();
-  /** A copy of the command has no answer: a cut-off node may still have it, and do it later. */
+  /** The commands of which a copy is unanswered. A partitioned node may still have that copy, and execute it later. */
   readonly doubts: Set<string> = new Set();
   readonly storedDoubts: Map<string, number> = new Map();
 
@@ -35,14 +41,14 @@ export class Reign {
 
 export type Verdict = "done" | "later" | "unsure" | "lost" | Omit<AnsweredRow, "row"> | Omit<RefusedRow, "row">;
 
-/** One call of `settle`. */
+/** The results of one call of `OnceSender.settle`. */
 export class Round {
   readonly done: CommandRow[] = [];
   readonly answered: AnsweredRow[] = [];
   readonly refused: RefusedRow[] = [];
   open = 0;
   needsNewToken = false;
-  /** Later commands on the keys of one that waits have to wait, too. */
+  /** The keys of waiting commands. Later commands on these keys have to wait too. */
   readonly #waiting = new Set<string>();
 
   hold({ access }: Sending): void {

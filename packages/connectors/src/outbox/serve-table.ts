@@ -16,18 +16,28 @@ export interface TableService {
   readonly onSettled?: (sent: Sent) => void;
 }
 
-/** Enough for one commit to cost little for each row, and few enough for the first one not to wait long for the last one. */
+/**
+ * The number of rows taken at once: enough to make the commit cheap per row, and few enough that the first row does not
+ * wait long for the last.
+ */
 const rowsPerExchange = 1000;
 
-/** Rows that wait for a node or a shard are taken again, with as many behind them; but not more than this. */
+/**
+ * The most rows taken at once. Rows that wait for a node or a shard are taken again, plus `rowsPerExchange` behind
+ * them, up to this limit.
+ */
 const rowsPerExchangeMax = 5000;
 
-/** A database that restarts, or fails over, takes seconds. So does a shard without a leader. */
+/**
+ * The pause between attempts. A database restart or failover takes seconds, and so does the election of a shard's
+ * leader.
+ */
 const retryMs = 200;
 
 /**
- * Resolves when `signal` aborts, and what was done until then is written down; when another process has the lock of `fence`; or when the lock is to be
- * released and taken anew, also because the table is another one by now.
+ * Serves the table. Resolves when `signal` aborts and the results so far are stored, when another process has the lock
+ * of `fence`, or when the lock must be released and acquired again, for example because the address leads to another
+ * table.
  */
 export async function serveTable(service: TableService, fence: Fence, signal: AbortSignal): Promise<void> {
   const { sender, waker, pause, onSettled } = service;
@@ -54,7 +64,10 @@ export async function serveTable(service: TableService, fence: Fence, signal: Ab
   if (settled !== nothingSettled) await service.rows.exchange(settled, 0).catch(ignoreLoss);
 }
 
-/** Repeats the exchange until the database answers. Undefined: `signal` aborted before, or the lock is that of another table. */
+/**
+ * Retries the exchange until the database answers. Resolves to undefined if `signal` aborts first, or if the address
+ * leads to another table than that of the lock.
+ */
 async function exchange(
   { rows, pause, onTrouble }: TableService,
   settled: Settled,

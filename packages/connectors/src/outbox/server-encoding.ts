@@ -1,10 +1,13 @@
-/** A database that is not in UTF-8 refuses a whole statement if its encoding lacks one character. */
+/**
+ * Finds characters that the database's encoding lacks. A database that is not in UTF-8 refuses a whole statement for
+ * one such character.
+ */
 import type { PostgresLink } from "./postgres-link.ts";
 
 /** Every encoding has all of ASCII. */
 const notAscii = /[^\0-\x7F]/gu;
 
-/** Those characters of the texts that the database cannot store. */
+/** Returns the characters in `texts` that the database cannot store. */
 export async function charactersLacking(
   link: Pick<PostgresLink, "query">,
   texts: readonly string[],
@@ -12,7 +15,7 @@ export async function charactersLacking(
   const characters = [...new Set(texts.flatMap((text) => text.match(notAscii) ?? []))];
   if (characters.length === 0) return new Set();
   const codes = characters.map((character) => Buffer.from(character).toString("hex"));
-  // Only a function can go on after an error, and a setting of this transaction takes its result out.
+  // Only PL/pgSQL can continue after an error. The block returns its result through a setting local to the transaction.
   const [row] = await link.query<{ readonly lacking: string }>(`DO $$
 DECLARE
   codes text[] := '{${codes.join()}}';

@@ -1,11 +1,14 @@
 /**
- * Removes deleted rows from the table and its index. PostgreSQL does this by itself, but at most once a minute, and each look for new rows would pass
- * all those that were deleted since.
+ * Removes deleted rows from the table and its index. PostgreSQL does this by itself, but at most once a minute, and
+ * each poll for new rows would scan all those deleted since.
  */
 import { QuipuError } from "@quipu/core";
 import type { PostgresLink } from "./postgres-link.ts";
 
-/** A look at an index with so many deleted rows takes less than 1 ms, and their vacuum some milliseconds. */
+/**
+ * The number of deleted rows that triggers a vacuum. Scanning that many in the index takes less than 1 ms, and their
+ * vacuum some milliseconds.
+ */
 const rowsPerVacuum = 5_000;
 
 export class Vacuum {
@@ -13,7 +16,7 @@ export class Vacuum {
   #deleted = 0;
   #isRunning = false;
 
-  /** `link`: a connection of its own, so that no row waits for it. */
+  /** `link` should be a separate connection, so that no row waits for the vacuum. */
   constructor(link: Pick<PostgresLink, "query">) {
     this.#link = link;
   }

@@ -1,11 +1,15 @@
 /**
- * Tells the process when to look for rows: soon after it has found some, and then more rarely.
+ * Times the polls for new rows: soon after rows were found, and then less often.
  *
- * Applications do not notify it, because PostgreSQL cannot prepare a transaction that has used NOTIFY (decision 0074).
+ * Applications do not notify the process, because PostgreSQL cannot prepare a transaction that has used NOTIFY
+ * (decision 0074).
  */
 import type { Clock } from "@quipu/core";
 
-/** A look finds an index of open rows, which is empty: some 0.1 ms of the database. */
+/**
+ * The shortest and the longest pause between polls. A poll of the empty index of open rows costs the database about 0.1
+ * ms.
+ */
 const firstMs = 1;
 const lastMs = 25;
 
@@ -19,13 +23,13 @@ export class Waker {
     this.#clock = clock;
   }
 
-  /** Ends the rest at once. */
+  /** Ends the current or next {@link Waker.rest} at once. */
   wake(): void {
     this.#isDue = true;
     this.#wake();
   }
 
-  /** Resolves when it is time to look again. */
+  /** Resolves when it is time to poll again. */
   async rest(): Promise<void> {
     if (!this.#isDue) {
       const delayMs = this.#delayMs;
@@ -42,7 +46,7 @@ export class Waker {
     this.#isDue = false;
   }
 
-  /** There were rows, so there may soon be more. */
+  /** Resets the pause after rows were found, because more may follow soon. */
   found(): void {
     this.#delayMs = firstMs;
   }

@@ -1,9 +1,10 @@
 /**
- * Which commands may be sent together, so that those on the same key happen in the order of their rows.
+ * Groups commands into waves that can be sent together, so that commands on the same key run in the order of their
+ * rows.
  *
- * Commands of one wave are in progress at the same time, and some may have to be repeated. So a wave has only commands whose order does not
- * matter: those on different keys, and additions in the same direction. What comes in must be there before it goes out: with a lower bound, the
- * other order would be refused.
+ * The commands of one wave are in flight at the same time, and some may have to be retried. So a wave has only commands
+ * whose order does not matter: those on different keys, and additions in the same direction. An increase must precede a
+ * later decrease: with a lower bound, the other order would be refused.
  */
 import type { Int64 } from "@quipu/core";
 import type { Operation } from "@quipu/state";
@@ -17,7 +18,7 @@ import { readTransaction } from "quipudb/resp/commands/transaction-words";
 
 type Use = "up" | "down" | "other";
 
-/** How a command uses a key. The key is Latin-1 text, which is exact for all bytes. */
+/** A key of a command, and the kind of its use. The key is Latin-1 text, which is exact for all bytes. */
 export interface KeyUse {
   readonly key: string;
   readonly use: Use;
@@ -27,7 +28,7 @@ export type Access = readonly KeyUse[];
 
 const additions: ReadonlySet<string> = new Set(["incr", "incrby", "decr", "decrby", "hincrby"]);
 
-/** An invalid command has no keys: the server refuses it. */
+/** Returns the keys that a command uses. An invalid command has none, because the server refuses it. */
 export function accessOf(words: CommandArguments): Access {
   const { entry } = findCommand(words);
   if (entry === undefined || !hasArity(entry, words.length)) return [];
@@ -44,7 +45,7 @@ export function accessOf(words: CommandArguments): Access {
   }
 }
 
-/** What a command adds to each of its keys. Undefined: it does something else, too. */
+/** Returns the amount that a command adds to each of its keys, or undefined if it also does something else. */
 function deltasOf(words: CommandArguments): readonly Int64[] | undefined {
   const operations = operationsOf(words);
   const deltas = operations.flatMap((operation) => (operation.type === "add" ? [operation.delta] : []));
@@ -64,7 +65,7 @@ const uses: readonly Use[] = ["up", "down", "other"];
 export function wavesOf<Item extends { readonly access: Access }>(
   items: readonly Item[],
 ): readonly (readonly Item[])[] {
-  /** The last wave with each use of the key. -1: none. */
+  /** For each key, the index of the last wave with each kind of use; -1 if there is none. */
   const lasts = new Map<string, Record<Use, number>>();
   const waves: Item[][] = [];
   for (const item of items) {

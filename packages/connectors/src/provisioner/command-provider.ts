@@ -1,6 +1,6 @@
 /**
- * A command of the user as a provider of nodes: `COMMAND add`, `COMMAND remove NAME`. The command may start the node in the background: the
- * node runs on when the command has ended, and when this process has.
+ * A node provider that runs a user's command: `COMMAND add`, `COMMAND remove NAME`. The command may start the node in
+ * the background; the node keeps running after the command and this process have ended.
  */
 import { type ChildProcessByStdio, spawn } from "node:child_process";
 import type { Socket } from "node:net";
@@ -9,17 +9,20 @@ import type { Clock } from "@quipu/core";
 import { namePattern } from "quipudb/config/cluster-settings";
 import { type NodeProvider, ProviderFailure } from "./node-provider.ts";
 
-/** Clouds take minutes for a machine; a command need not wait for it. */
+/** The timeout of a command. Clouds take minutes to start a machine, but a command need not wait for that. */
 export const commandMsMax = 600_000;
-/** Of what it prints. */
+/** The limit on how much of a command's output is kept, for each of its two streams. */
 const outputBytesMax = 4_096;
-/** What a command has printed is there when it ends, but not yet read. What it has started may hold its output open for ever. */
+/**
+ * The time to wait for the rest of the output after a command exits. Processes that it has started may keep the output
+ * open forever.
+ */
 const lastOutputMs = 100;
 
 export interface CommandLimits {
-  /** A command that runs for longer is asked to end. */
+  /** The time after which a command gets SIGTERM. */
   readonly msMax: number;
-  /** After that it has so long to clean up. */
+  /** The time for cleaning up between SIGTERM and SIGKILL. */
   readonly graceMs: number;
 }
 
@@ -45,7 +48,7 @@ export class CommandProvider implements NodeProvider {
     if (namePattern.test(name)) return name;
     const shown = JSON.stringify(name.slice(0, 80));
     const text = `${this.name} add printed ${shown}: it may print the name of the new node, or nothing`;
-    // It has succeeded, so there may be a machine, and the next call would start another one.
+    // The command succeeded, so a machine may exist. Pause, because the next call would start another one.
     throw new ProviderFailure(text, commandMsMax);
   }
 
@@ -53,21 +56,22 @@ export class CommandProvider implements NodeProvider {
     await this.#run("remove", name);
   }
 
-  /** The command that runs, in words for the operator. */
+  /** The running command as text for the operator. Undefined if none runs. */
   get running(): string | undefined {
     return this.#running?.what;
   }
 
-  /** Asks a command that runs to end, with everything that it has started. Returns their process group. */
+  /** Sends SIGTERM to the running command and all processes that it has started. Returns their process group. */
   interrupt(): number | undefined {
     if (this.#running !== undefined) signalGroup(this.#running.child, "SIGTERM");
     return this.#running?.child.pid;
   }
 
-  /** Resolves to what it prints. Rejects with a {@link ProviderFailure}. */
+  /** Runs the command, and resolves to its standard output. Rejects with a {@link ProviderFailure}. */
   async #run(...words: readonly string[]): Promise<string> {
     const what = [this.name, ...words].join(" ");
-    // The command may have arguments of its own; ours are no text for the shell. A group of its own, to end what it has started too.
+    // The shell interprets the command, which may have its own arguments, but not `words`. The command gets its own
+    // process group, so that its children can be signalled too.
     const child = spawn("/bin/sh", ["-c", `${this.name} "$@"`, "sh", ...words], {
       stdio: ["ignore", "pipe", "pipe"],
       detached: true,
@@ -91,12 +95,13 @@ export class CommandProvider implements NodeProvider {
     if (end === 0) return output;
     const said = errors.trim().split("\n").at(-1) ?? "";
     const how = typeof end === "number" ? `exit code ${end}` : end;
-    // One that was ended from outside may have ordered a machine before that. A shell adds 128 to the signal that has ended its command.
+    // A command that was killed may have ordered a machine first, so pause. A shell reports a killed command as 128
+    // plus the signal.
     const pauseMs = typeof end === "number" && end < 128 ? 0 : commandMsMax;
     throw new ProviderFailure(`${what} failed (${how})${said === "" ? "" : `: ${said.slice(0, 300)}`}`, pauseMs);
   }
 
-  /** Resolves to the exit code, the signal that ended it, or why it did not start. */
+  /** Resolves to the command's exit code, the signal that ended it, or the error that prevented its start. */
   #ended(child: Child): Promise<number | string | Error> {
     return new Promise((resolve) => {
       child.on("error", (error) => {
@@ -104,7 +109,7 @@ export class CommandProvider implements NodeProvider {
         resolve(error);
       });
       child.on("exit", (code, signal) => {
-        // From now on the group has only what is meant to run on.
+        // From now on, the process group has only processes that are meant to keep running.
         this.#running = undefined;
         const end = code ?? signal ?? "unknown signal";
         const cancel = this.#clock.setTimer(lastOutputMs, () => setImmediate(resolve, end));
@@ -124,14 +129,18 @@ export class CommandProvider implements NodeProvider {
       limit.isOver = this.#running?.child === child;
       if (!limit.isOver) return;
       signalGroup(child, "SIGTERM");
-      // The shell around the command ends at once, also if the command ignores the signal. So this timer is never cancelled.
+      // The shell around the command ends at once, also if the command ignores the signal. So this timer is never
+      // cancelled.
       this.#clock.setTimer(graceMs, () => signalGroup(child, "SIGKILL"));
     });
     return limit;
   }
 }
 
-/** What the command has started may still write there, and would fail or hang if nobody read it. This process does not wait for it. */
+/**
+ * Discards further output without keeping this process alive. Processes that the command has started may still write
+ * there, and would fail or hang if nobody read it.
+ */
 function leaveOutput({ stdout, stderr }: Child): void {
   for (const stream of [stdout, stderr] as readonly Readable[] as readonly Socket[]) {
     stream.removeAllListeners("data").resume();
@@ -144,6 +153,6 @@ function signalGroup({ pid }: Child, signal: NodeJS.Signals): void {
   try {
     process.kill(-pid, signal);
   } catch {
-    // It has ended.
+    // The process group has already ended.
   }
 }

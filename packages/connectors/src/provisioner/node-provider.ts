@@ -1,16 +1,22 @@
-/** Whoever has machines for a cluster: starts nodes that join it, and takes back nodes that the cluster does not need any more. */
+/**
+ * The interface to a source of machines: it starts nodes that join the cluster, and takes back nodes that the cluster
+ * no longer needs.
+ */
 export interface NodeProvider {
-  /** For messages: "./provider". */
+  /** The provider's name for messages, such as "./provider". */
   readonly name: string;
-  /** Resolves when a new node is on its way; to its name, if that is known. */
+  /** Requests a new node. Resolves, to its name if that is known, when the node is being started. */
   add(): Promise<string | undefined>;
-  /** The node has left the cluster. Resolves when its machine is about to stop, or is gone already: it may be asked again after a failure. */
+  /**
+   * Takes back a node that has left the cluster. Resolves when its machine is about to stop or is already gone. May be
+   * called again after a failure.
+   */
   remove(name: string): Promise<void>;
 }
 
-/** In words for the operator. */
+/** A failure of a provider, with a message for the operator. */
 export class ProviderFailure extends Error {
-  /** It is not asked again before this time. */
+  /** The time to wait before the provider is called again, in milliseconds. */
   readonly pauseMs: number;
 
   constructor(message: string, pauseMs: number = 0) {

@@ -1,9 +1,10 @@
 /**
- * Gives a cluster as many nodes as it wants: asks a provider for nodes, empties those that are too many, and gives them back. One change at a
- * time. It can be stopped and started again at any moment: the cluster remembers the rest, also the machines that the provider has yet to take
- * back.
+ * Gives a cluster as many nodes as it wants: asks a provider for nodes, drains surplus ones, and returns them. It makes
+ * one change at a time. It can be stopped and restarted at any moment, because the cluster stores its state, including
+ * the machines that the provider has yet to take back.
  *
- * A provider that fails, or does not do what it says, is tried again after growing pauses; the cluster stays as it is meanwhile.
+ * A provider that fails, or does not do what it reports, is retried with growing pauses. The cluster stays as it is
+ * meanwhile.
  */
 import { randomUUID } from "node:crypto";
 import { type Clock, QuipuError } from "@quipu/core";
@@ -19,20 +20,20 @@ import { type NodeProvider, ProviderFailure } from "./node-provider.ts";
 
 export interface ProvisionerOptions {
   readonly provider: NodeProvider;
-  /** From any node. Rejects where none answers. */
+  /** Reads the cluster's status from any node. Rejects if none answers. */
   readonly status: () => Promise<ClusterStatus>;
   readonly ask: (request: ClusterRequest) => Promise<ClusterAnswer>;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
-  /** One line for the operator. */
+  /** Prints one line for the operator. */
   readonly tell: (text: string) => void;
   readonly settings?: Partial<ProvisionerSettings>;
 }
 
 export interface ProvisionerSettings {
   readonly lookMs: number;
-  /** A new node has to be in the cluster after this time, and one that is to leave has to be out of it. */
+  /** The time within which a new node must have joined the cluster, and a leaving node must have left it. */
   readonly timeoutMs: number;
-  /** A node that is away for so long does not come back. */
+  /** The time after which an unreachable node counts as lost. */
   readonly lostMs: number;
   readonly pauseMsMin: number;
   readonly pauseMsMax: number;
@@ -46,12 +47,12 @@ const defaults: ProvisionerSettings = {
   pauseMsMax: 7_200_000,
 };
 
-/** A provider that takes too long has some time to end. */
+/** The extra time for a provider's command to stop after its timeout. */
 const endingMs = 60_000;
 
-/** After a failure of the provider to take back a machine. */
+/** The backoff after the provider has failed to take back a machine. */
 interface Pause {
-  /** It is not asked again before this time. */
+  /** The monotonic time before which the provider is not asked again. */
   readonly atMs: number;
   readonly pauseMs: number;
 }
@@ -59,11 +60,11 @@ interface Pause {
 export class Provisioner {
   readonly #options: ProvisionerOptions;
   readonly #settings: ProvisionerSettings;
-  /** Tells the cluster which run of it has asked for a machine. */
+  /** Identifies this run of the provisioner when it orders a machine. */
   readonly #id: string = randomUUID();
-  /** By name: since when it cannot be reached. */
+  /** The monotonic time since which each node has been unreachable, by name. */
   readonly #away: Map<string, number> = new Map();
-  /** By name of a machine that is to be given back. */
+  /** The backoff of each machine that must be returned, by name. */
   readonly #pauses: Map<string, Pause> = new Map();
   #pauseMs = 0;
   #isStopped = false;
@@ -75,7 +76,7 @@ export class Provisioner {
     this.#settings = { ...defaults, ...options.settings };
   }
 
-  /** Resolves after {@link stop}. */
+  /** Runs the provisioner. Resolves after {@link stop}. */
   async run(): Promise<void> {
     while (!this.#isStopped) {
       try {
@@ -96,7 +97,7 @@ export class Provisioner {
     this.#wake();
   }
 
-  /** Each is longer than the one before. */
+  /** Reports an error, and returns the next pause: twice the previous one, within the limits. */
   #pauseAfter(error: Error, beforeMs: number): number {
     const { pauseMsMin, pauseMsMax } = this.#settings;
     const least = error instanceof ProviderFailure ? error.pauseMs : 0;
@@ -127,7 +128,7 @@ export class Provisioner {
     if (leaving !== undefined) return await this.#giveBack(leaving);
     if (staying.length === wanted) return;
     this.#tell(`the cluster has ${staying.length} nodes and wants ${wanted}: ${reason}`);
-    // The newest, always: clients know the first ones, and some providers can end only their last machine.
+    // Always remove the newest node: clients know the first ones, and some providers can stop only their last machine.
     const [newest] = staying.toSorted((left, right) => (right.node ?? 0) - (left.node ?? 0));
     if (newest !== undefined) await this.#giveBack(newest);
   }
@@ -141,8 +142,8 @@ export class Provisioner {
   }
 
   /**
-   * The cluster remembers that a machine is on its way: for the next run, if this one is stopped, and for others that run at the same time.
-   * Resolves to false if one of them has asked for a machine.
+   * Records in the cluster that a machine is being ordered, for the next run if this one is stopped, and for other
+   * provisioners that run at the same time. Resolves to false if another run has already ordered one.
    */
   async #order(present: readonly ClusterNodeStatus[]): Promise<boolean> {
     try {
@@ -169,7 +170,8 @@ export class Provisioner {
   async #add(present: readonly ClusterNodeStatus[], owed: readonly LeftMachine[]): Promise<void> {
     const { provider } = this.#options;
     const { timeoutMs } = this.#settings;
-    // The time for the machine begins when the provider has ended. If the cluster does not hear it, or has the new node by now, that does no harm.
+    // Updates the order, because the machine's time to join starts when the provider has finished. It does no harm if
+    // the cluster misses the update, or already has the new node.
     const say = (isOver: boolean): Promise<unknown> =>
       this.#options.ask(this.#orderOf(present, isOver)).catch(() => undefined);
     const name = await provider.add().catch(async (error: unknown) => {
@@ -179,12 +181,12 @@ export class Provisioner {
     });
     await say(false);
     const isKnown = (node: ClusterNodeStatus): boolean => present.some((each) => each.name === node.name);
-    // Each call may have started a machine that costs money. So the next one waits, whatever was wrong with this one.
+    // Each call may have started a machine that costs money. So the next call waits, whatever went wrong with this one.
     if (name !== undefined && present.some((node) => node.name === name)) {
       const text = `${provider.name} add printed ${name}, which was in the cluster before: it has to print the name of the new node, or nothing`;
       throw new ProviderFailure(text, timeoutMs);
     }
-    // The provider uses the name again, so the former machine is gone.
+    // The provider has reused the name, so the former machine is gone.
     const former = owed.find((machine) => machine.name === name);
     if (former !== undefined) await this.#forget(former);
     const what = name ?? "a new node";
@@ -197,17 +199,17 @@ export class Provisioner {
     this.#tell(`${joined.name} has joined${name === undefined || name === joined.name ? "" : other}`);
   }
 
-  /** The machine runs until the cluster needs nothing of it any more. */
+  /** Drains a node, removes it from the cluster, and only then returns its machine. */
   async #giveBack({ name, node }: ClusterNodeStatus): Promise<void> {
     this.#tell(`${name} is drained`);
     await this.#repeat({ type: "drain", name, isCancelled: false });
     const machine = node === null ? undefined : { name, node };
-    // Before the request that takes the node out: from then on, only this says that there is a machine.
+    // Record the machine before removing the node, because afterwards only this record shows that it exists.
     if (machine !== undefined) await this.#repeat({ type: "machine", machine, isOwed: true });
     try {
       await this.#repeat({ type: "remove", name });
     } catch (error) {
-      // An earlier request has removed it.
+      // An earlier request has already removed the node.
       if (!(error instanceof QuipuError && error.message.includes(unknownNodeText(name)))) throw error;
     }
     this.#away.delete(name);
@@ -221,7 +223,7 @@ export class Provisioner {
         const { atMs = 0 } = this.#pauses.get(machine.name) ?? {};
         if (this.#options.clock.monotonicMs() >= atMs) await this.#returnMachine(machine);
       } else if (present.node !== machine.node || !draining.includes(machine.name)) {
-        // A new node has the name, or an operator keeps the old one.
+        // A new node has the name, or an operator has cancelled the drain.
         await this.#forget(machine);
       }
     }
@@ -232,7 +234,10 @@ export class Provisioner {
     this.#pauses.delete(machine.name);
   }
 
-  /** A failure holds up nothing else: the cluster may need more nodes meanwhile. */
+  /**
+   * Asks the provider to take back a machine. A failure blocks nothing else, because the cluster may need more nodes
+   * meanwhile.
+   */
   async #returnMachine(machine: LeftMachine): Promise<void> {
     const { provider, clock } = this.#options;
     const { name } = machine;
@@ -248,7 +253,7 @@ export class Provisioner {
     this.#tell(`${name} has left the cluster, and was given back`);
   }
 
-  /** What takes longer than a request may is asked for again. */
+  /** Sends a request, and repeats it until the timeout if the operation takes longer than one request may. */
   async #repeat(request: ClusterRequest): Promise<void> {
     const untilMs = this.#options.clock.monotonicMs() + this.#settings.timeoutMs;
     for (;;) {
@@ -256,7 +261,7 @@ export class Provisioner {
         await this.#options.ask(request);
         return;
       } catch (error) {
-        // It led the cluster, or still has something.
+        // For example, the node was the leader, or still has replicas.
         const isInProgress =
           error instanceof QuipuError && (error.code === "OVERLOADED" || error.outcome === "unknown");
         if (!isInProgress || this.#isStopped || this.#options.clock.monotonicMs() >= untilMs) throw error;
@@ -270,7 +275,10 @@ export class Provisioner {
     return new ProviderFailure(`${text} after ${Math.round(timeoutMs / 1000)} s`, timeoutMs);
   }
 
-  /** Undefined: it was not so in time. */
+  /**
+   * Polls the status until `find` returns a value. Resolves to undefined after the timeout, or if the provisioner is
+   * stopped.
+   */
   async #until<T>(find: (nodes: readonly ClusterNodeStatus[]) => T | undefined): Promise<T | undefined> {
     const untilMs = this.#options.clock.monotonicMs() + this.#settings.timeoutMs;
     for (;;) {
@@ -292,7 +300,7 @@ export class Provisioner {
     });
   }
 
-  /** What was just said is not said again. */
+  /** Prints a line, unless it equals the previous one. */
   #tell(text: string): void {
     if (text !== this.#told) this.#options.tell(text);
     this.#told = text;

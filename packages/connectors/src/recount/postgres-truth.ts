@@ -1,4 +1,7 @@
-/** The result of a query in PostgreSQL: in the first column the names of counters, without their common prefix; in the second what they should be. */
+/**
+ * Reads the true counts from a PostgreSQL query. Its first column has the names of counters without their common
+ * prefix, and the second their correct values.
+ */
 import pg from "pg";
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
@@ -8,7 +11,7 @@ import { wordsOf } from "../outbox/command-words.ts";
 import { accessOf } from "../outbox/waves.ts";
 import { type Pending, type TrueCount, type Truth, unusable } from "./truth.ts";
 
-/** The server keeps the result, and sends so many rows at a time. */
+/** The number of rows fetched from the server's cursor at a time. */
 const rowsPerFetch = 5000;
 
 const connectTimeoutMs = 10_000;
@@ -40,18 +43,18 @@ async function* rowsOf(
     // The query may take any time, so only TCP can tell that the server is gone.
     keepAlive: true,
     keepAliveInitialDelayMillis: connectTimeoutMs,
-    // All values as text: `sum` returns a numeric, and JavaScript numbers are not exact.
+    // Read all values as text: `sum` returns a numeric, and JavaScript numbers are not exact.
     types: { getTypeParser: () => (text: unknown) => text },
   });
   // A lost connection also rejects the query in progress.
   client.on("error", () => undefined);
   try {
     await client.connect();
-    // Before the snapshot: a transaction that commits during the query is not in it.
+    // Find the open writers before the snapshot, because a transaction that commits during the query is not in it.
     const writers = tables === undefined ? undefined : await openWriters(client, tables);
     // A mistaken query must not change anything.
     await client.query("BEGIN TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY");
-    // A policy that would hide rows is an error then.
+    // With this setting, a policy that would hide rows causes an error.
     await client.query("SET LOCAL row_security = off");
     await client.query(`DECLARE quipu_recount NO SCROLL CURSOR FOR ${query}`);
     for (;;) {
@@ -61,7 +64,7 @@ async function* rowsOf(
       if (rows.length < rowsPerFetch) break;
     }
     if (onPending === undefined) return;
-    // Only now, because a function in the query locks its tables when it runs.
+    // Find the tables only now, because a function in the query locks its tables when it runs.
     recount.tables = await tablesRead(client);
     await requireCurrent(client, recount.tables);
     for (const pending of writers ?? (await openWriters(client, recount.tables))) onPending(pending);
@@ -69,7 +72,7 @@ async function* rowsOf(
   } catch (cause) {
     if (cause instanceof QuipuError) throw cause;
     const why = cause instanceof Error ? cause.message : String(cause);
-    // The text depends on the language of the server.
+    // Match the routine, because the text depends on the language of the server.
     const isHidden = cause instanceof pg.DatabaseError && cause.routine === "check_enable_rls";
     const hint = isHidden ? ". A recount needs all rows: use a role with BYPASSRLS, or the owner of the table" : "";
     throw new QuipuError("INVALID_CONFIGURATION", `PostgreSQL: ${why}${hint}`, { cause });
@@ -78,7 +81,7 @@ async function* rowsOf(
   }
 }
 
-/** PostgreSQL keeps a lock on each table that the query has read, until the transaction ends. */
+/** Returns the tables that the query has read. PostgreSQL keeps a lock on each until the transaction ends. */
 async function tablesRead(client: pg.Client): Promise<string> {
   const { rows } = await client.query<{ readonly relation: string }>(
     "SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation'",
@@ -86,7 +89,10 @@ async function tablesRead(client: pg.Client): Promise<string> {
   return `'{${rows.map(({ relation }) => relation).join()}}'::oid[]`;
 }
 
-/** A copy can be behind by any time, and cannot tell for sure by how much. A foreign table may lead to a copy, and hides who writes to it. */
+/**
+ * Refuses a query that reads a copy, whose lag is unlimited and cannot be measured reliably. A foreign table may lead
+ * to a copy, and hides its writers.
+ */
 async function requireCurrent(client: pg.Client, tables: string): Promise<void> {
   const { rows } = await client.query<{ readonly why: string }>(`
 SELECT 'this server is a standby' AS why WHERE pg_is_in_recovery()
@@ -99,7 +105,10 @@ UNION ALL SELECT oid::regclass || ' is a foreign table' FROM pg_class WHERE relk
   throw new QuipuError("INVALID_CONFIGURATION", text);
 }
 
-/** Transactions, also prepared ones, that write to the tables of the query. Their application may have counted already. */
+/**
+ * Returns the open transactions, including prepared ones, that write to the tables of the query. Their application may
+ * have counted already.
+ */
 async function openWriters(client: pg.Client, tables: string): Promise<readonly Pending[]> {
   const { rows } = await client.query<{ readonly id: string; readonly pid: string | null; readonly name: string }>(`
 SELECT virtualtransaction AS id, pid, relation::regclass AS name FROM pg_locks
@@ -114,11 +123,11 @@ WHERE mode = 'RowExclusiveLock' AND relation = ANY (${tables}) AND relation IN (
 
 interface UnfinishedRow {
   readonly id: string;
-  /** The command. Null: the row waits. */
+  /** The command, if it was refused. Null if the row is still waiting. */
   readonly refused: string | null;
 }
 
-/** Rows of `quipu outbox` that wait, or that were refused and may be tried again; in all schemas. */
+/** Returns the rows of `quipu_outbox`, in all schemas, that are waiting or were refused and may be retried. */
 async function unfinishedCommands(client: pg.Client): Promise<readonly Pending[]> {
   const tables = await client.query<{ readonly name: string }>(
     "SELECT oid::regclass AS name FROM pg_class WHERE relname = 'quipu_outbox' AND relkind IN ('r', 'p')",
@@ -140,7 +149,7 @@ SELECT id, CASE WHEN error IS NOT NULL THEN command END AS refused FROM ${name} 
   return pending;
 }
 
-/** Undefined: the command does not name all its counters. */
+/** Returns the keys of a command, or undefined if it does not name all the counters that it changes. */
 function keysOf(command: string): readonly string[] | undefined {
   const words = wordsOf(command);
   if (typeof words === "string") return [];

@@ -1,9 +1,9 @@
 /**
- * Compares counters with the truth, and repairs those that are wrong.
+ * Compares counters with a source of truth, and repairs those that are wrong.
  *
- * While clients count, the truth and the counter change at slightly different times. So what differs is compared twice, some seconds apart:
- * it is wrong only if neither side has changed in between. The difference is added only if the counter still has the value that was compared,
- * and if no work on it was pending at both times.
+ * While clients count, the truth and the counter change at slightly different times. So a counter that differs is
+ * compared again some seconds later, and is wrong only if neither side has changed in between. The difference is added
+ * only if the counter still has the compared value, and if no work on it was pending at both times.
  */
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
@@ -16,19 +16,21 @@ import type { Pending, TrueCount, Truth } from "./truth.ts";
 
 export interface Drift {
   readonly key: string;
-  /** What the counter should be. */
+  /** The value that the counter should have. */
   readonly truth: bigint;
-  /** What it is. Null: there is none, which counts as 0, or it is a hash. */
+  /** The value in Quipu. Null if the key is missing, which counts as 0, or is a hash. */
   readonly quipu: bigint | null;
-  /** There is a hash with this name, and no counter. */
+  /** True if the key is a hash and not a counter. */
   isHash?: true;
-  /** Why it could not be repaired. Undefined: it was, or this was not asked for. */
+  /** The reason why the counter cannot be repaired. Undefined if it was repaired, or if no repair was requested. */
   problem?: string;
 }
 
 export interface RecountResult {
   compared: number;
-  /** Differed at first, but changed meanwhile: the next recount shows whether they are wrong. */
+  /**
+   * The number of counters that differed at first but changed meanwhile. The next recount shows whether they are wrong.
+   */
   changing: number;
   repaired: number;
   readonly drifts: Drift[];
@@ -37,20 +39,23 @@ export interface RecountResult {
 export interface RecountOptions {
   readonly truth: Truth;
   readonly reader: Pick<QuipuReader, "read" | "pages" | "areHashes">;
-  /** Counters with this prefix that the truth does not name should be 0. Undefined: they are not compared. */
+  /**
+   * Counters with this prefix that the truth does not name should be 0. If undefined, only the named counters are
+   * compared.
+   */
   readonly prefix: string | undefined;
-  /** Undefined: only compare. */
+  /** The client that makes the repairs. If undefined, the recount only compares. */
   readonly target: Pick<Client, "transaction"> | undefined;
   /** Waits between the two comparisons. */
   readonly settle: () => Promise<void>;
-  /** Of this recount; part of the idempotency keys. */
+  /** The id of this recount, which is part of the idempotency keys. */
   readonly id: string;
   readonly onProgress?: (compared: number) => void;
 }
 
-/** More differences than this are no drift: the query or the server is the wrong one. */
+/** The maximum number of differences. More mean that the query or the server is the wrong one. */
 const driftsMax = 1_000_000;
-/** Names of counters that are kept to find those which the truth does not have: about a gigabyte. */
+/** The maximum number of names kept to find the counters that the truth lacks. They take about a gigabyte. */
 const namesMax = 10_000_000;
 
 const keysPerPage = 1000;
@@ -114,7 +119,10 @@ async function findDiffering(
   return differing;
 }
 
-/** A column of type `char(n)` fills names up with spaces. The padded counter would be created, and the real one set to 0. */
+/**
+ * Refuses a name padded with spaces, as a column of type `char(n)` returns it. A repair would create the padded
+ * counter, and set the real one to 0.
+ */
 function refusePadded(key: string, prefix: string = ""): void {
   const name = key.startsWith(prefix) ? key.slice(prefix.length) : key;
   if (name === name.trim()) return;
@@ -148,7 +156,7 @@ function unusable(why: string): QuipuError {
   return new QuipuError("INVALID_CONFIGURATION", `the truth cannot be compared: ${why}`);
 }
 
-/** The second comparison. */
+/** Makes the second comparison, and keeps as drifts the counters for which neither side has changed. */
 async function keepUnchanged(
   { reader }: RecountOptions,
   rows: AsyncIterable<TrueCount>,
@@ -173,7 +181,7 @@ async function keepUnchanged(
   }
 }
 
-/** They have no value that could be compared or repaired. */
+/** Marks the drifts whose key is a hash, which has no value to compare or repair. */
 async function noteHashes(reader: Pick<QuipuReader, "areHashes">, drifts: readonly Drift[]): Promise<void> {
   for await (const page of pagesOf(drifts.filter(({ quipu }) => quipu === null))) {
     const areHashes = await reader.areHashes(page.map(({ key }) => encodeUtf8(key)));
@@ -203,7 +211,7 @@ async function repair(target: Pick<Client, "transaction">, id: string, result: R
   await window.empty();
 }
 
-/** Undefined: it is repaired. */
+/** Repairs one counter. Resolves to undefined on success, and otherwise to the reason. */
 async function repairOne(
   target: Pick<Client, "transaction">,
   { key, truth, quipu }: Drift,
@@ -224,7 +232,10 @@ async function repairOne(
   }
 }
 
-/** @throws QuipuError INVALID_CONFIGURATION: one of them is a string */
+/**
+ * Reads the values of counters; undefined for missing ones.
+ * @throws QuipuError INVALID_CONFIGURATION if one of them is a string
+ */
 async function valuesOf(
   reader: Pick<QuipuReader, "read">,
   keys: readonly string[],

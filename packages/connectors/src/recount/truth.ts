@@ -1,4 +1,4 @@
-/** What counters should be, according to a file or a database. */
+/** The source of truth of a recount: the values that counters should have, according to a file or a database. */
 import { QuipuError } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
 import { integerOf } from "../import-export/entry.ts";
@@ -12,18 +12,19 @@ export interface TrueCount {
 
 /** Work that is in the truth and not yet in the counters, or the other way round. A correction would count it twice. */
 export interface Pending {
-  /** The same in each reading. */
+  /** Identifies the work; it is the same in each reading. */
   readonly id: string;
-  /** The counters that it changes. Undefined: it may be any. */
+  /** The counters that the work changes. Undefined if it may change any. */
   readonly keys: readonly string[] | undefined;
-  /** What it is, and what to do. */
+  /** A description of the work, and what the user should do. */
   readonly why: string;
 }
 
 export interface Truth {
   /**
-   * Each time anew: a database may have changed. Rejects if a row cannot be used, because its counter would seem to be wrong.
-   * With `onPending`, the rows are to correct counters: it also rejects if they may be out of date.
+   * Reads the rows afresh on each call, because a database may have changed. Rejects if a row cannot be used, because
+   * its counter would seem to be wrong. Pass `onPending` if the rows are used for repairs; it then also rejects if they
+   * may be out of date.
    */
   readonly rows: (onPending?: (pending: Pending) => void) => AsyncIterable<TrueCount>;
 }

@@ -54,8 +54,8 @@ function tell(state: PaxosState, { ballot, from }: Prepare): Promised {
 }
 
 /**
- * A message from the leader of `ballot` arrived: returns whether to accept it. A leader has completed phase 1, so its
- * claim that it was free from `freeFrom` on is backed by a quorum.
+ * Handles a message from the leader of `ballot`, and returns true if it is accepted. A leader has completed phase 1, so
+ * its claim that it was free from `freeFrom` on is backed by a quorum.
  */
 function hear(state: PaxosState, from: MemberId, ballot: Term, freeFrom: LogIndex): boolean {
   const { role } = state;
@@ -205,7 +205,10 @@ export function onHeartbeat(state: PaxosState, from: MemberId, message: PaxosHea
   answerHeartbeat(state, from, message);
 }
 
-/** The leader has trimmed entries that this member needs: it must get a state snapshot instead. */
+/**
+ * Handles the leader's notice that it has trimmed entries that this member needs, so this member must get a state
+ * snapshot.
+ */
 export function onSnapshotNeeded(state: PaxosState, from: MemberId, message: PaxosSnapshotNeeded): void {
   if (!hear(state, from, message.ballot, message.freeFrom)) return;
   state.hearChosen(message.chosen);
@@ -226,15 +229,16 @@ function answerHeartbeat(
   state.answer(from, { type: "paxosHeartbeatReply", ballot, number, barrier, match, received });
 }
 
-/** A snapshot of exactly `start.index` is durable on this member. */
+/** Continues the log after a snapshot of exactly `start.index` that is durable on this member. */
 export function installed(state: PaxosState, start: LogStart, isOwn: boolean): void {
   const isNewcomer = state.voters.length === 0;
   if (isNewcomer) state.join(start);
   if (start.index <= state.log.committed) return;
   // A leader that lacks a chosen entry has been replaced.
   if (state.role.role === "leader") state.becomeFollower(undefined);
-  // What this member has delivered was chosen and durable, and later ballots write the same values. So the log stays, for readers such as an archive.
-  // Below the state of another member, it may have values that were never chosen.
+  // Entries that this member has delivered were chosen and durable, and later ballots write the same values. So the log
+  // stays, for readers such as an archive. Below a state from another member, the log may have values that were never
+  // chosen.
   if (isOwn && state.log.isFilledUpTo(start.index)) {
     state.commitTo(start.index);
     state.advance();

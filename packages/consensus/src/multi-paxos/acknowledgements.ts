@@ -17,7 +17,7 @@ export class Acknowledgements {
     this.#quorum = quorum;
   }
 
-  /** Slots up to `last` have been proposed. */
+  /** Extends the window because slots up to `last` have been proposed. */
   extendTo(last: LogIndex): void {
     while (this.#first + this.#bits.length <= last) this.#bits.push(0);
   }
@@ -26,7 +26,7 @@ export class Acknowledgements {
     return ((this.#bits.at(index - this.#first) ?? 0) & bit) !== 0;
   }
 
-  /** Ignores slots outside the window. */
+  /** Records that the voter with `bit` has accepted slots `first` to `last`. Ignores slots outside the window. */
   add(bit: number, first: LogIndex, last: LogIndex): void {
     const end = Math.min(last - this.#first + 1, this.#bits.length);
     for (let at = Math.max(0, first - this.#first); at < end; at++)

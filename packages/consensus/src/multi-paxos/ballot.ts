@@ -1,6 +1,6 @@
 /**
- * Ballots: one number that orders them, made of a round, the priority of the proposer, and the ordinal of the proposer
- * among the voters. Two proposers never share a ballot, so an acceptor need not remember who proposed it.
+ * Encodes ballots. A ballot is one number, made of a round, the priority of the proposer, and the ordinal of the
+ * proposer among the voters. Two proposers never share a ballot, so an acceptor need not remember who proposed it.
  */
 import { invariant } from "@quipu/core";
 import { type MemberId, type Term, term } from "../quantities.ts";
@@ -31,7 +31,7 @@ export function proposerOf(ballot: Term, voters: readonly MemberId[]): MemberId 
 }
 
 /**
- * How far a received ballot may exceed the member's own: more elections than a member could ever miss. So one damaged
- * message cannot exhaust the ballots.
+ * The most by which a received ballot may exceed the member's own: more elections than a member could ever miss. So one
+ * damaged message cannot exhaust the ballots.
  */
 export const ballotLeapMax: number = 2 ** 32 * ballotsPerRound;

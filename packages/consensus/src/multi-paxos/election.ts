@@ -11,7 +11,8 @@ import type { ElectionReply } from "./messages.ts";
 import type { MultiPaxosSettings } from "./settings.ts";
 
 /**
- * The current round and three more: the others first learn that this member is not happy, and then find that none is.
+ * The rounds for which a member that cannot lead leaves the takeover to others: the current round and three more. The
+ * others first learn that this member is not happy, and then find that no member is.
  */
 const restingRounds = 4;
 
@@ -21,7 +22,9 @@ const restingRounds = 4;
  */
 const lateRoundsMax = 4;
 
-/** After a late answer, members count as silent only later, for this many rounds and up to twice as many. */
+/**
+ * The number of rounds, up to twice as many, for which a late answer extends the time before members count as silent.
+ */
 const latenessKeptRounds = 8;
 
 interface Heard {
@@ -58,19 +61,19 @@ export class Election {
   /** The latest answer of each member, unless it is too old. */
   readonly #replies: Map<MemberId, Heard> = new Map();
   /**
-   * By how many rounds answers are late: 0, unless a round trip takes longer than the rest of a round. Without this,
-   * with short election timeouts members would count each other as silent, and a new leader would be replaced before it
-   * has finished phase 1.
+   * The number of rounds by which answers are late: 0, unless a round trip takes longer than the rest of a round.
+   * Without this, with short election timeouts members would count each other as silent, and a new leader would be
+   * replaced before it has finished phase 1.
    */
   #lateness = 0;
-  /** The same, for the last few rounds only. */
+  /** The lateness of answers in the last few rounds only. */
   #latenessSeen = 0;
   #connected = 0;
   #lonelyRounds = 0;
   /** Number of rounds in which this member still leaves the takeover to others. */
   #restingRounds = 0;
 
-  /** `promised`: the promise found on disk. */
+  /** `promised` is the promise found on disk. */
   constructor(promised: Term, random: Random, settings: MultiPaxosSettings) {
     this.#leader = promised;
     this.#settings = settings;
@@ -80,7 +83,7 @@ export class Election {
     this.#elapsedTicks = random.below(this.#roundTicks);
   }
 
-  /** How many voters, itself included, were connected in the last round. */
+  /** The number of voters, this member included, that were connected in the last round. */
   get connected(): number {
     return this.#connected;
   }
@@ -89,13 +92,13 @@ export class Election {
     return this.#round;
   }
 
-  /** Whether the round ends with this tick. */
+  /** Advances time by one tick. Returns true if the round ends. */
   tick(): boolean {
     this.#elapsedTicks += 1;
     return this.#elapsedTicks >= this.#roundTicks;
   }
 
-  /** This member has promised the ballot, or knows that it blocks another one. */
+  /** Records a ballot that this member has promised, or knows to block another one. */
   knows(ballot: Term): void {
     if (ballot <= this.#leader) return;
     this.#leader = ballot;
@@ -103,8 +106,8 @@ export class Election {
   }
 
   /**
-   * Another member refused our ballot because it has promised a higher one. That candidate may have failed, but gets
-   * time to be heard.
+   * Yields to a higher ballot for which another member refused ours. Its candidate may have failed, but gets time to be
+   * heard.
    */
   yieldsTo(ballot: Term): void {
     if (ballot > this.#leader) {
@@ -115,8 +118,8 @@ export class Election {
   }
 
   /**
-   * This member cannot lead, but others may: they get time to notice it and to take over. The time is limited, because
-   * they may have failed too.
+   * Gives the others time to notice that this member cannot lead, and to take over. The time is limited, because they
+   * may have failed too.
    */
   rest(): void {
     this.#happy = false;

@@ -15,7 +15,7 @@ import type { Answer, Leader } from "./role.ts";
 import type { PaxosState } from "./state.ts";
 import { continueTransfer, tickTransfer } from "./transfer.ts";
 
-/** Phase 1 is complete; `recoveredUpTo` is the last slot for which a value was found. */
+/** Becomes the leader after phase 1. `recoveredUpTo` is the last slot for which a value was found. */
 export function becomeLeader(state: PaxosState, answers: ReadonlyMap<MemberId, Answer>, recoveredUpTo: LogIndex): void {
   const { log } = state;
   const leader: Leader = {
@@ -48,7 +48,10 @@ export function tickLeader(state: PaxosState, leader: Leader): void {
   broadcastHeartbeat(state, leader);
 }
 
-/** The leader's own disk answered; `before` is the position up to which it was durable until now. */
+/**
+ * Counts the leader's own acceptance when its disk has answered. `before` is the position up to which the log was
+ * durable before.
+ */
 export function countOwn(state: PaxosState, leader: Leader, before: LogIndex): void {
   const { log } = state;
   leader.acknowledgements.add(state.bitOf(state.member), moved(before, 1), log.persisted);
@@ -188,7 +191,7 @@ export function seal(state: PaxosState, leader: Leader, request: RequestId): voi
   }
 }
 
-/** A message to this member was certainly lost: once it answers again, it gets what it lacks. */
+/** Handles a message to this member that was certainly lost. Once the member answers again, it gets what it lacks. */
 export function onPeerUnreachable(leader: Leader, member: MemberId): void {
   const progress = leader.progress.get(member);
   if (progress?.state === "replicate") progress.probe();

@@ -11,7 +11,7 @@ export class PaxosLog {
   #start: LogStart;
   /** Slot i is at `start.index + 1 + i`; the last one is not empty. */
   #entries: (Entry | undefined)[] = [];
-  /** The token of the persist that wrote each slot; 0: it was restored at start. */
+  /** The token of the persist that wrote each slot, or 0 if the slot was restored at start. */
   readonly #tokens = new NumberQueue();
   /** The lowest slot that holds a seal, chosen or not. */
   #sealIndex: LogIndex | undefined;
@@ -190,21 +190,21 @@ export class PaxosLog {
     this.#committed = end;
   }
 
-  /** The disk has completed the persist with this token. */
+  /** Records that the disk has completed the persist with this token. */
   completed(token: number): void {
     if (token <= this.#completedToken) return;
     this.#completedToken = token;
     this.#advancePersisted();
   }
 
-  /** The log start after `index`; undefined if the log does not reach it. */
-  /** Whether no slot up to `index` is empty. */
+  /** True if no slot up to `index` is empty. */
   isFilledUpTo(index: LogIndex): boolean {
     for (let at = moved(this.#persisted, 1); at <= index; at = moved(at, 1))
       if (this.entry(at) === undefined) return false;
     return true;
   }
 
+  /** The log start after `index`; undefined if the log does not reach it. */
   startAt(index: LogIndex): LogStart | undefined {
     if (index === this.#start.index) return this.#start;
     const term = this.entry(index)?.term;
@@ -257,7 +257,7 @@ export class PaxosLog {
     }
   }
 
-  /** Rarely needed: a slot that held a seal now holds something else. */
+  /** Finds the lowest seal again, in the rare case that a slot that held a seal was overwritten. */
   #findSeal(): void {
     this.#sealIndex = this.#entries.find((entry) => entry?.kind === "seal")?.index;
   }

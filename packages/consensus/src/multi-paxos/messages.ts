@@ -41,7 +41,7 @@ export interface Promised {
   readonly ballot: Term;
   /** The `from` of the request. */
   readonly from: LogIndex;
-  /** The chunk covers all slots `from..through`; `through >= last`: it is the last chunk. */
+  /** The chunk covers all slots `from..through`. It is the last chunk if `through >= last`. */
   readonly through: LogIndex;
   /** The highest slot in which the sender has accepted anything. */
   readonly last: LogIndex;
@@ -105,7 +105,10 @@ export interface PaxosHeartbeat {
   readonly ballot: Term;
   readonly freeFrom: LogIndex;
   readonly chosen: LogIndex;
-  /** Increases within a ballot, so that an answer is not mistaken for that to a later heartbeat. */
+  /**
+   * The heartbeat's number. Increases within a ballot, so that an answer is not mistaken for the answer to a later
+   * heartbeat.
+   */
   readonly number: number;
   /**
    * Increases within a ballot. A member that echoes at least b had promised no higher ballot after barrier b was
@@ -122,7 +125,7 @@ export interface PaxosHeartbeatReply {
   readonly barrier: number;
   /** The sender has everything up to here durably, in this ballot or chosen. */
   readonly match: LogIndex;
-  /** The same without durability: entries above may be lost. */
+  /** The sender has received everything up to here, durable or not. Entries above it may be lost. */
   readonly received: LogIndex;
 }
 
@@ -158,6 +161,6 @@ export interface ElectionReply {
   readonly ballot: Term;
   /** The highest ballot that the sender knows. */
   readonly leader: Term;
-  /** The sender hears from a leader that has a quorum. */
+  /** True if the sender hears from a leader that has a quorum. */
   readonly happy: boolean;
 }

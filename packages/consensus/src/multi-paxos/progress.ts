@@ -1,5 +1,5 @@
 /**
- * How far another member is, as far as the leader knows, and what may be sent to it now.
+ * The leader's view of another member's progress, which decides what may be sent to it.
  *
  * - probe: it has not answered yet, or a message to it was certainly lost: it gets heartbeats until it answers one.
  * - replicate: entries are sent ahead of answers, within a window of messages and bytes.
@@ -11,25 +11,28 @@ import type { LogIndex } from "../quantities.ts";
 
 export class Progress {
   state: "probe" | "replicate" | "snapshot" = "probe";
-  /** Known to be durable and correct on that member. Decreases only if the member forgot which entries were chosen. */
+  /**
+   * Slots up to this one are known to be durable and correct on the member. Decreases only if the member forgot which
+   * entries were chosen.
+   */
   match: LogIndex = 0 as LogIndex;
   /** match < next. Slots from here on have not been sent. */
   next: LogIndex;
-  /** Heard from since the end of the last election round. */
+  /** True if the member was heard from since the end of the last election round. */
   active = true;
   /** Highest barrier that the member has echoed; never decreases. */
   barrier = 0;
   /** Highest commit position sent to the member; if it was lost, the next heartbeat repeats it. */
   chosenSent: LogIndex = 0 as LogIndex;
   /**
-   * Number of the first heartbeat since the last check, and the last slot sent before it. Slots missing in an answer to
-   * this heartbeat or a later one are lost. -1: none.
+   * The number of the first heartbeat since the last check, or -1 if there is none. Slots that were sent before it and
+   * are missing in an answer to it, or to a later one, are lost.
    */
   checkNumber = -1;
   checkSent: LogIndex = 0 as LogIndex;
-  /** The value of `match` when that heartbeat was sent. */
+  /** The value of `match` when heartbeat `checkNumber` was sent. */
   checkMatch: LogIndex = 0 as LogIndex;
-  /** The member's place among the voters as a bit; 0: it has no vote. */
+  /** The member's place among the voters as a bit, or 0 if it has no vote. */
   readonly bit: number;
   readonly #inFlight: InFlight = new InFlight();
 
@@ -43,7 +46,7 @@ export class Progress {
     return this.#inFlight.hasRoom(messagesMax, bytesMax);
   }
 
-  /** Slots up to `last` were sent. */
+  /** Records that slots up to `last` were sent. */
   sent(last: LogIndex, bytes: number): void {
     this.next = moved(last, 1);
     this.#inFlight.sent(last, bytes);
@@ -56,14 +59,14 @@ export class Progress {
   }
 
   /**
-   * The member restarted, and no longer knows that entries it learned from earlier ballots are chosen. The slots are
-   * still durable, and count.
+   * Lowers `match` for a member that restarted, and no longer knows that entries it learned from earlier ballots are
+   * chosen. The slots are still durable, and count.
    */
   forgot(match: LogIndex): void {
     this.match = match;
   }
 
-  /** Slots up to `received` have arrived, durable or not. */
+  /** Records that slots up to `received` have arrived, durable or not. */
   arrived(received: LogIndex): void {
     this.#inFlight.arrived(received);
   }

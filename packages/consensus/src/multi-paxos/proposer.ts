@@ -151,7 +151,7 @@ export function isStuck(role: Candidate): boolean {
   return isTrimmed && role.idleRounds >= idleRoundsMax;
 }
 
-/** A snapshot was installed: phase 1 continues above it. */
+/** Continues phase 1 above a snapshot that was just installed. */
 export function onInstalled(state: PaxosState): void {
   const { role } = state;
   state.election.endRest();
@@ -172,13 +172,13 @@ export function onRejected(state: PaxosState, message: Rejected): void {
   state.becomeFollower(undefined);
 }
 
-/** The leader or candidate asks this member to take over, so it does not wait for the end of the round. */
+/** Handles a leader's or candidate's request to take over, without waiting for the end of the round. */
 export function onTakeOver(state: PaxosState, from: MemberId, message: TakeOver): void {
   const isAsked = message.ballot === state.promised && state.owns(from, message.ballot);
   if (isAsked) takeOver(state);
 }
 
-/** As if the leader had asked for it. */
+/** Campaigns at once, as if the leader had asked this member to take over. */
 export function takeOver(state: PaxosState): void {
   if (state.role.role !== "follower" || !state.isVoter) return;
   // Without a quorum it would only disrupt the current leader.

@@ -1,6 +1,6 @@
 /**
- * How a candidate uses the answers of a quorum: for each slot it proposes the value accepted in the highest ballot. For
- * a slot without a reported value, below one that has a value, it proposes a no-op (P2c).
+ * Recovers the log from the answers of a quorum. For each slot the candidate proposes the value accepted in the highest
+ * ballot. For a slot without a reported value, below one that has a value, it proposes a no-op (P2c).
  */
 import type { Entry, EntryContent } from "../contract.ts";
 import { higher, moved } from "../entries.ts";
@@ -75,7 +75,7 @@ function report(state: PaxosState, values: Map<LogIndex, Entry>, entry: Entry): 
   if (wins) values.set(entry.index, entry);
 }
 
-/** What the leader of a new ballot proposes for a slot. */
+/** Returns the content that the leader of a new ballot proposes for a slot. */
 function contentFor(state: PaxosState, reported: Entry | undefined): EntryContent | undefined {
   if (reported === undefined) return state.failpoint === "no-noop-fill" ? undefined : { kind: "noop" };
   if (reported.kind === "seal" && state.failpoint === "seal-forgotten-in-phase-1") return { kind: "noop" };

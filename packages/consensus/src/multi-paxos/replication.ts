@@ -1,4 +1,4 @@
-/** What the leader sends: accepts within each member's window, heartbeats, and commit positions. */
+/** Sends the leader's messages: accepts within each member's window, heartbeats, and commit positions. */
 import { moved } from "../entries.ts";
 import type { MemberId } from "../quantities.ts";
 import type { Progress } from "./progress.ts";

@@ -15,7 +15,7 @@ export interface Follower {
   silentTicks: number;
 }
 
-/** In phase 1 of the ballot that it has promised to itself. */
+/** A member in phase 1 of the ballot that it has promised to itself. */
 export interface Candidate {
   readonly role: "candidate";
   /** The answers of the other voters. */
@@ -27,7 +27,7 @@ export interface Candidate {
   idleRounds: number;
 }
 
-/** What one acceptor has reported so far. */
+/** The part of one acceptor's answer that has arrived so far. */
 export interface Answer {
   /** Slots up to this one are reported. */
   covered: LogIndex;
@@ -36,19 +36,19 @@ export interface Answer {
   isComplete: boolean;
   chosen: LogIndex;
   accepted: AcceptedBallot;
-  /** The acceptor has trimmed slots that the candidate lacks. */
+  /** True if the acceptor has trimmed slots that the candidate lacks. */
   isTrimmed: boolean;
-  /** The acceptor was asked to take over during this election round. */
+  /** True if the acceptor was asked to take over during this election round. */
   wasOffered: boolean;
 }
 
-/** In phase 2. */
+/** A member that has completed phase 1 and proposes values (phase 2). */
 export interface Leader {
   readonly role: "leader";
   /** One entry for every other member. */
   readonly progress: Map<MemberId, Progress>;
   readonly reads: ReadQueue;
-  /** Which voters have accepted each slot after the chosen prefix. */
+  /** The voters that have accepted each slot after the chosen prefix. */
   readonly acknowledgements: Acknowledgements;
   /** The last slot recovered in phase 1. Until it is chosen, the leader may not know everything that is chosen. */
   readonly recoveredUpTo: LogIndex;

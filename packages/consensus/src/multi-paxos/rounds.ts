@@ -1,8 +1,8 @@
-/** What a member does when an election round ends. */
+/** Handles the end of an election round. */
 import { campaign, isStuck } from "./proposer.ts";
 import type { PaxosState } from "./state.ts";
 
-/** A single round may be an accident. */
+/** The number of rounds without a quorum after which a proposer steps down. A single round may be an accident. */
 const lonelyRoundsMax = 2;
 
 export function tickElection(state: PaxosState): void {

@@ -13,28 +13,31 @@ export interface MultiPaxosSettings {
   /** If two members could lead, the one with the higher priority wins: 0 .. 7. */
   readonly priority: number;
   /**
-   * Number of voters that must promise a leader's ballot; 0: a majority. The sum of both quorums must exceed the number
-   * of voters.
+   * The number of voters that must promise a leader's ballot, or 0 for a majority. The sum of both quorums must exceed
+   * the number of voters.
    */
   readonly phase1Quorum: number;
-  /** Number of voters that must accept a value; 0: a majority. */
+  /** The number of voters that must accept a value, or 0 for a majority. */
   readonly phase2Quorum: number;
   readonly messageEntriesMax: number;
-  /** A message holds at least one entry, however large. */
+  /** The maximum size of the entries in one message. A message holds at least one entry, however large. */
   readonly messageBytesMax: number;
-  /** Unanswered accepts to one member. */
+  /** The maximum number of unanswered accepts to one member. */
   readonly inflightMessagesMax: number;
   readonly inflightBytesMax: number;
-  /** Slots after the chosen prefix: further proposals are refused as `overloaded`. A single one is always accepted. */
+  /**
+   * The maximum number of slots after the chosen prefix; further proposals are refused as `overloaded`. A single one is
+   * always accepted.
+   */
   readonly windowSlotsMax: number;
-  /** The same limit by the size of the entries. */
+  /** The maximum size of the entries after the chosen prefix; see `windowSlotsMax`. */
   readonly windowBytesMax: number;
   /**
    * The whole log is kept in memory: beyond this size, proposals are refused until it is trimmed. An acceptor, which
    * may trim later than its leader, accepts nothing beyond twice this size.
    */
   readonly retainedBytesMax: number;
-  /** Read barriers that wait for a quorum. */
+  /** The maximum number of read barriers that wait for a quorum. */
   readonly barriersWaitingMax: number;
   /**
    * The chosen prefix is saved to disk, with the next persist, after this many new slots: a restart then has less to

@@ -109,7 +109,7 @@ export class PaxosState {
     return this.#accepted;
   }
 
-  /** A later ballot whose leader was heard; undefined: `accepted.ballot` is the latest. */
+  /** A later ballot whose leader was heard; undefined if `accepted.ballot` is the latest. */
   get pending(): Readonly<PendingBallot> | undefined {
     return this.#pending;
   }
@@ -119,12 +119,12 @@ export class PaxosState {
     return this.#pending === undefined ? this.#received : higher(this.#pending.received, this.log.committed);
   }
 
-  /** Everything up to here is chosen, or accepted in the ballot of that leader. */
+  /** Everything up to here is chosen, or accepted in the latest leader's ballot. */
   get held(): LogIndex {
     return this.#pending === undefined ? this.#received : this.log.committed;
   }
 
-  /** The same, but only what is durable. */
+  /** Everything up to here is durable, and is chosen or accepted in the latest leader's ballot. */
   get match(): LogIndex {
     return lower(this.held, this.log.persisted);
   }
@@ -150,7 +150,7 @@ export class PaxosState {
     this.#quorums = quorumsOf(this.#voters, this.settings);
   }
 
-  /** The member's place among the voters as a bit; 0: it has no vote. */
+  /** Returns the member's place among the voters as a bit, or 0 if it has no vote. */
   bitOf(member: MemberId): number {
     const ordinal = this.#voters.indexOf(member);
     return ordinal < 0 ? 0 : 1 << ordinal;
@@ -240,9 +240,9 @@ export class PaxosState {
     return this.#writtenToken === this.outbox.openToken;
   }
 
-  /** The latest leader reported this chosen position. */
+  /** Records the chosen position that the latest leader reported. */
   hearChosen(upTo: LogIndex): void {
-    // It says nothing about values accepted under an earlier leader.
+    // The report says nothing about values accepted under an earlier leader.
     const pending = this.failpoint === "chosen-in-another-ballot" ? undefined : this.#pending;
     if (pending !== undefined) pending.told = higher(pending.told, upTo);
     else this.#told = higher(this.#told, upTo);

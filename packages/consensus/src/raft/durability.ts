@@ -36,7 +36,7 @@ export class Durability {
     return this.#completedToken;
   }
 
-  /** A persist was issued; the log ends at `end`. */
+  /** Records that a persist was issued when the log ended at `end`. */
   issued(token: number, end: LogIndex): void {
     if (token !== this.#issuedToken + 1) invariant(false, `persist ${token} behind ${this.#issuedToken}`);
     this.#issuedToken = token;
@@ -50,13 +50,13 @@ export class Durability {
     for (const issued of this.#inProgress) issued.end = lower(issued.end, kept);
   }
 
-  /** The log restarts after `index`; the state snapshot below it is durable. */
+  /** Records that the log restarts after `index`. The state snapshot below it is durable. */
   restartedAt(index: LogIndex): void {
     this.#persisted = index;
     for (const issued of this.#inProgress) issued.end = lower(issued.end, index);
   }
 
-  /** The disk has completed a persist; `last` is the current end of the log. */
+  /** Records that the disk has completed a persist. `last` is the current end of the log. */
   completed(token: number, last: LogIndex): void {
     if (!(token <= this.#issuedToken))
       invariant(false, `persist ${token} is durable, the last is ${this.#issuedToken}`);

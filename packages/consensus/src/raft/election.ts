@@ -114,8 +114,8 @@ export function onRequestVote(state: RaftState, from: MemberId, message: Request
 }
 
 /**
- * The candidate's log is at least as up to date: its last term is later, or is equal and the log is not shorter (Raft
- * §5.4.1).
+ * True if the candidate's log is at least as up to date: its last term is later, or is equal and the log is not shorter
+ * (Raft §5.4.1).
  */
 function isUpToDate(state: RaftState, message: RequestVote): boolean {
   if (state.failpoint === "vote-ignores-log") return true;
@@ -159,7 +159,7 @@ export function onTimeoutNow(state: RaftState, from: MemberId): void {
   takeOver(state);
 }
 
-/** As if the leader had asked for it. */
+/** Campaigns at once, as if the leader had transferred its leadership to this member. */
 export function takeOver(state: RaftState): void {
   if (state.role.role === "follower" && mayCampaign(state)) campaign(state, true);
 }

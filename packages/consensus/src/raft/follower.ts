@@ -50,7 +50,7 @@ function isWellFormed(message: AppendEntries): boolean {
   return term <= message.term;
 }
 
-/** The first entry of the message that is missing in the log or differs there; undefined: the log has them all. */
+/** The first entry of the message that is missing in the log or differs there; undefined if the log has them all. */
 function firstMissing(state: RaftState, message: AppendEntries): LogIndex | undefined {
   const { log } = state;
   if (state.failpoint === "truncate-matching-suffix") {
@@ -97,7 +97,8 @@ function accept(state: RaftState, from: MemberId, message: AppendEntries, append
   if (appended) {
     const early = state.failpoint === "acknowledge-before-persist";
     if (early) state.send(from, { type: "appendAccepted", term, match, barrier });
-    // True once the persist of this step is durable; a later persist cannot change that within this term.
+    // The acknowledgement holds once this step's persist is durable; a later persist cannot change that within this
+    // term.
     else state.outbox.sendAfter(from, { type: "appendAccepted", term, match, barrier });
     return;
   }
@@ -128,7 +129,10 @@ export function onHeartbeat(state: RaftState, from: MemberId, message: Heartbeat
   state.answer(from, { type: "heartbeatReply", term: state.term, barrier: message.barrier });
 }
 
-/** The leader has trimmed entries that this member needs: it must get a state snapshot instead. */
+/**
+ * Handles the leader's notice that it has trimmed entries that this member needs, so this member must get a state
+ * snapshot.
+ */
 export function onSnapshotNeeded(state: RaftState, from: MemberId, message: SnapshotNeeded): void {
   const { log } = state;
   if (message.commit > log.last) {
@@ -142,7 +146,7 @@ export function onSnapshotNeeded(state: RaftState, from: MemberId, message: Snap
   answerEnd(state, from, message.atLeast, log.last, message.barrier);
 }
 
-/** A snapshot of exactly `start.index` is durable on this member. */
+/** Continues the log after a snapshot of exactly `start.index` that is durable on this member. */
 export function installed(state: RaftState, start: LogStart): void {
   const { log } = state;
   if (start.index > log.committed) {

@@ -1,4 +1,4 @@
-/** How a leader handles ticks, answers and the requests of its own node. */
+/** The leader's handling of ticks, answers and the requests of its own node. */
 import { isQuorum } from "../quorum.ts";
 import type { RequestId } from "../contract.ts";
 import { entryOverheadBytes, moved } from "../entries.ts";
@@ -61,7 +61,7 @@ export function tickLeader(state: RaftState, leader: Leader): void {
   broadcastHeartbeat(state, leader);
 }
 
-/** The leader's own disk or another member has answered: a quorum may have new entries. */
+/** Checks whether a quorum has new entries, after the leader's own disk or another member has answered. */
 export function afterMatchMoved(state: RaftState, leader: Leader): void {
   if (!countCommitted(state, leader)) return;
   leaveJointWhenCommitted(state, leader);
@@ -84,8 +84,8 @@ export function onAppendAccepted(state: RaftState, leader: Leader, from: MemberI
     return;
   }
   const moves = message.match > progress.match;
-  // An outdated answer is no reason to send entries again. An answer to a probe, or from a member that has fetched a
-  // snapshot, is one.
+  // An outdated answer is no reason to send entries again, but an answer to a probe is, and so is one from a member
+  // that has fetched a snapshot.
   const settles = progress.state === "probe" && message.match >= progress.next - 1;
   if (moves || settles) progress.accepted(message.match);
   if (progress.state === "replicate") {

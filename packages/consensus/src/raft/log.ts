@@ -3,7 +3,7 @@
  * configuration in force and the seal. Independent of disks, messages and roles.
  *
  * In this file and in `durability.ts`, checks on the path of every message build their text only when they fail:
- * building it at every call took a fifth of the time of a step.
+ * building it at every call would take a fifth of the time of a step.
  */
 import { invariant } from "@quipu/core";
 import type { Entry, LogStart, RestoredState } from "../contract.ts";

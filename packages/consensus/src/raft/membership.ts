@@ -58,7 +58,7 @@ function appendConfiguration(state: RaftState, leader: Leader, configuration: Co
   return index;
 }
 
-/** The joint configuration is committed: from now on the new majority decides alone. */
+/** Leaves the joint configuration once it is committed. From then on the new majority decides alone. */
 export function leaveJointWhenCommitted(state: RaftState, leader: Leader): void {
   const { configuration, configurationIndex, committed } = state.log;
   if (!isJoint(configuration) || configurationIndex > committed || committed < leader.openedAt) return;

@@ -13,7 +13,7 @@ export type RaftMessage =
   | TimeoutNow
   | SnapshotNeeded;
 
-/** Raft §5.3. */
+/** Replicates entries to a follower (Raft §5.3). */
 export interface AppendEntries {
   readonly type: "appendEntries";
   readonly term: Term;
@@ -52,7 +52,7 @@ export interface AppendRejected {
 export interface Heartbeat {
   readonly type: "heartbeat";
   readonly term: Term;
-  /** Never above what the receiver is known to have. */
+  /** The commit position, but never above what the receiver is known to have. */
   readonly commit: LogIndex;
   /**
    * Increases within a term. A member that echoes at least b accepted the sender as leader after barrier b was
@@ -75,7 +75,8 @@ export interface RequestVote {
   readonly lastIndex: LogIndex;
   readonly lastTerm: Term;
   /**
-   * The leadership was transferred to the sender: the receiver answers even if it hears from a leader (thesis §4.2.3).
+   * True if the leadership was transferred to the sender. The receiver then answers even if it hears from a leader
+   * (thesis §4.2.3).
    */
   readonly transfer: boolean;
 }

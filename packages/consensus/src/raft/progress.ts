@@ -1,5 +1,5 @@
 /**
- * How far another member is, as far as the leader knows, and what may be sent to it now (etcd calls this flow control).
+ * The leader's view of another member's progress, which decides what may be sent to it (etcd calls this flow control).
  *
  * - probe: it is unknown where the logs match; one message at a time, until it or a heartbeat is answered.
  * - replicate: entries are sent ahead of answers, within a window of messages and bytes.
@@ -12,27 +12,31 @@ import type { LogIndex, Term } from "../quantities.ts";
 
 export class Progress {
   state: "probe" | "replicate" | "snapshot" = "probe";
-  /** Durable on that member and equal to the leader's log up to here; never decreases. */
+  /** The member's log is durable and equal to the leader's up to here; never decreases. */
   match: LogIndex = 0 as LogIndex;
   /** match < next. Entries from here on have not been sent. */
   next: LogIndex;
-  /** Heard from since the last check of the quorum. */
+  /** True if the member was heard from since the last check of the quorum. */
   active: boolean;
-  /** Heard from between the last two checks: right after a check no member has had time to answer. */
+  /**
+   * True if the member was heard from between the last two checks. Right after a check no member has had time to
+   * answer.
+   */
   wasActive = false;
   /** Highest barrier that the member has echoed; never decreases. */
   barrier = 0;
   /** Highest commit position sent to the member; if it was lost, the next heartbeat repeats it. */
   commitSent: LogIndex = 0 as LogIndex;
   /**
-   * A heartbeat was sent. If entries are still unanswered when its answer arrives, they may be lost, and the leader
-   * sends a message to find out.
+   * True after a heartbeat was sent. If entries are still unanswered when its answer arrives, they may be lost, and the
+   * leader sends a message to find out.
    */
   looksForLoss = false;
   /** In state `probe`: a message is in flight. */
   probing = false;
   /**
-   * In state `snapshot`: the end of the member's log for the last replication attempt. The same end again is no news.
+   * In state `snapshot`: the end of the member's log at the last replication attempt. A report of the same end is not
+   * new information.
    */
   #triedIndex: LogIndex | undefined;
   #triedTerm: Term | undefined;
@@ -44,7 +48,7 @@ export class Progress {
     this.active = active;
   }
 
-  /** Also true right after a check of the quorum, for a member that answers regularly. */
+  /** True if the member was heard from lately. Unlike `active`, it stays true right after a check of the quorum. */
   get heardLately(): boolean {
     return this.active || this.wasActive;
   }
@@ -60,7 +64,7 @@ export class Progress {
     }
   }
 
-  /** `count` entries were sent. */
+  /** Records that `count` entries were sent. */
   sent(count: number, bytes: number): void {
     if (this.state === "probe") {
       this.probing = true;
@@ -70,7 +74,7 @@ export class Progress {
     }
   }
 
-  /** The member has everything up to `match` durably. */
+  /** Records that the member has everything up to `match` durably. */
   accepted(match: LogIndex): void {
     if (match > this.match) this.match = match;
     if (this.state !== "replicate") {
@@ -82,7 +86,7 @@ export class Progress {
     this.#inFlight.arrived(this.match);
   }
 
-  /** Whether a refusal of `rejected` is new information. */
+  /** True if a refusal of `rejected` is new information. */
   concerns(rejected: LogIndex): boolean {
     switch (this.state) {
       case "probe":

@@ -48,8 +48,8 @@ import { RaftState } from "./state.ts";
 import { startTransfer } from "./transfer.ts";
 
 /**
- * How far a message's term may exceed the member's own: more elections than a member could ever miss. Every member
- * adopts a higher term and terms never decrease, so one damaged message must not exhaust them.
+ * The most by which a message's term may exceed the member's own: more elections than a member could ever miss. Every
+ * member adopts a higher term and terms never decrease, so one damaged message must not exhaust them.
  */
 const termLeapMax = 2 ** 32;
 

@@ -21,7 +21,7 @@ export function appendAsLeader(state: RaftState, leader: Leader, contents: reado
   return first;
 }
 
-/** The same for records, on the hot path. */
+/** Like {@link appendAsLeader}, specialized for records on the hot path. */
 export function appendRecords(state: RaftState, leader: Leader, records: readonly Uint8Array[]): LogIndex {
   const first = moved(state.log.last, 1);
   const term = state.term;

@@ -13,21 +13,27 @@ export interface RaftSettings {
    */
   readonly heartbeatTicks: number;
   readonly messageEntriesMax: number;
-  /** A message holds at least one entry, however large. */
+  /** The maximum size of the entries in one message. A message holds at least one entry, however large. */
   readonly messageBytesMax: number;
-  /** Unanswered AppendEntries to one member. */
+  /** The maximum number of unanswered AppendEntries to one member. */
   readonly inflightMessagesMax: number;
   readonly inflightBytesMax: number;
-  /** Proposals beyond this size are refused as `overloaded`; a single one is always accepted, however large. */
+  /**
+   * The maximum size of uncommitted entries. Further proposals are refused as `overloaded`; a single one is always
+   * accepted, however large.
+   */
   readonly uncommittedBytesMax: number;
   /**
    * The whole log is kept in memory: beyond this size, proposals are refused until it is trimmed. A follower, which may
    * trim later than its leader, accepts nothing beyond twice this size.
    */
   readonly retainedBytesMax: number;
-  /** How far behind a new voter may be; one further behind would delay commits while it catches up (thesis §4.2.1). */
+  /**
+   * The number of entries by which a new voter may be behind. One further behind would delay commits while it catches
+   * up (thesis §4.2.1).
+   */
   readonly promotionLagEntriesMax: number;
-  /** Read barriers that wait for a quorum. */
+  /** The maximum number of read barriers that wait for a quorum. */
   readonly barriersWaitingMax: number;
 }
 

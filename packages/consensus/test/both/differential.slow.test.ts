@@ -1,6 +1,7 @@
 /**
- * Runs the same workload on both cores, Raft and Multi-Paxos, under the same kinds of faults: callers may rely on the same
- * things. A caller proposes numbered records one after another. If its leader is lost, it abandons the record and continues.
+ * Runs the same workload on both cores, Raft and Multi-Paxos, under the same kinds of faults: callers may rely on the
+ * same things. A caller proposes numbered records one after another. If its leader is lost, it abandons the record and
+ * continues.
  */
 import {
   defaultMultiPaxosSettings,
@@ -99,7 +100,10 @@ class Workload<Message> {
     } else this.#cluster.heal();
   }
 
-  /** Proposes one record at a time: the next one when this one is delivered at its leader, or its leader has lost its role. */
+  /**
+   * Proposes one record at a time: the next one when this one is delivered at its leader, or its leader has lost its
+   * role.
+   */
   #call(): void {
     if (this.#pending !== undefined) this.#settle(this.#pending);
     if (this.#pending !== undefined || !this.#random.chance(1, 4)) return;

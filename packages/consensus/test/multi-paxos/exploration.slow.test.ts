@@ -1,6 +1,6 @@
 /**
- * Random exploration: no seed fails with the real core, and each deliberate bug makes some seed fail soon. If the test code
- * missed bugs, a failpoint would survive its number of seeds.
+ * Random exploration: no seed fails with the real core, and each deliberate bug makes some seed fail soon. If the test
+ * code missed bugs, a failpoint would survive its number of seeds.
  */
 import { describe, expect, test } from "vitest";
 import type { MultiPaxosFailpoint } from "../../src/multi-paxos/failpoint.ts";
@@ -10,8 +10,8 @@ const steps = 3000;
 const seeds = 150;
 
 /**
- * Number of seeds within which each bug must be detected: about four times what was needed when this was written, at least
- * 40.
+ * Number of seeds within which each bug must be detected: about four times what was needed when this was written, at
+ * least 40.
  */
 const failpoints: Readonly<Record<MultiPaxosFailpoint, number>> = {
   "own-value-although-one-was-reported": 40,

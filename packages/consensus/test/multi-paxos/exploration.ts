@@ -1,7 +1,8 @@
 /**
- * Random exploration of a small cluster: one to five members with explicit disks and network. Faults: loss, duplication,
- * reordering, partitions, crashes between any two effects, trims, snapshots, changes of the leader, seals. The invariants
- * must hold after every step. At the end all faults stop, and the cluster must make progress. Each seed chooses its own mix.
+ * Random exploration of a small cluster: one to five members with explicit disks and network. Faults: loss,
+ * duplication, reordering, partitions, crashes between any two effects, trims, snapshots, changes of the leader, seals.
+ * The invariants must hold after every step. At the end all faults stop, and the cluster must make progress. Each seed
+ * chooses its own mix.
  */
 import {
   defaultMultiPaxosSettings,

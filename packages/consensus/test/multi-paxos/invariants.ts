@@ -1,7 +1,7 @@
 /**
- * Rules that must hold in a cluster after every step, by name: the conditions of "Paxos Made Simple", the promises of the
- * contract, and the order rule. Unlike the cores, this code knows the content of each disk: a value is chosen when the disks
- * of a quorum have accepted it in one ballot.
+ * Rules that must hold in a cluster after every step, by name: the conditions of "Paxos Made Simple", the promises of
+ * the contract, and the order rule. Unlike the cores, this code knows the content of each disk: a value is chosen when
+ * the disks of a quorum have accepted it in one ballot.
  */
 import type { CoreView, Entry, LogStart, MemberId, PaxosMessage } from "@quipu/consensus";
 import {

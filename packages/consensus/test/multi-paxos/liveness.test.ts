@@ -1,7 +1,4 @@
-/**
- * A group that can make progress does so: cases in which it was stuck although a quorum was connected, found by reviews and
- * chaos tests.
- */
+/** Liveness: cases in which a group could get stuck although a quorum is connected. */
 import { logIndex, memberId, type MultiPaxosSettings, term } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
 import { elect, leaderOf, newCluster, type PaxosCluster, propose, run } from "./cluster.ts";
@@ -11,7 +8,8 @@ import { Lone, sentOf } from "./lone.ts";
 const electionTicks = 10;
 
 /**
- * The last of `size` members missed slots that all others have chosen and trimmed, and is back. The former leader 1 is gone.
+ * The last of `size` members missed slots that all others have chosen and trimmed, and is back. The former leader 1 is
+ * gone.
  */
 function clusterWithLaggard(size: number, settings: Partial<MultiPaxosSettings> = {}): PaxosCluster {
   const invariants = new PaxosInvariants();
@@ -79,8 +77,8 @@ describe("a candidate that lacks slots that all others have trimmed", () => {
   });
 
   test("still becomes the leader once it can, if no other member does", () => {
-    // The member that has trimmed does not know that it could lead: only the candidate's offer tells it that it reaches a
-    // quorum.
+    // The member that has trimmed does not know that it could lead: only the candidate's offer tells it that it reaches
+    // a quorum.
     const cluster = clusterWithLaggard(5);
     cluster.loses = "takeOver";
     for (const one of [2, 3, 4]) {

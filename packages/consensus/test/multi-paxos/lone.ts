@@ -1,6 +1,6 @@
 /**
- * A single core. The test plays its peers, message by message, to check rules about the behaviour of one member. Ballots are
- * given as [round, ordinal]; member m of 1, 2, 3 has ordinal m - 1.
+ * A single core. The test plays its peers, message by message, to check rules about the behaviour of one member.
+ * Ballots are given as [round, ordinal]; member m of 1, 2, 3 has ordinal m - 1.
  */
 import {
   type CoreView,
@@ -86,7 +86,7 @@ export class Lone {
     return this.#cluster.core(this.member);
   }
 
-  /** Initial content of the slots, as text; `-` is an empty slot. */
+  /** The current content of the slots, as text; `-` is an empty slot. */
   get slots(): string[] {
     const { start, last } = this.view;
     return Array.from({ length: last - start.index }, (_, place) => {
@@ -149,8 +149,8 @@ export class Lone {
   }
 
   /**
-   * All other voters answer its election rounds and report that they have no leader, until it starts phase 1. Returns its
-   * requests.
+   * All other voters answer its election rounds and report that they have no leader, until it starts phase 1. Returns
+   * its requests.
    */
   campaign(): readonly Sent[] {
     for (let ticks = 0; ticks < 100; ticks++) {

@@ -1,6 +1,7 @@
 /**
- * The order rule: an abandoned record does not appear after records that were proposed later. Multi-Paxos with independent
- * slots does not guarantee this: an old value that one acceptor has in a higher slot may still be chosen (decision 0013).
+ * The order rule: an abandoned record does not appear after records that were proposed later. Multi-Paxos with
+ * independent slots does not guarantee this: an old value that one acceptor has in a higher slot may still be chosen
+ * (decision 0013).
  */
 import { type LogIndex, type MemberId, memberId, type MultiPaxosFailpoint, type PaxosMessage } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
@@ -25,8 +26,8 @@ function electAmong(cluster: PaxosCluster, leader: MemberId, other: MemberId): v
 }
 
 /**
- * Leader 1 leaves "old" in slot 2 on its own disk only. Member 2 does not see it, and chooses another value in slot 1. Then 1
- * and 3 continue.
+ * Leader 1 leaves "old" in slot 2 on its own disk only. Member 2 does not see it, and chooses another value in slot 1.
+ * Then 1 and 3 continue.
  */
 function schedule(failpoint?: MultiPaxosFailpoint): string[] {
   const invariants = new PaxosInvariants();

@@ -1,6 +1,6 @@
 /**
- * The conditions of "Paxos Made Simple" (Lamport 2001), one by one. Each test also runs with a failpoint that removes the
- * rule, and must fail then.
+ * The conditions of "Paxos Made Simple" (Lamport 2001), one by one. Each test also runs with a failpoint that removes
+ * the rule, and must fail then.
  */
 import { describe, expect, test } from "vitest";
 import type { MultiPaxosFailpoint } from "../../src/multi-paxos/failpoint.ts";
@@ -62,8 +62,8 @@ describe("Paxos Made Simple", () => {
     "P2a if a proposal with value v is chosen, then every higher-numbered proposal accepted has value v",
     "phase-1-quorum-too-small",
     (failpoint) => {
-      // Members 2 and 3 have chosen "a" in slot 1; 1 knows nothing. It must not propose before it has an answer of one of
-      // them.
+      // Members 2 and 3 have chosen "a" in slot 1; 1 knows nothing. It must not propose before it has an answer of one
+      // of them.
       const one = new Lone({ promised: [4, 2], failpoint });
       one.campaign();
       expect(one.view.role).toBe("candidate");

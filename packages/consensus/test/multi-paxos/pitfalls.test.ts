@@ -1,6 +1,6 @@
 /**
- * Known bugs of Multi-Paxos implementations, and lessons of "Paxos Made Live" (Chandra, Griesemer, Redstone 2007), one test
- * each.
+ * Known bugs of Multi-Paxos implementations, and lessons of "Paxos Made Live" (Chandra, Griesemer, Redstone 2007), one
+ * test each.
  */
 import { logIndex, memberId, type MultiPaxosFailpoint, term } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
@@ -180,7 +180,8 @@ describe("phase 2", () => {
     expect(deliveredTexts(cluster.seat(memberId(3)))).toEqual(["a", "b", "c"]);
     cluster.crash(memberId(3));
     cluster.restart(memberId(3));
-    // The first two slots have a lower ballot than that of the leader, so the leader's position says nothing about them.
+    // The first two slots have a lower ballot than that of the leader, so the leader's position says nothing about
+    // them.
     expect(cluster.core(memberId(3)).inspect()).toMatchObject({ committed: 0, persisted: 3 });
     run(cluster, 5);
     expect(deliveredTexts(cluster.seat(memberId(3)))).toEqual(["a", "b", "c"]);
@@ -233,8 +234,8 @@ describe("phase 2", () => {
   });
 
   test("a member that lost its disk is dangerous if it returns with the same id and an empty log", () => {
-    // Members 1 and 2 choose "a". Then 1 loses its disk and returns under its old id, which is forbidden: 3 learns nothing of
-    // "a".
+    // Members 1 and 2 choose "a". Then 1 loses its disk and returns under its old id, which is forbidden: 3 learns
+    // nothing of "a".
     const cluster = newCluster({ size: 3 });
     elect(cluster, 1);
     cluster.crash(memberId(3));

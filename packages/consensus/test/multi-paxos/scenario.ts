@@ -1,7 +1,8 @@
 /**
  * Scenarios of Multi-Paxos: text files with commands, and the expected trace after each block, as in raft/scenario.ts.
- * Nothing happens by itself: ticks, disks and the network advance only on command. `quiet` before a command omits messages
- * and persists from its trace; election messages are always omitted. The invariants are checked in every scenario.
+ * Nothing happens by itself: ticks, disks and the network advance only on command. `quiet` before a command omits
+ * messages and persists from its trace; election messages are always omitted. The invariants are checked in every
+ * scenario.
  */
 import { defaultMultiPaxosSettings, logIndex, type MemberId, memberId, MultiPaxos } from "@quipu/consensus";
 import { invariant } from "@quipu/core";

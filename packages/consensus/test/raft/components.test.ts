@@ -1,4 +1,7 @@
-/** The components of the core one by one: log, durability, progress, read queue; compared with brute force where it pays. */
+/**
+ * Tests the components of the core one by one: log, durability, progress, read queue. Some are compared with brute
+ * force.
+ */
 import type { Entry, LogIndex, MemberId, Term } from "@quipu/consensus";
 import { bootstrapConfiguration, memberId } from "@quipu/consensus";
 import fc from "fast-check";
@@ -128,7 +131,7 @@ describe("durability", () => {
     const durability = new Durability(at(0), undefined);
     durability.issued(1, at(10)); // 1..10
     durability.truncatedFrom(at(5));
-    durability.issued(2, at(10)); // 5..10 again, others
+    durability.issued(2, at(10)); // 5..10 again, with different entries
     durability.completed(1, at(10));
     expect(durability.persisted).toBe(4);
     durability.completed(2, at(10));
@@ -180,7 +183,7 @@ describe("progress", () => {
     expect(progress.concerns(at(8))).toBe(true);
     progress.probeFrom(at(3));
     expect([progress.state, progress.next]).toEqual(["probe", 7]); // never at or below its match
-    expect([progress.concerns(at(6)), progress.concerns(at(8))]).toEqual([false, false]); // 6 it has acknowledged
+    expect([progress.concerns(at(6)), progress.concerns(at(8))]).toEqual([false, false]); // it has acknowledged 6
   });
 });
 

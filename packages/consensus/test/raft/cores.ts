@@ -1,4 +1,4 @@
-/** Cores as the tests make them: small limits, chance that a test decides. */
+/** Creates cores for tests, with small limits and randomness that the test controls. */
 import type { MemberId, RestoredState } from "@quipu/consensus";
 import { invariant, type Random } from "@quipu/core";
 import type { RaftFailpoint } from "../../src/raft/failpoint.ts";
@@ -8,7 +8,10 @@ import { defaultRaftSettings, type RaftSettings } from "../../src/raft/settings.
 export type Settings = RaftSettings;
 export type SettingName = keyof RaftSettings;
 
-/** Chance that always gives the same number, until the test changes it: an election timeout is 10 ticks and that. */
+/**
+ * A source of randomness that returns the same number until the test changes it. An election timeout is 10 ticks plus
+ * that number.
+ */
 export interface StubRandom extends Random {
   value: number;
 }
@@ -28,7 +31,7 @@ export function stubRandom(value: number): StubRandom {
   };
 }
 
-/** The defaults, but for what the text of a scenario names. */
+/** Returns the default settings, overridden by those that a scenario names. */
 export function settingsOf(given: Partial<Record<SettingName, string>>): RaftSettings {
   const known = Object.keys(given).every((name) => name in defaultRaftSettings);
   invariant(known, `no such setting among ${Object.keys(given).join()}`);

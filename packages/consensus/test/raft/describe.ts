@@ -1,4 +1,4 @@
-/** Effects, messages, entries in a line each, for traces that people read. */
+/** Describes effects, messages and entries in one line each, for traces. */
 import type { Configuration, CoreView, Entry, LogStart, RaftMessage } from "@quipu/consensus";
 import type { Flight, Persist, RaftEffect } from "./cluster.ts";
 
@@ -70,7 +70,7 @@ export function describeMessage(message: RaftMessage): string {
   }
 }
 
-/** Only where one was asked for: most traces have none. */
+/** Describes a message's barrier only if one was requested: most traces have none. */
 function barrier(message: { readonly barrier: number }): string {
   return message.barrier > 0 ? ` barrier ${message.barrier}` : "";
 }
@@ -79,7 +79,7 @@ export function describeFlight(flight: Flight): string {
   return `${flight.from}->${flight.to} ${describeMessage(flight.message)}`;
 }
 
-/** What becomes durable together. What is sent after it shows when it is sent. */
+/** Describes data that becomes durable together. Messages that wait for it appear when they are sent. */
 export function describePersist(persist: Persist): string {
   const { hardState, restart, trim, truncateFrom, append, sendAfter } = persist;
   return [
@@ -92,7 +92,7 @@ export function describePersist(persist: Persist): string {
   ].join("");
 }
 
-/** All but sends, which show as messages. */
+/** Describes any effect except a send, which appears as a message. */
 export function describeEffect(effect: Exclude<RaftEffect, { readonly type: "send" }>): string {
   switch (effect.type) {
     case "persist":

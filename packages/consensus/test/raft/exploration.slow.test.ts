@@ -1,6 +1,6 @@
 /**
- * Random exploration: no seed finds a fault in the core, and some seed soon finds each deliberate bug. If the exploration
- * stopped seeing, a bug would survive its seeds.
+ * Random exploration: no seed fails with the real core, and each deliberate bug makes some seed fail soon. If the test
+ * code missed bugs, a failpoint would survive its number of seeds.
  */
 import { describe, expect, test } from "vitest";
 import type { RaftFailpoint } from "../../src/raft/failpoint.ts";

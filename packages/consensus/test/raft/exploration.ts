@@ -1,9 +1,9 @@
 /**
  * Random exploration of a small cluster: one to five members with explicit disks and network, under loss, duplication,
  * reordering, partitions, crashes between any two effects, changes of members, trimmed logs, snapshots, leadership
- * transfers, seals. The invariants are checked after every step. Then all faults end, and the cluster must make progress and
- * answer every request. Each seed draws its own mix of faults (swarm testing), so that some seeds go deep where others
- * never look.
+ * transfers, seals. The invariants are checked after every step. Then all faults end, and the cluster must make
+ * progress and answer every request. Each seed draws its own mix of faults (swarm testing), so that some seeds reach
+ * states that others never do.
  */
 import { type Entry, logIndex, type LogStart, type MemberId, memberId } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
@@ -64,13 +64,13 @@ const gentle: readonly Action[] = [
 
 export interface ExplorationResult {
   readonly seed: number;
-  /** What broke; undefined if nothing did. */
+  /** The failure, or undefined if there was none. */
   readonly failure: string | undefined;
   readonly steps: number;
   readonly committed: number;
-  /** How often each kind of effect or event was seen. */
+  /** The number of times that each kind of effect or event was seen. */
   readonly seen: ReadonlyMap<string, number>;
-  /** Over every message in its order: equal seeds must have equal ones. */
+  /** A hash of all messages in order; equal seeds must have equal hashes. */
   readonly traceHash: number;
 }
 
@@ -101,7 +101,10 @@ export function explore(seed: number, steps: number, failpoint?: RaftFailpoint):
 class Exploration {
   readonly seen = new Map<string, number>();
   traceHash = 0;
-  /** So often all faults end for a while: a request that waits for ever shows only when the cluster is well. */
+  /**
+   * The interval at which all faults end for a while. A request that waits forever shows only when the cluster is
+   * healthy.
+   */
   readonly phaseSteps: number;
   readonly #random: Random;
   readonly #cluster: Cluster;
@@ -112,7 +115,10 @@ class Exploration {
   readonly #needs = new Map<MemberId, number>();
   /** The state snapshot that each member has on disk, beside its log. */
   readonly #snapshots = new Map<MemberId, LogStart>();
-  /** How many of five members a change makes voters, on average: in some seeds the cluster often shrinks to one or two. */
+  /**
+   * The average number of voters, out of five members, after a change. In some seeds the cluster often shrinks to one
+   * or two.
+   */
   readonly #votersInFive: number;
   #requests = 0;
   #records = 0;
@@ -161,8 +167,8 @@ class Exploration {
   }
 
   /**
-   * All faults end. Within some election timeouts there is a leader, its members have its log, and every request has been
-   * answered.
+   * All faults end. Within some election timeouts there is a leader, its members have its log, and every request has
+   * been answered.
    */
   demandProgress(): void {
     this.#cluster.heal();
@@ -326,8 +332,8 @@ class Exploration {
   }
 
   /**
-   * A message that the rules let a leader send, although this implementation's leader chooses others: from any place of
-   * its log, any number of entries. Followers must not depend on how leaders search.
+   * Sends a message that the rules allow, although this implementation's leader chooses others: any number of entries
+   * from any place of its log. Followers must not depend on how leaders search.
    */
   #strayAppend(): void {
     const leaders = this.#leaders();
@@ -379,7 +385,7 @@ class Exploration {
   /** Cuts links at random: one-way and partial partitions are the rule, whole ones a special case. */
   #partition(): void {
     this.#cluster.heal();
-    // A leader that is cut off with entries of its own is what the next leader has to put right.
+    // An isolated leader with its own entries leaves conflicts that the next leader has to repair.
     const leaders = this.#leaders();
     const isolated = this.#pick(leaders.length > 0 && this.#random.chance(1, 2) ? leaders : this.#cluster.seats).member;
     for (const { member: from } of this.#cluster.seats) {
@@ -396,7 +402,7 @@ class Exploration {
     if (up.length > 0) take(this.#pick(up));
   }
 
-  /** Mostly a member that believes to be the leader, sometimes any other. */
+  /** Usually a member that believes it is the leader, otherwise any member. */
   #withLeader(take: (seat: Seat) => void): void {
     const leaders = this.#leaders();
     if (leaders.length > 0 && this.#random.chance(9, 10)) take(this.#pick(leaders));

@@ -1,6 +1,6 @@
 /**
- * What must hold in a cluster after every step, by name: Raft figure 3, the promises of the contract, and the order of
- * disk and network. It knows what each disk holds, which no core does.
+ * Rules that must hold in a cluster after every step, by name: Raft figure 3, the promises of the contract, and the
+ * order of disk and network. Unlike the cores, this code knows the content of each disk.
  */
 import {
   type Configuration,
@@ -31,20 +31,20 @@ function demand(condition: boolean, name: string, what: () => string): asserts c
 interface CommittedEntry {
   readonly text: string;
   readonly entry: Entry;
-  /** The term in which a member first knew that it is committed: leaders of later terms must have it. */
+  /** The term in which a member first knew that the entry is committed. Leaders of later terms must have it. */
   readonly knownIn: number;
 }
 
 export class Invariants {
   readonly #seats = new Map<MemberId, Seat>();
   readonly #leaders = new Map<number, MemberId>();
-  /** By `index/term`: what stands there and what term stands before, in whichever log. */
+  /** By `index/term`: the entry's content and the previous entry's term, in any log. */
   readonly #written = new Map<string, string>();
   readonly #inLogs = new Set<string>();
   readonly #committed = new Map<number, CommittedEntry>();
   #committedMax = 0;
   readonly #configurations: { readonly index: number; readonly configuration: Configuration }[] = [];
-  /** Last view of each member's present life. */
+  /** The last view of each member's current incarnation. */
   readonly #views = new Map<MemberId, CoreView>();
   readonly #barriers = new Map<string, number>();
   readonly #proposals = new Map<string, readonly string[]>();
@@ -64,7 +64,7 @@ export class Invariants {
     return this.#committed.get(index)?.entry;
   }
 
-  /** Requests to cores of this life that have had no answer yet, as `member/request`. */
+  /** Unanswered requests to the current incarnations of the cores, as `member/request`. */
   get unanswered(): readonly string[] {
     return [...this.#open];
   }
@@ -104,7 +104,7 @@ export class Invariants {
     this.#seats.set(seat.member, seat);
     const { start } = seat.disk;
     if (this.#configurations.length === 0) this.#configurations.push(start);
-    // A cluster may be bootstrapped in the middle of a log: what its members bring along is taken as it is.
+    // A cluster may be bootstrapped in the middle of a log: the members' initial state is taken as committed.
     this.#committedMax = Math.max(this.#committedMax, start.index);
     this.#stepped(seat);
   }
@@ -150,7 +150,7 @@ export class Invariants {
     }
   }
 
-  /** Committed or not: a leader accepts no record behind a seal in its log. */
+  /** A leader accepts no record after a seal in its log, committed or not. */
   #checkProposed(seat: Seat, first: Entry["index"]): void {
     if (seat.core?.entry(first)?.kind !== "record") return;
     for (let index = seat.core.inspect().start.index + 1; index < first; index++) {
@@ -176,7 +176,7 @@ export class Invariants {
       const text = describeEntry(entry).slice(key.length + 1);
       demand(!this.#refused.has(text), "DefiniteRefusal", () => `${text} was refused, ${seat.member} appends it`);
       const known = this.#written.get(key);
-      // Behind a log's start the term before may be unknown: then only the content is compared.
+      // At a log's start the previous term may be unknown; then only the content is compared.
       const now = `${text} after ${before ?? "?"}`;
       const same = known === undefined || known === now || (before === undefined && known.startsWith(`${text} after`));
       const unknownBefore = known?.endsWith("?") === true && known.startsWith(`${text} after`);
@@ -195,7 +195,7 @@ export class Invariants {
     demand(opened === view.term, "ChangeAfterOwnTerm", () => `${describeEntry(entry)} by ${describeView(view)}`);
   }
 
-  /** Where a log begins must be what was committed there, with the configuration as of there. */
+  /** A log's start must match the committed entry and the configuration at that index. */
   #checkStart(member: MemberId, start: LogStart): void {
     const what = (): string => `${member} begins after ${start.index}/${start.term}`;
     demand(start.index <= this.#committedMax, "StartCommitted", what);
@@ -218,7 +218,7 @@ export class Invariants {
     demand(newest <= now.term, "TermBeforeEntries", () => `${what()}, the last entry is of term ${newest}`);
     this.#disks.set(seat.member, seat.disk);
   }
-  /** Promises leave only once they are durable. */
+  /** A message that promises something is sent only once that is durable. */
   #sent(flight: Flight): void {
     const disk = this.#seats.get(flight.from)?.disk;
     if (disk === undefined) return;
@@ -269,7 +269,7 @@ export class Invariants {
     }
   }
 
-  /** The latest in the log is in force, committed or not (§6). */
+  /** The latest configuration in the log is in force, committed or not (§6). */
   #checkConfiguration(seat: Seat, view: CoreView): void {
     let { index, configuration }: { index: number; configuration: Configuration } = view.start;
     for (let at = view.last; at > view.start.index; at = (at - 1) as typeof at) {
@@ -286,7 +286,7 @@ export class Invariants {
     );
   }
 
-  /** What a core takes for durable is on its disk as it stands in its log now. */
+  /** Entries that a core considers durable are on its disk, in the version that its log has. */
   #checkPersisted(seat: Seat, view: CoreView): void {
     if (view.persisted <= view.start.index) return;
     const durable = seat.disk.entries[view.persisted - seat.disk.start.index - 1];
@@ -319,10 +319,10 @@ export class Invariants {
     const { index } = entry;
     const isAfterSeal = index > this.#sealedAt && entry.kind === "record" && view.delivered >= index;
     demand(!isAfterSeal, "NothingAfterSeal", () => `${view.member} delivers ${describeEntry(entry)}`);
-    // Up to an entry of its own term, which then commits those before it (§5.4.2).
+    // A leader commits only up to an entry of its own term, which commits those before it (§5.4.2).
     const newest = seat.core?.entry(view.committed)?.term;
     demand(newest === view.term, "OwnTermCommits", () => `up to ${newest} by ${describeView(view)}`);
-    // One that commits its own removal may have stepped down already.
+    // A leader that commits its own removal may have stepped down already.
     const wasLeader = view.role === "leader" || this.#views.get(seat.member)?.role === "leader";
     demand(wasLeader, "LeaderCommitsFirst", () => `${index} first at ${describeView(view)}`);
     for (const { member, role, term } of this.#views.values()) {
@@ -346,7 +346,7 @@ export class Invariants {
   #checkLeader(seat: Seat, view: CoreView): void {
     const other = this.#leaders.get(view.term);
     demand(other === seat.member, "ElectionSafety", () => `${other} and ${seat.member} lead term ${view.term}`);
-    // Newest first, and only as far as something new can stand: what was checked for this leader once stays.
+    // Check newest first, and only new entries: those already checked for this leader do not change.
     if (this.#views.get(seat.member)?.role === "leader") return;
     for (const [index, { text, knownIn }] of this.#committed) {
       if (knownIn >= view.term || index <= view.start.index) continue;

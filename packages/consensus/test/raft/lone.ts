@@ -1,6 +1,4 @@
-/**
- * A single core: the test plays its peers, message by message. For rules about what one server does.
- */
+/** A single core. The test plays its peers, message by message, to check rules about the behaviour of one member. */
 import {
   type Configuration,
   type CoreView,
@@ -30,7 +28,7 @@ export interface LoneOptions {
   readonly log?: readonly number[];
   readonly entries?: readonly Entry[];
   readonly start?: { readonly index: number; readonly term: number };
-  /** Knows no cluster. */
+  /** True for a member that knows no cluster. */
   readonly newcomer?: boolean;
   readonly settings?: Partial<Settings>;
 }
@@ -89,13 +87,13 @@ export class Lone {
     return this.effects().filter(is);
   }
 
-  /** One input; what leaves at once, the disk not yet done. */
+  /** Passes one input to the core. Returns the messages that are sent before the disk has finished. */
   input(input: RaftInput): readonly Sent[] {
     this.#cluster.step(this.member, input);
     return this.#drain();
   }
 
-  /** One input, and the disk does what it is told; all that leaves. */
+  /** Passes one input to the core and completes its persists. Returns all messages. */
   step(input: RaftInput): readonly Sent[] {
     const sent = this.input(input);
     return [...sent, ...this.persist()];
@@ -140,7 +138,7 @@ export class Lone {
     return this.step({ type: "propose", request: this.request(), records });
   }
 
-  /** Ticks until it asks for votes; what it asked. */
+  /** Ticks until the core asks for votes. Returns its requests. */
   campaign(): readonly Sent[] {
     for (let ticks = 0; ticks < 1000; ticks++) {
       const sent = this.tick();
@@ -158,7 +156,9 @@ export class Lone {
     return voters.flatMap((voter) => (this.view.role === "preCandidate" ? this.receive(voter, grant) : []));
   }
 
-  /** Elected by all others; its no-op is sent but not yet accepted. Returns what it sent. */
+  /**
+   * Makes the core leader with the votes of all others; its no-op is sent but not yet accepted. Returns what it sent.
+   */
   win(): readonly Sent[] {
     const sent = [...this.canvass()];
     for (const voter of this.others) {
@@ -169,7 +169,7 @@ export class Lone {
     return sent;
   }
 
-  /** Elected, and all others have its whole log. */
+  /** Makes the core leader, and lets all others accept its whole log. */
   lead(): void {
     this.win();
     for (const other of this.others) this.accept(other);

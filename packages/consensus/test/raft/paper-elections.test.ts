@@ -138,7 +138,7 @@ describe("§5.2 followers", () => {
     const waits = [0, 4, 9].map((draw) => {
       const one = new Lone();
       one.random.value = draw;
-      one.receive(2, heartbeat(1)); // The wait from here on is drawn with the new chance.
+      one.receive(2, heartbeat(1)); // The next timeout is drawn with the new random number.
       let ticks = 0;
       for (; one.view.role === "follower" && ticks < 100; ticks++) one.tick();
       return ticks;

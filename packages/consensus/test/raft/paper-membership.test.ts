@@ -49,7 +49,7 @@ describe("§6 configurations in the log", () => {
     expect(one.view.configuration).toEqual(joint([1, 2, 3], [1, 4, 5]));
     one.tick(10);
     expect(one.view.role).toBe("preCandidate");
-    // Majorities of both: 4 and 5 alone bring the new one, not the old.
+    // It needs both majorities: 4 and 5 alone give the new one, but not the old.
     one.receive(4, voteReply(2, true, true));
     one.receive(5, voteReply(2, true, true));
     expect(one.view.role).toBe("preCandidate");

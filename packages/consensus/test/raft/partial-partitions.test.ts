@@ -1,7 +1,7 @@
 /**
- * P10: clusters whose links fail one by one, as in the six hours of Cloudflare's outage of 2020 and the cases of OmniPaxos
- * (EuroSys 2023). Tells what this Raft does in each: where it finds a leader and how soon, and where it does not, which
- * is a limit of Raft that pre-votes and the check of the quorum do not lift. Safety holds in all.
+ * Partial partitions: clusters in which single links fail, as in Cloudflare's six-hour outage of 2020 and the cases of
+ * OmniPaxos (EuroSys 2023). Shows in which cases this Raft finds a leader and how soon, and in which it does not, which
+ * is a limit of Raft that PreVote and CheckQuorum do not remove. Safety holds in all cases.
  */
 import { describe, expect, test } from "vitest";
 import { type MemberId, memberId } from "@quipu/consensus";
@@ -35,7 +35,7 @@ class Net {
     for (const member of this.members) this.cluster.add(member, bootstrapState(this.members));
   }
 
-  /** Time for all, everything that is not cut delivered at once. */
+  /** Advances the time of all members, and delivers everything on connected links at once. */
   run(timeouts: number): void {
     for (let tick = 0; tick < timeouts * electionTicks; tick++) {
       for (const member of this.members) this.cluster.step(member, { type: "tick" });
@@ -66,7 +66,7 @@ class Net {
     }
   }
 
-  /** Of the latest term. */
+  /** Returns the leader of the latest term. */
   leader(): MemberId | undefined {
     const leaders = this.members
       .map((member) => this.cluster.core(member).inspect())
@@ -81,7 +81,7 @@ class Net {
     this.cluster.stabilize();
   }
 
-  /** Whether something new can be committed now. */
+  /** Returns true if a new entry can be committed now. */
   isAvailable(): boolean {
     const before = this.invariants.committedMax;
     this.propose();
@@ -94,7 +94,7 @@ describe("P10 partial partitions", () => {
     const net = new Net(5, seed);
     net.elect(1);
     net.link([2, 1], [2, 3], [2, 4], [2, 5]);
-    // 1 is heard by 2 until it steps down for want of a quorum; then only 2 can win.
+    // 2 hears 1 until 1 steps down for lack of a quorum; then only 2 can win.
     net.run(6);
     expect(net.leader()).toBe(2);
     expect(net.isAvailable()).toBe(true);

@@ -1,6 +1,6 @@
 /**
- * Mistakes that other implementations made, one test each, named by the case (research list P3–P11, as far as they
- * concern a core without I/O; the others are of the disk, the state machine or its clients).
+ * Known bugs of other Raft implementations, one test each, as far as they concern a core without I/O. Bugs of the disk,
+ * the state machine and its clients are tested in other packages.
  */
 import { describe, expect, test } from "vitest";
 import { enterChange, bootstrapConfiguration, type LogStart, logIndex, memberId, term } from "@quipu/consensus";
@@ -66,7 +66,7 @@ describe("P4 stale reads", () => {
     one.receive(2, heartbeatReply(1, 1));
     expect(one.effectsOf("barrierReady")).toHaveLength(1);
     one.step({ type: "readBarrier", request });
-    one.receive(3, heartbeatReply(1, 1)); // Late, to the first.
+    one.receive(3, heartbeatReply(1, 1)); // A late answer to the first barrier.
     expect(one.effectsOf("barrierReady")).toEqual([]);
     one.receive(3, heartbeatReply(1, 2));
     expect(one.effectsOf("barrierReady")).toHaveLength(1);
@@ -176,7 +176,7 @@ describe("P6 etcd-raft async_storage_writes_append_aba_race: an answer of the di
     one.persist();
     one.input({ type: "persisted", token: 1 });
     expect(one.view.persisted).toBe(1);
-    // What term 6 waits for is done: its answers leave at once.
+    // The persist of term 6 is complete, so its answers are sent at once.
     expect(one.input({ type: "receive", from: memberId(2), message: heartbeat(6) })).toHaveLength(1);
   });
 
@@ -292,7 +292,7 @@ describe("P11 snapshots", () => {
   test("openraft eed681d5: installed while entries are being committed and delivered", () => {
     const one = new Lone();
     one.receive(2, append({ term: 1, terms: [1, 1, 1] }));
-    // Two more are in progress to the disk, all five are committed, when a snapshot of 4 is there.
+    // Two more entries are being written, and all five are committed, when a snapshot of 4 is installed.
     one.input({
       type: "receive",
       from: memberId(2),

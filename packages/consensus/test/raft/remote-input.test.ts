@@ -1,6 +1,6 @@
 /**
- * Remote input never throws: whatever arrives, from whomever, in whatever order, is taken or dropped. One exception is
- * the rule itself: a leader who contradicts what is committed proves that the cluster is broken, and ends the member.
+ * Remote input never throws: any message from any sender in any order is either processed or dropped. There is one
+ * exception: a leader that contradicts committed entries proves that the cluster is broken, and stops the member.
  */
 import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
@@ -21,7 +21,7 @@ const someContent = fc.constantFrom(
 const someEntry: fc.Arbitrary<Entry> = fc
   .tuple(someIndex, someTerm, someContent)
   .map(([index, entryTerm, content]) => ({ index, term: entryTerm, ...content }));
-/** Mostly as they could be: from some index on, in one term. */
+/** Mostly realistic entries: from some index on, in one term. */
 const someEntries: fc.Arbitrary<Entry[]> = fc.oneof(
   fc.array(someEntry, { maxLength: 3 }),
   fc

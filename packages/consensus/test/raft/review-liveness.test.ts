@@ -1,4 +1,4 @@
-/** Where a request could wait for ever, or be refused for ever, although nothing is in its way. */
+/** Liveness: cases in which a request could wait or be refused forever, although nothing prevents it. */
 import { describe, expect, test } from "vitest";
 import { type MemberId, memberId, type ReplyReason } from "@quipu/consensus";
 import { append, heartbeatReply, Lone, type LoneOptions, rejected, sentOf } from "./lone.ts";
@@ -63,7 +63,7 @@ describe("the check of the quorum", () => {
     }
   });
 
-  /** Who is told to be active, between a tick and the answers to it. */
+  /** Returns the members that are reported as active between a tick and the answers to it. */
   function activeAtTick(one: Lone): readonly number[] {
     one.tick();
     return one.view.progress.filter(({ active }) => active).map(({ member }) => member);
@@ -103,7 +103,7 @@ describe("a follower whose log is full", () => {
     const again = append({ term: 1, previous: [full, 1], terms: [1], commit: full });
     one.receive(2, again);
     expect(one.view.last).toBe(full);
-    // Still a follower in good standing, that says how far it is.
+    // It is still a normal follower, and reports its position.
     expect(one.ask(2, append({ term: 1, previous: [full, 1], terms: [], commit: full }))).toMatchObject({
       type: "appendAccepted",
       match: full,
@@ -114,7 +114,7 @@ describe("a follower whose log is full", () => {
 });
 
 describe("a member that has its snapshot", () => {
-  /** What it answers to SnapshotNeeded: where its log ends. */
+  /** Its answer to SnapshotNeeded reports the end of its log. */
   const before = rejected(3, 5, [3, 1]);
   const behind = rejected(3, 5, [5, 2]);
 
@@ -126,7 +126,8 @@ describe("a member that has its snapshot", () => {
     expect(tried).toMatchObject([{ previousIndex: 5, previousTerm: 2 }]);
     one.receive(2, before);
     expect(one.view.progress.find(({ member }) => member === 2)).toMatchObject({ state: "snapshot" });
-    // Until the next heartbeat the same end is no news: else a try in vain would follow the other without a pause.
+    // The same end is ignored until the next heartbeat; otherwise failed attempts would follow each other without a
+    // pause.
     expect(one.receive(2, behind)).toEqual([]);
     expect(sentOf(one.tick(), "snapshotNeeded", 2)).toHaveLength(1);
     expect(sentOf(one.receive(2, behind), "appendEntries", 2)).toEqual(tried);

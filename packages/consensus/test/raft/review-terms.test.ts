@@ -1,4 +1,4 @@
-/** Terms at the end of what a number holds exactly: no message may drive a member there, nor beyond. */
+/** Terms near the largest exact integer: no message may drive a member's term to that limit or beyond. */
 import { describe, expect, test } from "vitest";
 import { type MemberId, memberId, type RaftMessage, type Term, term } from "@quipu/consensus";
 import { append, heartbeat, heartbeatReply, Lone, requestVote, type Sent, voteReply } from "./lone.ts";

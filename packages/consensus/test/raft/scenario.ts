@@ -1,5 +1,5 @@
 /**
- * Scenarios: text files of commands, each block with the trace that it must leave.
+ * Scenarios: text files of commands, with the expected trace after each block.
  *
  *     # What this proves.
  *
@@ -10,8 +10,8 @@
  *     ...
  *
  * A block is some command lines, `----`, the trace, an empty line. Nothing happens by itself: ticks, disks and the
- * network move when told. `quiet` before a command leaves messages and persists out of its trace. Every scenario runs
- * under the invariants as well. The commands stand in {@link Scenario.commands}.
+ * network advance only on command. `quiet` before a command omits messages and persists from its trace. The invariants
+ * are checked in every scenario. The commands are defined in {@link Scenario.commands}.
  */
 import { logIndex, type MemberId, memberId, term } from "@quipu/consensus";
 import { invariant } from "@quipu/core";
@@ -41,7 +41,7 @@ const keywords = ["learners", "newcomers", "voters", "to"] as const;
 /** Enough for any election timeout. */
 const ticksMax = 1000;
 
-/** Members lose patience one after another, the first after 10 ticks, unless a scenario says otherwise. */
+/** Members time out one after another, the first after 10 ticks, unless a scenario says otherwise. */
 function drawOf(member: MemberId): number {
   return Math.min(9, 2 * (member - 1));
 }
@@ -82,25 +82,28 @@ export class Scenario {
   }
 
   readonly commands: Readonly<Record<string, (given: Arguments) => void>> = {
-    /** `members 1 2 3 learners 4 newcomers 5 electionTicks=20`: bootstraps the cluster; newcomers do not know the cluster yet. */
+    /**
+     * `members 1 2 3 learners 4 newcomers 5 electionTicks=20`: bootstraps the cluster; newcomers do not know the
+     * cluster yet.
+     */
     members: (given) => {
       this.commands["settings"]?.(given);
       const [voters, learners] = [given.members(), given.members("learners")];
       for (const member of [...voters, ...learners]) this.#cluster.add(member, bootstrapState(voters, learners));
       for (const member of given.members("newcomers")) this.#cluster.add(member, newcomerState());
     },
-    /** `settings messageEntriesMax=1`: of members that start from now on. */
+    /** `settings messageEntriesMax=1`: sets the settings of members that start from now on. */
     settings: (given) => {
       this.#settings = settingsOf(Object.fromEntries(given.options) as Partial<Record<SettingName, string>>);
     },
-    /** `member 4 log=1,1,4 term=7 voters 1 2 3 4`: one that comes with a log, given by the terms of its records. */
+    /** `member 4 log=1,1,4 term=7 voters 1 2 3 4`: adds a member with a log, given by the terms of its records. */
     member: (given) => {
       const terms = given.option("log")?.split(",").map(Number) ?? [];
       const { start } = bootstrapState(given.members("voters"), given.members("learners"));
       const hardState = { term: term(given.number("term", terms.at(-1) ?? 0)), vote: undefined };
       this.#cluster.add(given.member, restoredState({ hardState, start, entries: logOf(terms) }));
     },
-    /** `draw 1 3`: from now on chance gives member 1 threes: its election timeout is that much longer. */
+    /** `draw 1 3`: from now on member 1 draws the random number 3, so its election timeout is that much longer. */
     draw: (given) => {
       const random = this.#randoms.get(given.member);
       if (random !== undefined) random.value = Number(given.words[1]);
@@ -176,7 +179,7 @@ export class Scenario {
       invariant(start !== undefined, "the source knows no such start");
       this.#step(given.member, { type: "installed", start });
     },
-    /** All disks and messages, or those among some members, until nothing is left to do. */
+    /** Completes all persists and messages, or those among some members, until nothing is left to do. */
     stabilize: (given) => this.#cluster.stabilize(this.#named(given)),
     /** `round 1 2 times=3`: tick, then stabilize, among some or all. */
     round: (given) => {
@@ -206,7 +209,7 @@ export class Scenario {
     this.#cluster.step(member, input);
   }
 
-  /** Those named, else all that are up. */
+  /** The given members, or all running ones. */
   #named(given: Arguments): readonly MemberId[] {
     const all = given.words.length === 0 || given.words[0] === "all";
     return all

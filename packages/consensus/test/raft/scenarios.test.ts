@@ -1,6 +1,6 @@
 /**
- * Runs the scenarios of testdata/raft. `UPDATE=1 npx vitest run packages/consensus/test/raft/scenarios.test.ts` writes
- * the traces as they are now; read the difference before it is kept.
+ * Runs the scenarios of testdata/raft. `UPDATE=1 npx vitest run packages/consensus/test/raft/scenarios.test.ts`
+ * rewrites the traces; review the differences before you commit them.
  */
 import { describe } from "vitest";
 import { testScenarios } from "../replay.ts";

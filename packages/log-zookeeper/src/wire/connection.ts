@@ -13,13 +13,13 @@ export interface Endpoint {
 
 /** The data needed to resume a session on another connection. */
 export interface SessionState {
-  /** 0: there is no session yet. */
+  /** The session id, or 0 if there is no session yet. */
   readonly id: bigint;
   readonly password: Uint8Array;
   readonly timeoutMs: number;
 }
 
-/** No answer arrived. `sent`: the request may have been executed. */
+/** The error for a request that got no answer. `sent` is true if the request may have been executed. */
 export class Unanswered extends Error {
   override readonly name = "Unanswered";
   readonly sent: boolean;
@@ -39,7 +39,7 @@ export interface ConnectionOptions {
   readonly lastSeen: bigint;
   /** `user:password`. */
   readonly credentials: string | undefined;
-  /** For connecting, including the handshake. */
+  /** The timeout for connecting, including the handshake. */
   readonly connectTimeoutMs: number;
   /** If an answer takes longer than this, the connection is closed: later requests cannot be answered either. */
   readonly answerTimeoutMs: number;
@@ -47,25 +47,25 @@ export interface ConnectionOptions {
   readonly onSeen: (transaction: bigint) => void;
   /** A watched node was changed, created or removed. */
   readonly onEvent: (path: string) => void;
-  /** Called once, whatever ended the connection. `sessionGone`: the session has ended too. */
+  /** Called once, whatever ended the connection. `sessionGone` is true if the session has ended too. */
   readonly onEnd: (cause: string, sessionGone: boolean) => void;
 }
 
 interface Pending {
   readonly sentAtMs: number;
-  /** Throws JuteError. */
+  /** Decodes the reply and resolves the request. Throws JuteError. */
   readonly answer: (replyCode: number, body: JuteReader) => void;
   readonly reject: (reason: Unanswered) => void;
 }
 
-/** The largest answer is a list of some 100,000 names, or a value. */
+/** The maximum size of an answer. The largest are a list of about 100,000 names, or a value. */
 const frameBytesMax = 32 * 1024 * 1024;
 const requestIdMax = 0x7fff_ffff;
 
 export class Connection {
   readonly #options: ConnectionOptions;
   readonly #socket: Socket;
-  /** In the order of sending. */
+  /** Unanswered requests by id, in the order of sending. */
   readonly #pending = new Map<number, Pending>();
   readonly #connectTimer: NodeJS.Timeout;
   #beat: NodeJS.Timeout | undefined;
@@ -108,7 +108,7 @@ export class Connection {
     });
   }
 
-  /** Idempotent. Unanswered requests are lost. */
+  /** Closes the connection and rejects unanswered requests. Idempotent. */
   end(cause: string, sessionGone: boolean = false): void {
     if (this.#ended) return;
     this.#ended = true;

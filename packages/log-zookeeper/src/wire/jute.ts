@@ -91,7 +91,7 @@ export class JuteReader {
     return this.#bytes.readUInt8(this.#advance(1)) !== 0;
   }
 
-  /** A copy: otherwise a small value would keep the whole chunk of the socket in memory. */
+  /** Returns a copy, because a small slice would keep the socket's whole chunk in memory. */
   buffer(): Uint8Array {
     const length = Math.max(0, this.int());
     const start = this.#advance(length);

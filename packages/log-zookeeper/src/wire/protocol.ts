@@ -55,7 +55,7 @@ export type Operation =
   | { readonly type: "setData"; readonly path: string; readonly value: Uint8Array; readonly version: number }
   | { readonly type: "delete"; readonly path: string; readonly version: number };
 
-/** Who may access the nodes that Quipu creates. */
+/** The access right on the nodes that Quipu creates. */
 export type Access = "everybody" | "creator";
 
 export interface Node {
@@ -72,9 +72,9 @@ export type TransactionResult =
 /** A request, and the decoder for its answer. */
 export interface Request<T> {
   readonly operation: number;
-  /** Without length and request id, which the connection fills in. Can be sent only once. */
+  /** The encoded request, without length and request id, which the connection fills in. Can be sent only once. */
   readonly frame: Buffer;
-  /** Throws JuteError. */
+  /** Decodes the answer. Throws JuteError. */
   readonly decode: (body: JuteReader) => T;
 }
 
@@ -134,7 +134,7 @@ export function transaction(operations: readonly Operation[], access: Access): R
   return request(opCode.multi, endMulti(writer), readTransaction);
 }
 
-/** All values at one moment. A number in the result is an error code. */
+/** A request that reads all values at one moment. A number in the result is an error code. */
 export function readAll(paths: readonly string[]): Request<readonly (Node | number)[]> {
   const writer = new JuteWriter();
   for (const path of paths) {

@@ -13,7 +13,7 @@ export interface SessionOptions {
   readonly credentials: string | undefined;
   /** Requested timeout; the server may change it. */
   readonly sessionTimeoutMs: number;
-  /** How long a request waits for a connection, and then again for its answer. */
+  /** The time that a request waits for a connection, and then again for its answer. */
   readonly timeoutMs: number;
   readonly onEvent: (path: string) => void;
   /** A new connection is open: watches must be set again. */
@@ -26,7 +26,10 @@ interface Waiting {
   readonly timer: NodeJS.Timeout;
 }
 
-/** For one server, including the handshake: several servers can be tried before a request times out. */
+/**
+ * The timeout for connecting to one server, including the handshake. Several servers can be tried before a request
+ * times out.
+ */
 const connectTimeoutMs = 2_000;
 /** Pause after all servers have failed; doubles each time, with jitter so that clients do not retry in step. */
 const firstPauseMs = 50;
@@ -40,7 +43,7 @@ export class Session {
   readonly #waiting = new Set<Waiting>();
   #state: SessionState;
   #lastSeen = 0n;
-  /** Undefined: not connected. */
+  /** Undefined between connection attempts. */
   #connection: Connection | undefined;
   #isConnected = false;
   #isClosed = false;
@@ -109,7 +112,7 @@ export class Session {
       onOpen: (state) => this.#opened(state),
       onSeen: (transaction) => {
         if (transaction > this.#lastSeen) this.#lastSeen = transaction;
-        this.#failures = 0; // Not already after the handshake, because a server may close every connection right after it.
+        this.#failures = 0; // Reset here, not after the handshake, because a server may close every connection right after it.
       },
       onEvent,
       onEnd: (cause, sessionGone) => this.#endedWith(cause, sessionGone),

@@ -1,6 +1,6 @@
 /**
- * The engine of a node that keeps its log alone: each log is one group of the node's write-ahead log. Acknowledged means synced on
- * this node.
+ * The engine `local`, for a node that keeps its log alone. Each log is one group of the node's write-ahead log. An
+ * append is acknowledged once it is synced on this node.
  */
 import { invariant, lsn, type Lsn, QuipuError } from "@quipu/core";
 import type { Appended, LogDelivery, Loglet, LogletEngine, Subscription, Tail } from "../loglet.ts";
@@ -9,7 +9,8 @@ import type { WriteAheadLog } from "../write-ahead-log/write-ahead-log.ts";
 import { Readers, type ReaderSource } from "./reader.ts";
 
 /**
- * Per log. Far more than what is appended while a reader reads one chunk from disk, so the reader always catches up.
+ * The size of each log's cache of recent records. Far more than is appended while a reader reads one chunk from disk,
+ * so the reader always catches up.
  */
 const windowBytesMax = 4 * 1024 * 1024;
 
@@ -90,7 +91,7 @@ class LocalLoglet implements Loglet, ReaderSource {
     return Promise.resolve();
   }
 
-  // Readers find here what was written before they subscribed.
+  // The first unwritten position. Readers that subscribe later can read everything below it.
 
   get end(): number {
     return this.#wal.nextIndex(this.#group);

@@ -5,7 +5,7 @@
 import { invariant, lsn } from "@quipu/core";
 import type { LogDelivery, Subscription } from "../loglet.ts";
 
-/** Where a reader finds records that were written before it subscribed. */
+/** The source from which a reader gets records that were written before it subscribed. */
 export interface ReaderSource {
   /** First unwritten position. */
   readonly end: number;
@@ -16,11 +16,11 @@ export interface ReaderSource {
    * undefined.
    */
   recent(from: number): readonly Uint8Array[] | undefined;
-  /** The same with I/O. Undefined: the position was trimmed in the meantime. */
+  /** Like {@link recent}, but may use I/O. Returns undefined if the position was trimmed in the meantime. */
   older(from: number): Promise<readonly Uint8Array[] | undefined>;
   /**
    * The first position at or above `from` (not trimmed, below the tail) that holds a record; `end` if there is none.
-   * Absent: positions are dense, so it is `from`.
+   * Absent if positions are dense.
    */
   positionFrom?(from: number): number;
   /** Called if a reader threw, or if older records cannot be read. */
@@ -43,13 +43,14 @@ export class Readers {
     return reader;
   }
 
-  /** These records have just become durable; the source's tail is already above them. */
+  /** Delivers records that have just become durable. The source's tail must already be above them. */
   deliver(first: number, records: readonly Uint8Array[]): void {
     for (const reader of this.#readers) reader.onDurable(first, records);
   }
 
   /**
-   * Positions up to `upTo` were trimmed before they reached this node: live readers that wait for them continue above.
+   * Reports that positions up to `upTo` were trimmed before they reached this node. Live readers that wait for them
+   * continue above.
    */
   skip(upTo: number): void {
     for (const reader of this.#readers) reader.onSkipped(upTo);
@@ -64,7 +65,7 @@ class Reader implements Subscription {
   readonly #source: ReaderSource;
   readonly #onDelivery: (delivery: LogDelivery) => void;
   readonly #onClose: () => void;
-  /** Everything below was delivered or is trimmed. */
+  /** The next position to deliver. Everything below it was delivered or is trimmed. */
   #next: number;
   #live = false;
   #closed = false;
@@ -89,7 +90,7 @@ class Reader implements Subscription {
     this.#deliver(skipped > 0 ? records.slice(skipped) : records, first + Math.max(0, skipped));
   }
 
-  /** A reader that is still catching up notices it by itself. */
+  /** Tells a live reader of trimmed positions. A reader that is still catching up notices them by itself. */
   onSkipped(upTo: number): void {
     if (this.#live && !this.#closed && this.#next <= upTo) this.#gap(upTo);
   }

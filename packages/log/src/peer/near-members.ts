@@ -1,14 +1,18 @@
 /**
- * With which other members a node exchanges something all the time: node heartbeats, links, clocks, hashes. In a small cluster with all of them. In a large
- * one, only with those that it shares a group with in which one of the two votes. So the traffic of an idle cluster grows with its nodes, and
- * not with the pairs of them: five nodes vote on the metadata, and each shard has a few replicas.
+ * Chooses the near members: those with which a node constantly exchanges node heartbeats, link reports, clocks and
+ * hashes. In a small cluster all members are near. In a large one, two nodes are near only if they share a group in
+ * which one of them votes. So the traffic of an idle cluster grows with the number of nodes, not of pairs: five nodes
+ * vote on the metadata, and each shard has a few replicas.
  */
 import { type Configuration, isVoter, type MemberId, membersOf } from "@quipu/consensus";
 
-/** Up to this size, every node exchanges everything with every other one, and finds a relay to any of them. */
+/** In a cluster of up to this many nodes, all are near each other, and a node can find a relay to any other. */
 const closeNodesMax = 9;
 
-/** `configurations`: of the groups with a replica on this node. Undefined: all members. */
+/**
+ * Returns the members that are near `own`, or undefined if all are. `configurations` are those of the groups with a
+ * replica on this node.
+ */
 export function nearMembers(own: MemberId, configurations: Iterable<Configuration>): ReadonlySet<MemberId> | undefined {
   const all = new Set<MemberId>();
   const near = new Set<MemberId>();

@@ -1,7 +1,7 @@
 /**
  * Sends and receives the messages of one member: encodes frames, dispatches incoming ones by type, drops those that are
- * damaged or from another cluster, and relays frames between members that cannot reach each other. One per node, shared by
- * all its groups.
+ * damaged or from another cluster, and relays frames between members that cannot reach each other. One per node, shared
+ * by all its groups.
  */
 import type { MemberId } from "@quipu/consensus";
 import { invariant, type Network } from "@quipu/core";
@@ -24,18 +24,19 @@ export type PeerHandler<Type extends PeerMessageType> = (
 
 /** Counts of frames that were dropped, by reason, and of frames that were relayed. */
 export interface PeerHubStatistics {
-  /** Relayed between two other members that cannot reach each other. */
+  /** Frames relayed between two other members that cannot reach each other. */
   readonly passedOn: number;
   /** Bytes that are not a frame: damaged in transit, or of another version. */
   readonly damaged: number;
   readonly otherCluster: number;
-  /** Addressed to another member that this one cannot reach either, for example one that used this address before. */
-  readonly otherAddressee: number;
   /**
-   * The sender in the frame is not the member that the transport reports, and that member has no link to the sender.
+   * Frames addressed to another member that this one cannot reach either, for example one that used this address
+   * before.
    */
+  readonly otherAddressee: number;
+  /** Frames whose sender is not the member that the transport reports, if that member has no link to the sender. */
   readonly otherSender: number;
-  /** No handler for this message type, or a newer version sent it. Not an error. */
+  /** Messages without a handler, or of a type that only a newer version knows. Not an error. */
   readonly unhandled: number;
 }
 
@@ -45,16 +46,17 @@ export interface PeerHub {
    * Other members that can be addressed now, directly or through a relay, whether they are in a configuration or not.
    */
   peers(): readonly MemberId[];
-  /** The peers to which this node says periodically how it is; see {@link nearMembers}. */
+  /** The peers to which this node periodically reports its state; see {@link nearMembers}. */
   near(): readonly MemberId[];
-  /** Sets them; undefined: all peers. */
+  /** Sets the near members. Undefined means all peers. */
   keepNear(members: ReadonlySet<MemberId> | undefined): void;
-  /** Whether a member has a direct link in both directions to every other one, as far as is known. */
+  /** True if the member has a direct link in both directions to every other one, as far as is known. */
   isLinkedWithAll(member: MemberId): boolean;
   /** Advances the time of the routes; see {@link PeerRoutes.tick}. Without ticks all routes are direct. */
   tick(silenceTicks: number): void;
   /**
-   * Best effort. A message to this member itself is also delivered, without the network, and never before this returns.
+   * Sends a message, as a best effort. A message to this member itself is also delivered, without the network, and
+   * never before this returns.
    */
   send(to: MemberId, message: PeerMessage): void;
   /** Registers the handler for a message type; one per type. */
@@ -64,7 +66,7 @@ export interface PeerHub {
 
 export interface PeerHubOptions {
   readonly network: Network;
-  /** Below 2^48; frames of other clusters are dropped. */
+  /** The cluster's id, below 2^48. Frames of other clusters are dropped. */
   readonly cluster: number;
   readonly member: MemberId;
 }
@@ -141,8 +143,8 @@ class FramingPeerHub implements PeerHub {
   }
 
   /**
-   * Returns false if the frame is damaged. A sound frame that only a later version understands is accepted, so that
-   * links survive rolling upgrades.
+   * Handles an incoming frame. Returns false if it is damaged. An intact frame that only a later version understands is
+   * accepted, so that links survive rolling upgrades.
    */
   onFrame(from: number, bytes: Uint8Array): boolean {
     const frame = decodePeerFrame(bytes);

@@ -1,13 +1,13 @@
 /**
- * The route to each other member. If two nodes cannot reach each other but a third reaches both, the third relays their
- * messages: to everything above, the network is complete (docs/decisions/0026-relays.md).
+ * Finds the route to each other member. If two nodes cannot reach each other but a third reaches both, the third relays
+ * their messages, so the layers above see a complete network (docs/decisions/0026-relays.md).
  *
  * Several times per second, each node tells every other one directly which nodes it hears. A node can reach exactly
- * those that report hearing it. A frame takes at most one relay, so frames cannot circle.
+ * those that report hearing it. A frame takes at most one relay, so frames cannot loop.
  *
  * While nothing changes, the periodic node heartbeat confirms the last report, and full reports are rare.
  *
- * In a large cluster, a node exchanges reports only with the members that are near to it. It sends to the others directly.
+ * In a large cluster, a node exchanges reports only with its near members. It sends to the others directly.
  */
 import { type MemberId, membersMax } from "@quipu/consensus";
 import type { Network } from "@quipu/core";
@@ -29,7 +29,7 @@ export interface PeerRoutesOptions {
 }
 
 export class PeerRoutes {
-  /** Members that exchange reports with this one; undefined: all. */
+  /** Members that exchange reports with this one; undefined if all do. */
   near: ReadonlySet<MemberId> | undefined;
   readonly #options: PeerRoutesOptions;
   /** The recent reports of other members; bounded by the peers of the network. */
@@ -57,31 +57,31 @@ export class PeerRoutes {
     return [...new Set([...direct, ...this.#relays.keys()])].sort((left, right) => left - right);
   }
 
-  /** The relay for messages to `to`; undefined: none is needed, or none exists. */
+  /** Returns the relay for messages to `to`, or undefined if none is needed or none exists. */
   relayTo(to: MemberId): MemberId | undefined {
     return this.#relays.size === 0 ? undefined : this.#relays.get(to);
   }
 
-  /** Whether `to` can be reached directly: it sent a report recently that lists this member. */
+  /** True if `to` can be reached directly: it recently sent a report that lists this member. */
   reaches(to: MemberId): boolean {
     return this.#heard.get(to)?.links.hears.includes(this.#options.member) === true;
   }
 
-  /** Whether `from` may relay messages of `member`: it sent a report recently that lists `member`. */
+  /** True if `from` may relay messages of `member`: it recently sent a report that lists `member`. */
   mayPassOn(from: MemberId, member: MemberId): boolean {
     return this.#heard.get(from)?.links.hears.includes(member) === true;
   }
 
   /**
-   * Whether a member, this one or another, has a direct link in both directions to every other one. Also true for a
-   * member that sends no reports, because it runs an earlier version.
+   * True if a member, this one or another, has a direct link in both directions to every other one. Also true for a
+   * member without a relay from which no report has arrived recently.
    */
   isLinkedWithAll(member: MemberId): boolean {
     const { member: self } = this.#options;
     if (this.#relays.has(member)) return false;
     const links = member === self ? this.#own() : this.#heard.get(member)?.links;
     if (links === undefined) return true;
-    // Nobody knows all pairs of a large cluster.
+    // In a large cluster no node knows the links of all pairs.
     if (this.near !== undefined) return links.hears.every((other) => links.reaches.includes(other));
     const all = new Set([
       self,
@@ -98,7 +98,7 @@ export class PeerRoutes {
     return [...all].every((other) => links.hears.includes(other) && links.reaches.includes(other));
   }
 
-  /** `silenceTicks`: a member that is silent for this long no longer counts as heard. */
+  /** Advances time by one tick. A member that is silent for `silenceTicks` no longer counts as heard. */
   tick(silenceTicks: number): void {
     this.#nowTicks++;
     if (this.#nowTicks % Math.max(1, Math.floor(silenceTicks / wordsPerSilence)) !== 0) return;
@@ -109,18 +109,18 @@ export class PeerRoutes {
     this.#findRelays();
   }
 
-  /** This member sends a node heartbeat to `to`. */
+  /** Records that this member sends a node heartbeat to `to`. */
   nodeHeartbeats(to: MemberId): void {
     this.#pulsed.add(to);
   }
 
-  /** A node heartbeat arrived directly: the last report of its sender is still valid. */
+  /** Handles a node heartbeat that arrived directly. It confirms that the last report of its sender is still valid. */
   onNodeHeartbeat(from: MemberId): void {
     const heard = this.#heard.get(from);
     if (heard !== undefined) heard.atTicks = this.#nowTicks;
   }
 
-  /** Only for reports that arrived directly. */
+  /** Stores a report. Only for reports that arrived directly. */
   onLinks(from: MemberId, links: Links): void {
     this.#heard.set(from, { links, atTicks: this.#nowTicks });
   }

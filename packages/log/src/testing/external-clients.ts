@@ -18,9 +18,9 @@ export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text
 export const text = (value: Uint8Array | undefined): string | undefined =>
   value === undefined ? undefined : new TextDecoder().decode(value);
 
-/** Bytes that differ, so that a piece in the wrong place is noticed. */
+/** Returns varying bytes, so that a piece in the wrong place is noticed. */
 export const large = (length: number): Uint8Array => Uint8Array.from({ length }, (_, i) => (i * 31 + (i >> 8)) & 255);
 
-/** For values of a megabyte: a matcher that searches for the first difference is too slow. */
+/** Compares values of a megabyte, for which a matcher that searches for the first difference is too slow. */
 export const isEqual = (left: Uint8Array | undefined, right: Uint8Array): boolean =>
   left?.length === right.length && left.every((byte, i) => byte === right[i]);

@@ -10,7 +10,7 @@ import { blobs, registers } from "./external-values-conformance.ts";
 
 /** One prefix that holds no keys. */
 export interface ExternalServiceSubject {
-  /** Opens another client each time. */
+  /** Opens a new client on each call. */
   readonly open: () => Promise<ExternalService>;
   /** Called after the clients are closed. */
   readonly close: () => Promise<void>;
@@ -427,7 +427,7 @@ function watches(withClients: WithClients): void {
     }));
 }
 
-/** Far longer than any hint takes that is not lost. */
+/** Resolves after far more time than any hint takes that is not lost. */
 function laterThanAnyHint(): Promise<void> {
   // oxlint-disable-next-line no-restricted-globals -- a test of real services waits in real time
   return new Promise((resolve) => setTimeout(resolve, 2_000));

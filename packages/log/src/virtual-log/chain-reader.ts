@@ -4,7 +4,9 @@ import type { LogDelivery, Subscription } from "../loglet.ts";
 import type { VirtualLogFailpoint } from "./failpoint.ts";
 import type { OpenSegment } from "./open-segment.ts";
 
-/** `look` is called about once a second. */
+/**
+ * The number of checks without progress after which a reader skips a sealed segment. There is about one check a second.
+ */
 const looksBeforeGap = 5;
 
 export class ChainReader implements Subscription {
@@ -17,7 +19,7 @@ export class ChainReader implements Subscription {
   #segment: OpenSegment | undefined;
   #subscription: Subscription | undefined;
   #closed = false;
-  /** The reader's position at the last look, and for how many looks it has not moved. */
+  /** The reader's position at the last check; `#looks` counts the checks in which it has not moved. */
   #lookedAt = 0;
   #looks = 0;
   readonly #failpoint: VirtualLogFailpoint | undefined;

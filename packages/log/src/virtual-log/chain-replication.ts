@@ -77,8 +77,8 @@ export class ChainReplication implements LogReplication {
 }
 
 /**
- * Without a quorum the newest chain cannot be loaded. It arrives later by itself, and its log then asks for the
- * snapshot it needs.
+ * Rethrows `error` unless it is temporary. Without a quorum the newest chain cannot be loaded. It arrives later, and
+ * its log then asks for the snapshot it needs.
  */
 function unlessTemporary(error: unknown): void {
   const isTemporary =

@@ -40,7 +40,7 @@ export function decodeChain(key: string, version: number, bytes: Uint8Array): Ch
   };
 }
 
-/** Segments are contiguous and only the last one is open. */
+/** Asserts that segments are contiguous and only the last one is open. */
 function checkChain(chain: Chain): void {
   const fault = chainFault(chain.segments);
   invariant(fault === undefined, `${fault}`);
@@ -89,7 +89,7 @@ export function nameOf({ engine, parameters }: LogletName): string {
   return JSON.stringify([engine, parameters]);
 }
 
-/** Whether the loglet is in the chain or is its prepared successor. */
+/** True if the loglet is in the chain or is its prepared successor. */
 export function isNamed({ segments, next }: Chain, name: LogletName): boolean {
   return [...segments, ...(next === undefined ? [] : [next])].some((each) => nameOf(each) === nameOf(name));
 }

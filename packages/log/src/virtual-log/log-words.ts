@@ -23,7 +23,7 @@ export function encodeLogWords({ engine, parameters, words }: LogWords): Uint8Ar
   return writer.copy();
 }
 
-/** Undefined if the bytes do not decode. */
+/** Decodes the result of {@link encodeLogWords}. Returns undefined if the bytes are invalid. */
 export function decodeLogWords(bytes: Uint8Array): LogWords | undefined {
   const reader = new ByteReader();
   reader.reset(bytes);

@@ -16,9 +16,9 @@ import type { ChainMembers } from "./chain-members.ts";
 export class OpenSegment {
   readonly name: LogletName;
   readonly base: Lsn;
-  /** Set once, when the chain contains it. */
+  /** The first position after this segment. Set once, when the chain has it. */
   end: Lsn | undefined;
-  /** Undefined: this node has no replica of it. */
+  /** Undefined if this node has no replica of the segment. */
   readonly #loglet: Loglet | undefined;
   /** Position p of the loglet is `p + offset` in the log. */
   readonly #offset: number;
@@ -90,7 +90,7 @@ export class OpenSegment {
     return tail === undefined ? undefined : this.#tailToLog(tail);
   }
 
-  /** Only if this node has a replica of the segment. */
+  /** Reads in positions of the log. This node must have a replica of the segment. */
   read(from: Lsn, onDelivery: (delivery: LogDelivery) => void): Subscription {
     invariant(this.#loglet !== undefined, `this node has no replica of the segment at ${this.base}`);
     return this.#loglet.read(lsn(from - this.#offset), (delivery) => {

@@ -11,11 +11,11 @@ export interface VirtualLogOptions {
   /** Engine of the first segment, if there is no chain yet. */
   readonly initialEngine: string;
   /**
-   * For a log that several nodes found: the first segment, the same on all of them, which needs no `prepare`. "waits":
-   * other nodes found the log, and this one waits until they have.
+   * For a log that several nodes bootstrap: the first segment, which is the same on all of them and needs no `prepare`.
+   * With "waits", other nodes bootstrap the log, and this one waits until they have.
    */
   readonly bootstrap?: LogletName | "waits";
-  /** Set if the members of a cluster keep the log, whatever its engines. */
+  /** Set if the members of a cluster store the log, whatever its engines. */
   readonly members?: ChainMembers;
   /** Called when this node has adopted a new chain. */
   readonly onChain?: (chain: Chain) => void;

@@ -4,7 +4,7 @@ import type { Chain, MetadataStore, Register } from "../loglet.ts";
 import { decodeChain, encodeChain, bootstrappedChain, isNamed } from "./chain.ts";
 import type { VirtualLogOptions } from "./options.ts";
 
-/** Undefined: the log has not been bootstrapped yet. */
+/** Loads the newest chain. Returns undefined if the log has not been bootstrapped yet. */
 export async function load({ metadata, key }: VirtualLogOptions): Promise<Chain | undefined> {
   const stored = await metadata.get(key);
   return stored === undefined ? undefined : decodeChain(key, stored.version, stored.value);
@@ -44,7 +44,7 @@ function decodeStored(key: string, { version, value }: Register): Chain {
   return decodeChain(key, version, value);
 }
 
-/** Errors of the metadata store are retried later; a broken invariant is rethrown. */
+/** Ignores a QuipuError, after which the caller retries later. Rethrows anything else, such as a broken invariant. */
 export function unlessBroken(error: unknown): void {
   if (!(error instanceof QuipuError)) throw error;
 }

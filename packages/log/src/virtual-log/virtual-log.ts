@@ -76,7 +76,7 @@ class ChainedLog implements VirtualLog {
   readonly #replication: ChainReplication;
   /** Runs changes of the chain one at a time. */
   #changes: Promise<unknown> = Promise.resolve();
-  /** Appends are paused until it resolves; undefined: they are not paused. */
+  /** Appends are paused until this promise resolves. Undefined if they are not paused. */
   #pausing: Promise<void> | undefined;
   /** Appends that wait for the pause to end. */
   #paused: { readonly number: number; readonly go: () => void }[] = [];
@@ -160,7 +160,10 @@ class ChainedLog implements VirtualLog {
     await this.dropTrimmed().catch(unlessBroken);
   }
 
-  /** A newer chain may have dropped the segment: another node has discarded its loglet, or this one has closed it. */
+  /**
+   * Rethrows the error of a trim unless a newer chain may have dropped the segment: then another node has discarded its
+   * loglet, or this one has closed it.
+   */
   async #unlessDropped(segment: OpenSegment, error: unknown): Promise<void> {
     if (!(error instanceof QuipuError)) throw error;
     if (!this.#segments.includes(segment) && ["LOG_CORRUPT", "SHUTTING_DOWN"].includes(error.code)) return;
@@ -237,7 +240,7 @@ class ChainedLog implements VirtualLog {
       );
       if (needed <= 0) return;
       const chain = without(this.#chain, needed);
-      // Lost the race: another node changed the chain or the placement first. The next trim retries.
+      // The store fails if another node changed the chain or the placement first. The next trim retries.
       if (await this.#store(chain, members?.placementKey)) await this.#adopt(chain);
     });
   }
@@ -334,7 +337,10 @@ class ChainedLog implements VirtualLog {
     return change;
   }
 
-  /** `sealed` is sealed or about to be: adopt the chain of the node that sealed it, or complete the switch. */
+  /**
+   * Moves on from `sealed`, which is sealed or about to be: adopts the chain of the node that sealed it, or completes
+   * the switch.
+   */
   async #finish(sealed: OpenSegment): Promise<void> {
     if (this.#last() !== sealed) return;
     await this.#refresh();
@@ -482,7 +488,7 @@ class ChainedLog implements VirtualLog {
   }
 
   async #open(segment: ChainSegment): Promise<OpenSegment> {
-    // Not by base: an empty segment and its successor have the same base.
+    // Match by name, not by base: an empty segment and its successor have the same base.
     const open = this.#segments.find((each) => each.is(segment));
     if (open !== undefined) return open;
     if (this.#next !== undefined && nameOf(this.#next.name) === nameOf(segment)) {

@@ -3,7 +3,7 @@ import type { DiskFile } from "@quipu/core";
 import type { LogFailpoint } from "./failpoint.ts";
 import { writeAllAndSync } from "./segment.ts";
 
-/** `writeAllAndSync` with the bug. */
+/** Like `writeAllAndSync`, but with the failpoint's bug. */
 export async function writeMutated(
   failpoint: LogFailpoint,
   file: DiskFile,

@@ -124,7 +124,10 @@ export function paddedBytes(lengthBytes: number): number {
   return Math.ceil(lengthBytes / sectorBytes) * sectorBytes;
 }
 
-/** Verifies the body of `header` at `at` and removes its mask. False: the checksum is wrong, and nothing changed. */
+/**
+ * Verifies the body of `header` at `at` and removes its mask. Returns false, and changes nothing, if the checksum is
+ * wrong.
+ */
 export function openFrameBody(bytes: Uint8Array, view: DataView, at: number, header: FrameHeader): boolean {
   const end = at + paddedBytes(header.lengthBytes);
   if (header.lengthBytes < frameHeaderBytes || end > bytes.length) return false;

@@ -11,7 +11,10 @@ export interface GroupState {
   /** Next index to become durable; firstIndex <= nextIndex. */
   nextIndex: number;
   hardState: Uint8Array | undefined;
-  /** How often records were overwritten or the log restarted: a concurrent read that sees a change is repeated. */
+  /**
+   * The number of times that records were overwritten or the log restarted. A concurrent read that sees it change is
+   * repeated.
+   */
   replacements: number;
 }
 
@@ -29,7 +32,7 @@ export class LogTables {
     return state;
   }
 
-  /** The frame at `position` of `segment` holds records `first` to `last` of `group`. */
+  /** Records that the frame at `position` of `segment` holds records `first` to `last` of `group`. */
   append(group: number, first: number, last: number, segment: Segment, position: number): void {
     const state = this.ensure(group);
     invariant(first === state.nextIndex, `group ${group}: record ${first} where ${state.nextIndex} is next`);
@@ -42,8 +45,8 @@ export class LogTables {
   }
 
   /**
-   * `index` is the first one still needed. Trims may arrive in any order: one that is lower than an earlier one has no
-   * effect.
+   * Trims the group; `index` is the first record still needed. Trims may arrive in any order: one that is lower than an
+   * earlier one has no effect.
    */
   trim(group: number, index: number): void {
     const state = this.ensure(group);

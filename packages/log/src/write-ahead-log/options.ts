@@ -8,7 +8,7 @@ export interface WriteAheadLogLimits {
   readonly segmentBytes: number;
   /** Largest frame. It also bounds the queue, because all waiting writes form the next frame. */
   readonly frameBytesMax: number;
-  /** Every segment's head repeats the hard states. */
+  /** The maximum size of a group's hard state. Every segment's head repeats all hard states. */
   readonly hardStateBytesMax: number;
   readonly groupsMax: number;
 }
@@ -46,7 +46,10 @@ export interface WriteAheadLogOptions {
   /** Used for segment salts. Seed it from the operating system; otherwise a client could imitate frames. */
   readonly random: Random;
   readonly limits?: Partial<WriteAheadLogLimits>;
-  /** How long a frame waits for other writes to share its sync. Default: until the end of the callback. */
+  /**
+   * Resolves when a frame has waited long enough for other writes to share its sync. Default: at the end of the current
+   * callback.
+   */
   readonly gather?: () => Promise<void>;
   /**
    * Called once when a write or sync failed, or a reader threw: the content of the disk is unknown, or the state above
@@ -67,7 +70,7 @@ export interface WriteAheadLogOptions {
   readonly failpoint?: LogFailpoint;
 }
 
-/** A segment must hold its head, the largest frame and the reserve; otherwise an append might never fit. */
+/** Asserts that a segment can hold its head, the largest frame and the reserve; otherwise an append might never fit. */
 export function checkLimits(limits: WriteAheadLogLimits): void {
   const headBytesMax = limits.groupsMax * (3 * entryHeaderBytes + limits.hardStateBytesMax) + 1024;
   const needed = headBytesMax + limits.frameBytesMax + reserveBytes(limits.segmentBytes);

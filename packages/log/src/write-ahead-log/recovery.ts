@@ -29,7 +29,7 @@ import { SegmentIndex } from "./segment-index.ts";
 import { readSyncedEnd, type SyncedEnd } from "./synced-end.ts";
 
 export interface Recovered {
-  /** Without segments for a new log. */
+  /** The rebuilt tables. They have no segments if the log is new. */
   readonly tables: LogTables;
   /** A segment that was prepared but not used yet. */
   readonly unused: UnusedSegment | undefined;
@@ -44,14 +44,16 @@ export interface Recovered {
 export interface UnusedSegment {
   readonly number: number;
   readonly sizeBytes: number;
-  /** True: the file is all zero. False: it holds fragments of a head that never became durable, and cannot be used. */
+  /**
+   * True if the file is all zero. Otherwise it holds fragments of a head that never became durable, and cannot be used.
+   */
   readonly zero: boolean;
 }
 
-/** Where the frames of a segment end, and what follows. */
+/** The end of a segment's frames, and the size of a torn frame after it. */
 interface SegmentEnd {
   readonly position: number;
-  /** From `position` on: fragments of a frame that never became durable. */
+  /** The size of the fragments, from `position` on, of a frame that never became durable. */
   readonly tornBytes: number;
 }
 
@@ -66,7 +68,7 @@ class Recovery {
   readonly #goneBelow: Map<number, number> = new Map();
   #lastNumber = 0;
   #lastChecksum = 0;
-  /** Where the last frame begins in its segment, and its mask, which is removed in memory. */
+  /** The position of the last frame in its segment; `#lastMask` is its mask, which is removed in memory. */
   #lastFrameAt = 0;
   #lastMask = 0;
   #unprovenFrame: Uint8Array | undefined;
@@ -240,7 +242,10 @@ class Recovery {
     return frame;
   }
 
-  /** No frame begins at `position`: this is the end of the log, a torn frame without its first sector, or damage. */
+  /**
+   * Classifies a `position` where no frame begins: the end of the log, a torn frame without its first sector, or
+   * damage.
+   */
   #endAt(segment: Segment, bytes: Uint8Array, view: DataView, position: number): SegmentEnd {
     const words = new Int32Array(bytes.buffer, 0, bytes.length / 4);
     if (!sectorIsZero(words, position)) throw corrupt(segment.path, position, "neither a frame nor zero");
@@ -259,7 +264,7 @@ class Recovery {
     return { position, tornBytes };
   }
 
-  /** The header is valid, but the checksum of the body is wrong. */
+  /** Classifies a frame with a valid header but a wrong body checksum as torn or corrupt. */
   #tornOrCorrupt(
     segment: Segment,
     bytes: Uint8Array,

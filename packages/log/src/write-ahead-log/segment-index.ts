@@ -6,13 +6,13 @@
  * before it, and the new records begin a new run. In the frame where a run begins, overwritten records with the same
  * indexes may precede the live ones; after that frame there are none (record-collector.ts).
  */
-/** One way-point per this many bytes of a run: the most that a read scans in vain. */
+/** A run gets a way-point after this many bytes. This limits how much a read scans before it reaches its record. */
 const wayPointEveryBytes = 64 * 1024;
 
 export interface Run {
   readonly firstIndex: number;
   lastIndex: number;
-  /** False: the run was cut. The next records begin a new run, even if their index follows. */
+  /** False if the run was cut. The next records then begin a new run, even if their index follows. */
   growing: boolean;
   /** A sample of indexes, and the frames that hold them; the first pair is the start of the run. */
   readonly wayPointIndexes: number[];
@@ -23,7 +23,9 @@ export class SegmentIndex {
   /** Runs of each group, ascending in both indexes and positions; never an empty list. */
   readonly #runs: Map<number, Run[]> = new Map();
 
-  /** The frame at `position` holds records `first` to `last` of `group`, which follow its last live record. */
+  /**
+   * Records that the frame at `position` holds records `first` to `last` of `group`, which follow its last live record.
+   */
   note(group: number, first: number, last: number, position: number): void {
     const runs = this.#runs.get(group);
     const run = runs?.at(-1);
@@ -46,7 +48,7 @@ export class SegmentIndex {
     }
   }
 
-  /** Records of `group` from `from` on are overwritten. */
+  /** Marks the records of `group` from `from` on as overwritten. */
   truncate(group: number, from: number): void {
     const runs = this.#runs.get(group);
     if (runs === undefined) return;
@@ -91,7 +93,7 @@ export class SegmentIndex {
   }
 }
 
-/** Where `run` begins. */
+/** Returns the position of the frame in which `run` begins. */
 export function startPosition(run: Run): number {
   return run.wayPointPositions[0] ?? 0;
 }

@@ -9,10 +9,13 @@ import type { WriteAheadLogLimits, WriteAheadLogOptions } from "./options.ts";
 import type { UnusedSegment } from "./recovery.ts";
 import { isDiskFull, segmentPath, writeAllAndSync } from "./segment.ts";
 
-/** Synced in pieces, so that the sync of a commit never waits for a whole segment of zeros. */
+/**
+ * The file is filled and synced in pieces of this size, so that the sync of a commit never waits for a whole segment of
+ * zeros.
+ */
 const fillChunkBytes = 1024 * 1024;
 
-/** After the disk was full, do not retry sooner: an attempt may use up the little space that is left. */
+/** The pause before a retry after the disk was full. An attempt may use up the little space that is left. */
 const retryAfterMs = 1000;
 
 /** Name of the file being filled; a file with this name at start is a leftover. */
@@ -80,7 +83,7 @@ export class SegmentPreparer {
     return taken;
   }
 
-  /** Space was freed: the next `take` tries at once. */
+  /** Called when space was freed. Retries a preparation that failed on a full disk at once. */
   roomWasMade(): void {
     if (this.#fullSinceMs === undefined) return;
     this.#fullSinceMs = undefined;
@@ -130,7 +133,7 @@ export class SegmentPreparer {
   }
 }
 
-/** Reuses the segment that was prepared before the restart, if it is intact. */
+/** Creates the preparer. It reuses the segment that was prepared before the restart, if that is intact. */
 export async function makePreparer(
   options: WriteAheadLogOptions,
   limits: WriteAheadLogLimits,

@@ -13,7 +13,7 @@ const readChunkBytes = 256 * 1024;
 
 /**
  * Returns records of `group` from `from` on, at least one, as many as one chunk holds, in newly allocated memory.
- * Undefined: the segment was removed in the meantime. Rejects with LOG_CORRUPT if a frame is no longer valid.
+ * Returns undefined if the segment was removed in the meantime. Rejects with LOG_CORRUPT if a frame is no longer valid.
  */
 export async function readRecords(
   disk: Disk,
@@ -27,7 +27,7 @@ export async function readRecords(
   // Bytes beyond this position may be half written at the moment.
   const end = segment.endPosition;
   const found: Uint8Array[] = [];
-  // One at a time: a frame may hold more records than a call takes arguments.
+  // Push one at a time: a frame may hold more records than a call can take as arguments.
   const collector = new RecordCollector(new Map([[group, from]]), (_group, _first, records) => {
     for (const record of records) found.push(record);
   });

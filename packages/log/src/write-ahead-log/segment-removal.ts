@@ -3,7 +3,7 @@ import type { Disk } from "@quipu/core";
 import type { LogTables } from "./log-tables.ts";
 import { segmentPath } from "./segment.ts";
 
-/** Never removes the last one, which is being written. */
+/** Removes unneeded segments, oldest first. Never removes the last one, which is being written. */
 export async function removeUnneeded(
   disk: Disk,
   directory: string,

@@ -1,6 +1,6 @@
 /**
- * Moves a damaged log aside, so that its node can rejoin the cluster with an empty log and a new generation. A member that
- * lost part of its log does not know its earlier votes and promises, so it must never continue under its old id.
+ * Moves a damaged log aside, so that its node can rejoin the cluster with an empty log and a new generation. A member
+ * that lost part of its log does not know its earlier votes and promises, so it must never continue under its old id.
  *
  * The files are kept under a numbered name for an operator to inspect. Beyond a limit the oldest are deleted; their
  * empty directory is reused for the new log, because the disk port can only remove files.

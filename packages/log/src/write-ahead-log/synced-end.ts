@@ -56,7 +56,7 @@ export class SyncedEndFile {
     this.#slot = slot;
   }
 
-  /** Creates the file for a new log, or if an earlier version left none. Undefined: the disk is full. */
+  /** Opens the file, and creates it if it is missing. Returns undefined if the disk is too full to create it. */
   static async open(disk: Disk, directory: string, clock: Pick<Clock, "setTimer">): Promise<SyncedEndFile | undefined> {
     const path = `${directory}/${syncedEndName}`;
     const isNew = !(await disk.exists(path));
@@ -83,14 +83,14 @@ export class SyncedEndFile {
     return opened;
   }
 
-  /** A frame has become durable. This runs for every commit, so it only assigns two fields. */
+  /** Records that a frame has become durable. This runs for every commit, so it only assigns two fields. */
   advance(number: number, checksum: number): void {
     this.#number = number;
     this.#checksum = checksum;
     if (this.#cancelTimer === undefined) this.#writeLater();
   }
 
-  /** `isWhole`: the log has not failed, so the last end is correct. */
+  /** Closes the file. If `isWhole`, the log has not failed, so the last end is correct and is synced first. */
   async close(isWhole: boolean): Promise<void> {
     await this.#writing;
     this.#cancelTimer?.();
@@ -156,7 +156,10 @@ async function make(disk: Disk, directory: string, path: string): Promise<void> 
   await disk.syncDirectory(directory);
 }
 
-/** Undefined: the end is unknown. A damaged slot is ignored, because the other one holds a slightly older end. */
+/**
+ * Reads the synced end, or returns undefined if it is unknown. A damaged slot is ignored, because the other one holds a
+ * slightly older end.
+ */
 export async function readSyncedEnd(disk: Disk, directory: string): Promise<SyncedEnd | undefined> {
   const path = `${directory}/${syncedEndName}`;
   if (!(await disk.exists(path))) return undefined;

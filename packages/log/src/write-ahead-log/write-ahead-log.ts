@@ -60,12 +60,12 @@ export class WriteAheadLog {
   /** The frame in flight, and its writes. Swapped with the queue's buffer, so that neither is allocated again. */
   #writing: FrameBuilder = new FrameBuilder();
   #inFlight: readonly QueuedWrite[] = [];
-  /** How many writes of #inFlight were completed. */
+  /** The number of writes of #inFlight that were completed. */
   #published = 0;
-  /** Writes refused because the disk is full. They are told once the frame in flight is durable. */
+  /** Writes refused because the disk is full. Their callers get the error once the frame in flight is durable. */
   #refusal: Refusal | undefined;
   #running: Promise<void> | undefined;
-  /** Undefined if the disk had no space for it. */
+  /** Undefined if the disk had no space for the file. */
   #syncedEnd: SyncedEndFile | undefined;
   #unlinking: Promise<void> = Promise.resolve();
   #state: "open" | "closing" | "failed" = "open";
@@ -167,7 +167,10 @@ export class WriteAheadLog {
     return oldest === undefined || oldest === this.#active() ? [] : this.#tables.neededBy(oldest);
   }
 
-  /** Size of all segments from the oldest that `group` needs on: what this group alone keeps on disk. */
+  /**
+   * The size of all segments from the oldest that `group` needs to the newest: the space that this group alone keeps on
+   * disk.
+   */
   pinnedBytes(group: number): number {
     return this.#tables.pinnedBytes(group);
   }
@@ -225,8 +228,8 @@ export class WriteAheadLog {
   }
 
   /**
-   * Records of `group` up to `upTo` are no longer needed. Once the trim is durable, the oldest segments that no group
-   * needs are removed. The slowest group determines how many: see `pinningGroups`.
+   * Trims the records of `group` up to `upTo`. Once the trim is durable, the oldest segments that no group needs are
+   * removed. The slowest group determines how many: see `pinningGroups`.
    */
   trim(group: number, upTo: number, done: Completion): void {
     const next = Math.min(this.nextIndex(group), this.#queue.nextIndex(group));
@@ -241,9 +244,9 @@ export class WriteAheadLog {
   }
 
   /**
-   * Returns durable records of `group` from `from` on: at least one, a bounded number, and no overwritten ones.
-   * Undefined: they were trimmed or overwritten, perhaps during the read. `from` is below `nextIndex`. A damaged file
-   * is fatal, and the promise rejects.
+   * Returns durable records of `group` from `from` on: at least one, a bounded number, and no overwritten ones. Returns
+   * undefined if they were trimmed or overwritten, perhaps during the read. `from` must be below `nextIndex`. A damaged
+   * file is fatal, and the promise rejects.
    */
   async read(group: number, from: number): Promise<readonly Uint8Array[] | undefined> {
     invariant(from < this.nextIndex(group), `read of record ${from}, but ${this.nextIndex(group)} is next`);
@@ -318,8 +321,8 @@ export class WriteAheadLog {
   }
 
   /**
-   * While `reason`, a definite error, is set, every write is refused with it: the files would accept writes, but no
-   * later start would find them. Reads still work.
+   * Refuses every write with `reason`, a definite error, until it is called with undefined. Use it when the files would
+   * accept writes, but no later start would find them. Reads still work.
    */
   suspend(reason: QuipuError | undefined): void {
     this.#suspension = reason;
@@ -405,7 +408,7 @@ export class WriteAheadLog {
     }
   }
 
-  /** The frame at `position` has become durable: updates the tables, then completes its writes in order. */
+  /** Updates the tables after the frame at `position` has become durable, and completes its writes in order. */
   #publish(segment: Segment, position: number): void {
     let freed = false;
     // One write at a time, so that a caller that asks for the tail during a delivery gets the position right after that
@@ -467,8 +470,8 @@ export class WriteAheadLog {
   }
 
   /**
-   * The disk is full and nothing of the next frame was written, so the error is definite. Writes without records are
-   * kept if they fit into the reserve, because trims free space.
+   * Refuses queued writes because the disk is full. Nothing of the next frame was written, so the error is definite.
+   * Writes without records are kept if they fit into the reserve, because trims free space.
    */
   #refuse(): void {
     const refusal = new Refusal();
@@ -481,7 +484,10 @@ export class WriteAheadLog {
     this.#refusal = refusal;
   }
 
-  /** The kept writes are durable. Writes queued since then may depend on the refused ones, so refuse them too. */
+  /**
+   * Fails the refused writes once the kept ones are durable. Writes queued since then that depend on the refused ones
+   * are refused too.
+   */
   #tellRefused(refusal: Refusal): void {
     this.#queue.refuse(refusal, () => false);
     this.#queue.forget(refusal);

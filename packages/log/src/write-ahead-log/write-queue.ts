@@ -17,7 +17,7 @@ export type Completion = (error: QuipuError | undefined) => void;
  */
 export interface QueuedWrite {
   readonly group: number;
-  /** A trim or a removal alone: valid whatever happens to the writes before it. */
+  /** True for a lone trim or removal, which is valid whatever happens to the writes before it. */
   readonly independent: boolean;
   readonly removes: boolean;
   readonly hardState: Uint8Array | undefined;
@@ -31,7 +31,7 @@ export interface QueuedWrite {
   readonly done: Completion;
 }
 
-/** Which entries of a write go into a frame. Always "all", except under a failpoint. */
+/** Selects the entries of a write that go into a frame. Always "all", except under a failpoint. */
 export type EntryChoice = "all" | "hard state" | "all but hard state";
 
 /** Writes that are refused because the disk is full, and the groups whose later writes depend on them. */
@@ -92,7 +92,7 @@ export class WriteQueue {
     return this.#tables.groups.get(group)?.nextIndex ?? 1;
   }
 
-  /** The first index of `group`, in the same way. */
+  /** The first index of `group` once everything queued is durable. */
   firstIndex(group: number): number {
     const queued = this.#states.get(group);
     if (queued !== undefined && queued.writes > 0) return queued.firstIndex;
@@ -108,7 +108,7 @@ export class WriteQueue {
     return this.#waiting;
   }
 
-  /** Throws OVERLOADED or VALUE_TOO_LARGE, and changes nothing, if there is no room. */
+  /** Queues a write. Throws OVERLOADED or VALUE_TOO_LARGE, and changes nothing, if there is no room. */
   push(write: QueuedWrite): void {
     if (!this.#states.has(write.group)) this.#checkGroups(write.group);
     this.#checkRoom(write);
@@ -126,7 +126,7 @@ export class WriteQueue {
     return taken;
   }
 
-  /** `write` is durable, and the tables are updated. */
+  /** Called when `write` is durable and the tables are updated. */
   settled(write: QueuedWrite): void {
     const queued = this.#states.get(write.group);
     invariant(queued !== undefined && queued.writes > 0, "a write of a group without queued writes became durable");
@@ -136,8 +136,8 @@ export class WriteQueue {
 
   /**
    * Removes the writes that `refuses` selects, and all later writes of the same groups, which depend on them. Removals
-   * of groups and trims of durable records are kept. Until `forget` the indexes stay as the owners, who are not told
-   * yet, expect them.
+   * of groups and trims of durable records are kept. The indexes do not change until `forget`, because the groups'
+   * owners do not know of the refusal yet.
    */
   refuse(refusal: Refusal, refuses: (write: QueuedWrite) => boolean): void {
     const kept: QueuedWrite[] = [];
@@ -155,7 +155,10 @@ export class WriteQueue {
     for (const write of kept) addEntries(this.#frame, write, "all");
   }
 
-  /** The owners are about to be told: indexes continue after the last durable record. No write is in flight now. */
+  /**
+   * Resets the refused groups' indexes to continue after their last durable record. Called just before the owners are
+   * told, when no write is in flight.
+   */
   forget(refusal: Refusal): void {
     for (const group of refusal.groups) this.#states.delete(group);
     for (const write of this.#waiting) {
@@ -277,7 +280,7 @@ function replaces(write: QueuedWrite): boolean {
   return write.restartAt !== undefined || write.truncateFrom !== undefined;
 }
 
-/** True if an older segment may hold nothing any more that is needed. */
+/** True if the write may make an older segment unnecessary. */
 export function mayFree(write: QueuedWrite): boolean {
   return write.removes || (write.firstNeeded ?? write.restartAt ?? write.truncateFrom) !== undefined;
 }

@@ -1,13 +1,15 @@
 /**
- * Limits the number of clients of a process, over all ports. Each connection uses a file descriptor, and the log and the
- * state store need some too: if they got none, the process would have to end. So the server refuses clients before that, as
- * Redis does with `maxclients`.
+ * Limits the number of clients of a process, over all ports. Each connection uses a file descriptor, and the log and
+ * the state store need some too: if they got none, the process would have to end. So the server refuses clients before
+ * that, as Redis does with `maxclients`.
  */
 import { readFileSync } from "node:fs";
 import type { Duplex } from "node:stream";
 import { UnauthenticatedConnections } from "./unauthenticated.ts";
 
-/** Descriptors reserved for the log, the store, the listeners, standard streams, and connections that are being refused. */
+/**
+ * Descriptors reserved for the log, the store, the listeners, standard streams, and connections that are being refused.
+ */
 const ownDescriptors = 96;
 /** Descriptors reserved for the other nodes of a cluster, and for external services that store the log. */
 const peerDescriptors = 64;
@@ -18,9 +20,9 @@ const httpOnlyMax = 32;
 export const clientsMaxDefault = 10_000;
 
 export class ClientSlots {
-  /** Maximum for all ports together. */
+  /** The maximum number of clients on all ports together. */
   max: number;
-  /** The ports report here which of their connections log in. */
+  /** The connections that have not logged in. The RESP and HTTP servers report each login to it. */
   readonly unauthenticated: UnauthenticatedConnections;
   readonly #httpSockets = new WeakSet<Duplex>();
   #resp = 0;
@@ -35,12 +37,15 @@ export class ClientSlots {
     return Math.min(httpOnlyMax, Math.floor(this.max / 8));
   }
 
-  /** How many Redis clients there may be now: HTTP clients have their own part, and may have taken more. */
+  /**
+   * The present limit on Redis clients. It excludes the slots reserved for HTTP, and any further ones that HTTP clients
+   * use.
+   */
   get respMax(): number {
     return this.max - Math.max(this.#http, this.#httpOnly);
   }
 
-  /** Taken by HTTP clients. */
+  /** The number of slots that HTTP clients use. */
   get http(): number {
     return this.#http;
   }
@@ -50,11 +55,11 @@ export class ClientSlots {
   }
 
   /**
-   * Gives a new connection a slot until it closes; if none is free, that of a connection that has not logged in. False: all
-   * slots belong to clients that have.
+   * Gives a new RESP connection a slot until it closes. If none is free, evicts a connection that has not logged in.
+   * Returns false if there is none to evict.
    */
   admitResp(socket: Duplex): boolean {
-    // The slots that are reserved for HTTP would not help.
+    // Evicting a connection from a slot that is reserved for HTTP would not help.
     const helps = (other: Duplex): boolean => this.#http > this.#httpOnly || !this.#httpSockets.has(other);
     if (this.#resp >= this.respMax && !this.unauthenticated.evictOldest(helps)) return false;
     this.#resp += 1;
@@ -62,7 +67,7 @@ export class ClientSlots {
     return true;
   }
 
-  /** As {@link ClientSlots.admitResp}. */
+  /** Like {@link ClientSlots.admitResp}, for an HTTP connection, which may use any slot. */
   admitHttp(socket: Duplex): boolean {
     if (this.used >= this.max && !this.unauthenticated.evictOldest()) return false;
     this.#http += 1;

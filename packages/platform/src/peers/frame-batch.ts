@@ -14,7 +14,7 @@ export class FrameBatch {
   readonly #payloads: Uint8Array[] = [];
   #copiedBytes = 0;
   #bytes = 0;
-  /** Whether the headers of new frames have a checksum; may change only while the batch is empty. */
+  /** True if the headers of new frames have a checksum. May change only while the batch is empty. */
   #isChecked = false;
 
   get isChecked(): boolean {

@@ -1,6 +1,6 @@
 /**
- * How two nodes authenticate a connection: each sends its identity with a fresh nonce, and then a proof, computed over both
- * messages, that it knows the cluster's secret. This code is pure except for the hash.
+ * The handshake by which two nodes authenticate a connection: each sends its identity with a fresh nonce, and then a
+ * proof, computed over both messages, that it knows the cluster's secret. This code is pure except for the hash.
  *
  *   dialler                                acceptor
  *   hello          ──────────────────────▶

@@ -8,8 +8,8 @@ import { bindingOf } from "./tls.ts";
 
 export interface IncomingOwner extends LinkContext {
   /**
-   * Called for a node that is authenticated and that {@link LinkContext.refusalOf} accepts. Returns a reason to refuse it
-   * anyway, or undefined.
+   * Called for a node that is authenticated and that {@link LinkContext.refusalOf} accepts. Returns a reason to refuse
+   * it anyway, or undefined.
    */
   admitIncoming(link: IncomingLink): string | undefined;
   incomingClosed(link: IncomingLink): void;

@@ -3,19 +3,22 @@ import { controlBytesMax, peerFrameBytesMax } from "@quipu/protocol";
 
 export interface PeerSettings {
   /**
-   * Interval between the heartbeats of a link. They cost one small write per pair of nodes, independent of the number of
-   * groups.
+   * Interval between the heartbeats of a link. They cost one small write per pair of nodes, independent of the number
+   * of groups.
    */
   readonly beatMs: number;
   /** A link without any input for this long (six heartbeats) is closed. This also ends half-open connections. */
   readonly silenceMs: number;
-  /** On a link that carried nothing since the last heartbeat, only one in this many is sent: a large cluster has many such links. */
+  /**
+   * An idle link (no frames since the last heartbeat) sends only every n-th heartbeat, because a large cluster has many
+   * idle links.
+   */
   readonly idleBeats: number;
   /** Timeout of a handshake. Between machines, it takes a few round trips; a slower connection only occupies a slot. */
   readonly handshakeMs: number;
   /**
-   * If an accepted link has received something within this time, it is alive, and another process with the same node name is
-   * refused.
+   * If an accepted link has received something within this time, it is alive, and another process with the same node
+   * name is refused.
    */
   readonly aliveMs: number;
   /** Shortest and longest wait before connecting again. A restarting node is back within a second or two. */
@@ -25,7 +28,10 @@ export interface PeerSettings {
   readonly steadyMs: number;
   /** Bytes that may wait for one node: four frames of the largest size. Consensus keeps less in flight to a member. */
   readonly queuedBytesMax: number;
-  /** Maximum number of unauthenticated connections. A cluster has far fewer nodes; the oldest connection is closed first. */
+  /**
+   * Maximum number of unauthenticated connections. A cluster has far fewer nodes; the oldest connection is closed
+   * first.
+   */
   readonly unauthenticatedMax: number;
 }
 
@@ -42,21 +48,29 @@ export const defaultPeerSettings: PeerSettings = {
   unauthenticatedMax: 256,
 };
 
-/** Fewer if the process may open few files: strangers must not take the descriptors that the log needs. */
+/**
+ * Returns the limit on unauthenticated connections. It is lower if the process may open few files, so that they cannot
+ * take the descriptors that the log needs.
+ */
 export function unauthenticatedMaxWithin(descriptors: number): number {
   return Math.min(defaultPeerSettings.unauthenticatedMax, Math.max(16, Math.floor(descriptors / 64)));
 }
 
-/** Control messages may exceed the limit for datagrams by this much, so that they get through when the queue is full. */
+/**
+ * Control messages may exceed the limit for datagrams by this much, so that they get through when the queue is full.
+ */
 export const controlHeadroomBytes: number = 64 * controlBytesMax;
 
-/** How long a closing connection may take to send its remaining bytes. */
+/** The time that a closing connection may take to send its remaining bytes. */
 export const goodbyeMs = 1000;
 
-/** A shorter secret for HMAC-SHA256 could be guessed. */
+/** The minimum length of the cluster secret. A shorter key for HMAC-SHA256 could be guessed. */
 export const secretBytesMin = 16;
 
 /** Minimum time between two log lines about the same refusal. */
 export const refusalLogMs = 10_000;
-/** Different refusals that are logged in that time. A stranger can make each one different, by the name that it sends. */
+/**
+ * The maximum number of different refusals that are logged within {@link refusalLogMs}. An untrusted client can make
+ * each refusal different by changing the name that it sends.
+ */
 export const refusalsRememberedMax = 32;

@@ -1,4 +1,4 @@
-/** What every link needs from its node. */
+/** The services that a node provides to each of its links. */
 import type { LinkHello } from "@quipu/protocol";
 import type { ConnectionServices } from "./peer-connection.ts";
 import type { RefusalLog } from "./refusal-log.ts";
@@ -11,7 +11,7 @@ export interface LinkContext extends ConnectionServices {
   readonly refusals: RefusalLog;
   /** Creates a hello with a new nonce. */
   newHello(): LinkHello;
-  /** This node knows only the addresses of the others, and accepts any node there. */
+  /** True if this node knows only the addresses of the others, and accepts any node that answers there. */
   readonly acceptsAnyName: boolean;
   /** Returns why a node with this identity is refused although it has the secret, or undefined. */
   refusalOf(own: LinkHello, other: LinkHello): string | undefined;

@@ -1,7 +1,7 @@
 /**
  * This node's link to another node: connects, authenticates, sends everything for that node, and connects again after a
- * failure. Each node sends only over the connection that it opened, so two nodes never have to agree which of two connections
- * to keep.
+ * failure. Each node sends only over the connection that it opened, so two nodes never have to agree which of two
+ * connections to keep.
  */
 import { decodeHello, encodeHello, type LinkHello, linkKind } from "@quipu/protocol";
 import { agreeVersion, isProof, printable, proofOf, type Transcript } from "./handshake.ts";
@@ -44,7 +44,7 @@ export class OutgoingLink {
     this.#dial();
   }
 
-  /** Undefined while the link is down. */
+  /** The open connection, or undefined while the link is down. */
   get connection(): PeerConnection | undefined {
     const connection = this.#attempt?.connection;
     return connection?.isOpen === true ? connection : undefined;
@@ -95,7 +95,8 @@ export class OutgoingLink {
     const own = this.#owner.newHello();
     const ownBytes = encodeHello(own);
     const { tls } = this.#owner;
-    // While the cluster is switched to TLS, every second attempt is without: the other node may not know TLS yet.
+    // While the cluster is being switched to TLS, every second attempt is in plain text: the other node may not use TLS
+    // yet.
     const isPlain = tls?.isOptional === true && this.#failures % 2 === 1;
     const socket = dialPeer(this.address, isPlain ? undefined : tls, () => connection.post(linkKind.hello, ownBytes));
     const connection: PeerConnection = new PeerConnection(socket, this.#owner, {

@@ -1,6 +1,6 @@
 /**
- * One TCP or TLS connection to another node, opened by either side: frames in both directions, heartbeats, and the reason why
- * it ended.
+ * One TCP or TLS connection to another node, opened by either side: frames in both directions, heartbeats, and the
+ * reason why it ended.
  */
 import type { Socket } from "node:net";
 import type { Clock } from "@quipu/core";
@@ -38,7 +38,7 @@ const nothing = new Uint8Array(0);
 export class PeerConnection {
   readonly socket: Socket;
   readonly startedMs: number;
-  /** When the last bytes arrived. */
+  /** The monotonic time at which the last bytes arrived. */
   heardMs: number;
   roundTripMs: number | undefined;
   /** Counts this connection alone, until {@link PeerConnection.open} adds it to the totals of a node. */
@@ -50,11 +50,11 @@ export class PeerConnection {
   #isFlushWaiting = false;
   /** Heartbeats since the last bytes arrived. Not milliseconds, because a paused process receives nothing. */
   #silentBeats = 0;
-  /** Something was sent or received since the last heartbeat, apart from heartbeats. */
+  /** True if a datagram or control message was sent or received since the last heartbeat. */
   #isUsed = true;
   #beatsUnused = 0;
   #isClosed = false;
-  /** When this node closed its sending side; it sends nothing afterwards. */
+  /** The monotonic time at which this node closed its sending side. It sends nothing afterwards. */
   #endedMs: number | undefined;
   #socketError: string | undefined;
 
@@ -96,7 +96,7 @@ export class PeerConnection {
     this.#parser.isOpen = true;
   }
 
-  /** A frame is sent or received. */
+  /** Notes that a frame was sent or received, to tell busy links from idle ones. */
   #use(kind: number): void {
     if (kind === linkKind.datagram || kind === linkKind.control) this.#isUsed = true;
   }
@@ -113,7 +113,10 @@ export class PeerConnection {
     this.#services.flusher.soon(this);
   }
 
-  /** Like {@link PeerConnection.post}, but drops the frame if too many bytes wait already. An empty queue accepts any frame. */
+  /**
+   * Like {@link PeerConnection.post}, but drops the frame if too many bytes wait already. An empty queue accepts any
+   * frame.
+   */
   offer(kind: number, payload: Uint8Array, queuedBytesMax: number): void {
     const queuedBytes = this.queuedBytes;
     if (queuedBytes > 0 && queuedBytes + payload.length > queuedBytesMax) this.traffic.framesDropped++;

@@ -31,8 +31,8 @@ export interface PeerStatus extends Readonly<Traffic> {
   readonly process: number | undefined;
   readonly queuedBytes: number;
   readonly roundTripMs: number | undefined;
-  /** Undefined: no link in either direction. */
+  /** Time since the last bytes from the node arrived. Undefined if there is no link in either direction. */
   readonly lastHeardMsAgo: number | undefined;
-  /** Why the node is unreachable: the last refusal or failure, until a link is up again. */
+  /** The reason why the node is unreachable: the last refusal or failure. Cleared when a link is up again. */
   readonly problem: string | undefined;
 }

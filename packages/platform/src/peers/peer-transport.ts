@@ -1,6 +1,6 @@
 /**
- * The transport between the nodes of a cluster. It implements the port `Network`, which addresses members, and sends control
- * messages to nodes by name. docs/decisions/0010-peer-transport.md explains the design.
+ * The transport between the nodes of a cluster. It implements the port `Network`, which addresses members, and sends
+ * control messages to nodes by name. docs/decisions/0010-peer-transport.md explains the design.
  */
 import type { AddressInfo, Server, Socket } from "node:net";
 import { type Clock, invariant, type Network, QuipuError, type Random } from "@quipu/core";
@@ -44,9 +44,9 @@ export type { PeerTlsSettings } from "./tls.ts";
 export interface PeerSelf {
   /** `[A-Za-z0-9][A-Za-z0-9._-]{0,62}` */
   readonly name: string;
-  /** 0: not in a cluster yet. */
+  /** The id of the cluster, or 0 if the node is not in one yet. */
   readonly cluster: number;
-  /** 0: has no node number yet. */
+  /** The number of the node, or 0 if it has none yet. */
   readonly node: number;
 }
 
@@ -74,7 +74,10 @@ export interface PeerTransportOptions {
    * accepted.
    */
   readonly admit?: (hello: PeerSelf) => string | undefined;
-  /** The names in `peers` are only addresses: any node may answer there. For a node that joins a cluster. */
+  /**
+   * True if the names in `peers` only stand for addresses, at which any node may answer. Used by a node that joins a
+   * cluster.
+   */
   readonly acceptsAnyName?: boolean;
 }
 
@@ -84,7 +87,10 @@ export class PeerTransport {
   readonly #settings: PeerSettings;
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
-  /** Also those in a TLS handshake, and those that were refused and are closing. */
+  /**
+   * Accepted connections that are not authenticated, including those in a TLS handshake and refused ones that are
+   * closing.
+   */
   readonly #unauthenticated = new UnauthenticatedConnections();
   readonly #process: number;
   readonly #context: OutgoingOwner;
@@ -126,7 +132,7 @@ export class PeerTransport {
         const address = socket.remoteAddress ?? "unknown address";
         // Node.js only reports a handshake that takes too long, and leaves its connection open.
         socket.destroy();
-        // Ended by the other side: it has restarted, or connects again.
+        // The other side ended the connection: it has restarted, or is reconnecting.
         if ((error as NodeJS.ErrnoException).code === "ECONNRESET") return;
         const reason = `TLS: ${describeFailure(error)}`;
         this.#context.refusals.warn("refused a node", { address, name: undefined, reason });
@@ -143,7 +149,10 @@ export class PeerTransport {
     };
   }
 
-  /** Resolves when the peer port is open; other nodes may connect later. Rejects with PORT_IN_USE or INVALID_CONFIGURATION. */
+  /**
+   * Resolves when the peer port is open; other nodes may connect later. Rejects with PORT_IN_USE or
+   * INVALID_CONFIGURATION.
+   */
   static async start(options: PeerTransportOptions): Promise<PeerTransport> {
     const transport = new PeerTransport(options);
     await transport.#open();
@@ -194,7 +203,7 @@ export class PeerTransport {
     connection?.offer(linkKind.control, payload, this.#settings.queuedBytesMax + controlHeadroomBytes);
   }
 
-  /** The address from which a node has connected to this one; undefined: it has not. */
+  /** Returns the address from which a node has connected to this one, or undefined if it is not connected. */
   hostOf(name: string): string | undefined {
     return this.#incoming.get(name)?.address.replace(/^::ffff:/, "");
   }
@@ -246,8 +255,8 @@ export class PeerTransport {
     const { clock, log } = this.#options;
     this.#server.on("error", (error) => log.warn({ reason: error.message }, "the peer port failed"));
     const { beatMs } = this.#settings;
-    // Run heartbeats after all waiting input was read, and skip them if this process was paused: a late timer does not mean
-    // that other nodes were silent.
+    // Run heartbeats after all waiting input was read, and skip them if this process was paused: a late timer does not
+    // mean that other nodes were silent.
     this.#stopTicks = startTicks(clock, { tickMs: beatMs, pauseMs: beatMs }, () => this.#beat()).stop;
     this.setPeers(this.#options.peers);
   }

@@ -6,7 +6,7 @@ import { refusalLogMs, refusalsRememberedMax } from "./limits.ts";
 export interface Refusal {
   /** Host of the other side, with its port if this node connected to it. */
   readonly address: string;
-  /** Undefined: the connection ended before the node sent its name. */
+  /** The name of the other node. Undefined if the connection ended before the node sent it. */
   readonly name: string | undefined;
   readonly reason: string;
 }

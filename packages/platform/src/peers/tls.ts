@@ -1,6 +1,6 @@
 /**
- * Creates connections between nodes, with or without TLS. With TLS, both sides present a certificate that the cluster's CA
- * signed.
+ * Creates connections between nodes, with or without TLS. With TLS, both sides present a certificate that the cluster's
+ * CA signed.
  */
 import net, { type Server, type Socket } from "node:net";
 import tls, { TLSSocket } from "node:tls";
@@ -15,7 +15,7 @@ export interface PeerTlsSettings {
   readonly ca: string | undefined;
   /** Calls `listener` when the texts have changed. */
   onRenewal?(listener: () => void): void;
-  /** Other nodes may also connect without TLS: while a running cluster is switched to TLS. */
+  /** True if other nodes may also connect without TLS. Set while a running cluster is being switched to TLS. */
   readonly isOptional?: boolean;
 }
 
@@ -48,7 +48,7 @@ export function createPeerServer(
   server.on("tlsClientError", (error, socket) => handlers.onTlsFailure(error, socket));
   const onPlainText = (socket: Socket): void => {
     if (settings.isOptional === true) return handlers.onSocket(socket);
-    // From the alert, the other node learns what it lacks.
+    // The alert tells the other node that it must use TLS.
     socket.end(unexpectedMessageAlert, () => {
       handlers.onTlsFailure(new Error(onlyThisUsesTls), socket);
       socket.destroy();
@@ -59,7 +59,7 @@ export function createPeerServer(
   return server;
 }
 
-/** `onReady`: called when the connection can send. */
+/** Connects to another node. Calls `onReady` when the connection can send. */
 export function dialPeer(address: PeerAddress, settings: PeerTlsSettings | undefined, onReady: () => void): Socket {
   const { host, port } = address;
   if (settings === undefined) return net.connect({ host, port }, onReady);
@@ -68,7 +68,10 @@ export function dialPeer(address: PeerAddress, settings: PeerTlsSettings | undef
   return tls.connect({ host, port, key, cert, ca, minVersion, checkServerIdentity: () => undefined }, onReady);
 }
 
-/** First bytes of a TLS connection: a record with a handshake or an alert (RFC 8446 §5.1). */
+/**
+ * Returns true if `bytes` look like the start of a TLS connection: a record with a handshake or an alert (RFC 8446
+ * §5.1).
+ */
 export function beginsTls(bytes: Uint8Array): boolean {
   return (bytes[0] === 0x16 || bytes[0] === 0x15) && bytes[1] === 0x03;
 }
@@ -76,7 +79,7 @@ export function beginsTls(bytes: Uint8Array): boolean {
 export const onlyOtherUsesTls = "the other node uses TLS, and this one does not: give both --tls, or neither";
 const onlyThisUsesTls = "this node uses TLS, and the other one does not: give both --tls, or neither";
 
-/** Why a connection failed, for people. */
+/** Returns a readable reason for a failed connection. */
 export function describeFailure(error: Error): string {
   const { code } = error as NodeJS.ErrnoException;
   return code === "ERR_SSL_WRONG_VERSION_NUMBER" ? onlyThisUsesTls : error.message;

@@ -1,9 +1,9 @@
 /**
  * Tracks the files that this process expects on its disk, and finds out if any was removed or replaced.
  *
- * If another process removes or replaces an open file, writes and syncs through the open descriptor still succeed, but the
- * data is lost. The only sign is that the path no longer leads to the same file. All changes of names go through one {@link
- * Disk}, so it knows which names must exist.
+ * If another process removes or replaces an open file, writes and syncs through the open descriptor still succeed, but
+ * the data is lost. The only sign is that the path no longer leads to the same file. All changes of names go through
+ * one {@link Disk}, so it knows which names must exist.
  */
 import fs from "node:fs/promises";
 import path from "node:path";

@@ -1,9 +1,10 @@
 /**
  * Checks the files of a state store before LevelDB opens them.
  *
- * LevelDB reads its tables without comparing checksums. So a flipped bit returns wrong values, or ends the process with a
- * failed assertion at every start. And if CURRENT is missing, LevelDB starts an empty store and deletes the tables. LevelDB
- * checks its log and its manifest itself; damage that these checks miss is found by the hash of the state (packages/cluster).
+ * LevelDB reads its tables without comparing checksums. So a flipped bit returns wrong values, or ends the process with
+ * a failed assertion at every start. And if CURRENT is missing, LevelDB starts an empty store and deletes the tables.
+ * LevelDB checks its log and its manifest itself; damage that these checks miss is found by the hash of the state
+ * (packages/cluster).
  */
 import {
   closeSync,
@@ -39,14 +40,18 @@ export async function checkLevelFiles(directory: string): Promise<void> {
   }
 }
 
-/** Undefined: not known, so all tables have to be sound. */
+/**
+ * Returns the numbers of the tables in use, or undefined if they are unknown, in which case all tables must be intact.
+ */
 function usedTables(directory: string): ReadonlySet<number> | undefined {
   const current = path.join(directory, currentName);
   if (!existsSync(current)) return undefined;
   return tablesIn(readFileSync(path.join(directory, readFileSync(current, "utf8").trim())));
 }
 
-/** CURRENT contains only the name of the manifest. If there is exactly one manifest, this function can write it again. */
+/**
+ * CURRENT contains only the name of the manifest. If there is exactly one manifest, this function can write it again.
+ */
 function repairCurrent(directory: string): void {
   const file = path.join(directory, currentName);
   const content = existsSync(file) ? readFileSync(file, "utf8") : undefined;

@@ -1,6 +1,6 @@
 /**
- * Finds out which tables belong to a LevelDB. Its manifest is a log of changes: blocks of 32 KiB with records of `u32 checksum | u16 length |
- * u8 type | bytes`. Each change is a list of tagged fields.
+ * Finds out which tables belong to a LevelDB. Its manifest is a log of changes: blocks of 32 KiB with records of `u32
+ * checksum | u16 length | u8 type | bytes`. Each change is a list of tagged fields.
  */
 import { ByteReader, DecodeError } from "@quipu/core";
 
@@ -16,7 +16,7 @@ const compactPointer = 5;
 const deletedFile = 6;
 const newFile = 7;
 
-/** Numbers of the tables that are in use. Undefined: the manifest is damaged, which LevelDB finds out itself. */
+/** Returns the numbers of the tables in use. Undefined if the manifest is damaged, which LevelDB detects itself. */
 export function tablesIn(manifest: Uint8Array): ReadonlySet<number> | undefined {
   const tables = new Set<number>();
   try {

@@ -1,9 +1,9 @@
 /**
  * The KeyValueStore port on LevelDB (`classic-level`).
  *
- * LevelDB writes batches in order through its own log. So after a crash, a batch without sync is lost only together with all
- * later batches, as the port promises. Writes run on a worker thread. Filling a batch does not, so callers fill large batches
- * in slices.
+ * LevelDB writes batches in order through its own log. So after a crash, a batch without sync is lost only together
+ * with all later batches, as the port promises. Writes run on a worker thread. Filling a batch does not, so callers
+ * fill large batches in slices.
  */
 import { mkdirSync, statSync } from "node:fs";
 import { link, mkdir, open, readdir, rename, rm, statfs } from "node:fs/promises";
@@ -18,7 +18,10 @@ type Level = ClassicLevel<Uint8Array, Uint8Array>;
 type Snapshot = ReturnType<Level["snapshot"]>;
 type Page = readonly (readonly [Uint8Array, Uint8Array])[];
 
-/** Entries per page of {@link KeyValueStore.entries}. Each entry becomes two buffers, which takes 2 to 6 µs of the event loop. */
+/**
+ * Entries per page of {@link KeyValueStore.entries}. Each entry becomes two buffers, which takes 2 to 6 µs of the event
+ * loop.
+ */
 const pageLength = 1000;
 /** A view is read for a backup or for another node while clients are served, and they wait for each page. */
 const viewPageLength = 128;
@@ -27,8 +30,8 @@ const pageBytesMax = 1024 * 1024;
 /** A checkpoint of a busy node fills several megabytes. Up to two such buffers may be in memory. */
 const writeBufferBytes = 8 * 1024 * 1024;
 /**
- * Free space needed to open the store again: LevelDB then writes the content of its log into tables, which is at most the
- * failed batch and the buffer before it.
+ * Free space needed to open the store again: LevelDB then writes the content of its log into tables, which is at most
+ * the failed batch and the buffer before it.
  */
 const reopenRoomBytes: number = 128 * 1024 * 1024;
 
@@ -47,9 +50,9 @@ export class LevelStore implements KeyValueStore {
   }
 
   /**
-   * Opens or creates the store and takes its lock, which the operating system releases when the process dies. Rejects with
-   * DATA_DIRECTORY_IN_USE if the store is already open in this or another process, STORE_CORRUPT if LevelDB finds damaged
-   * files, otherwise DATA_DIRECTORY_UNUSABLE.
+   * Opens or creates the store and takes its lock, which the operating system releases when the process dies. Rejects
+   * with DATA_DIRECTORY_IN_USE if the store is already open in this or another process, STORE_CORRUPT if LevelDB finds
+   * damaged files, otherwise DATA_DIRECTORY_UNUSABLE.
    */
   static async open(directory: string): Promise<LevelStore> {
     // Check the files first: a new ClassicLevel opens them by itself.
@@ -126,9 +129,9 @@ export class LevelStore implements KeyValueStore {
   }
 
   /**
-   * Opens the store again after a failed write. Such a write leaves LevelDB's log in an unknown state, so LevelDB accepts no
-   * more writes until it starts a new log. Opening fails without free space, so this method checks the space first. LevelDB's
-   * own lock is free for a moment, so the data directory has a second lock (data-directory.ts).
+   * Opens the store again after a failed write. Such a write leaves LevelDB's log in an unknown state, so LevelDB
+   * accepts no more writes until it starts a new log. Opening fails without free space, so this method checks the space
+   * first. LevelDB's own lock is free for a moment, so the data directory has a second lock (data-directory.ts).
    */
   async reopen(): Promise<void> {
     const { bavail, bsize } = await statfs(this.#directory);
@@ -143,8 +146,8 @@ export class LevelStore implements KeyValueStore {
   }
 
   /**
-   * Starts an empty store. Entries cannot be deleted from unreadable files, and these must not be compacted together with new
-   * ones.
+   * Starts an empty store. Entries cannot be deleted from unreadable files, and these must not be compacted together
+   * with new ones.
    */
   async renew(): Promise<void> {
     await this.#level.close();
@@ -159,8 +162,8 @@ export class LevelStore implements KeyValueStore {
   }
 
   /**
-   * Returns a description of a file that another process removed, moved or replaced, or undefined. LevelDB itself continues
-   * with its open files, but no later start would find them.
+   * Returns a description of a file that another process removed, moved or replaced, or undefined. LevelDB itself
+   * continues with its open files, but no later start would find them.
    */
   async findLost(): Promise<string | undefined> {
     if (this.#level.status !== "open") return undefined;
@@ -235,7 +238,10 @@ export async function repairStore(directory: string): Promise<string> {
   return kept;
 }
 
-/** Moves the files of a closed store to another directory and returns its path. Deletes files that were set aside before. */
+/**
+ * Moves the files of a closed store to another directory and returns its path. Deletes files that were set aside
+ * before.
+ */
 export async function setStoreAside(directory: string): Promise<string> {
   const kept = `${directory}.damaged`;
   await rm(kept, { recursive: true, force: true });
@@ -258,8 +264,8 @@ function writeFailure(error: unknown): QuipuError {
 }
 
 /**
- * Converts only corruption errors. Other errors stay as they are: a closed store is a bug in Quipu, and a failed read is a
- * disk error.
+ * Converts only corruption errors. Other errors stay as they are: a closed store is a bug in Quipu, and a failed read
+ * is a disk error.
  */
 function readFailure(error: unknown): unknown {
   return isCorruption(error) ? corrupt(error) : error;
@@ -283,8 +289,8 @@ export function isOfManifest({ message }: QuipuError): boolean {
 }
 
 /**
- * Returns true if LevelDB misses a file: the manifest in CURRENT, or a table in the manifest. LevelDB reports this as an IO
- * error, but it is damage.
+ * Returns true if LevelDB misses a file: the manifest in CURRENT, or a table in the manifest. LevelDB reports this as
+ * an IO error, but it is damage.
  */
 function lacksFile(text: string): boolean {
   return /^IO error: .*\/(MANIFEST-|\d+\.(ldb|sst|log)).*: No such file or directory/u.test(text);

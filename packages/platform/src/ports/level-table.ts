@@ -1,8 +1,8 @@
 /**
  * Verifies the checksums of a LevelDB table. Format: https://github.com/google/leveldb/blob/main/doc/table_format.md
  *
- * A table is a sequence of blocks. After each block follow a byte with its compression and a checksum of both. A footer at
- * the end points to the index, a block whose values point to the other blocks.
+ * A table is a sequence of blocks. After each block follow a byte with its compression and a checksum of both. A footer
+ * at the end points to the index, a block whose values point to the other blocks.
  */
 import { crc32c } from "./crc32c.ts";
 import { snappyDecompress } from "./snappy.ts";
@@ -68,7 +68,10 @@ function contentOf(table: Uint8Array, { offset, size }: BlockHandle): Uint8Array
   return table[offset + size] === snappy ? snappyDecompress(block) : block;
 }
 
-/** An index block contains entries without the shared prefix of their keys, then restart points, and the number of these. */
+/**
+ * An index block contains entries without the shared prefix of their keys, then restart points, and the number of
+ * these.
+ */
 function* handlesIn(index: Uint8Array): Generator<BlockHandle, void> {
   const restarts = new DataView(index.buffer, index.byteOffset, index.length).getUint32(index.length - 4, true);
   const end = index.length - 4 - restarts * 4;

@@ -39,8 +39,8 @@ export class NodeClock implements Clock {
 
   /**
    * Runs the callback in the check phase, after all readable sockets of this turn were read. All callbacks share one
-   * immediate: Node.js runs microtasks between two immediates, so the records of each shard would get their own packets and
-   * sync.
+   * immediate: Node.js runs microtasks between two immediates, so the records of each shard would get their own packets
+   * and sync.
    */
   endOfTurn(callback: () => void): void {
     this.#atEnd.push(callback);

@@ -1,8 +1,8 @@
 /**
  * The Disk port on node:fs. Every failure becomes a {@link DiskError} with its POSIX code.
  *
- * Uses callbacks instead of node:fs/promises: a write with fdatasync takes 0.15 ms with callbacks and 0.23 ms with promises
- * (measured on a virtual disk), and every reply waits for one.
+ * Uses callbacks instead of node:fs/promises: a write with fdatasync takes 0.15 ms with callbacks and 0.23 ms with
+ * promises (measured on a virtual disk), and every reply waits for one.
  */
 import fs, { type Stats, constants } from "node:fs";
 import path from "node:path";
@@ -37,7 +37,8 @@ function settle<T>(
 /** A disk that can check whether its files are still in place. */
 export interface WatchedDisk extends Disk {
   /**
-   * Returns a description of a file that another process removed, moved or replaced, or undefined. Costs a few system calls.
+   * Returns a description of a file that another process removed, moved or replaced, or undefined. Costs a few system
+   * calls.
    */
   findLost(): Promise<string | undefined>;
 }
@@ -94,7 +95,8 @@ class NodeDiskFile implements DiskFile {
 
   async writeAndSync(bytes: Uint8Array, position: number): Promise<number> {
     const startMs = this.#nowMs();
-    // This write goes to the page cache and takes microseconds. If the device's queue is full, the sync waits, not the write.
+    // This write goes to the page cache and takes microseconds. If the device's queue is full, the sync waits, not the
+    // write.
     const written = this.#now("write", () => fs.writeSync(this.#open("write"), bytes, 0, bytes.length, position));
     if (written < bytes.length) return written;
     if (this.#syncPolicy.inline) this.#now("sync", () => fs.fdatasyncSync(this.#open("sync")));

@@ -12,7 +12,7 @@ export interface NodePorts {
   readonly beforeApply?: MachineOptions["beforeApply"];
 }
 
-/** `onSync`: called with the duration of each fdatasync. */
+/** Returns the production ports. `onSync` is called with the duration of each fdatasync. */
 export function nodePorts(onSync: (durationMs: number) => void): NodePorts {
   return { clock: new NodeClock(), openDisk: (directory) => new NodeDisk(directory, { onSync }) };
 }

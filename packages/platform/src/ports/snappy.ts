@@ -1,4 +1,7 @@
-/** Decompresses Snappy: https://github.com/google/snappy/blob/main/format_description.txt. LevelDB's index blocks may be compressed. */
+/**
+ * Decompresses Snappy: https://github.com/google/snappy/blob/main/format_description.txt. LevelDB's index blocks may be
+ * compressed.
+ */
 
 /** Larger than any index of a LevelDB table. */
 const contentBytesMax = 64 * 1024 * 1024;

@@ -13,8 +13,8 @@ export class Closers {
   }
 
   /**
-   * Closes everything, last opened first. If one part fails to close, the others are still closed, and the error is thrown at
-   * the end.
+   * Closes everything, last opened first. If one part fails to close, the others are still closed, and the error is
+   * thrown at the end.
    */
   async closeAll(): Promise<void> {
     const failures: unknown[] = [];

@@ -1,4 +1,4 @@
-/** Why a file or directory cannot be used, in words that say what to do. Errors of Node.js name the system call instead. */
+/** Explains why a file or directory cannot be used, and what to do. The errors of Node.js only name the system call. */
 import { statSync } from "node:fs";
 import { QuipuError } from "@quipu/core";
 
@@ -18,7 +18,10 @@ export function fileProblem(error: unknown): string {
   return reason === undefined ? message : `${reason} (${code})`;
 }
 
-/** Rejects files that cannot be read as wrong usage. 0 for a pipe. */
+/**
+ * Returns the size of a file in bytes, or 0 for a pipe. Throws INVALID_CONFIGURATION for a directory or an inaccessible
+ * path.
+ */
 export function sizeOf(file: string): number {
   try {
     const stats = statSync(file);

@@ -1,7 +1,7 @@
 /**
- * Writes lines to standard output and standard error without ever blocking the process (decision 0028). A reader that is slow
- * or gone, or a full disk, can only cost lines. Lines that cannot be written now are held, up to a limit, and retried;
- * further lines are dropped and counted.
+ * Writes lines to standard output and standard error without ever blocking the process (decision 0028). A reader that
+ * is slow or gone, or a full disk, can only cost lines. Lines that cannot be written now are held, up to a limit, and
+ * retried; further lines are dropped and counted.
  */
 import { closeSync, constants, fstatSync, openSync, writeSync } from "node:fs";
 
@@ -60,7 +60,8 @@ export class LineOutput {
   }
 
   /**
-   * Writes a line before all waiting ones. If only one more line can be written, it must be the reason why the process ends.
+   * Writes a line before all waiting ones. If only one more line can be written, it must be the reason why the process
+   * ends.
    */
   writeLast(text: string): void {
     this.#held.splice(this.#isFirstBegun ? 1 : 0, 0, Buffer.from(text));
@@ -120,8 +121,8 @@ export class LineOutput {
 const opened = new Map<1 | 2, LineOutput>();
 
 /**
- * Returns the output for standard output (1) or standard error (2) of this process. Always the same object, so that lines
- * keep their order.
+ * Returns the output for standard output (1) or standard error (2) of this process. Always the same object, so that
+ * lines keep their order.
  */
 export function standardLines(descriptor: 1 | 2): LineOutput {
   let output = opened.get(descriptor);
@@ -135,15 +136,15 @@ export function standardLines(descriptor: 1 | 2): LineOutput {
 
 /**
  * Returns a non-blocking descriptor for the same target. Other processes may share the original descriptor and make it
- * blocking again (Node.js does so when it exits), so open a new one if the system allows it: this fails for sockets, and for
- * pipes of another user. Files are used as they are: writes to them never wait for a reader, and a new descriptor would have
- * its own position.
+ * blocking again (Node.js does so when it exits), so open a new one if the system allows it: this fails for sockets,
+ * and for pipes of another user. Files are used as they are: writes to them never wait for a reader, and a new
+ * descriptor would have its own position.
  */
 function withoutWaiting(descriptor: 1 | 2): number {
   const status = fstatSync(descriptor);
   if (status.isFile()) return descriptor;
-  // Opening the streams makes Node.js switch pipes and sockets to non-blocking mode. This matters for text that the system
-  // and V8 print themselves, and if the original descriptor must be used.
+  // Opening the streams makes Node.js switch pipes and sockets to non-blocking mode. This matters for text that the
+  // system and V8 print themselves, and if the original descriptor must be used.
   void (descriptor === 1 ? process.stdout : process.stderr);
   try {
     const flags = constants.O_WRONLY | constants.O_NONBLOCK | constants.O_NOCTTY;

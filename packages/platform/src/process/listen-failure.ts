@@ -1,7 +1,7 @@
 /** Explains why a port could not be opened, and what to do. */
 import { QuipuError } from "@quipu/core";
 
-/** `setting`: the flag that chooses the port. */
+/** Converts an error of `listen` into a QuipuError. `setting` is the flag that chooses the port. */
 export function listenFailure(error: unknown, setting: string, bind: string, port: number): QuipuError {
   const code = error instanceof Error && "code" in error ? error.code : undefined;
   if (code === "EADDRINUSE" || code === "PORT_IN_USE") {

@@ -19,8 +19,8 @@ export interface Log {
 }
 
 /**
- * Does not use pino's own destinations: a synchronous one blocks if the reader is slow, and an asynchronous one loses the
- * last lines of a process.
+ * Creates the logger. It does not use pino's own destinations: a synchronous one blocks if the reader is slow, and an
+ * asynchronous one loses the last lines of a process.
  */
 export function createLog(level: LogLevel, output: LineOutput = standardLines(2)): Log {
   const logger = pino({ level, base: null }, { write: (line: string) => output.write(line) });
@@ -41,7 +41,7 @@ export function createLog(level: LogLevel, output: LineOutput = standardLines(2)
   };
 }
 
-/** For tests and embedded use. */
+/** A logger that drops everything, for tests and embedded use. */
 export const silentLog: Log = {
   debug: () => {},
   info: () => {},

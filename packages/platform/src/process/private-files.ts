@@ -1,9 +1,9 @@
 /**
  * Makes the files in a data directory private: only their owner may read them, because counters may be private.
  *
- * Quipu creates files and directories with the modes 0600 and 0700. At each start, it also restricts files that an earlier
- * version, a copy or a restored backup left readable for others. The data directory itself belongs to the operator and keeps
- * its mode.
+ * Quipu creates files and directories with the modes 0600 and 0700. At each start, it also restricts files that an
+ * earlier version, a copy or a restored backup left readable for others. The data directory itself belongs to the
+ * operator and keeps its mode.
  */
 import { chmodSync, readdirSync, statSync } from "node:fs";
 import path from "node:path";
@@ -37,8 +37,8 @@ function narrow(file: string): void {
   }
   if (!stats.isDirectory()) return;
   for (const entry of readdirSync(file, { withFileTypes: true })) {
-    // Quipu creates no links. On the first level, an operator may have placed one that leads to another disk, so only deeper
-    // ones are skipped.
+    // Quipu creates no links. On the first level, an operator may have placed one that leads to another disk, so only
+    // deeper ones are skipped.
     if (!entry.isSymbolicLink()) narrow(path.join(file, entry.name));
   }
 }

@@ -1,8 +1,11 @@
-/** Logs a warning that others can cause thousands of times a second: the first at once, then one line for many. */
+/**
+ * Rate-limits a warning that clients can cause thousands of times a second: logs the first at once, then one line for
+ * many.
+ */
 import type { Clock } from "@quipu/core";
 import type { Log } from "./log.ts";
 
-/** One line in this time, as in Redis. */
+/** The minimum time between two lines, as in Redis. */
 const pauseMs = 60_000;
 
 export class RareWarning {
@@ -18,7 +21,10 @@ export class RareWarning {
     this.#message = message;
   }
 
-  /** The line gets the field `repeats` if warnings were left out before it. */
+  /**
+   * Logs the warning, unless one was logged recently. The field `repeats` counts the warnings left out since the last
+   * line.
+   */
   warn(fields: Readonly<Record<string, unknown>>): void {
     const nowMs = this.#clock.monotonicMs();
     if (nowMs - this.#lastMs < pauseMs) {

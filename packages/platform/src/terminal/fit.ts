@@ -2,14 +2,17 @@
 
 /** A table, or a line that says why there is none. */
 export interface Block {
-  /** Of its content. */
+  /** The number of content rows. */
   readonly rows: number;
-  /** Besides them: headings, and the empty line before it. */
+  /** The number of other lines: headings, and the empty line before the block. */
   readonly otherLines: number;
   readonly text: (rows: number) => string;
 }
 
-/** Each block gets as many rows as the others, up to what it has. Where there is no room, the last blocks are left out. */
+/**
+ * Shares `linesMax` lines among the blocks: each gets as many rows as the others, up to its own number of rows. If
+ * there is not enough room, the last blocks are left out.
+ */
 export function fitBlocks(blocks: readonly Block[], linesMax: number): readonly string[] {
   const rows = blocks.map(() => 0);
   let left = linesMax;
@@ -27,7 +30,7 @@ export function fitBlocks(blocks: readonly Block[], linesMax: number): readonly 
   return blocks.flatMap((block, index) => (rows[index] === 0 ? [] : [block.text(rows[index] ?? 0)]));
 }
 
-/** Breaks a line between words; what follows is indented as much as the line. */
+/** Breaks a line between words. The continuation lines keep the indentation of the first. */
 export function wrapLine(line: string, columns: number): string {
   const indent = /^ */.exec(line)?.[0] ?? "";
   const lines: string[] = [];

@@ -10,9 +10,9 @@ export interface ProgressOutput {
 
 export interface ProgressOptions {
   readonly label: string;
-  /** Undefined if unknown; then only the count is shown. */
+  /** The expected final count. If undefined, only the count so far is shown. */
   readonly total?: number;
-  /** The fraction done, 0 to 1, if something other than the count tells it. */
+  /** Returns the fraction done, 0 to 1, for tasks in which it does not follow from the count. */
   readonly share?: () => number | undefined;
   /** Shows the fraction as a number too, also without a terminal. */
   readonly hasPercent?: boolean;
@@ -65,7 +65,10 @@ export class Progress {
     this.#isDrawn = false;
   }
 
-  /** A hash counts as one key in the total, and each of its fields is done. So the total may turn out to be too low. */
+  /**
+   * The total, or undefined once the count exceeds it. That can happen because a Redis hash counts as one key in the
+   * total, while each of its fields counts as done.
+   */
   get #total(): number | undefined {
     const { total } = this.#options;
     return total === undefined || this.#done > total ? undefined : total;
@@ -90,7 +93,7 @@ export class Progress {
     this.#isDrawn = true;
   }
 
-  /** Some terminals say 0 when they do not know. */
+  /** Returns the width of the terminal. Some terminals report 0 when they do not know. */
   #width(): number {
     const { columns = 0 } = this.#options.output;
     return columns > 1 ? columns : columnsUnknown;

@@ -20,13 +20,16 @@ export class Screen {
     return columns === undefined || columns <= 1 ? columnsUnknown : columns;
   }
 
-  /** How many lines a block can have. The cursor stands in one more. */
+  /** The maximum number of lines in a block. One line of the terminal is left for the cursor. */
   get linesMax(): number {
     const { rows = Number.POSITIVE_INFINITY } = this.#output;
     return (rows <= 1 ? rowsUnknown : rows) - 1;
   }
 
-  /** Replaces the block. It is cut at the width and height of the terminal: wrapped lines, and those that have left it, could not be redrawn in place. */
+  /**
+   * Replaces the block. It is cut to the width and height of the terminal, because lines that wrap or scroll off the
+   * screen cannot be redrawn in place.
+   */
   show(text: string): void {
     if (!this.isLive) return;
     const { columns, linesMax } = this;

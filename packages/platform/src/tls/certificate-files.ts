@@ -1,6 +1,6 @@
 /**
- * The certificates of one purpose: files in one directory, under the names that Kubernetes and cert-manager give them. They are read
- * again while the server runs, so that a renewed certificate needs no restart.
+ * The certificates of one purpose: files in one directory, under the names that Kubernetes and cert-manager give them.
+ * They are read again while the server runs, so that a renewed certificate needs no restart.
  */
 import path from "node:path";
 import { createPrivateKey, X509Certificate } from "node:crypto";
@@ -14,10 +14,10 @@ export const certificateName = "tls.crt";
 export const keyName = "tls.key";
 export const authorityName = "ca.crt";
 
-/** How often the files are read again. */
+/** The interval at which the files are read again. */
 export const renewalCheckMs = 10_000;
 const dayMs = 86_400_000;
-/** A certificate that ends so soon should have been renewed. */
+/** A warning is logged if the certificate expires within this many days. */
 const expiryWarningDays = 14;
 
 /** PEM texts. */
@@ -27,7 +27,7 @@ interface Pems {
   readonly ca?: string;
 }
 
-/** Which files must exist. The others are used if they do. */
+/** The files that must exist. The others are used if they exist. */
 export interface Required {
   /** `tls.crt` and `tls.key`. */
   readonly certificate: boolean;
@@ -35,10 +35,12 @@ export interface Required {
   readonly ca: boolean;
 }
 
-/** The getters return the newest contents, so whatever begins a connection reads them then. */
+/**
+ * The contents of the certificate files. The getters return the newest contents, so read them for each new connection.
+ */
 export class CertificateFiles {
   readonly directory: string;
-  /** The other side may also connect without TLS. */
+  /** True if the other side may also connect without TLS. */
   readonly isOptional: boolean;
   readonly #setting: string;
   readonly #listeners = new Set<() => void>();
@@ -68,18 +70,21 @@ export class CertificateFiles {
     return this.#pems.ca;
   }
 
-  /** When the certificate ends, in milliseconds since 1970. Undefined: there is none. */
+  /** The time at which the certificate expires, in milliseconds since 1970. Undefined if there is no certificate. */
   get expiresAtMs(): number | undefined {
     const { certificate } = this.#pems;
     return certificate === undefined ? undefined : Date.parse(new X509Certificate(certificate).validTo);
   }
 
-  /** Calls `listener` after each renewal. Servers have to be told; connections read the new files by themselves. */
+  /**
+   * Calls `listener` after each renewal. Servers need this; outgoing connections use the getters each time they
+   * connect.
+   */
   onRenewal(listener: () => void): void {
     this.#listeners.add(listener);
   }
 
-  /** Begins to look for renewed files. Returns what ends it. */
+  /** Starts checking for renewed files periodically. Returns a function that stops the checks. */
   watch(clock: Clock, log: Log): () => void {
     let lastProblem: string | undefined;
     let warnedAtMs = -Infinity;
@@ -89,7 +94,8 @@ export class CertificateFiles {
         if (this.#renew(clock.wallMs())) log.info({ directory: this.directory }, "the renewed certificate is in use");
         lastProblem = undefined;
       } catch (error) {
-        // Renewed one file after the other: certificate and key may not match for a moment.
+        // Files are renewed one after the other, so certificate and key may not match for a moment. Log only a problem
+        // that repeats.
         const problem = (error as Error).message;
         if (problem === lastProblem) log.error({ error: problem }, "the old certificate stays in use");
         lastProblem = problem === lastProblem ? undefined : problem;
@@ -109,7 +115,7 @@ export class CertificateFiles {
 
   #renew(nowMs: number): boolean {
     const { certificate, key, ca } = this.#pems;
-    // A file that is in use and has gone is being replaced.
+    // Require the files that are in use: if one is missing, it is being replaced.
     const pems = this.#read({ certificate: certificate !== undefined, ca: ca !== undefined });
     if (pems.certificate === certificate && pems.key === key && pems.ca === ca) return false;
     if (isValidAt(certificate, nowMs) && !isValidAt(pems.certificate, nowMs)) {
@@ -126,7 +132,8 @@ export class CertificateFiles {
     const ca = this.#readFile(authorityName, needsCa);
     try {
       createSecureContext({ cert: certificate, key, ca });
-      // OpenSSL compares them only if they are of the same type. After a change from RSA to ECDSA, every handshake would fail.
+      // OpenSSL compares certificate and key only if they are of the same type. After a change from RSA to ECDSA, every
+      // handshake would fail.
       if (
         certificate !== undefined &&
         key !== undefined &&
@@ -165,8 +172,8 @@ export class CertificateFiles {
 const pemBlock = /-----BEGIN ([A-Z0-9 ]+)-----(?:(?!-----).)*-----END \1-----/gs;
 
 /**
- * True if the text has a block whose label ends with `wanted`, and no broken one. Node.js does not check this: it takes an
- * empty file for none, and ignores everything in `ca.crt` from the first broken certificate on.
+ * True if the text has a block whose label ends with `wanted`, and no broken one. Node.js does not check this: it takes
+ * an empty file for none, and ignores everything in `ca.crt` from the first broken certificate on.
  */
 function isComplete(text: string, wanted: string): boolean {
   const blocks = [...text.matchAll(pemBlock)].filter(([, label = ""]) => label.endsWith(wanted));

@@ -1,5 +1,8 @@
-/** An authority of one's own, and certificates of it, for clusters that have no other. In the form that `--tls` reads. */
-import "reflect-metadata"; // The next one needs it.
+/**
+ * Creates a private certificate authority and certificates signed by it, in the layout that `--tls` reads. For clusters
+ * that have no other authority.
+ */
+import "reflect-metadata"; // The next import needs it.
 import { isIP } from "node:net";
 import { chmodSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
@@ -22,19 +25,19 @@ import {
 import { QuipuError } from "@quipu/core";
 import { authorityName, certificateName, keyName } from "./certificate-files.ts";
 
-/** The key of the authority: whoever has it can make certificates that the cluster accepts. */
+/** The file with the authority's private key. Anyone who has it can create certificates that the cluster accepts. */
 export const authorityKeyName = "ca.key";
 
 const algorithm = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
 const dayMs = 86_400_000;
-/** Clocks of other machines may be behind. */
+/** Certificates are backdated by this much, because the clocks of other machines may be behind. */
 const earlierMs = 3_600_000;
 const authorityDays = 3_650;
 
 export interface Holder {
-  /** Name of its directory, and subject of its certificate. */
+  /** The name of the holder's directory, and the subject of its certificate. */
   readonly name: string;
-  /** Host names and IP addresses under which it is reached, besides those of the local machine. */
+  /** The host names and IP addresses of the holder. `localhost` and the loopback addresses are always added. */
   readonly hosts: readonly string[];
 }
 
@@ -44,8 +47,8 @@ interface Authority {
 }
 
 /**
- * Writes `ca.crt` and `ca.key` to `directory`, unless they exist, and for each holder a directory with `tls.crt`, `tls.key` and `ca.crt`.
- * Replaces certificates that exist: this renews them. Returns the directories.
+ * Writes `ca.crt` and `ca.key` to `directory`, unless they exist, and for each holder a directory with `tls.crt`,
+ * `tls.key` and `ca.crt`. Replaces certificates that exist: this renews them. Returns the directories.
  * @throws QuipuError INVALID_CONFIGURATION: the files cannot be read or written
  */
 export async function createCertificates(
@@ -87,7 +90,8 @@ async function makeAuthority(directory: string): Promise<Authority> {
       await SubjectKeyIdentifierExtension.create(keys.publicKey),
     ],
   });
-  // The key first: a directory with a key and no certificate is refused, and one with a certificate alone would get a second authority.
+  // Write the key first. If the process stops in between, the next run refuses a directory with only a key, but would
+  // create a second authority in one with only a certificate.
   writePrivate(path.join(directory, authorityKeyName), await pemOfKey(keys.privateKey));
   writeFileSync(path.join(directory, authorityName), `${certificate.toString("pem")}\n`);
   return { certificate, key: keys.privateKey };
@@ -118,7 +122,7 @@ async function makeCertificate(
     extensions: [
       new BasicConstraintsExtension(false, undefined, true),
       new KeyUsagesExtension(KeyUsageFlags.digitalSignature, true),
-      // Nodes of a cluster are both: they accept connections, and connect to each other.
+      // A node is both a server and a client of the other nodes.
       new ExtendedKeyUsageExtension([ExtendedKeyUsage.serverAuth, ExtendedKeyUsage.clientAuth]),
       new SubjectAlternativeNameExtension(alternativeNames(hosts)),
       await AuthorityKeyIdentifierExtension.create(authority),

@@ -3,20 +3,20 @@ import { createServer, type Server, type ServerOpts, type Socket } from "node:ne
 import { createServer as createTlsServer, type Server as TlsServer, type TlsOptions } from "node:tls";
 import type { CertificateFiles } from "./certificate-files.ts";
 
-/** What clients of this server have to show. */
+/** The TLS settings of a listener for clients. */
 export interface ClientTls {
   readonly files: CertificateFiles;
-  /** Clients need a certificate from an authority in `ca.crt`. */
+  /** True if clients need a certificate from an authority in `ca.crt`. */
   readonly requiresClientCertificate: boolean;
   /** Default: {@link handshakeTimeoutMsDefault}. */
   readonly handshakeTimeoutMs?: number;
 }
 
-/** A warning, if the server listens on a network. */
+/** The warning for a server that listens on a network without TLS. */
 export const clientsWithoutTls =
   "clients connect without TLS: others on the network can read tokens and counters (--tls)";
 
-/** A client that has not finished its handshake by then is disconnected. */
+/** A client that has not finished its TLS handshake within this time is disconnected. */
 const handshakeTimeoutMsDefault = 10_000;
 
 /** The first byte of every TLS connection: a record of type handshake (RFC 8446 §5.1). */
@@ -34,8 +34,9 @@ export function tlsOptions({ files, requiresClientCertificate, handshakeTimeoutM
 }
 
 /**
- * `onClient` gets a connection when its handshake is done. `admit` gets it before, with the TCP socket; false means that it has refused
- * the connection. `plainText`: the answer to a client that does not begin with TLS.
+ * Creates the listener. `admit` is called with each new TCP socket, and returns false if it has refused the connection.
+ * `onClient` is called when the TLS handshake, if any, is done. `plainText` is the answer to a client that does not
+ * begin with TLS.
  */
 export function createClientListener(
   options: ServerOpts,
@@ -55,7 +56,8 @@ export function createClientListener(
 }
 
 /**
- * Takes over how `server` accepts connections: admits them, handles those without TLS, and follows renewed certificates.
+ * Replaces the way `server` accepts connections: calls `admit`, handles clients without TLS, and applies renewed
+ * certificates.
  */
 export function guardTlsServer(
   server: TlsServer,
@@ -64,18 +66,22 @@ export function guardTlsServer(
   admit: (socket: Socket) => boolean,
 ): void {
   tls.files.onRenewal(() => server.setSecureContext(tlsOptions(tls)));
-  // The connection may be gone before its handshake fails, and clients that try something else are no news.
+  // Do not log: it is common that a client disconnects during the handshake, or speaks another protocol.
   server.on("tlsClientError", (_error, socket) => socket.destroy());
   const { handshakeTimeoutMs = handshakeTimeoutMsDefault } = tls;
   tellApart(server, handshakeTimeoutMs, admit, (socket) => {
     if (tls.files.isOptional) return void server.emit("secureConnection", socket);
     socket.end(plainText);
-    // What the client still sends is read and dropped: unread bytes would reset the connection, and the answer with it.
+    // Further bytes from the client are read and dropped: unread bytes would reset the connection, and the answer would
+    // be lost.
     socket.setTimeout(handshakeTimeoutMs, () => void socket.destroy());
   });
 }
 
-/** Looks at the first byte of each connection. `onPlainText` gets those that do not begin with a TLS handshake. */
+/**
+ * Separates TLS from plain-text connections by their first byte. Calls `onPlainText` for those that do not begin with a
+ * TLS handshake.
+ */
 export function tellApart(
   server: TlsServer,
   timeoutMs: number,
@@ -96,7 +102,7 @@ export function tellApart(
       socket.unshift(first);
       if (first[0] !== handshakeRecord) {
         onPlainText(socket);
-        // The new listeners are there by then.
+        // Resume in the next tick, when the new listeners are attached.
         process.nextTick(() => socket.resume());
         return;
       }

@@ -1,6 +1,6 @@
 /**
- * Scales the work of a test by `TEST_EFFORT`: 0.1 in `npm test`, 1 in the deep run and where it is not set. A quick file
- * that uses these functions runs in both (scripts/test/plan.ts).
+ * Scales the work of a test by `TEST_EFFORT`: 0.1 in `npm test`, 1 in the deep run and where it is not set. A quick
+ * file that uses these functions runs in both (scripts/test/plan.ts).
  */
 
 /** @throws Error if `TEST_EFFORT` is not a positive number. */

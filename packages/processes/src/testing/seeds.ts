@@ -15,8 +15,8 @@ export function runSeed(root: string = repository): string {
 }
 
 /**
- * Returns a seed from 1 to 2^30 that is the same for one commit and one `name`, and differs otherwise. A test that needs
- * many seeds counts up from it. `TEST_SEED=… npm test -- FILE` repeats it; every run prints its `TEST_SEED`.
+ * Returns a seed from 1 to 2^30 that is the same for one commit and one `name`, and differs otherwise. A test that
+ * needs many seeds counts up from it. `TEST_SEED=… npm test -- FILE` repeats it; every run prints its `TEST_SEED`.
  */
 export function freshSeed(name: string): number {
   return (createHash("sha256").update(`${runSeed()} ${name}`).digest().readUInt32BE(0) >>> 2) + 1;

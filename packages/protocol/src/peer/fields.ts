@@ -9,7 +9,8 @@ import { randomIdEnd } from "./peer-limits.ts";
 
 const u32Max = 0xffff_ffff;
 
-// Writers do not use invariant(...), because it would build its message at every call, and they run for every entry.
+// Throws InvariantViolation. Writers call this instead of invariant(...), which would build its message at every call,
+// because they run for every entry.
 export function outOfBounds(what: string, value: number): never {
   throw new InvariantViolation(`${what} out of bounds: ${value}`);
 }

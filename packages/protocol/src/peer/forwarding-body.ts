@@ -29,7 +29,8 @@ export function writeForwardingMessage(writer: ByteWriter, message: ForwardingMe
   writer.bytesWithLength(bytes);
 }
 
-// The fields of an object literal are evaluated in order, which must be that of the bytes.
+// Decodes a message. The fields of each object literal are evaluated in order, so they must be in the order of the
+// bytes.
 export function readForwardingMessage(reader: ByteReader, type: ForwardingMessage["type"]): ForwardingMessage {
   const shard = reader.u32();
   const request = readPositive(reader);

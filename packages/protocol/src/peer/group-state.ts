@@ -1,6 +1,6 @@
 /**
- * Encoding of what a group keeps beside its log: configuration, log start, hard state. A group state is stored as the
- * hard state of the write-ahead log, so all of it changes at once.
+ * Encoding of the data that a group stores beside its log: configuration, log start, hard state. A group state is
+ * stored as the hard state of the write-ahead log, so all of it changes at once.
  */
 import {
   type Configuration,
@@ -67,7 +67,10 @@ export function readConfiguration(reader: ByteReader): Configuration {
   return configuration;
 }
 
-/** Upper bound for the size that {@link writeConfiguration} writes: only outgoing voters can be in a second list, and the lengths take 8 bytes. */
+/**
+ * Upper bound for the size that {@link writeConfiguration} writes: only outgoing voters can be in a second list, and
+ * the lengths take 8 bytes.
+ */
 export const configurationBytesMax: number = 8 + memberBytes * (membersMax + votersMax);
 
 function writeMembers(writer: ByteWriter, members: readonly MemberId[]): void {
@@ -83,7 +86,7 @@ function readMembers(reader: ByteReader): readonly MemberId[] {
   return members;
 }
 
-/** The rule for configurations that is violated; undefined: none. */
+/** Returns a description of the rule that the configuration violates, or undefined if it is valid. */
 function configurationFault(configuration: Configuration): string | undefined {
   const { voters, outgoing, learners, learnersNext } = configuration;
   const everybody = new Set([...voters, ...outgoing, ...learners]);
@@ -145,7 +148,7 @@ function writeHardState(writer: ByteWriter, engine: GroupEngine, hardState: Hard
 
 const sharedReader = new ByteReader();
 
-/** At most {@link groupStateBytesMax} bytes. */
+/** Encodes a group state in at most {@link groupStateBytesMax} bytes. */
 export function encodeGroupState(state: GroupState): Uint8Array {
   const writer = new ByteWriter();
   writer.u8(stateVersions[state.engine]);

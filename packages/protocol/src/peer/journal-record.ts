@@ -20,7 +20,7 @@ const cutMark = 0;
 /** Size of a slot number, which is a safe integer. */
 const slotBytesMax = 8;
 
-/** The caller owns the bytes. */
+/** Encodes a record. The caller owns the returned bytes. */
 export function encodeJournalRecord(record: JournalRecord): Uint8Array {
   return record.kind === "cut" ? encodeJournalCut(record.from) : encodeJournalEntry(record.entry);
 }

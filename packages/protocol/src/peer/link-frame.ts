@@ -18,7 +18,7 @@ export const linkVersionMax = 2;
 /** The first version whose headers carry a check. */
 const checkedHeadersVersion = 2;
 
-/** Whether the frames after the hellos have checked headers, if both sides agreed on `version`. */
+/** True if the frames after the hellos have checked headers in `version` of the stream. */
 export function hasCheckedHeaders(version: number): boolean {
   return version >= checkedHeadersVersion;
 }
@@ -75,8 +75,8 @@ const payloadBytes: ReadonlyMap<number, readonly [min: number, max: number]> = n
 const firstOpenKind = 16;
 
 /**
- * Why a frame is refused, judged by its header alone, before memory is allocated for it. Undefined: it is accepted.
- * Hellos and proofs are allowed only before the link is open, kinds from 16 on only after.
+ * Returns the reason to refuse a frame, or undefined. Uses only the header, so that it can run before memory is
+ * allocated. Hellos and proofs are allowed only before the link is open, kinds from 16 on only after.
  */
 function headerFault(length: number, kind: number, isOpen: boolean): string | undefined {
   const range = payloadBytes.get(kind);
@@ -129,7 +129,7 @@ const nothing = new Uint8Array(0);
  * of it to keep it for long.
  */
 export class LinkFrameParser {
-  /** Both sides are authenticated. */
+  /** True once both sides are authenticated. */
   isOpen = false;
   /** True if headers have a check from the next one on. */
   isChecked = false;
@@ -146,7 +146,7 @@ export class LinkFrameParser {
   #partialLength = 0;
   #fault: string | undefined;
 
-  /** Why parsing stopped: the stream is invalid, and the start of the next frame is unknown. */
+  /** The reason why parsing stopped, if the stream is invalid. The start of the next frame is then unknown. */
   get fault(): string | undefined {
     return this.#fault;
   }
@@ -158,7 +158,7 @@ export class LinkFrameParser {
     this.#position = 0;
   }
 
-  /** True: `kind` and `payload` are the next frame. */
+  /** Advances to the next frame. Returns true if `kind` and `payload` now hold one. */
   next(): boolean {
     if (this.#fault !== undefined) return this.#nothingMore();
     if (this.#partial !== undefined) return this.#fill(this.#partial);

@@ -10,11 +10,11 @@ export interface LinkHello {
   readonly versionMin: number;
   readonly versionMax: number;
   readonly name: string;
-  /** Below 2^48; 0: the node has not joined a cluster. */
+  /** The id of the cluster, below 2^48; 0 if the node has not joined one. */
   readonly cluster: number;
-  /** 0: the node has no number yet. */
+  /** The number of the node; 0 if it has none yet. */
   readonly node: number;
-  /** 0: the node accepts no datagrams yet. */
+  /** The member id of the node; 0 if it accepts no datagrams yet. */
   readonly member: number;
   /** Random for each process, below 2^48: distinguishes two processes with the same name. */
   readonly process: number;
@@ -27,7 +27,7 @@ export interface LinkHello {
 
 export const helloNonceBytes = 32;
 
-/** As in a host name, because it is used in logs, command lines and files. */
+/** The syntax of a node name. It resembles a host name, because it is used in logs, command lines and files. */
 const namePattern = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
 export const nodeNameMax = 63;
 

@@ -81,7 +81,8 @@ export function writePaxosBody(writer: ByteWriter, message: PaxosMessage): void 
   }
 }
 
-// The fields of an object literal are evaluated in order, which must be that of the bytes.
+// Decodes a message. The fields of each object literal are evaluated in order, so they must be in the order of the
+// bytes.
 export function readPaxosBody(reader: ByteReader, type: PaxosMessage["type"]): PaxosMessage {
   switch (type) {
     case "prepare":

@@ -131,7 +131,8 @@ export function writePeerBody(writer: ByteWriter, message: OtherMessage): void {
   }
 }
 
-// The fields of an object literal are evaluated in order, which must be that of the bytes.
+// Decodes a message. The fields of each object literal are evaluated in order, so they must be in the order of the
+// bytes.
 export function readPeerBody(reader: ByteReader, type: OtherMessage["type"]): OtherMessage {
   switch (type) {
     case "forward":

@@ -132,8 +132,8 @@ function frameBytesBound(message: PeerMessage): number {
 }
 
 /**
- * The caller owns the bytes. Throws InvariantViolation if a message exceeds the limits of `peer-limits.ts` or does not
- * match its type, which is a bug of this node.
+ * Encodes a frame; the caller owns the bytes. Throws InvariantViolation if a message exceeds the limits of
+ * `peer-limits.ts` or does not match its type, which is a bug of this node.
  */
 export function encodePeerFrame(frame: PeerFrame): Uint8Array {
   const { message } = frame;

@@ -4,7 +4,8 @@
  */
 
 /**
- * Header and body. Larger than any batch of records and any snapshot chunk; a network buffers a few of these per peer.
+ * The maximum size of a frame, header included. Larger than any batch of records and any snapshot chunk; a network
+ * buffers a few of these per peer.
  */
 export const peerFrameBytesMax: number = 16 * 1024 * 1024;
 
@@ -24,8 +25,8 @@ export const groupStateBytesMax = 1024;
 export const snapshotChunkBytesMax: number = 4 * 1024 * 1024;
 
 /**
- * Size of the body of one ShardRequest, and of the data of one ShardReply: the largest record of a replica fits, and a network buffers a few
- * of these per peer.
+ * Size of the body of one ShardRequest, and of the data of one ShardReply: the largest record of a replica fits, and a
+ * network buffers a few of these per peer.
  */
 export const forwardedBytesMax: number = 8 * 1024 * 1024;
 

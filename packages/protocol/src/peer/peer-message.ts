@@ -58,8 +58,9 @@ export interface Forward {
    */
   readonly term: Term;
   /**
-   * Below 2^48. The upper 32 bits are random for each incarnation of the sender. The lower 16 bits count: each time the
-   * sender turns to a leader it begins a new stream, and abandons the earlier ones.
+   * The id of the sender's stream of forwards, below 2^48. The upper 32 bits are random for each incarnation of the
+   * sender. The lower 16 bits are a counter: each time the sender switches to a leader, it begins a new stream and
+   * abandons the earlier ones.
    */
   readonly stream: number;
   /** From 1 within the stream, without gaps. */
@@ -95,7 +96,10 @@ export interface BarrierReply {
   readonly group: number;
   readonly request: number;
   readonly stream: number;
-  /** Undefined: the receiver is not the leader; retry with `leader`, or later. */
+  /**
+   * The index that the read must wait for. Undefined if the replying node is not the leader: retry with `leader`, or
+   * later.
+   */
   readonly index: LogIndex | undefined;
   readonly leader: MemberId | undefined;
 }
@@ -117,8 +121,8 @@ export interface Join {
 }
 
 /**
- * The leader reports that its group is idle and everything up to `last` is committed: a member that agrees stops its
- * time.
+ * The leader reports that its group is idle and everything up to `last` is committed. A member that agrees quiesces: it
+ * stops its timers.
  */
 export interface Quiescence {
   readonly type: "quiesce";
@@ -129,7 +133,7 @@ export interface Quiescence {
   readonly last: LogIndex;
 }
 
-/** The sender has fallen asleep. A member that does not agree sends no reply. */
+/** The sender has quiesced. A member that does not agree sends no reply. */
 export interface QuiesceReply {
   readonly type: "quiesceReply";
   readonly group: number;
@@ -137,13 +141,13 @@ export interface QuiesceReply {
   readonly attempt: number;
 }
 
-/** The sender is awake again, and needs messages from its leader. */
+/** The sender has left quiescence, and needs messages from its leader. */
 export interface Wake {
   readonly type: "wake";
   readonly group: number;
 }
 
-/** The sender's process is alive. Replaces the heartbeats of all sleeping groups. */
+/** The sender's process is alive. Replaces the heartbeats of all quiesced groups. */
 export interface NodeHeartbeat {
   readonly type: "nodeHeartbeat";
   /** Identifies the process of a node; below 2^48. */
@@ -165,7 +169,7 @@ export interface Links {
   readonly type: "links";
   /** Members that the sender hears, ascending. */
   readonly hears: readonly MemberId[];
-  /** Those of them that hear the sender. */
+  /** The members in `hears` that also hear the sender. */
   readonly reaches: readonly MemberId[];
 }
 
@@ -217,7 +221,7 @@ export interface SnapshotChunk {
   readonly totalBytes: number;
   /** CRC-32 of the whole snapshot; each frame also has its own. */
   readonly checksum: number;
-  /** Where the log continues, as described by the sender's engine (opaque). */
+  /** The log start: the data with which the log continues after the snapshot, in the format of the sender's engine. */
   readonly logStart: Uint8Array;
   readonly offset: number;
   readonly data: Uint8Array;
@@ -258,13 +262,13 @@ export interface Stored {
   readonly type: "stored";
   readonly shard: number;
   readonly upTo: number;
-  /** Its replica has applied the log and answers clients. */
+  /** True if the sender's replica has applied the log and answers clients. */
   readonly isServing: boolean;
 }
 
 /**
- * How far the sender's disk has progressed. All values only increase on one disk, so a disk that was restored to an
- * earlier state is behind what the receiver remembers.
+ * Reports how far the sender's disk has progressed. All counts only increase on one disk, so a disk that was rolled
+ * back is behind the watermark that the receiver remembers.
  */
 export interface DiskWatermark {
   readonly type: "diskWatermark";
@@ -274,11 +278,11 @@ export interface DiskWatermark {
   readonly tag: number;
   /** Number of durable frames in the write-ahead log. */
   readonly frames: number;
-  /** Tag of the last start that the receiver reported to know; 0: it has reported nothing yet. */
+  /** The tag of the sender's last start that the receiver has confirmed; 0 if it has confirmed none yet. */
   readonly follows: number;
 }
 
-/** The last age of the receiver's disk that the sender has stored on its own disk. */
+/** The last watermark of the receiver's disk that the sender has stored on its own disk. */
 export interface DiskWatermarkSeen {
   readonly type: "diskWatermarkSeen";
   readonly starts: number;
@@ -316,16 +320,17 @@ export interface ServiceAppendReply {
 }
 
 /**
- * From a node without a replica of the shard (a guest) to one that has a replica. The receiver handles each request at most once.
+ * A request from a node without a replica of the shard to a node that has one. The receiver handles each request at
+ * most once.
  */
 export interface ShardRequest {
   readonly type: "shardRequest";
   readonly shard: number;
-  /** Given by the receiver, so that it ignores requests to an earlier process. 0: the sender asks for a ticket. */
+  /** Issued by the receiver, so that it can ignore requests meant for an earlier process. 0 asks for a ticket. */
   readonly ticket: number;
   /** From 1, new for each request of the sender's process. */
   readonly request: number;
-  /** What is asked; opaque here. */
+  /** The encoded request; opaque to this package. */
   readonly body: Uint8Array;
 }
 

@@ -52,7 +52,7 @@ export function writeRaftBody(writer: ByteWriter, message: RaftMessage): void {
 
 export function readRaftBody(reader: ByteReader, type: RaftMessage["type"]): RaftMessage {
   const term = readTerm(reader);
-  // The fields of an object literal are evaluated in order, which must be that of the bytes.
+  // The fields of each object literal are evaluated in order, so they must be in the order of the bytes.
   switch (type) {
     case "appendEntries":
       return readAppendEntries(reader, term);

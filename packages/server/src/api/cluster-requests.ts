@@ -1,4 +1,7 @@
-/** What operators ask of a cluster: `quipu cluster …`, `POST /v1/cluster/requests`. Whoever leads carries it out. */
+/**
+ * The requests that operators send to a cluster (`quipu cluster …`, `POST /v1/cluster/requests`), and their schemas.
+ * The leader of the cluster executes them.
+ */
 import { BlockList, isIP } from "node:net";
 import { type KnownNode, nodesToldMax, replicasMax } from "@quipu/cluster";
 import { nodeNumberMax } from "@quipu/consensus";
@@ -13,15 +16,15 @@ import { leftMachineSchema } from "./planning-entry.ts";
 import type { PlanningRequest } from "./planning-requests.ts";
 
 export type ClusterRequest =
-  /** A node that is not there yet may come. */
+  /** Allows a new node to join. */
   | { readonly type: "add"; readonly name: string; readonly address: PeerAddress }
-  /** A node has another address; its disk and its vote stay. */
+  /** Changes the address of a node. It keeps its disk and its vote. */
   | { readonly type: "move"; readonly name: string; readonly address: PeerAddress }
-  /** Takes a node out, for good. */
+  /** Removes a node permanently. */
   | { readonly type: "remove"; readonly name: string }
-  /** A learner becomes a voter now. */
+  /** Promotes a learner to a voter at once. */
   | { readonly type: "promote"; readonly name: string }
-  /** A machine is lost: its member goes, and another machine may come under its name. */
+  /** Removes the member of a lost machine, so that another machine can join under the same name. */
   | {
       readonly type: "replace";
       readonly name: string;
@@ -29,75 +32,90 @@ export type ClusterRequest =
       readonly force: boolean;
     }
   | { readonly type: "transferLeadership"; readonly to: string }
-  /** The shard gets its replicas on these nodes, and on no others. The first one is to lead. */
+  /** Places the shard's replicas on exactly these nodes. The first one should lead. */
   | { readonly type: "moveShard"; readonly shard: number; readonly to: readonly string[] }
-  /** These slots get a shard of their own, on the same nodes. Null: half of those that the shard has. */
+  /** Moves these slots to a new shard on the same nodes. If `slots` is null, half of the shard's slots move. */
   | {
       readonly type: "splitShard";
       readonly shard: number;
       readonly slots: readonly { readonly first: number; readonly last: number }[] | null;
     }
-  /** Everything that the node has is moved to others, so that it can be removed; or it may have replicas again. */
+  /** Moves all replicas off a node, so that it can be removed. With `isCancelled`, the node may get replicas again. */
   | { readonly type: "drain"; readonly name: string; readonly isCancelled: boolean }
-  /** The log goes on, on another engine or in a new segment of the same one, while clients write. */
+  /** Continues the log on another engine, or in a new segment of the same engine, while clients keep writing. */
   | {
       readonly type: "switchEngine";
       readonly engine: EngineName;
-      /** Of the service, and among those that the node was started with; absent: all of them. */
+      /**
+       * The endpoints of the external service, chosen from those that the node was started with. If absent, all are
+       * used.
+       */
       readonly endpoints?: readonly string[] | undefined;
       readonly prefix?: string | undefined;
     }
-  /** A server that follows another cluster takes over from it. `force`: although the other one answers. */
+  /** Promotes a standby. With `force`, it is promoted even if the primary cluster still answers. */
   | { readonly type: "promoteStandby"; readonly force: boolean }
-  /** Another cluster has taken over from the cluster with this id. `by`: id of that replica. The node answers when it acknowledges no more changes. */
+  /**
+   * Tells the cluster with the id `cluster` that its standby, with the id `by`, was promoted. The node answers once it
+   * has stopped acknowledging changes.
+   */
   | { readonly type: "retire"; readonly cluster: string; readonly by?: string | undefined }
   | VoidRequest
   | PlanningRequest;
 
-/** No replica can apply this command ("12/3"), so all go on without it. Without `acceptLoss`, it is only checked. */
+/**
+ * Makes all replicas skip a command ("12/3") that none of them can apply. Without `acceptLoss`, the request is only
+ * checked.
+ */
 export interface VoidRequest {
   readonly type: "voidCommand";
   readonly shard: number;
   readonly command: string;
   readonly acceptLoss: boolean;
-  /** For nodes in front of a service: those that have not stopped at the command are gone, and may never start again. */
+  /**
+   * For external-log nodes: the operator confirms that the nodes that have not stopped at the command are gone and will
+   * never start again.
+   */
   readonly othersAreLost?: boolean | undefined;
 }
 
-/** From the leader to each member, before it voids a command. */
+/** Asks for the progress of a replica. The leader sends it to each member before it voids a command. */
 export interface ProgressRequest {
   readonly type: "replicaProgress";
   readonly shard: number;
 }
 
 export interface ReplicaProgress {
-  /** Of the replica; "none": the node has no replica of the shard. */
+  /** The phase of the replica, or "none" if the node has no replica of the shard. */
   readonly phase: string;
-  /** The last record that it has begun to apply. */
+  /** The position of the last record that the replica has begun to apply. */
   readonly position: number;
   readonly stopped?: StoppedReplica | undefined;
-  /** The first key of the command at which it has stopped. */
+  /** The first key of the command at which the replica has stopped. */
   readonly key?: string | undefined;
 }
 
 export type RemoveRequest = Extract<ClusterRequest, { readonly type: "remove" }>;
 
-/** From a node that another one has asked to let it in, to the leader. The operator of the new node has the cluster secret. */
+/**
+ * Asks the leader to admit a new node. It is sent by the node that received the join request. The new node has the
+ * cluster secret.
+ */
 export interface AdmitRequest {
   readonly type: "admit";
-  /** Null: the cluster chooses one. */
+  /** The name of the new node, or null to let the cluster choose one. */
   readonly name: string | null;
   readonly address: PeerAddress;
   readonly labels: readonly string[];
   readonly featureLevelMax: number;
-  /** As its operator expects it of the cluster; null: not said. */
+  /** The number of shards that the new node's operator expects the cluster to have, or null if not specified. */
   readonly shards: number | null;
 }
 
-/** What the leader carries out, or asks of others. */
+/** A request that the leader executes, or sends to other nodes. */
 export type LeaderRequest = ClusterRequest | AdmitRequest | ProgressRequest;
 
-/** One sentence for the operator. */
+/** The answer to a cluster request. `text` is one sentence for the operator. */
 export interface ClusterAnswer {
   readonly text: string;
   /** Only in the answer to {@link ProgressRequest}. */
@@ -108,7 +126,10 @@ export interface ClusterAnswer {
     | undefined;
 }
 
-/** No node is ever there, but other things are: link-local addresses have the passwords of virtual machines (169.254.169.254). */
+/**
+ * Address ranges that never belong to a node, and must not be contacted: for example, the link-local address
+ * 169.254.169.254 serves the credentials of virtual machines.
+ */
 const neverNodes = new BlockList();
 neverNodes.addSubnet("0.0.0.0", 8);
 neverNodes.addSubnet("169.254.0.0", 16);
@@ -117,7 +138,10 @@ neverNodes.addSubnet("::", 128, "ipv6");
 neverNodes.addSubnet("fe80::", 10, "ipv6");
 neverNodes.addSubnet("ff00::", 8, "ipv6");
 
-/** The nodes connect to whatever address is asked for. Names are theirs to look up. */
+/**
+ * False if `host` is an IP address that no node can have. Nodes connect to any address that a request names, so it must
+ * be checked. Host names pass, since each node resolves them itself.
+ */
 function mayBeNode(host: string): boolean {
   const version = isIP(host);
   return version === 0 || !neverNodes.check(host, version === 6 ? "ipv6" : "ipv4");
@@ -143,7 +167,10 @@ const slot = z
   .min(0)
   .max(slotCount - 1);
 const nodes = z.number().int().min(1).max(clusterNodesMax);
-/** It is told to whoever asks what the log is on. */
+/**
+ * An endpoint of an external log service. It must not contain credentials, because it is shown to anyone who asks about
+ * the log's engine.
+ */
 const endpoint = z
   .string()
   .max(512)

@@ -1,5 +1,6 @@
 /**
- * How client commands find the server: through its HTTP address, which returns the RESP port, or through a quipu:// address.
+ * The HTTP client of the `quipu` commands. They reach a server through its HTTP address, which also reports the RESP
+ * port, or through a quipu:// address.
  */
 import { type ErrorCode, errorCatalogue, QuipuError } from "@quipu/core";
 import { connect, type Client } from "quipudb-client";
@@ -9,23 +10,23 @@ import type { ResolveAnswer, TransactionList } from "./transaction-requests.ts";
 
 export const defaultEndpoint = "http://127.0.0.1:7380";
 
-/** A running server answers in milliseconds. */
+/** The timeout of a read. A running server answers in milliseconds. */
 const requestTimeoutMs = 10_000;
-/** Longer than a node waits for the answer of the leader. */
+/** The timeout of a change. It is longer than the time that a node waits for the leader's answer. */
 const changeTimeoutMs = 30_000;
-/** A node may read much before it sends anything. */
+/** The default idle timeout of a stream. A node may have to read a lot before it sends anything. */
 const silenceMsDefault = 300_000;
 
 export interface ClientEnvironment {
   readonly QUIPU_TOKEN?: string | undefined;
 }
 
-/** GET /v1/cluster. */
+/** Fetches the node's status with `GET /v1/cluster`. */
 export async function fetchStatus(endpoint: string, environment: ClientEnvironment): Promise<NodeStatus> {
   return (await fetchDocument(endpoint, "/v1/cluster", environment)) as NodeStatus;
 }
 
-/** POST /v1/cluster/requests. Any node accepts it. */
+/** Sends an operator's request with `POST /v1/cluster/requests`. Any node accepts it. */
 export async function askCluster(
   endpoint: string,
   request: ClusterRequest,
@@ -34,7 +35,7 @@ export async function askCluster(
   return (await fetchDocument(endpoint, "/v1/cluster/requests", environment, request)) as ClusterAnswer;
 }
 
-/** GET /v1/transactions. */
+/** Fetches the open transactions with `GET /v1/transactions`. */
 export async function fetchTransactions(endpoint: string, environment: ClientEnvironment): Promise<TransactionList> {
   return (await fetchDocument(endpoint, "/v1/transactions", environment)) as TransactionList;
 }
@@ -48,7 +49,7 @@ export async function resolveTransaction(
   return (await fetchDocument(endpoint, path, environment, {})) as ResolveAnswer;
 }
 
-/** GET, or POST with a body. */
+/** Sends a GET, or a POST if there is a body. */
 function fetchDocument(
   endpoint: string,
   path: string,
@@ -58,7 +59,10 @@ function fetchDocument(
   return requestDocument(endpoint, body === undefined ? "GET" : "POST", path, environment, body);
 }
 
-/** Resolves to the JSON document of the answer, undefined if there is none. Rejects with the server's own error. */
+/**
+ * Sends a request and resolves to the JSON document of the answer, or to undefined if the answer is empty. Rejects with
+ * the server's own error.
+ */
 export async function requestDocument(
   endpoint: string,
   method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE",
@@ -80,8 +84,8 @@ export async function requestDocument(
 }
 
 /**
- * GET for an answer of any length. The promise resolves when it begins. `silenceMsMax`: the connection is given up if the caller waits for so long, and
- * nothing comes. The caller itself may take any time between two pieces.
+ * Sends a GET for an answer of any length, and resolves when the answer begins. The connection is aborted if the caller
+ * waits `silenceMsMax` and no data arrives. The caller itself may take any time between two pieces.
  */
 export async function openStream(
   endpoint: string,
@@ -100,7 +104,7 @@ export async function openStream(
     }
   };
   const { body } = await watched(request(endpoint, path, environment, { method: "GET", signal: controller.signal }));
-  // The types of the browser do not know that it can be iterated.
+  // The DOM types do not declare that a body is iterable.
   return piecesOf(body as unknown as AsyncIterable<Uint8Array>, watched);
 }
 
@@ -111,7 +115,7 @@ async function* piecesOf(body: AsyncIterable<Uint8Array>, watched: Watched): Asy
   let isOver = false;
   try {
     for (;;) {
-      isOver = true; // Also if it fails.
+      isOver = true; // Stays true if the read fails.
       const next = await watched(pieces.next());
       if (next.done === true) return;
       isOver = false;
@@ -124,7 +128,7 @@ async function* piecesOf(body: AsyncIterable<Uint8Array>, watched: Watched): Asy
   }
 }
 
-/** Rejects with the server's own error. */
+/** Sends an HTTP request with the token. Rejects with the server's own error. */
 async function request(
   endpoint: string,
   path: string,
@@ -180,7 +184,7 @@ function noAnswer({ origin }: URL, isChange: boolean, cause: unknown): QuipuErro
   return new QuipuError("CONNECTION_LOST", text, { outcome: "definite", cause });
 }
 
-/** Undefined: the connection failed for another reason. */
+/** Explains a TLS failure. Returns undefined if the connection failed for another reason. */
 function certificateProblem(origin: string, error: unknown): string | undefined {
   const { code = "", message } = (error instanceof Error ? (error.cause ?? {}) : {}) as Partial<NodeJS.ErrnoException>;
   if (code.startsWith("ERR_SSL_")) return `${origin} does not use TLS: use http:// in --endpoint (${message})`;
@@ -220,7 +224,7 @@ export async function connectTo(endpoint: string, environment: ClientEnvironment
   return connect(await respAddressOf(endpoint, environment));
 }
 
-/** The address for the Redis protocol, with the token. */
+/** Returns the server's address for the Redis protocol, including the token. */
 export async function respAddressOf(endpoint: string, environment: ClientEnvironment): Promise<string> {
   if (!/^https?:/.test(endpoint)) return withToken(endpoint, environment);
   const status = await fetchStatus(endpoint, environment);
@@ -230,7 +234,10 @@ export async function respAddressOf(endpoint: string, environment: ClientEnviron
   return withToken(`${scheme}://${host}:${status.endpoints.resp.port}`, environment);
 }
 
-/** The address may name several hosts, so it need not be a URL. */
+/**
+ * Adds the token to an address that has no password. The address may name several hosts, so it cannot be parsed as a
+ * URL.
+ */
 function withToken(address: string, { QUIPU_TOKEN: token }: ClientEnvironment): string {
   const [start, scheme, login = ""] = /^([a-z]+:\/\/)(?:([^/@]*)@)?/.exec(address) ?? [];
   if (token === undefined || start === undefined || login.includes(":")) return address;

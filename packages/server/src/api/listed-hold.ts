@@ -1,8 +1,8 @@
-/** An open hold as the HTTP interface and the web page list it. */
+/** Converts an open hold to the form in which the HTTP interface and the web page list it. */
 import type { OutcomeValue } from "@quipu/state";
 import { integerText, itemsOf, textOf } from "../common/outcome-values.ts";
 
-/** Integers are decimal strings. */
+/** An open hold. Its integers are decimal strings. */
 export interface ListedHold {
   readonly id: string;
   readonly owner: string | null;
@@ -11,7 +11,7 @@ export interface ListedHold {
   readonly amounts: readonly { readonly key: string; readonly delta: string }[];
 }
 
-/** [id, owner | nil, opened at, ends at, key, amount, key, amount, …]. */
+/** Converts an outcome of the form [id, owner | nil, opened at, ends at, key, amount, key, amount, …]. */
 export function listedHold(hold: OutcomeValue): ListedHold {
   const [id, owner, openedAtMs, endsAtMs, ...rest] = itemsOf(hold);
   const amounts: ListedHold["amounts"][number][] = [];

@@ -1,9 +1,10 @@
 /**
- * The node registry: which nodes belong to the cluster, with their numbers and peer addresses. One entry of the replicated state, in
- * the system database, changed by compare-and-set on its version: linearizable, in snapshots and checkpoints like any other.
+ * The node registry: the nodes that belong to the cluster, with their numbers and peer addresses. It is one entry of
+ * the replicated state, in the system database, and is changed by compare-and-set on its version. So it is
+ * linearizable, and is part of snapshots and checkpoints like any other entry.
  *
- * Who votes is not said here but by the log's configuration. The node registry says who may come at all, under which
- * number, and where it is. A number is never given out twice.
+ * The registry does not say which nodes vote; the log's configuration does. It says which nodes may connect, under
+ * which number and at which address. A node number is never reused.
  */
 import { nodeNumberMax } from "@quipu/consensus";
 import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
@@ -16,9 +17,9 @@ export interface RegisteredNode {
   readonly name: string;
   readonly node: number;
   readonly address: PeerAddress;
-  /** `key=value`, ascending. */
+  /** The node's labels as `key=value`, sorted. */
   readonly labels?: readonly string[] | undefined;
-  /** It has joined and not served yet. */
+  /** True if the node has joined but has not served yet. */
   readonly isNew?: boolean | undefined;
 }
 
@@ -43,10 +44,12 @@ const registrySchema: z.ZodType<NodeRegistry> = z.object({
 
 const entry = new SystemEntry("nodeRegistry", registrySchema);
 
-/** Where the state has it. */
+/** The key under which the state stores the node registry. */
 export const registryName: KeyName = entry.name;
 
-/** As of the state of this replica, which may be behind. Undefined: there is none yet. */
+/**
+ * Reads the node registry from this replica's state, which may be stale. Returns undefined if there is no registry yet.
+ */
 export function registryOf(machine: CounterMachine): NodeRegistry | undefined {
   return entry.knownTo(machine);
 }
@@ -55,13 +58,15 @@ export function nodeNamed(nodeRegistry: NodeRegistry | undefined, name: string):
   return nodeRegistry?.nodes.find((node) => node.name === name);
 }
 
-/** Writes the first node registry, where there is none. */
+/** Creates the node registry, unless it exists. */
 export function createRegistry(handler: ReplicaHandler, nodes: readonly RegisteredNode[]): Promise<void> {
   const nextNode = 1 + nodes.reduce((highest, { node }) => Math.max(highest, node), 0);
   return entry.create(handler, { nodes, nextNode });
 }
 
-/** `change` may be called several times; what it throws leaves everything as it was. */
+/**
+ * Updates the node registry by compare-and-set. `change` may be called several times. If it throws, nothing is changed.
+ */
 export function changeRegistry(
   handler: ReplicaHandler,
   change: (nodeRegistry: NodeRegistry) => NodeRegistry,

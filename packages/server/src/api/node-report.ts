@@ -1,4 +1,7 @@
-/** What a node tells the others about itself, some times a second; the rows of `quipu status` are made of these. */
+/**
+ * The report about itself that a node sends to the other nodes a few times per second. `quipu status` shows one row for
+ * each report.
+ */
 import { shardsMax } from "@quipu/routing";
 import { z } from "zod";
 import { clusterNodesMax, labelsMax } from "../config/cluster-settings.ts";
@@ -10,40 +13,48 @@ export interface NodeReport {
   readonly member: number;
   readonly incarnation: number;
   readonly ready: boolean;
-  /** Of a shard, the first that does not serve: loading, replaying, serving, fetching, failed, stopped. */
+  /**
+   * The phase of the node's first shard that does not serve, if there is one: loading, replaying, serving, fetching,
+   * failed or stopped.
+   */
   readonly phase: string;
   readonly role: string;
   readonly term: number;
-  /** Member that this node follows, or itself; null: it knows of none. */
+  /** The member that this node knows as leader, which may be itself. Null if it knows of no leader. */
   readonly leader: number | null;
-  /** In its configuration. */
+  /** The members in this node's configuration of the group. */
   readonly members: readonly number[];
   readonly appliedPosition: number;
   readonly committedPosition: number;
-  /** Shards to which callers of this node give commands, and how many in a second. Absent in older versions. */
+  /** The shards to which this node's clients send commands, with the number of commands per second. */
   readonly loads?: readonly (readonly [shard: number, perSecond: number])[] | undefined;
-  /** Shards that it does not serve at present: it fetches their state, say, or is stopping. Absent in older versions. */
+  /**
+   * The shards that the node does not serve at present, for example because it is fetching their state or is stopping.
+   */
   readonly unserved?: readonly number[] | undefined;
-  /** Its replicas that have stopped on a record. */
+  /** The node's replicas that have stopped at a record. */
   readonly stopped?: readonly StoppedReplica[] | undefined;
-  /** Shards whose replicas are only on some nodes, and that it leads: the other nodes cannot know. Absent: none. */
+  /**
+   * The shards that this node leads and that have replicas on only some nodes, so that the other nodes cannot know the
+   * leader. Absent if there are none.
+   */
   readonly leads?: readonly (readonly [shard: number, term: number])[] | undefined;
-  /** See `ClusterNode.chainVersionsReached`. Absent in older versions. */
+  /** See `ClusterNode.chainVersionsReached`. */
   readonly chainVersionsReached?: number | undefined;
-  /** Names of the nodes to which it has a link of its own. Absent in older versions. */
+  /** The names of the nodes to which this node has a direct link. */
   readonly links?: readonly string[] | undefined;
-  /** Names of the settings in which it differs from the cluster. Absent: none. */
+  /** The names of the settings in which this node differs from the cluster. Absent if there are none. */
   readonly differing?: readonly string[] | undefined;
-  /** Absent before it serves. */
+  /** The node's load. Absent until the node serves. */
   readonly work?: WorkReport | undefined;
-  /** Where its doors can be reached. */
+  /** The address of the node's RESP server. `http` is that of its HTTP server. */
   readonly resp: ListenAddress;
   readonly http: ListenAddress;
-  /** Where other nodes find it: one that does not know it yet learns that here. Absent in older versions. */
+  /** The node's peer address. Nodes that do not know this node yet learn its address here. */
   readonly peer?: ListenAddress | undefined;
-  /** `key=value`, ascending. */
+  /** The node's labels as `key=value`, sorted. */
   readonly labels?: readonly string[] | undefined;
-  /** Absent: a version without this door. */
+  /** The address of the node's port for Redis Cluster clients. Absent if it has none. */
   readonly cluster?: ListenAddress | undefined;
 }
 

@@ -1,4 +1,7 @@
-/** What operators have told the planner and the autoscaler, and what the autoscaler remembers: a document of the cluster. */
+/**
+ * The entry of the replicated state that holds the operators' settings for the planner and the autoscaler, and the
+ * autoscaler's own state.
+ */
 import { slotsPerDay, type Wish } from "@quipu/cluster";
 import { nodeNumberMax } from "@quipu/consensus";
 import type { RequestHandler } from "@quipu/shard";
@@ -11,25 +14,27 @@ import type { LeftMachine } from "./planning-requests.ts";
 export interface AutoscaleOrder {
   readonly min: number;
   readonly max: number;
-  /** How long fewer nodes have to do before one is given back. */
+  /** The time for which fewer nodes must suffice before the autoscaler gives one up. */
   readonly calmMs: number;
 }
 
 export interface Planning {
   readonly isPaused: boolean;
-  /** Null: nobody has asked how many nodes are wanted. */
+  /** The limits and the state of the autoscaler, or null if autoscaling is off. */
   readonly autoscale: (AutoscaleOrder & { readonly wish: Wish | null }) | null;
-  /** What a provider still has to take back. Absent: nothing. */
+  /** The machines that a provider still has to take back. Absent if there are none. */
   readonly machines?: readonly LeftMachine[] | undefined;
-  /** A provider was asked for a machine, whose node may not have joined yet. Absent: none was. */
+  /** The order for a machine whose node may not have joined yet. Absent if no machine was ordered. */
   readonly order?: OpenOrder | undefined;
 }
 
 export interface OpenOrder {
   readonly id: string;
-  /** The number that the next node was to get. Since it was given out, the order is done. */
+  /**
+   * The next unused node number at the time of the order. The order is fulfilled once that number has been assigned.
+   */
   readonly nextNode: number;
-  /** Unix time, by the clock of the node that led the cluster. */
+  /** The Unix time at which the order expires, by the clock of the node that led the cluster. */
   readonly untilMs: number;
 }
 
@@ -63,11 +68,12 @@ const planningSchema: z.ZodType<Planning> = z.object({
 
 const entry = new SystemEntry("planning", planningSchema);
 
-/** As of the state of this replica, which may be behind. */
+/** Reads the planning entry from this replica's state, which may be stale. */
 export function planningOf(machine: CounterMachine): Planning {
   return entry.knownTo(machine) ?? noPlanning;
 }
 
+/** Updates the planning entry by compare-and-set. `change` may be called several times. */
 export function changePlanning(handler: RequestHandler, change: (planning: Planning) => Planning): Promise<Planning> {
   return entry.change(handler, change, noPlanning);
 }

@@ -1,28 +1,33 @@
-/** What operators ask of the planner and the autoscaler: `quipu cluster planner`, `quipu cluster autoscale`. */
+/**
+ * The requests of operators to the planner and the autoscaler: `quipu cluster planner` and `quipu cluster autoscale`.
+ */
 export type PlanningRequest =
-  /** The planner moves nothing by itself until it is continued. */
+  /** Pauses or resumes the planner. A paused planner starts no moves of its own. */
   | { readonly type: "planner"; readonly isPaused: boolean }
-  /** How many nodes are to have each shard. */
+  /** Sets the number of replicas of each shard. */
   | { readonly type: "replicas"; readonly count: number }
-  /** Says how many nodes are wanted, within these limits. Null: no more. */
+  /** Makes the autoscaler recommend a number of nodes within these limits. Null turns it off. */
   | { readonly type: "autoscale"; readonly limits: AutoscaleWords | null }
-  /** From the provisioner: whether a provider still has to take back the machine of a node that leaves. */
+  /** Sent by the provisioner: records whether a provider still has to take back the machine of a node that leaves. */
   | { readonly type: "machine"; readonly machine: LeftMachine; readonly isOwed: boolean }
   | MachineOrder;
 
 /**
- * From the provisioner, before it asks its provider for a machine: until a node has joined, no other run of it may ask for one. Refused with
- * PRECONDITION_FAILED if another one has.
+ * Sent by the provisioner before it asks its provider for a machine. Until a node has joined, no other run of the
+ * provisioner may order one. Refused with PRECONDITION_FAILED if another run has done so.
  */
 export interface MachineOrder {
   readonly type: "order";
-  /** Of the run of the provisioner, which may ask again. */
+  /** Identifies the run of the provisioner. The same run may repeat its order. */
   readonly id: string;
-  /** The highest number of a node that it knows. If there is a newer one, it has to count again. */
+  /**
+   * The highest node number that the provisioner knows. If there is a newer node, the provisioner has to count the
+   * nodes again.
+   */
   readonly newest: number;
-  /** After that, no node is expected any more. */
+  /** The time after which the order expires, and the node is no longer expected. */
   readonly waitSeconds: number;
-  /** The provider has started no machine. */
+  /** True to cancel the order, because the provider has started no machine. */
   readonly isOver: boolean;
 }
 
@@ -36,6 +41,6 @@ export interface LeftMachine {
 export interface AutoscaleWords {
   readonly min: number;
   readonly max: number;
-  /** How long fewer nodes have to do before one is given back. */
+  /** The time for which fewer nodes must suffice before the autoscaler gives one up. */
   readonly calmSeconds: number;
 }

@@ -1,7 +1,7 @@
 /** The requests of operators about transactions over several shards, and their answers. */
 import type { ListedTransaction } from "@quipu/shard";
 
-/** What the node's coordinator offers to operators. */
+/** The operations that the node's transaction coordinator offers to operators. */
 export interface OpenTransactions {
   list(countMax: number): readonly ListedTransaction[];
   resolve(id: string): Promise<void>;

@@ -1,24 +1,26 @@
-/** What a node tells the others about its work, for the planner and the autoscaler; a part of its {@link NodeReport}. */
+/** The part of a {@link NodeReport} that describes the node's load, for the planner and the autoscaler. */
 import { shardsMax } from "@quipu/routing";
 import { z } from "zod";
 
 export interface WorkReport {
-  /** Of its processor time, over the last seconds. */
+  /** The node's processor usage over the last few seconds. */
   readonly busyPercent: number;
   readonly memoryMebibytes: number;
-  /** What its process may use. */
+  /** The memory limit of the node's process. */
   readonly memoryMebibytesMax: number;
-  /** Memory of the shards that it leads. */
+  /** The memory usage of each shard that the node leads. */
   readonly led: readonly (readonly [shard: number, kibibytes: number])[];
-  /** Slots that get many of the changes of their shard, in percent. */
+  /** The slots that get a large share of their shard's changes, with that share in percent. */
   readonly busiest: readonly (readonly [shard: number, slot: number, percent: number])[];
-  /** What the planner cannot do, and why; only from the node that leads the cluster. */
+  /** The things that the planner cannot do, with the reasons. Only the leader of the cluster reports them. */
   readonly remarks: readonly string[];
-  /** How many nodes the autoscaler wants now, and why; only from the node that leads the cluster. */
+  /** The number of nodes that the autoscaler wants, and the reason. Only the leader of the cluster reports it. */
   readonly wish?: { readonly wanted: number; readonly reason: string } | undefined;
 }
 
-/** A report is sent some times a second, and a person reads no more. */
+/**
+ * The maximum number of remarks in a report. Reports are sent a few times per second, and a person would not read more.
+ */
 const remarksMax = 10;
 const remarkLengthMax = 300;
 

@@ -1,6 +1,6 @@
-/** Parts of a socket's chunk: views while the chunk exists, copies for longer. */
+/** Slices of a chunk read from a socket: views for use while the chunk exists, and copies for longer. */
 
-/** A plain view. Buffer's own subarray creates a Buffer, which takes several times as long. */
+/** Returns a plain view. Buffer's own `subarray` creates a Buffer, which takes several times as long. */
 export function viewOf(bytes: Uint8Array, start: number, end: number): Uint8Array {
   return new Uint8Array(bytes.buffer, bytes.byteOffset + start, end - start);
 }

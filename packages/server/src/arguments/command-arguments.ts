@@ -1,4 +1,4 @@
-/** Reads the arguments of a command: numbers, keywords, keys and expiries. Errors have the texts of Redis. */
+/** Reads the arguments of a command: numbers, keywords, keys and expiries. Errors have the same texts as in Redis. */
 import { type Int64, int64Parse } from "@quipu/core";
 import type { RespRequestParser } from "@quipu/protocol";
 import type { ExpiryChange } from "@quipu/state";
@@ -6,19 +6,19 @@ import { expiryMsMax, keyBytesMax, namesMax, patternBytesMax, valueBytesMax } fr
 import { copyOf } from "./byte-slices.ts";
 import { notAnIntegerText, Refusal, syntaxError } from "./refusal.ts";
 
-/** A command as its words, the name first. The bytes do not change while the command exists. */
+/** The words of a command, starting with its name. The bytes do not change while the command exists. */
 export type CommandArguments = readonly Uint8Array[];
 
 const decoder = new TextDecoder();
 
-/** No name of a command or option is longer. */
+/** The maximum length of the name of a command or option. */
 const nameBytesMax = 32;
 
 export function textAt(args: CommandArguments, index: number): string {
   return shortAsciiOf(args[index]) ?? decoder.decode(args[index]);
 }
 
-/** For short words this takes a fraction of the time of a TextDecoder. */
+/** Decodes a short ASCII word much faster than a TextDecoder. Returns undefined for any other word. */
 function shortAsciiOf(word: Uint8Array | undefined): string | undefined {
   if (word === undefined || word.length > nameBytesMax) return undefined;
   let text = "";
@@ -30,12 +30,12 @@ function shortAsciiOf(word: Uint8Array | undefined): string | undefined {
   return text;
 }
 
-/** The name of a command or subcommand, in lower case; undefined if it cannot be one. */
+/** Returns the name of a command or subcommand in lower case, or undefined if the word cannot be a name. */
 export function nameAt(args: CommandArguments, index: number): string | undefined {
   return shortAsciiOf(args[index])?.toLowerCase();
 }
 
-/** The name of an option, in upper case. */
+/** Returns the name of an option, in upper case. */
 export function keywordAt(args: CommandArguments, index: number): string {
   return textAt(args, index).toUpperCase();
 }
@@ -47,7 +47,7 @@ export function int64At(args: CommandArguments, index: number, refusal: string =
   return value;
 }
 
-/** An integer that a double can hold exactly. A larger one gets the same error. */
+/** Reads an integer that a double can hold exactly. A larger one is refused like a non-integer. */
 export function integerAt(args: CommandArguments, index: number, refusal: string = notAnIntegerText): number {
   const value = int64At(args, index, refusal);
   if (typeof value === "bigint") throw new Refusal(refusal);
@@ -66,19 +66,19 @@ export function valueAt(args: CommandArguments, index: number): Uint8Array {
   return value;
 }
 
-/** All arguments from `from` on, as names of things in the server. */
+/** Returns the arguments from index `from` on as names, such as those of commands or settings. */
 export function namesFrom(args: CommandArguments, from: number): readonly string[] {
   if (args.length - from > namesMax) throw new Refusal(`OVERLOADED ask for at most ${namesMax} names at a time`);
   return args.slice(from).map((_, offset) => textAt(args, from + offset));
 }
 
-/** A pattern that is matched without a budget of steps. */
+/** Checks the length of a pattern that will be matched without a step budget. */
 export function shortPattern(pattern: Uint8Array): Uint8Array {
   if (pattern.length > patternBytesMax) throw new Refusal(`ERR a pattern has at most ${patternBytesMax} bytes`);
   return pattern;
 }
 
-/** All arguments from `from` on, as keys. */
+/** Returns the arguments from index `from` on as keys. */
 export function keysFrom(args: CommandArguments, from: number): readonly Uint8Array[] {
   return args.slice(from).map((_, offset) => keyAt(args, from + offset));
 }
@@ -92,14 +92,14 @@ export function isExpiryUnit(keyword: string): keyword is ExpiryUnit {
   return keyword === "EX" || keyword === "PX" || keyword === "EXAT" || keyword === "PXAT";
 }
 
-/** The expiry of SET, SETEX, GETEX and INCREX, which must be in the future. */
+/** Reads the expiry of SET, SETEX, GETEX or INCREX, which must be positive. */
 export function expiryAt(args: CommandArguments, index: number, unit: ExpiryUnit, command: string): ExpiryChange {
   const expiry = anyExpiryAt(args, index, unit, command);
   if (expiry.ms <= 0) throw invalidExpiry(command);
   return expiry;
 }
 
-/** The expiry of EXPIRE and similar commands. One in the past deletes the key. */
+/** Reads the expiry of EXPIRE and similar commands. An expiry in the past deletes the key. */
 export function anyExpiryAt(
   args: CommandArguments,
   index: number,
@@ -116,7 +116,7 @@ function invalidExpiry(command: string): Refusal {
   return new Refusal(`ERR invalid expire time in '${command}' command`);
 }
 
-/** The index of the value of the option at `index`. */
+/** Returns the index of the value of the option at `index`. Throws a syntax error if there is none. */
 export function requireOptionValue(args: CommandArguments, index: number): number {
   if (index + 1 >= args.length) throw syntaxError();
   return index + 1;
@@ -133,7 +133,9 @@ export function isWord(bytes: Uint8Array, word: string): boolean {
   return true;
 }
 
-/** The words of the parser's present command, copied together, because the command may be queued or wait. */
+/**
+ * Copies the words of the parser's current command into one buffer, because the command may be queued or have to wait.
+ */
 export function copyWords(parser: RespRequestParser): CommandArguments {
   const start = parser.argumentStart(0);
   const copy = copyOf(parser.bytes, start, parser.argumentEnd(parser.argumentCount - 1));

@@ -1,12 +1,12 @@
 /**
- * Error replies: the texts of Redis for errors that Redis has, otherwise the word and text from the catalogue of
- * errors.
+ * The error replies of the Redis protocol. Errors that Redis also has use its texts; all others use the error
+ * catalogue.
  */
 import { errorCatalogue, type ErrorCode, type QuipuError, redisErrorText } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/state";
 import { detailText } from "../common/error-detail.ts";
 
-/** Thrown if the arguments of a command are invalid. `text` is the reply, with its first word. */
+/** Thrown if the arguments of a command are invalid. `text` is the error reply, including its first word. */
 export class Refusal extends Error {
   override readonly name = "Refusal";
   readonly text: string;
@@ -20,7 +20,7 @@ export const notAnIntegerText: string = redisErrorText("NOT_AN_INTEGER");
 export const notAFloatText: string = redisErrorText("NOT_A_FLOAT");
 export const syntaxErrorText = "ERR syntax error";
 
-/** The reply to a client that is disconnected because of its memory. */
+/** The reply to a client that is disconnected for using too much memory. */
 export const evictedText =
   "-OVERLOADED clients use too much memory, and this connection used most; send smaller requests\r\n";
 
@@ -41,7 +41,7 @@ export function refusalText({ code, detail }: Extract<OutcomeValue, { readonly t
   return detail === undefined ? errorText(code) : `${errorCatalogue[code].resp} ${detailText(code, detail)}`;
 }
 
-/** The complete error reply. Created once for each code, because refusals can be as frequent as additions. */
+/** Returns the encoded error reply. It is cached by code, because refusals can be as frequent as additions. */
 export function encodedError(code: ErrorCode): Uint8Array {
   let encoded = encodedByCode.get(code);
   if (encoded === undefined) {
@@ -60,7 +60,7 @@ export function wrongArity(name: string): string {
   return `ERR wrong number of arguments for '${name}' command`;
 }
 
-/** Redis shows this many bytes of an unknown command. */
+/** The number of bytes of an unknown command that Redis quotes. */
 const quotedBytesMax = 128;
 
 export function unknownCommandText(commandArguments: readonly Uint8Array[]): string {

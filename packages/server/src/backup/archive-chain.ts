@@ -1,4 +1,6 @@
-/** Which archived pieces of the log of a shard follow after a position, and what ends them too early. */
+/**
+ * Finds the archived pieces of a shard's log that continue from a position, and the gap that ends them early, if any.
+ */
 import {
   type ArchivedPiece,
   type ArchiveReach,
@@ -22,7 +24,10 @@ interface Followed {
   readonly problem: string | undefined;
 }
 
-/** The pieces that follow after the state of the shard in the backup. `pieces`, `reaches`: of this shard. */
+/**
+ * Returns the pieces that continue from the shard's state in the backup. `pieces` and `reaches` must be those of this
+ * shard.
+ */
 export async function followed(
   backup: StoredBackup,
   shard: number,
@@ -30,7 +35,7 @@ export async function followed(
   reaches: readonly ArchiveReach[],
 ): Promise<Followed> {
   const position = backup.description.shards.find((each) => each.shard === shard)?.position;
-  // A shard that was split from another one since has its own beginning.
+  // A shard that was created by a split after the backup starts at its first piece.
   const start = position ?? pieces[0]?.after ?? Infinity;
   const from = (after: number): Followed => {
     const chain = chainFrom(pieces, after);
@@ -39,12 +44,15 @@ export async function followed(
   };
   const found = from(start);
   if (found.problem === undefined || position === undefined) return found;
-  // The backup has the log of its own seconds too.
+  // The backup also contains the records that were written while it was made, which may bridge the gap.
   const ownEnd = await endOfLogs(backup, shard);
   return ownEnd > found.end ? from(ownEnd) : found;
 }
 
-/** The fewest pieces that have all records above `position`, as far as there is no gap. `pieces`: in the order of their beginnings. */
+/**
+ * Returns the fewest pieces that contain all records above `position`, up to the first gap. `pieces` must be sorted by
+ * their start.
+ */
 export function chainFrom(pieces: readonly StoredPiece[], position: number): readonly StoredPiece[] {
   const chain: StoredPiece[] = [];
   let end = position;
@@ -62,7 +70,10 @@ export function chainFrom(pieces: readonly StoredPiece[], position: number): rea
   return chain;
 }
 
-/** Says which changes after position `end` are missing, although the archive had them or has later ones. Undefined: none. */
+/**
+ * Describes the changes after position `end` that are missing, although the archive once had them or has later ones.
+ * Returns undefined if none are missing.
+ */
 function missingAfter(
   shard: number,
   end: number,
@@ -77,7 +88,10 @@ function missingAfter(
   return `the changes of shard ${shard} ${where} are missing`;
 }
 
-/** The highest stamp of these records: the log time of all later ones is not before it. 0: there are none. */
+/**
+ * Returns the highest timestamp of these records, or 0 if there are none. The log time of all later records is at least
+ * this.
+ */
 export async function lastStampMs(chunks: Chunks): Promise<number> {
   let stampMs = 0;
   for await (const chunk of chunks) {
@@ -86,7 +100,7 @@ export async function lastStampMs(chunks: Chunks): Promise<number> {
   return stampMs;
 }
 
-/** The last position of the logs in the backup itself. 0: they are empty. */
+/** Returns the last position of the shard's log in the backup itself, or 0 if that log is empty. */
 async function endOfLogs(backup: StoredBackup, shard: number): Promise<number> {
   let end = 0;
   for (let piece = 0; piece < logPieces; piece++) {

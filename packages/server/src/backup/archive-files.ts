@@ -1,8 +1,8 @@
 /**
- * The archived logs of a cluster, beside its backups:
+ * Reads and writes the archived logs of a cluster, which are stored beside its backups:
  *
- *     log/CLUSTER/shard-N/AFTER-END   the records above position AFTER, up to END. Pieces may overlap
- *     log/CLUSTER/reach/MEMBER        up to when the archive is complete, as a node says that has archived a shard
+ *     log/CLUSTER/shard-N/AFTER-END   a piece: the records above position AFTER, up to END. Pieces may overlap
+ *     log/CLUSTER/reach/MEMBER        a reach file: up to when the shards that this member has archived are complete
  */
 import type { ArchiveReach, Chunks, RecordTag, SharedArchive, StoredBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
@@ -11,24 +11,27 @@ import { z } from "zod";
 import { chainFrom, followed, lastStampMs, type StoredPiece } from "./archive-chain.ts";
 import { type BackupKey, chunksOfPart, damaged, isEncrypted, jsonOf, type OnRead, PartWriter } from "./part-format.ts";
 
-/** Positions in names have so many digits, so names are in their order. */
+/** Positions in file names are padded to this many digits, so that names sort by position. */
 const positionDigits = 16;
 const piecePattern = /\/shard-(\d+)\/(\d{16})-(\d{16})$/;
 
-/** Clocks within a cluster differ by less. What another shard has written by then may rely on records that are not archived here. */
+/**
+ * The assumed maximum clock difference within a cluster. Within this margin, the records of another shard may depend on
+ * records of this shard that are not archived yet.
+ */
 const clockDifferenceMsMax = 1_000;
 
-/** Nodes archive every five seconds. A shard that is further behind the others is not archived any more. */
+/** A shard that lags the others by more than this is no longer being archived. Nodes archive every five seconds. */
 const behindMsMax = 60_000;
 
 /**
- * Pieces are asked for at the same time, because a store may take 50 ms for each, and a server writes 17,000 of them in a day. The S3 client has
- * 50 connections.
+ * The maximum number of pieces fetched in parallel. A store may take 50 ms for each, and a server writes 17,000 per
+ * day. The S3 client has 50 connections.
  */
 const readAheadMax = 48;
-/** Of large pieces, only so many bytes. */
+/** The maximum number of bytes to read ahead, which matters when pieces are large. */
 const readAheadBytes: number = 32 * 1024 * 1024;
-/** Until the size of one is known. */
+/** The number of pieces to read ahead until the size of a piece is known. */
 const firstReadAhead = 4;
 
 const count = z.number().int().min(0);
@@ -46,27 +49,33 @@ const reachSchema: z.ZodType<readonly ArchiveReach[]> = z.array(
 export interface ArchiveFilesOptions {
   readonly blobs: BlobStore;
   readonly key: BackupKey | undefined;
-  /** Id of the cluster. */
+  /** The id of the cluster. */
   readonly cluster: string;
-  /** Hears how far each file is read. */
+  /** Called with the progress of reading each file. */
   readonly onRead?: OnRead;
 }
 
 export interface ArchivedSince {
-  /** The backup with what was archived after it, up to the moment that was asked for or the latest possible one. Undefined: there is nothing. */
+  /**
+   * The backup, extended by the archive up to the requested moment or the latest possible one. Undefined if the archive
+   * adds nothing.
+   */
   readonly later: StoredBackup | undefined;
-  /** What is missing or damaged. The changes after it are of no use. */
+  /** Descriptions of missing or damaged data. The changes after such a point cannot be restored. */
   readonly problems: readonly string[];
-  /** Those of which the backup or the archive has anything. */
+  /** The shards that appear in the backup or in the archive. */
   readonly shards: ReadonlySet<number>;
 }
 
+/** The archive of one cluster in a directory or bucket. */
 export class ArchiveFiles {
   readonly #options: ArchiveFilesOptions;
   readonly #prefix: string;
-  /** What was found when files were read, by their names. They count as missing from then on. */
+  /** The damage found while reading, by file name. A damaged file counts as missing from then on. */
   readonly #damages = new Map<string, string>();
-  /** Log times of splits whose new shards turned out to have nothing in the archive yet. The archive ends before them. */
+  /**
+   * Log times of splits whose new shards turned out to have nothing in the archive yet. The archive ends before them.
+   */
   readonly #unarchivedSplitsMs = new Set<number>();
 
   readonly #plain = new Set<string>();
@@ -76,19 +85,22 @@ export class ArchiveFiles {
     this.#prefix = `log/${options.cluster}/`;
   }
 
-  /** Files that turned out to be damaged or missing so far. If it has grown, {@link since} has another answer. */
+  /** The number of files found damaged or missing so far. If it has grown, {@link since} returns a different result. */
   get damageCount(): number {
     return this.#damages.size + this.#unarchivedSplitsMs.size;
   }
 
-  /** Files read so far that are not encrypted, although there is a key. Anybody who can write to the place may have made them. */
+  /**
+   * The number of files read so far that are not encrypted although a key is set. Anyone with write access to the store
+   * may have created them.
+   */
   get plainCount(): number {
     return this.#plain.size;
   }
 
-  /** What the node `member` archives. */
+  /** Returns the interface through which the node with the id `member` writes to the archive. */
   sink(member: number): SharedArchive {
-    // By shard, also of those that it led once: perhaps no other node has said anything of them yet.
+    // The reaches by shard, including shards that this node no longer leads: no other node may have reported them yet.
     let said: Map<number, ArchiveReach> | undefined;
     const stored = new Map<number, RecordTag>();
     return {
@@ -128,7 +140,8 @@ export class ArchiveFiles {
       yield* chunksOfPart(name, bytes, isEncrypted(bytes) ? key : undefined, { onRead });
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
-      // Servers may have got a key later. The archive before that is of use without it, as it is before a change of the key.
+      // Servers may have been given a key later. The archive up to that point is usable without the key, as it is
+      // before a key change.
       const isKeyMissing = error.code === "INVALID_CONFIGURATION";
       const unread = isKeyMissing ? new QuipuError("BACKUP_CORRUPT", `${name} is encrypted, and no key is set`) : error;
       if (unread.code === "BACKUP_CORRUPT") this.#damages.set(name, unread.message);
@@ -136,14 +149,17 @@ export class ArchiveFiles {
     }
   }
 
-  /** In an earlier life of the node. If that cannot be read, restores report the shards of which nobody says anything. */
+  /**
+   * Reads the reaches that an earlier incarnation of the node stored. If they cannot be read, restores report the
+   * shards that have no reach.
+   */
   async #saidBefore(name: string): Promise<Map<number, ArchiveReach>> {
     const bytes = await this.#options.blobs.get(name);
     if (bytes === undefined) return new Map();
     try {
       return new Map(this.#reachesIn(name, bytes).map((reach) => [reach.shard, reach]));
     } catch (error) {
-      // It is damaged, or has another key. The new file replaces it.
+      // The file is damaged or has another key. The new file replaces it.
       if (!(error instanceof QuipuError)) throw error;
       this.#damages.delete(name);
       return new Map();
@@ -157,7 +173,7 @@ export class ArchiveFiles {
     return read.data;
   }
 
-  /** Without those of damaged files. */
+  /** Reads the reaches of all members, skipping damaged files. */
   async #reaches(): Promise<readonly ArchiveReach[]> {
     const reaches: ArchiveReach[] = [];
     for (const name of await this.#options.blobs.list(`${this.#prefix}reach/`)) {
@@ -175,7 +191,7 @@ export class ArchiveFiles {
     return (await this.#piecesIn(`shard-${shard}/`)).get(shard) ?? [];
   }
 
-  /** By shard, in the order of their beginnings. */
+  /** Lists the pieces in a folder by shard, sorted by their start. */
   async #piecesIn(folder: string): Promise<ReadonlyMap<number, readonly StoredPiece[]>> {
     const pieces = new Map<number, StoredPiece[]>();
     for (const name of await this.#options.blobs.list(this.#prefix + folder)) {
@@ -188,7 +204,9 @@ export class ArchiveFiles {
     return pieces;
   }
 
-  /** What was archived after the backup, up to the moment `atMs`, or to the latest one for which all shards are complete. */
+  /**
+   * Extends the backup with the archive, up to the moment `atMs` or the latest moment at which all shards are complete.
+   */
   async since(backup: StoredBackup, atMs: number): Promise<ArchivedSince> {
     const { description } = backup;
     const reaches = await this.#reaches();
@@ -210,7 +228,7 @@ export class ArchiveFiles {
       const moments = complete.map(({ untilMs, isPassed }) => untilMs - (isPassed === true ? 0 : marginMs));
       if (problem !== undefined) {
         missing.push(problem);
-        // Nodes only say how far they are now, and that is behind the gap.
+        // A reach only tells a node's current position, which lies after the gap.
         moments.push((await this.#lastStampMs(chain)) - marginMs);
       }
       areReachesEnough &&= own.some(({ position }) => position >= end);
@@ -218,7 +236,7 @@ export class ArchiveFiles {
       chains.set(shard, chain);
     }
     const cutMs = Math.min(atMs, Math.min(...this.#unarchivedSplitsMs) - 1, ...endsMs.values());
-    // A node that leads nothing never writes its file again, also if the key has changed.
+    // A node that leads no shard never rewrites its reach file, even after a key change.
     const isNeeded = (name: string): boolean => !areReachesEnough || !name.startsWith(`${this.#prefix}reach/`);
     const problems = [...[...this.#damages].flatMap(([name, text]) => (isNeeded(name) ? [text] : [])), ...missing];
     if (problems.length === 0 && atMs === Infinity) problems.push(...behindOthers(endsMs, cutMs));
@@ -235,7 +253,7 @@ export class ArchiveFiles {
     return { later, problems, shards };
   }
 
-  /** Of the last piece that can be read. The later ones may have another key. */
+  /** Returns the highest timestamp in the last readable piece. Later pieces may have another key. */
   async #lastStampMs(chain: readonly StoredPiece[]): Promise<number> {
     for (const piece of chain.toReversed()) {
       try {
@@ -247,7 +265,7 @@ export class ArchiveFiles {
     return 0;
   }
 
-  /** The archived pieces follow after the log of the backup. */
+  /** Reads a file of the backup. If it is the end of a shard's log, the archived pieces follow. */
   async *#readWith(backup: StoredBackup, chains: ReadonlyMap<number, readonly StoredPiece[]>, name: string): Chunks {
     yield* backup.read(name);
     const shard = /^shard-(\d+)\/log-1$/.exec(name)?.[1];
@@ -255,7 +273,7 @@ export class ArchiveFiles {
     yield* this.#readAll(chains.get(Number(shard)) ?? []);
   }
 
-  /** The archived records of a shard above `position`, as far as there is no gap. */
+  /** Yields the archived records of a shard above `position`, up to the first gap. */
   async *logAfter(shard: number, position: number): Chunks {
     yield* this.#readAll(chainFrom(await this.#pieces(shard), position));
   }
@@ -267,7 +285,7 @@ export class ArchiveFiles {
     for (const [at, { name }] of pieces.entries()) {
       while (ahead.length < wanted && at + ahead.length < pieces.length) {
         const piece = blobs.get((pieces[at + ahead.length] as StoredPiece).name);
-        piece.catch(() => undefined); // It is thrown when its turn comes.
+        piece.catch(() => undefined); // The error is thrown when this piece is awaited.
         ahead.push(piece);
       }
       const bytes = await ahead.shift();
@@ -276,7 +294,7 @@ export class ArchiveFiles {
     }
   }
 
-  /** Whether the archive has the first record of the shard. */
+  /** True if the archive has the first record of the shard. */
   async hasBeginning(shard: number): Promise<boolean> {
     return (await this.#pieces(shard))[0]?.after === 0;
   }
@@ -286,7 +304,7 @@ export class ArchiveFiles {
     for (const name of await this.#options.blobs.list(this.#prefix)) await this.#options.blobs.remove(name);
   }
 
-  /** Removes what only backups before these positions need. */
+  /** Removes the pieces that end at or before these positions, given by shard. Only older backups need them. */
   async trim(positions: ReadonlyMap<number, number>): Promise<void> {
     for (const [shard, position] of positions) {
       for (const { name, end } of await this.#pieces(shard))
@@ -295,7 +313,7 @@ export class ArchiveFiles {
   }
 }
 
-/** Warns of the files that were read from these archives, and are not encrypted although there is a key. */
+/** Returns a warning if files read from these archives were not encrypted although a key is set. */
 export function plainFileNotes(archives: readonly ArchiveFiles[]): readonly string[] {
   const plain = archives.reduce((sum, { plainCount }) => sum + plainCount, 0);
   if (plain === 0) return [];
@@ -303,7 +321,10 @@ export function plainFileNotes(archives: readonly ArchiveFiles[]): readonly stri
   return [`Warning: ${plain} of the archive's files are not encrypted. ${why}.`];
 }
 
-/** Says so if a restore to `cutMs` leaves out much that other shards have archived. `endsMs`: by shard, up to when it is complete. */
+/**
+ * Returns a problem if a restore to `cutMs` would omit much that other shards have archived. `endsMs` has the time up
+ * to which each shard is complete.
+ */
 function behindOthers(endsMs: ReadonlyMap<number, number>, cutMs: number): readonly string[] {
   const latestMs = Math.max(...endsMs.values());
   if (latestMs - cutMs <= behindMsMax) return [];
@@ -313,7 +334,7 @@ function behindOthers(endsMs: ReadonlyMap<number, number>, cutMs: number): reado
   return [`the changes of ${which} after ${until} are missing; others are archived until ${others}`];
 }
 
-/** The shards in the archive, by the ids of their clusters. */
+/** Lists the shards in the archive, by cluster id. */
 export async function archivedShards(blobs: BlobStore): Promise<ReadonlyMap<string, ReadonlySet<number>>> {
   const clusters = new Map<string, Set<number>>();
   for (const name of await blobs.list("log/")) {

@@ -1,10 +1,11 @@
 /**
- * Backups in a directory or bucket:
+ * Reads and writes backups in a directory or bucket:
  *
- *     backups/ID              manifest: what the backup is, and its parts. Written last, so without it there is no backup
- *     parts/ID/NAME/000000 …  data
+ *     backups/ID              the manifest, which describes the backup and lists its parts. It is written last
+ *     parts/ID/NAME/000000 …  the data
  *
- * An id begins with the date of the machine that made the backup. That is for people: the order of backups is that of their log positions.
+ * A backup exists only once its manifest does. An id begins with the date on the machine that made the backup. That
+ * date is only for people: backups are ordered by their log positions.
  */
 import { randomBytes } from "node:crypto";
 import type { BackupDescription, BackupSink, Chunks, StoredBackup } from "@quipu/backup";
@@ -14,35 +15,35 @@ import type { BlobStore } from "@quipu/log";
 import { z } from "zod";
 import { type BackupKey, chunksOfPart, damaged, isEncrypted, jsonOf, type OnRead, PartWriter } from "./part-format.ts";
 
-/** A part is in memory while it is written or read. */
+/** The size at which a part is closed. A whole part is in memory while it is written or read. */
 const partBytesMax = 16 * 1024 * 1024;
 
-/** A store may take 50 ms for each. */
+/** The number of manifests read in parallel. A store may take 50 ms for each. */
 const manifestsAtOnce = 16;
 
 const manifests = "backups/";
 const idPattern = /^\d{8}T\d{6}Z-[0-9a-f]{6}$/;
 const partPattern = /^parts\/([^/]+)(?:\/[a-z0-9-]+)+$/;
 
-/** Up to {@link partBytesMax}, and a chunk. */
+/** One data file of a backup. It exceeds {@link partBytesMax} by at most one chunk. */
 interface Part {
   readonly name: string;
   readonly bytes: number;
 }
 
 export interface BackupManifest {
-  /** Of the program that wrote it. */
+  /** The version of Quipu that wrote the backup. */
   readonly version: string;
-  /** When the backup began. Log time, which has the cut, may be behind for a while after a start. */
+  /** The time at which the backup began. The cut is in log time, which may lag for a while after a start. */
   readonly createdAt: string;
   readonly description: BackupDescription;
   readonly parts: readonly Part[];
 }
 
-/** Of a JavaScript date. */
+/** The highest value of a JavaScript date. */
 const dateMsMax = 8.64e15;
 const count = z.number().int().min(0);
-/** It is a part of the names of files. */
+/** A cluster id. Its characters are restricted because it becomes part of file names. */
 const clusterId = z.string().regex(/^[0-9a-z-]{1,64}$/);
 const manifestSchema: z.ZodType<BackupManifest> = z.object({
   version: z.string(),
@@ -61,36 +62,42 @@ export interface ListedBackup extends BackupManifest {
   readonly id: string;
 }
 
-/** All complete backups in a place. */
+/** All complete backups in a directory or bucket. */
 export interface Catalog {
-  /** By cluster, in the order of their log positions: the newest last. */
+  /** The backups of each cluster, sorted by log position with the newest last. */
   readonly clusters: ReadonlyMap<string, readonly ListedBackup[]>;
-  /** By id, why a manifest cannot be read. Nobody knows whose these backups are. */
+  /** The errors of unreadable manifests, by backup id. The cluster of such a backup is unknown. */
   readonly unreadable: ReadonlyMap<string, QuipuError>;
 }
 
-/** Grows with every record of the cluster, and with every split. */
+/** Returns the sum of the shards' positions, which grows with every record and every split. */
 function positionOf({ description }: BackupManifest): bigint {
   return description.shards.reduce((sum, { position }) => sum + BigInt(position), 0n);
 }
 
-/** The moment that a backup shows, for people. Log time stands still while nobody writes, so the date is better unless it is surely wrong. */
+/**
+ * Returns the moment of a backup for display. Log time stands still while nobody writes, so the creation date is used
+ * unless it is clearly wrong.
+ */
 export function momentOf({ createdAt, description: { cutMs } }: Omit<BackupManifest, "version" | "parts">): string {
   const createdMs = Date.parse(createdAt);
   return createdMs >= cutMs && createdMs <= Date.now() ? createdAt : new Date(cutMs).toISOString();
 }
 
-/** The date in an id, in ms since the epoch. It may be wrong. */
+/** Returns the date in a backup id, in ms since the epoch. It comes from a machine's clock and may be wrong. */
 export function timeOf(id: string): number {
   return Date.parse(id.replace(/^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z.*$/, "$1-$2-$3T$4:$5:$6Z"));
 }
 
-/** These are about one backup, and not about the place. NOT_FOUND: it was removed meanwhile. INVALID_CONFIGURATION: it has another key, or none. */
+/**
+ * The errors that concern one backup and not the whole store. NOT_FOUND means that the backup was removed meanwhile,
+ * and INVALID_CONFIGURATION that it has another key or none.
+ */
 const oneBackupCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   ...(["BACKUP_CORRUPT", "VERSION_TOO_OLD", "INVALID_CONFIGURATION", "NOT_FOUND"] as const),
 ]);
 
-/** Whether a backup cannot be read, but others in the same place may. */
+/** True if the error means that one backup is unreadable, while others in the same store may be readable. */
 export function isUnreadable(error: unknown): error is QuipuError {
   return error instanceof QuipuError && oneBackupCodes.has(error.code);
 }
@@ -98,7 +105,7 @@ export function isUnreadable(error: unknown): error is QuipuError {
 export interface BackupFilesOptions {
   readonly blobs: BlobStore;
   readonly key: BackupKey | undefined;
-  /** Hears how far each part is read. */
+  /** Called with the progress of reading each part. */
   readonly onRead?: OnRead;
 }
 
@@ -109,7 +116,7 @@ export class BackupFiles {
     this.#options = options;
   }
 
-  /** Of complete backups, in the order of their names. {@link catalog} has their real order. */
+  /** Lists the ids of complete backups, sorted by name. {@link catalog} returns their true order. */
   async ids(): Promise<readonly string[]> {
     const names = await this.#options.blobs.list(manifests);
     return names.map((name) => name.slice(manifests.length)).filter((id) => idPattern.test(id));
@@ -128,7 +135,7 @@ export class BackupFiles {
           const { cluster } = read.value.description;
           clusters.set(cluster, [...(clusters.get(cluster) ?? []), { id, ...read.value }]);
         } else if (!isUnreadable(read.reason)) throw read.reason;
-        // Otherwise it was removed meanwhile.
+        // NOT_FOUND means that the backup was removed meanwhile.
         else if (read.reason.code !== "NOT_FOUND") unreadable.set(id, read.reason);
       }
     }
@@ -138,7 +145,10 @@ export class BackupFiles {
     return { clusters, unreadable };
   }
 
-  /** Rejects with INVALID_CONFIGURATION if there is no key, although other backups here have one: the flag was forgotten. */
+  /**
+   * Rejects with INVALID_CONFIGURATION if no key is set but other backups here are encrypted: the operator has probably
+   * forgotten the flag.
+   */
   async requireKeyIfUsed(): Promise<void> {
     if (this.#options.key !== undefined) return;
     for (const id of await this.ids()) {
@@ -151,7 +161,10 @@ export class BackupFiles {
     }
   }
 
-  /** Rejects with NOT_FOUND, BACKUP_CORRUPT, or INVALID_CONFIGURATION if a key is missing. */
+  /**
+   * Reads the manifest of a backup. Rejects with NOT_FOUND, BACKUP_CORRUPT, or INVALID_CONFIGURATION if a key is
+   * missing.
+   */
   async manifest(id: string): Promise<BackupManifest> {
     const name = manifests + id;
     const bytes = idPattern.test(id) ? await this.#options.blobs.get(name) : undefined;
@@ -160,7 +173,7 @@ export class BackupFiles {
     for (const chunk of chunksOfPart(name, bytes, this.#options.key)) chunks.push(chunk);
     const manifest = manifestSchema.safeParse(jsonOf(chunks));
     if (!manifest.success) throw damaged(name, "it does not describe a backup");
-    // Without a key, anybody who can write to the place can make a manifest.
+    // Without a key, anyone with write access to the store can forge a manifest.
     const foreign = manifest.data.parts.find((part) => partPattern.exec(part.name)?.[1] !== id);
     if (foreign !== undefined)
       throw damaged(name, `it names ${JSON.stringify(foreign.name)}, which is no part of this backup`);
@@ -198,7 +211,10 @@ export class BackupFiles {
     }
   }
 
-  /** Removes the parts of backups that never became complete, because the command was killed. Resolves to their number. */
+  /**
+   * Removes the parts of backups that began before `beforeMs` and never completed, because the command was killed.
+   * Resolves to the number of parts removed.
+   */
   async removeIncomplete(beforeMs: number): Promise<number> {
     const { blobs } = this.#options;
     const complete = new Set(await this.ids());
@@ -210,7 +226,7 @@ export class BackupFiles {
     return left.length;
   }
 
-  /** What is wrong with each damaged file. Reads all of them. */
+  /** Reads all parts of a backup, and returns a description of each damaged one. */
   async damages(id: string): Promise<readonly string[]> {
     const { parts } = await this.manifest(id);
     const found: string[] = [];
@@ -226,7 +242,7 @@ export class BackupFiles {
     return found;
   }
 
-  /** The manifest goes first, so that nobody begins to read a backup that is half deleted. */
+  /** Removes a backup. The manifest is removed first, so that nobody starts reading a half-deleted backup. */
   async remove(id: string): Promise<void> {
     const { blobs } = this.#options;
     await blobs.remove(manifests + id);
@@ -238,6 +254,7 @@ function partsOf(id: string, name: string): string {
   return `parts/${id}/${name}`;
 }
 
+/** Writes the parts of a new backup, and then its manifest. */
 export class BackupWriter implements BackupSink {
   readonly id: string;
   readonly #options: BackupFilesOptions;
@@ -279,7 +296,7 @@ export class BackupWriter implements BackupSink {
   }
 
   async finish(description: BackupDescription): Promise<void> {
-    // If the date of this machine is far behind, a schedule takes the parts for old leftovers.
+    // If this machine's date is far behind, a backup schedule may have removed the parts as old leftovers.
     const stored = new Set(await this.#options.blobs.list(`parts/${this.id}/`));
     const lost = this.#parts.find(({ name }) => !stored.has(name));
     if (lost !== undefined) {

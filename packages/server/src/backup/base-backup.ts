@@ -1,6 +1,7 @@
 /**
- * An archive is of no use without a backup of the same cluster to begin with. So a server with --archive makes one if there is none: for a new
- * cluster, a restored one, a replica that has taken over, and after a gap.
+ * Ensures that the archive has a base backup. An archive can only be replayed on top of a backup of the same cluster,
+ * so a server with --archive makes one if there is none: in a new cluster, in a restored one, in a promoted standby,
+ * and after a gap in the archive.
  */
 import { type BackupSink, type BackupSource, type Chunks, createBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
@@ -9,26 +10,35 @@ import { version } from "../version.ts";
 import { ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type BackupFilesOptions, type BackupWriter } from "./backup-files.ts";
 
-/** After a failure: it reads the whole state. */
+/** The delay before a retry. It is long because a backup reads the whole state. */
 const retryMs = 60_000;
-/** After this time, a node that knows of a gap makes the backup itself. */
+/** A node that knows of a gap waits this long for the responsible node, and then makes the backup itself. */
 const makerMsMax = 10 * 60_000;
-/** How often a node looks whether the backup is still there: a mount may be lost, or a rule of the bucket may delete it. */
+/**
+ * The interval at which a node checks that the backup still exists. A mount may be lost, or a rule of the bucket may
+ * delete it.
+ */
 const presentEveryMs = 15_000;
-/** The same for the archive after it, which has to be listed whole. Only the maker does that. */
+/**
+ * The interval at which the archive after the backup is checked for gaps. This lists the whole archive, so only the
+ * responsible node does it.
+ */
 const wholeEveryMs = 15 * 60_000;
-/** The place may not answer. */
+/** The longest wait for work in progress on close. The store may not answer. */
 const closeMsMax = 2_000;
 
-/** `gap`: changes after it are missing. `hidden`: there are backups, but they are encrypted, and this server has no key. */
+/**
+ * The result of a search for a base backup. `gap` means that changes after the backup are missing. `hidden` means that
+ * there are encrypted backups, but this server has no key.
+ */
 type Found = "sound" | "gap" | "none" | "hidden";
 
 export interface BaseBackupOptions {
   readonly place: BackupFilesOptions;
-  /** Id of the cluster. */
+  /** The id of the cluster. */
   readonly cluster: string;
   readonly source: BackupSource;
-  /** Whether this node makes the first backup. One of them is enough. */
+  /** True if this node is responsible for making the base backup. One node is enough. */
   readonly isMaker: () => boolean;
   readonly log: Log;
 }
@@ -36,15 +46,21 @@ export interface BaseBackupOptions {
 export class BaseBackup {
   readonly #options: BaseBackupOptions;
   readonly #files: BackupFiles;
-  /** Since then, changes cannot be restored. Undefined: there is a backup of this cluster, and the archive goes on from it. */
+  /**
+   * The time since which changes cannot be restored. Undefined if there is a backup of this cluster and the archive
+   * continues from it.
+   */
   #neededSinceMs: number | undefined = performance.now();
-  /** Gaps that this node has found, and no backup has closed: only a backup that begins later helps. */
+  /**
+   * The number of gaps that this node has found and no backup has closed. Only a backup that begins after a gap closes
+   * it.
+   */
   #gaps = 0;
   #looking: Promise<void> | undefined;
   #notBeforeMs = 0;
   #isClosed = false;
   #isWarned = false;
-  /** The backup with which a restore would begin, and when it and the archive were last seen. */
+  /** The backup from which a restore would start, and the times at which it and the archive were last verified. */
   #base: { readonly id: string; presentMs: number; readonly wholeMs: number } | undefined;
 
   constructor(options: BaseBackupOptions) {
@@ -52,26 +68,26 @@ export class BaseBackup {
     this.#files = new BackupFiles(options.place);
   }
 
-  /** For how long changes have not been safe. 0: they are. */
+  /** The time for which changes have not been restorable, or 0 if they are. */
   get missingMs(): number {
     return this.#neededSinceMs === undefined ? 0 : performance.now() - this.#neededSinceMs;
   }
 
-  /** The archive has a gap: this node makes a backup. */
+  /** Reports a gap in the archive, so that this node makes a new backup. */
   needNew(): void {
     this.#neededSinceMs ??= performance.now();
     this.#gaps += 1;
     this.#notBeforeMs = 0;
   }
 
-  /** Looks for a backup, and makes one if there is none. Goes on in the background. Called every few seconds. */
+  /** Starts a background check that makes a backup if there is none. Called every few seconds. */
   look(): void {
     if (this.#looking !== undefined || performance.now() < this.#notBeforeMs) return;
     const looking = this.#neededSinceMs === undefined ? this.#lookAgain() : this.#lookOnce();
     this.#looking = looking.finally(() => (this.#looking = undefined));
   }
 
-  /** Whether what was found is still there. */
+  /** Verifies that the base backup and the archive after it still exist. */
   async #lookAgain(): Promise<void> {
     const { isMaker, log } = this.#options;
     const [base, nowMs] = [this.#base, performance.now()];
@@ -80,10 +96,10 @@ export class BaseBackup {
     try {
       const isWholeDue = isMaker() && nowMs - base.wholeMs >= wholeEveryMs;
       if (!isWholeDue && (await this.#files.ids()).includes(base.id)) return;
-      // A schedule removes old backups when there is a newer one.
+      // A schedule removes old backups when there is a newer one, so search again.
       if ((await this.#find()) === "sound") return;
     } catch {
-      // The archiver reports a place that does not answer.
+      // The archiver already reports a store that does not answer.
       return;
     }
     log.error(
@@ -97,7 +113,7 @@ export class BaseBackup {
     this.#base = { id, presentMs: performance.now(), wholeMs: performance.now() };
   }
 
-  /** Ends what is in progress. The next start does it. */
+  /** Aborts a backup in progress. It is made again after the next start. */
   async close(): Promise<void> {
     this.#isClosed = true;
     let timer: NodeJS.Timeout | undefined;
@@ -116,13 +132,13 @@ export class BaseBackup {
       }
       if (found !== "sound" || gaps > 0) {
         if (gaps === 0 && !this.#isMine(found)) {
-          // To look for gaps, it lists the whole archive.
+          // Wait before the next check, since a search for gaps lists the whole archive.
           if (found === "gap") this.#notBeforeMs = performance.now() + retryMs;
           return;
         }
         await this.#make();
       }
-      // Another gap may have come meanwhile.
+      // Another gap may have been reported meanwhile.
       this.#gaps -= gaps;
       if (this.#gaps === 0) this.#neededSinceMs = undefined;
     } catch (error) {
@@ -134,14 +150,14 @@ export class BaseBackup {
     }
   }
 
-  /** Whether this node makes the backup, and not another one. */
+  /** True if this node, and not another one, should make the backup. */
   #isMine(found: Found): boolean {
     if (this.#options.isMaker()) return true;
-    // The maker looks only after its own start, so it may not know of the gap.
+    // The responsible node may not know of the gap yet.
     return found === "gap" && performance.now() - (this.#neededSinceMs ?? Infinity) > makerMsMax;
   }
 
-  /** The newest backup of this cluster, and what was archived after it. */
+  /** Checks the newest backup of this cluster, and the archive after it. */
   async #find(): Promise<Found> {
     const { place, cluster } = this.#options;
     const { clusters, unreadable } = await this.#files.catalog();
@@ -160,7 +176,10 @@ export class BaseBackup {
     return newest === undefined ? "none" : "gap";
   }
 
-  /** Returns true if there are encrypted backups, and this server has no key. A backup without encryption is not what their owner wants. */
+  /**
+   * Warns once about backups that this server cannot decrypt. Returns true if there are encrypted backups and the
+   * server has no key: their owner would not want an unencrypted one.
+   */
   #warnOfKey(unreadable: ReadonlyMap<string, QuipuError>): boolean {
     const { place, log } = this.#options;
     const hasKey = place.key !== undefined;
@@ -209,7 +228,7 @@ export class BaseBackup {
   }
 }
 
-/** For the log of the server. An unexpected error also has its stack trace. */
+/** Formats an error for the server's log. An unexpected error includes its stack trace. */
 export function textOf(error: unknown): string {
   if (error instanceof QuipuError) return error.message;
   return error instanceof Error ? (error.stack ?? error.message) : String(error);

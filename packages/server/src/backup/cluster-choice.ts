@@ -1,6 +1,7 @@
 /**
- * Chooses the cluster whose backups a command reads. A place may have several: a restored cluster and its predecessor, a drill, an empty server that a
- * supervisor started after a disk was lost, another application. Dates cannot tell which one is meant, so the operator has to (decision 0072).
+ * Chooses the cluster whose backups a command reads. One directory or bucket may hold several clusters: a restored
+ * cluster and its predecessor, a restore drill, an empty server that a supervisor started after a disk was lost, or
+ * another application. Dates cannot tell which one is meant, so the operator has to choose (decision 0072).
  */
 import { QuipuError } from "@quipu/core";
 import { archivedShards, ArchiveFiles } from "./archive-files.ts";
@@ -8,15 +9,16 @@ import { BackupFiles, type BackupFilesOptions, type Catalog, type ListedBackup, 
 import { clockDifferenceMsMax, inLogTime } from "./retention.ts";
 
 export interface ClusterWish {
-  /** The place, as the operator names it. */
+  /** The directory or bucket, as the operator wrote it. */
   readonly from: string;
-  /** Id. */
+  /** The id of the cluster, if the operator named one. */
   readonly cluster?: string | undefined;
 }
 
 /**
- * The backups of the cluster that is named, or of the only one; at least one, the oldest first. Rejects with INVALID_CONFIGURATION and a list of the
- * clusters, or of the histories of the cluster, if there are several, and with NOT_FOUND if there is no backup.
+ * Returns the backups of the named cluster, or of the only one, oldest first. The result is never empty. If there are
+ * several clusters, or several histories of the cluster, it rejects with INVALID_CONFIGURATION and lists them. It
+ * rejects with NOT_FOUND if there is no backup.
  */
 export async function backupsOfCluster(
   place: BackupFilesOptions,
@@ -31,7 +33,7 @@ export async function backupsOfCluster(
       [...catalog.unreadable.values()].at(-1) ?? new QuipuError("NOT_FOUND", `there is no complete backup in ${from}`)
     );
   }
-  // The backups of a cluster may be lost, or have another key.
+  // Count archives too, since a cluster's backups may be lost or have another key.
   const clusters = new Set([...catalog.clusters.keys(), ...(await archivedShards(place.blobs)).keys()]);
   if (cluster === undefined && clusters.size === 1) return ofOneHistory(first, from);
   const lines: string[] = [];
@@ -48,7 +50,10 @@ export async function backupsOfCluster(
   );
 }
 
-/** Log time grows with the log position, unless the cluster was set back to an older copy of its data. Then no backup is the newest. */
+/**
+ * Returns the backups if they belong to one history, and throws otherwise. Log time grows with the log position, unless
+ * the cluster was rolled back to an older copy of its data. In that case no backup is clearly the newest.
+ */
 function ofOneHistory(backups: readonly ListedBackup[], from: string): readonly ListedBackup[] {
   const furthest = backups.at(-1) as ListedBackup;
   const latest = inLogTime(backups).at(-1) as ListedBackup;

@@ -1,4 +1,4 @@
-/** Named values as files of a directory. A file has its name only when it is complete and synced. */
+/** A blob store in a directory. A file gets its final name only when it is complete and synced. */
 import path from "node:path";
 import { randomBytes } from "node:crypto";
 import type { Dirent } from "node:fs";
@@ -8,7 +8,7 @@ import type { BlobStore } from "@quipu/log";
 import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 
-/** Of files that are not complete. */
+/** The suffix of files that are still being written. */
 const temporarySuffix = ".incomplete";
 
 export class DirectoryStore implements BlobStore {
@@ -18,7 +18,7 @@ export class DirectoryStore implements BlobStore {
     this.#root = path.resolve(root);
   }
 
-  /** Names may come from files that somebody else has written. */
+  /** Returns the path of a blob. Rejects names that leave the directory, since names may come from untrusted files. */
   #fileOf(name: string): string {
     if (!name.split(/[/\\]/).includes("..")) return path.join(this.#root, name);
     throw new QuipuError("BACKUP_CORRUPT", `${JSON.stringify(name)} would lead out of ${this.#root}`);
@@ -64,7 +64,7 @@ export class DirectoryStore implements BlobStore {
   }
 }
 
-/** Of the directory and all below it. None if it does not exist. */
+/** Lists a directory recursively. Returns no entries if it does not exist. */
 async function entriesOf(directory: string): Promise<readonly Dirent[]> {
   try {
     return (await readdir(directory, { recursive: true, withFileTypes: true }).catch(undefinedIfMissing)) ?? [];
@@ -73,7 +73,10 @@ async function entriesOf(directory: string): Promise<readonly Dirent[]> {
   }
 }
 
-/** With its parents. The option `recursive` reports a file system that is read-only as ENOENT. */
+/**
+ * Creates a directory and its parents. The option `recursive` is avoided because it reports a read-only file system as
+ * ENOENT.
+ */
 async function makeDirectory(directory: string): Promise<void> {
   const make = (): Promise<void> =>
     mkdir(directory, { mode: 0o700 }).catch((error: NodeJS.ErrnoException) => {

@@ -1,11 +1,11 @@
 /**
- * What a node sends of its state and log: frames of `u32 length | bytes`, and a frame of length 0 at the end. Without that, the
- * connection broke.
+ * The framing in which a node sends its state and log for a backup: frames of `u32 length | bytes`, ended by a frame of
+ * length 0. If that last frame is missing, the connection broke.
  */
 import { QuipuError } from "@quipu/core";
 
 const lengthBytes = 4;
-/** A chunk has one item at least, and the largest is a record of 64 MiB. */
+/** The size limit of a frame. A chunk has at least one item, and the largest item is a record of 64 MiB. */
 const frameBytesMax = 128 * 1024 * 1024;
 
 export async function* framesOf(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void> {
@@ -22,7 +22,7 @@ function lengthOf(length: number): Uint8Array {
   return head;
 }
 
-/** The content of the frames. Rejects with CONNECTION_LOST if the end is missing. */
+/** Yields the content of each frame. Rejects with CONNECTION_LOST if the end frame is missing. */
 export async function* readFrames(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void> {
   let held: Uint8Array[] = [];
   let heldBytes = 0;

@@ -1,9 +1,15 @@
-/** What a server reads for a backup of its own cluster: from itself, and from other nodes only the shards that it does not have. */
+/**
+ * The source from which a server backs up its own cluster. It reads its own shards locally, and the rest from other
+ * nodes.
+ */
 import type { BackupSource, Chunks, NodeBackupSource, OpenedState } from "@quipu/backup";
 import type { Configuration } from "../config/settings.ts";
 import { RemoteSource } from "./remote-source.ts";
 
-/** All shards of the cluster, through the HTTP port of this node: it knows which node has which shard. */
+/**
+ * Returns a source for all shards of the cluster. It goes through this node's HTTP port, since the node knows where
+ * each shard is.
+ */
 export function wholeCluster({ bind, tls, adminSecrets }: Configuration, httpPort: number): BackupSource {
   const host = bind === "0.0.0.0" ? "127.0.0.1" : bind === "::" ? "[::1]" : bind.includes(":") ? `[${bind}]` : bind;
   const endpoint = `${tls === undefined ? "http" : "https"}://${host}:${httpPort}`;

@@ -1,7 +1,8 @@
 /**
- * The files of a backup (docs/protocols/backup.md). A part has a head and chunks. Each chunk is compressed, and has a tag that is bound to
- * the name of the part and the place of the chunk: with a key, that of AES-256-GCM, else a checksum. So a chunk that was changed, moved,
- * repeated or left out is found.
+ * The file format of backups (docs/protocols/backup.md). A part consists of a header and chunks. Each chunk is
+ * compressed, and has a tag that also covers the name of the part and the index of the chunk. The tag is that of
+ * AES-256-GCM if there is a key, and a checksum otherwise. So a chunk that was changed, moved, repeated or omitted is
+ * detected.
  */
 import { createCipheriv, createDecipheriv, createHash, hkdfSync, randomBytes, timingSafeEqual } from "node:crypto";
 import { promisify } from "node:util";
@@ -16,15 +17,15 @@ const encryptedFlag = 1;
 const saltBytes = 16;
 const headBytes: number = magic.length + 2 + saltBytes;
 
-/** Per chunk: `u32 size | u32 size before compression`, then the bytes, then the tag. */
+/** The size of a chunk's header: `u32 size | u32 size before compression`. The bytes and then the tag follow it. */
 const chunkHeadBytes = 8;
 const tagBytes = 16;
-/** In the first number: no chunk follows in this part. */
+/** The bit in a chunk's size field that marks the last chunk of a part. */
 const lastChunk = 0x8000_0000;
-/** A record of the log is the largest item; it has at most 64 MiB. */
+/** The size limit of a chunk. The largest item is a log record, of at most 64 MiB. */
 const chunkBytesMax = 128 * 1024 * 1024;
 
-/** Of zlib. */
+/** The smallest `chunkSize` that zlib accepts. */
 const chunkSizeMin = 64;
 
 /** Levels above 1 take much longer, and save little. */
@@ -33,11 +34,11 @@ const compressionLevel = 1;
 /** The content of a key file. */
 export type BackupKey = Uint8Array;
 
-/** How the chunks of one part are sealed. */
+/** Encrypts or checksums the chunks of one part, and verifies them. */
 class Seal {
   readonly #name: Buffer;
   readonly #salt: Uint8Array;
-  /** Each part has its own, so the number of the chunk is a nonce that never comes twice. */
+  /** The key derived for this part. Each part has its own, so the chunk index is a nonce that never repeats. */
   readonly #key: Uint8Array | undefined;
 
   constructor(name: string, salt: Uint8Array, key: BackupKey | undefined) {
@@ -53,7 +54,7 @@ class Seal {
     return [sealed, cipher.getAuthTag()];
   }
 
-  /** Undefined: something was changed, or the key is another one. */
+  /** Verifies and decrypts a chunk. Returns undefined if it was changed or the key is wrong. */
   open(index: number, head: Uint8Array, bytes: Uint8Array, tag: Uint8Array): Uint8Array | undefined {
     if (this.#key === undefined) return timingSafeEqual(tag, this.#checksum(index, head, bytes)) ? bytes : undefined;
     const cipher = createDecipheriv("aes-256-gcm", this.#key, nonceOf(index));
@@ -90,7 +91,7 @@ export class PartWriter {
   readonly #pieces: Uint8Array[] = [];
   #byteLength = 0;
   #chunks = 0;
-  /** The newest chunk: whether it is the last one shows later. */
+  /** The newest chunk. It is held back until it is known whether it is the last one. */
   #pending: Uint8Array | undefined;
 
   constructor(name: string, key: BackupKey | undefined) {
@@ -131,19 +132,23 @@ export class PartWriter {
 }
 
 export interface PartReading {
-  /** The key, or the lack of one, has opened the manifest of this part. So if it does not fit, the part is damaged. */
+  /**
+   * True if the part's manifest was opened with the same key, or also without one. A mismatch then means that the part
+   * is damaged.
+   */
   readonly isKeyRight?: boolean;
-  /** Called after each chunk, with the number of bytes of the part that are read by then. */
+  /** Called after each chunk, with the number of bytes of the part read so far. */
   readonly onRead?: OnRead | undefined;
 }
 
 export type OnRead = (name: string, offset: number) => void;
 
 /**
- * The chunks of a part. Throws BACKUP_CORRUPT, which names the part, and INVALID_CONFIGURATION if a key is missing.
+ * Yields the chunks of a part. Throws BACKUP_CORRUPT with the name of the part, or INVALID_CONFIGURATION if a key is
+ * missing.
  *
- * It decompresses on the calling thread: the threads of Node.js need three times as much processor time for such small pieces. Commands read
- * parts, and standby clusters before they serve; other servers do not.
+ * It decompresses on the calling thread, because the thread pool of Node.js needs three times as much processor time
+ * for such small pieces. Parts are read by commands, and by standbys before they serve, but not by other servers.
  */
 export function* chunksOfPart(
   name: string,
@@ -166,7 +171,8 @@ export function* chunksOfPart(
     at = chunk.end;
     isLast = chunk.isLast;
     if (isLast && at < file.length) throw damaged(name, `${file.length - at} bytes follow after its end`);
-    // In one buffer: by default, Node.js joins pieces of 16 KiB. A full buffer would make it allocate the next one.
+    // Inflate into one buffer; by default, Node.js joins pieces of 16 KiB. The extra byte keeps it from allocating a
+    // second buffer.
     const chunkSize = Math.max(chunkSizeMin, fullLength + 1);
     yield inflated(name, body, { maxOutputLength: Math.max(1, fullLength), chunkSize });
     onRead?.(name, at);
@@ -181,7 +187,7 @@ function inflated(name: string, body: Uint8Array, options: ZlibOptions): Uint8Ar
   }
 }
 
-/** The JSON document in these chunks. Undefined: they have none. */
+/** Parses the chunks as one JSON document. Returns undefined if they are not valid JSON. */
 export function jsonOf(chunks: readonly Uint8Array[]): unknown {
   try {
     return JSON.parse(Buffer.concat(chunks).toString());
@@ -190,7 +196,7 @@ export function jsonOf(chunks: readonly Uint8Array[]): unknown {
   }
 }
 
-/** Whether a part was written with a key. False too if it is not a part. */
+/** True if the header of a part says that it is encrypted. It does not check that the bytes are a part. */
 export function isEncrypted(bytes: Uint8Array): boolean {
   return bytes[magic.length + 1] === encryptedFlag;
 }
@@ -199,14 +205,14 @@ interface SealedChunk {
   readonly head: Uint8Array;
   readonly bytes: Uint8Array;
   readonly tag: Uint8Array;
-  /** Before compression. */
+  /** The length before compression. */
   readonly fullLength: number;
   readonly isLast: boolean;
-  /** The offset after it. */
+  /** The offset after the chunk. */
   readonly end: number;
 }
 
-/** Undefined: the file ends too early. */
+/** Parses the chunk at an offset. Returns undefined if the file ends too early. */
 function chunkAt(file: Buffer, at: number): SealedChunk | undefined {
   const from = at + chunkHeadBytes;
   if (from > file.length) return undefined;
@@ -222,13 +228,16 @@ function sealOf(name: string, file: Buffer, key: BackupKey | undefined): Seal {
   return new Seal(name, file.subarray(headBytes - saltBytes, headBytes), key);
 }
 
-/** Whether the first chunk was written in our format, with this key or without one. */
+/** True if the first chunk verifies in this format with `key`, or without a key if that is undefined. */
 function opensWith(name: string, file: Buffer, key: BackupKey | undefined): boolean {
   const chunk = chunkAt(file, headBytes);
   return chunk !== undefined && sealOf(name, file, key).open(0, chunk.head, chunk.bytes, chunk.tag) !== undefined;
 }
 
-/** No tag covers the version and the flag. So if they are not as expected, the first chunk shows whether they are true. */
+/**
+ * Checks the header of a part. No tag covers the version and the flag, so if they are unexpected, the first chunk is
+ * used to tell whether they are damaged.
+ */
 function requireHead(name: string, file: Buffer, key: BackupKey | undefined, isKeyRight: boolean): void {
   if (file.length < headBytes || !file.subarray(0, magic.length).equals(magic)) {
     throw damaged(name, "it does not begin like a file of a backup");

@@ -1,14 +1,19 @@
-/** Where backups are, as operators name it: a directory, or `s3://bucket/prefix`; and the key of encrypted ones. */
+/**
+ * Opens the location of backups, which is a directory or `s3://bucket/prefix`, and reads the key of encrypted backups.
+ */
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { readSecretFile } from "../config/cluster-settings.ts";
 import { DirectoryStore } from "./directory-store.ts";
 import type { BackupKey } from "./part-format.ts";
 
-/** Of `openssl rand -hex 32` are 64. */
+/** The minimum length of a key. `openssl rand -hex 32` prints 64 characters. */
 const keyCharactersMin = 32;
 
-/** False: it is a directory. Also s3:/bucket is meant to be an address: a directory with that name would be lost with the machine. */
+/**
+ * True if `place` is a URL and not a directory. A mistyped s3:/bucket counts as a URL, because a local directory of
+ * that name would be lost with the machine.
+ */
 export function isAddress(place: string): boolean {
   return /^(?:[a-z0-9]+:\/\/|[a-z0-9]{2,}:\/|s3:)/i.test(place);
 }
@@ -26,6 +31,7 @@ export async function openPlace(place: string): Promise<BlobStore> {
   return new S3Store({ bucket, prefix: prefix === "" || prefix.endsWith("/") ? prefix : `${prefix}/` }, process.env);
 }
 
+/** Reads a key file, or returns undefined if none is set. Throws INVALID_CONFIGURATION if the key is too short. */
 export function readKey(file: string | undefined): BackupKey | undefined {
   if (file === undefined) return undefined;
   const text = readSecretFile(file).trim();

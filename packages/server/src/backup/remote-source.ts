@@ -1,31 +1,37 @@
-/** A cluster as a source of backups, over HTTP. Each shard is read from a node that has a replica, if possible not from its leader. */
+/**
+ * Reads a cluster over HTTP as a source of backups. Each shard is read from a node that has a replica, preferably a
+ * follower.
+ */
 import type { Chunks, FollowedCluster, OpenedState } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { type ClientEnvironment, fetchStatus, openStream, requestDocument } from "../api/endpoint.ts";
 import type { NodeStatus } from "../status/node-status.ts";
 import { readFrames } from "./frames.ts";
 
-/** A node that sends nothing for so long does not send the rest either. */
+/** The idle timeout of a stream. A node that is silent this long will not send the rest. */
 const silenceMsMax = 20_000;
 
 export class RemoteSource implements FollowedCluster {
   readonly #endpoints: readonly string[];
   readonly #environment: ClientEnvironment;
-  /** Undefined: any. */
+  /** The id of the cluster to read from. Undefined if any cluster is accepted. */
   readonly #cluster: string | undefined;
-  /** By shard: the positions of its log are the same everywhere, but not how much is left of it. */
+  /**
+   * The node chosen for each shard. Log positions are the same on all nodes, but each node may have trimmed a different
+   * amount.
+   */
   readonly #nodes = new Map<number, string>();
-  /** By shard: the node whose answer failed last. It may be cut off from its cluster, so others come first. */
+  /** The node that failed last, by shard. It may be cut off from its cluster, so other nodes are tried first. */
   readonly #failed = new Map<number, string>();
 
-  /** `endpoints`: of nodes of the cluster. One that answers is enough. */
+  /** `endpoints` are HTTP addresses of nodes of the cluster. It is enough if one of them answers. */
   constructor(endpoints: readonly string[], environment: ClientEnvironment, cluster?: string) {
     this.#endpoints = endpoints;
     this.#environment = environment;
     this.#cluster = cluster;
   }
 
-  /** The same, but refuses to read from another cluster than this one. */
+  /** Returns a source with the same endpoints that refuses to read from any cluster but this one. */
   ofCluster(cluster: string): RemoteSource {
     return new RemoteSource(this.#endpoints, this.#environment, cluster);
   }
@@ -36,7 +42,7 @@ export class RemoteSource implements FollowedCluster {
     return (await this.#atAny(ask)) as Awaited<ReturnType<FollowedCluster["cluster"]>>;
   }
 
-  /** The names and HTTP addresses of all nodes of the cluster; undefined if a node has not told its address. */
+  /** Returns the HTTP addresses of all nodes, by name. An address is undefined if the node has not reported it. */
   nodes(): Promise<ReadonlyMap<string, string | undefined>> {
     return this.#atAny(async (endpoint) => {
       const { cluster } = await fetchStatus(endpoint, this.#environment);
@@ -86,7 +92,7 @@ export class RemoteSource implements FollowedCluster {
     return node;
   }
 
-  /** At the first one that can answer. `failed` is asked last. Rejects with the error of the last one. */
+  /** Tries the endpoints in turn until one answers, with `failed` last. If all fail, it rejects with the last error. */
   async #atAny<Result>(ask: (endpoint: string) => Promise<Result>, failed?: string): Promise<Result> {
     let last: unknown;
     for (const endpoint of this.#endpoints.toSorted(
@@ -104,7 +110,10 @@ export class RemoteSource implements FollowedCluster {
 
 type Cluster = NonNullable<NodeStatus["cluster"]>;
 
-/** The HTTP address of a node with a replica of the shard. `endpoint`: the node whose status this is. */
+/**
+ * Chooses a node with a replica of the shard, and returns its HTTP address. `endpoint` is the node that reported the
+ * status.
+ */
 function nodeFor(
   { cluster }: NodeStatus,
   shard: number,
@@ -112,7 +121,7 @@ function nodeFor(
 ): string {
   const replicas = cluster?.shards.find((each) => each.shard === shard);
   if (cluster === null || replicas === undefined || cluster.nodes.length <= 1) return endpoint;
-  // A node that is cut off takes all others for unreachable.
+  // A node that is cut off reports all others as unreachable, so do not trust it after it has failed.
   const mayAnswer = cluster.nodes.filter(
     ({ name, isReady }) => replicas.replicas.includes(name) && (isReady || failed === endpoint),
   );

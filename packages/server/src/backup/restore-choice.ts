@@ -1,6 +1,6 @@
 /**
- * Chooses what a restore reads: a backup, and what was archived after it. If that turns out to be damaged, it chooses again without the damaged
- * files. It never gives up changes without being told: then the operator has to name the moment or the backup.
+ * Chooses what a restore reads: a backup, and the archive after it. If files turn out to be damaged, it chooses again
+ * without them. It never drops changes silently: in that case the operator has to name a moment or a backup.
  */
 import type { LaterBackup, StoredBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
@@ -17,11 +17,11 @@ import {
 import { backupsOfCluster, type ClusterWish } from "./cluster-choice.ts";
 
 export interface RestoreWish extends ClusterWish {
-  /** Id. Without `at`, this backup alone. */
+  /** The id of the backup. Without `at`, only this backup is restored, without the archive. */
   readonly backup?: string;
-  /** Wall clock, ms since the epoch. */
+  /** The moment to restore, in ms since the epoch. */
   readonly at?: number;
-  /** Ids of clusters whose numbers and fencing tokens are not read. */
+  /** The ids of clusters that are not searched for issued numbers and fencing tokens. */
   readonly ignoreCluster?: readonly string[];
 }
 
@@ -29,11 +29,14 @@ export interface Chosen {
   readonly id: string;
   readonly moment: string;
   readonly backup: StoredBackup;
-  /** The last state of the same cluster, if the backup does not have it, and of all other clusters: they may have given out more numbers. */
+  /**
+   * The last state of all other clusters, and of the same cluster unless the backup includes it. They may have issued
+   * higher numbers.
+   */
   readonly later: readonly LaterBackup[];
-  /** The states that came after the moment, of the same cluster and of those that were restored from it. */
+  /** The states after the restored moment, of the same cluster and of clusters that were restored from it. */
   readonly successors: readonly LaterBackup[];
-  /** What the operator should know of it. */
+  /** Notes about this choice for the operator. */
   readonly notes: readonly string[];
 }
 
@@ -46,7 +49,7 @@ export class RestoreChoice {
   readonly #wish: RestoreWish;
   /** Backups whose parts turned out to be damaged, by their ids. */
   readonly #damaged = new Map<string, QuipuError>();
-  /** Later backups whose numbers cannot be read. */
+  /** Later backups that could not be searched for issued numbers, by id. */
   readonly #unread = new Map<string, QuipuError>();
   readonly #archives = new Map<string, ArchiveFiles>();
 
@@ -56,7 +59,7 @@ export class RestoreChoice {
     this.#wish = wish;
   }
 
-  /** Calls `action` with what is to be restored; once more after each damage that can be avoided. */
+  /** Calls `action` with the data to restore, and calls it again after each damage that another choice can avoid. */
   async use<Result>(action: (chosen: Chosen) => Promise<Result>): Promise<Result> {
     const catalog = await this.#files.catalog();
     const backups = await this.#candidates(catalog);
@@ -76,12 +79,12 @@ export class RestoreChoice {
     }
   }
 
-  /** What the operator should know of the files that were read until now. */
+  /** Notes for the operator about the files that have been read so far. */
   get readNotes(): readonly string[] {
     return plainFileNotes([...this.#archives.values()]);
   }
 
-  /** The backups with which the restore may begin, the oldest first. */
+  /** Returns the backups from which the restore may start, oldest first. */
   async #candidates(catalog: Catalog): Promise<readonly ListedBackup[]> {
     const { backup: id, cluster, at, ignoreCluster = [], from } = this.#wish;
     const unknown = ignoreCluster.find((each) => !catalog.clusters.has(each));
@@ -97,24 +100,25 @@ export class RestoreChoice {
       const text = `backup ${id} is of cluster ${manifest.description.cluster}, not of ${cluster}; leave out --cluster or --backup`;
       throw new QuipuError("INVALID_CONFIGURATION", text);
     }
-    // The key was forgotten. What can be read without it may be of another cluster.
+    // The operator has forgotten the key. The backups that are readable without it may belong to another cluster.
     const encrypted = [...catalog.unreadable.values()].find(({ code }) => code === "INVALID_CONFIGURATION");
     if (this.#place.key === undefined && encrypted !== undefined && (cluster ?? at) === undefined) throw encrypted;
     return await backupsOfCluster(this.#place, catalog, this.#wish);
   }
 
-  /** Of files without which a restore can do. */
+  /** The number of damaged files that a restore can do without. */
   get #damageCount(): number {
     return [...this.#archives.values()].reduce((sum, { damageCount }) => sum + damageCount, this.#unread.size);
   }
 
-  /** Of every cluster in the place, whatever its dates say. */
+  /** Finds the last state of every cluster in the store, regardless of its dates. */
   async #lastStates(
     { id, backup, hasArchive }: Choice,
     { clusters }: Catalog,
   ): Promise<Pick<Chosen, "later" | "successors">> {
     const { cluster } = backup.description;
-    // The restore reads the archive to its end, also beyond the moment. But later backups may be from a time when nothing was archived any more.
+    // The restore reads the archive to its end, even beyond the chosen moment. But later backups may date from after
+    // archiving had stopped.
     const archived = hasArchive ? (await this.#archiveOf(backup).since(backup, Infinity)).later : undefined;
     const archivedMs = hasArchive ? (archived ?? backup).description.cutMs : 0;
     const later: LaterBackup[] = [];
@@ -140,14 +144,17 @@ export class RestoreChoice {
 
   #numberNotes({ unreadable }: Catalog, backup: StoredBackup): readonly string[] {
     const isNamed = (this.#wish.at ?? this.#wish.backup) !== undefined;
-    // Otherwise they are reported as not used. Ids have whole seconds.
+    // If no moment or backup was named, these are reported as not used. The dates in ids have whole seconds.
     const hidden = [...unreadable].filter(([id]) => isNamed && timeOf(id) + 1_000 > backup.description.cutMs);
     return [...hidden, ...this.#unread].map(
       ([id, { message }]) => `Numbers given out until backup ${id} are unknown: ${message}.`,
     );
   }
 
-  /** The same. If it turns out to be damaged, or a later version of Quipu has written it, the restore can do without it. */
+  /**
+   * Wraps a later backup so that a failure to read it is recorded. If it is damaged, or was written by a later version
+   * of Quipu, the restore can do without it.
+   */
   #noting(id: string, backup: StoredBackup): LaterBackup {
     return {
       ...backup,
@@ -157,7 +164,7 @@ export class RestoreChoice {
     };
   }
 
-  /** The newest sound backup before the moment, with what was archived until then. */
+  /** Chooses the newest undamaged backup before the moment, with the archive up to that moment. */
   async #choose(backups: readonly ListedBackup[], catalog: Catalog): Promise<Choice> {
     const { from, at, backup: given } = this.#wish;
     if (given !== undefined && at === undefined) return alone(given, await this.#files.open(given), []);
@@ -178,7 +185,8 @@ export class RestoreChoice {
     const cuts = new Map(clusters.get(backup.description.cluster)?.map((each) => [each.id, each.description.cutMs]));
     const { later, problems } = await this.#archiveOf(backup).since(backup, at ?? Infinity);
     const latestMs = later?.description.cutMs;
-    // The position of an unreadable backup is not known. Its date can be a reason to ask, but only an archive is one to go on.
+    // The position of an unreadable backup is unknown. Its date can be a reason to ask the operator, but only the
+    // archive can justify going on.
     const mayBeLater = [
       ...[...this.#damaged].filter(([each]) => (cuts.get(each) ?? Infinity) > (latestMs ?? 0)),
       ...[...unreadable].filter(([each]) => timeOf(each) > (latestMs ?? -Infinity)),
@@ -230,7 +238,7 @@ function alone(id: string, backup: OpenedBackup, notes: readonly string[]): Choi
   return { id, moment: momentOf(backup), backup, notes, hasArchive: false };
 }
 
-/** The cluster with which its line of restores began. */
+/** Returns the id of the first cluster in the backup's chain of restores. */
 function originOf({ description: { cluster, ancestors = [] } }: StoredBackup): string {
   return ancestors[0] ?? cluster;
 }

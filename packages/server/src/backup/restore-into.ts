@@ -8,15 +8,15 @@ import { holdDataDirectory, restoreBegun, restoreEnded } from "../data-directory
 
 export interface RestoreIntoOptions {
   readonly data: string;
-  /** How far counters with the rule ONLYUP jump ahead. */
+  /** The amount by which counters with the rule ONLYUP jump ahead. */
   readonly skip: number;
-  /** Default: as many as the backup has. */
+  /** The number of shards of the new cluster. The default is that of the backup. */
   readonly shards?: number;
-  /** Gets the restored state of the first shard, which has the system database. */
+  /** Called with the restored state of the first shard, which has the system database. */
   readonly onSystemState?: (machine: CounterMachine) => void;
 }
 
-/** Until it is done, no server starts on the directory. */
+/** Restores a backup. No server can start on the directory until the restore is complete. */
 export async function restoreInto(
   { data, skip, shards: shardCount, onSystemState }: RestoreIntoOptions,
   backup: StoredBackup,

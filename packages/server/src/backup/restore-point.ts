@@ -1,6 +1,6 @@
 /**
- * Reads from the place of the archive up to which moment a cluster can be restored, again and again. A node knows only what it has archived
- * itself; the place also shows what other nodes have left out.
+ * Periodically reads the archive to find the latest moment to which the cluster can be restored. A node knows only what
+ * it has archived itself, whereas the archive also shows what other nodes have missed.
  */
 import type { StoredBackup } from "@quipu/backup";
 import { type Clock, QuipuError } from "@quipu/core";
@@ -8,36 +8,42 @@ import { ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type BackupFilesOptions } from "./backup-files.ts";
 
 export interface RestorePoint {
-  /** Log time up to which `quipu restore` would get. Undefined: there is no backup of this cluster. */
+  /** The log time that `quipu restore` would reach. Undefined if there is no backup of this cluster. */
   readonly restorableMs: number | undefined;
-  /** When the newest backup of this cluster began, in ms since the epoch. */
+  /** The time at which the newest backup of this cluster began, in ms since the epoch. */
   readonly lastBackupMs: number | undefined;
-  /** What keeps later changes from being restored, or why the place could not be read. */
+  /** The reason why later changes cannot be restored, or why the archive could not be read. */
   readonly problem: string | undefined;
 }
 
-/** As often as nodes archive. */
+/** The shortest pause between two reads. It equals the interval at which nodes archive. */
 const pauseMsMin = 5_000;
-/** A read lists the whole archive, which takes many seconds if it is large. The pause after it is so many times as long. */
+/**
+ * The pause after a read, as a multiple of the read's duration. A read lists the whole archive, which can take many
+ * seconds.
+ */
 const pauseFactor = 100;
 const pauseMsMax = 15 * 60_000;
-/** While something is wrong, operators want to see soon that they have repaired it. */
+/** The longest pause while there is a problem, so that operators soon see that their repair worked. */
 const troubledPauseMsMax = 60_000;
 
 type OwnBackup = StoredBackup & { readonly createdAt: string };
 
 export interface WatchedCluster {
   readonly id: string;
-  /** The numbers of its shards at present. */
+  /** Returns the numbers of the cluster's current shards. */
   shards(): readonly number[];
 }
 
 export class RestorePointWatch {
-  /** As of the last read. Undefined: the first one is not over. */
+  /** The result of the last read. Undefined until the first read has ended. */
   point: RestorePoint | undefined;
-  /** For how long the restorable moment had stood still at the last read, or there had been a problem. No two clocks are compared for it. */
+  /**
+   * The time, as of the last read, for which the restore point has not advanced or has had a problem. It is measured on
+   * one monotonic clock.
+   */
   stalledMs = 0;
-  /** Resolves to the error of the first read; undefined if it had none. */
+  /** Resolves to the error of the first read, or to undefined if it succeeded. */
   readonly first: Promise<unknown>;
   readonly #place: BackupFilesOptions;
   readonly #cluster: WatchedCluster;
@@ -55,7 +61,7 @@ export class RestorePointWatch {
     this.first = this.#look();
   }
 
-  /** How old the moments in {@link point} are. Undefined: no read has succeeded yet. */
+  /** The age of the times in {@link point}. Undefined if no read has succeeded yet. */
   get ageMs(): number | undefined {
     return this.#readAtMs === undefined ? undefined : this.#clock.monotonicMs() - this.#readAtMs;
   }
@@ -81,7 +87,7 @@ export class RestorePointWatch {
     const hasAdvanced = problem === undefined && restorableMs > (before?.restorableMs ?? 0);
     if (hasAdvanced) this.#advancedAtMs = beganMs;
     this.stalledMs = beganMs - this.#advancedAtMs;
-    // One read alone does not show that the archive goes on.
+    // A single read does not prove that the archive is advancing.
     const isWell = hasAdvanced && before !== undefined;
     const wantedMs = Math.max(pauseMsMin, (this.#clock.monotonicMs() - beganMs) * pauseFactor);
     const pauseMs = Math.min(wantedMs, isWell ? pauseMsMax : troubledPauseMsMax);
@@ -99,7 +105,7 @@ export class RestorePointWatch {
     const archive = new ArchiveFiles({ ...this.#place, cluster: this.#cluster.id });
     const { later, problems, shards } = await archive.since(backup, Infinity);
     const lastBackupMs = Date.parse(backup.createdAt);
-    // A restore finds such a shard when it replays the split, and ends before that.
+    // A restore discovers a shard without an archive when it replays the split, and stops before that split.
     const unarchived = this.#cluster.shards().find((shard) => !shards.has(shard));
     if (unarchived === undefined) {
       return { restorableMs: (later ?? backup).description.cutMs, lastBackupMs, problem: problems[0] };

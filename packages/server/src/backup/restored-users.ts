@@ -1,11 +1,17 @@
-/** Tells the operator which users a restore brings back: their tokens work again, also those that were revoked after the restored moment. */
+/**
+ * Tells the operator which users a restore brings back. Their tokens work again, even those revoked after the restored
+ * moment.
+ */
 import { isDeepStrictEqual } from "node:util";
 import type { UserAccess } from "../users/users.ts";
 
-/** More would hide the rest of the answer; quipu user list has all. */
+/** The maximum number of names listed. More would bury the rest of the output, and `quipu user list` shows them all. */
 const namesShownMax = 20;
 
-/** `later`: the users at the end of the restored cluster, and of each cluster that was restored from it. */
+/**
+ * Returns the notes about restored users. `later` has the final users of the original cluster, and of each cluster
+ * restored from it.
+ */
 export function userNotes(
   restored: readonly UserAccess[],
   later: readonly (readonly UserAccess[])[],

@@ -1,26 +1,31 @@
 /**
- * Decides when a cluster needs a backup, and which ones may go. Any clock may be wrong, so a doubt leads to one more backup, never to one less
- * (decision 0072). The backups of other clusters are never touched.
+ * Decides when a cluster needs a backup, and which backups may be removed. Any clock may be wrong, so in doubt there is
+ * one backup more, never one less (decision 0072). The backups of other clusters are never touched.
  */
 import { ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type BackupFilesOptions, type ListedBackup } from "./backup-files.ts";
 
 export interface Retention {
-  /** Between the beginnings of two backups. */
+  /** The interval between the starts of two backups. */
   readonly everyMs: number;
-  /** For how long moments stay restorable. */
+  /** The time for which a moment stays restorable. */
   readonly keepMs: number;
 }
 
-/** Clocks that are right differ by less. */
+/** The maximum difference between two correct clocks. */
 export const clockDifferenceMsMax = 60_000;
 
-/** The backups of one cluster, the oldest first. That is the order of their positions too, unless the cluster was set back to an older copy of its data. */
+/**
+ * Sorts the backups of one cluster by log time, oldest first. That is also the order of their positions, unless the
+ * cluster was rolled back to an older copy of its data.
+ */
 export function inLogTime(backups: readonly ListedBackup[]): readonly ListedBackup[] {
   return backups.toSorted((left, right) => left.description.cutMs - right.description.cutMs);
 }
 
-/** In how many ms the next backup is due; 0: now. `backups`: of one cluster, the oldest first. */
+/**
+ * Returns the time until the next backup is due, or 0 if it is due now. `backups` belong to one cluster, oldest first.
+ */
 export function dueInMs(backups: readonly ListedBackup[], everyMs: number, nowMs: number): number {
   const ageMs = nowMs - Date.parse(backups.at(-1)?.createdAt ?? "");
   // A date in the future says nothing about the age.
@@ -28,8 +33,9 @@ export function dueInMs(backups: readonly ListedBackup[], everyMs: number, nowMs
 }
 
 /**
- * The backups that no moment within `keepMs` needs. The newest old one stays, because the archive goes on from it. A backup is old only if three
- * measures agree: its date, the log time of the cluster, and the number of later backups.
+ * Returns the backups that are not needed to restore any moment within `keepMs`. The newest of the old backups is kept,
+ * because the archive continues from it. A backup counts as old only if three measures agree: its date, the cluster's
+ * log time, and the number of later backups.
  */
 export function expiredOf(
   backups: readonly ListedBackup[],
@@ -43,7 +49,10 @@ export function expiredOf(
   return backups.slice(0, Math.max(0, lastOld));
 }
 
-/** The backup to give up if the place is full: the oldest one, if its date is beyond `keepMs` and it is not the only one. */
+/**
+ * Returns the backup to remove if the store is full: the oldest one, if it is not the only one and the dates show a
+ * backup older than `keepMs`.
+ */
 export function expendableOf(backups: readonly ListedBackup[], keepMs: number, nowMs: number): readonly ListedBackup[] {
   return backups.slice(0, -1).some((backup) => isDatedBefore(backup, nowMs - keepMs)) ? backups.slice(0, 1) : [];
 }

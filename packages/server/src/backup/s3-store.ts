@@ -1,6 +1,6 @@
 /**
- * Named values as objects of an S3-compatible store. Credentials, region and address come from where all AWS tools have them:
- * environment, profile, or the role of the machine.
+ * A blob store in an S3-compatible bucket. Credentials, region and address are found as in all AWS tools: in the
+ * environment, a profile, or the machine's role.
  */
 import { createHash } from "node:crypto";
 import type { Readable } from "node:stream";
@@ -16,21 +16,24 @@ import {
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 
-/** The SDK needs one, but most stores that are not Amazon's ignore it. */
+/** The SDK requires a region, but most stores other than Amazon's ignore it. */
 const defaultRegion = "us-east-1";
 
 export interface S3Place {
   readonly bucket: string;
-  /** Empty, or ends with a slash. */
+  /** The prefix of all object names. It is empty or ends with a slash. */
   readonly prefix: string;
-  /** A request on whose connection nothing moves for so long has failed, and is sent again twice. Default: {@link silenceMsDefault}. */
+  /**
+   * The idle timeout of a connection. A request that times out is retried twice. The default is
+   * {@link silenceMsDefault}.
+   */
   readonly silenceMsMax?: number;
 }
 
-/** The SDK repeats a request only until the answer begins. */
+/** The number of attempts at a download. The SDK retries a request only until the answer begins. */
 const downloadsMax = 3;
 const connectionMsMax = 10_000;
-/** Longer than a store takes to answer when it has a part of 16 MiB. */
+/** The default idle timeout. It is longer than a store takes to answer after it has received a part of 16 MiB. */
 const silenceMsDefault = 30_000;
 
 export class S3Store implements BlobStore {
@@ -45,9 +48,9 @@ export class S3Store implements BlobStore {
       () =>
         new S3Client({
           ...(region === undefined && hasOwnAddress ? { region: defaultRegion } : {}),
-          // Other stores seldom have a host name for each bucket, and not all know the newer checksums.
+          // Other stores seldom have a host name for each bucket, and not all support the newer checksums.
           forcePathStyle: hasOwnAddress,
-          // By default it would wait for ever.
+          // By default, the SDK waits forever.
           requestHandler: {
             connectionTimeout: connectionMsMax,
             socketTimeout: place.silenceMsMax ?? silenceMsDefault,
@@ -59,7 +62,7 @@ export class S3Store implements BlobStore {
   }
 
   async put(name: string, bytes: Uint8Array): Promise<void> {
-    // A bucket with Object Lock refuses uploads without a checksum. All stores know this one.
+    // A bucket with Object Lock refuses uploads without a checksum. All stores support MD5.
     const ContentMD5 = createHash("md5").update(bytes).digest("base64");
     const upload = new PutObjectCommand({
       ...this.#object(name),
@@ -87,7 +90,7 @@ export class S3Store implements BlobStore {
     });
   }
 
-  /** Rejects if the connection is cut, or falls silent. */
+  /** Reads the body of an answer. Rejects if the connection breaks or stays idle for too long. */
   async #download(body: Readable): Promise<Uint8Array> {
     const { silenceMsMax = silenceMsDefault } = this.#place;
     const timer = setTimeout(() => body.destroy(new Error(`nothing came for ${silenceMsMax} ms`)), silenceMsMax);
@@ -140,7 +143,10 @@ export class S3Store implements BlobStore {
   }
 }
 
-/** On Node.js 20, the SDK warns that its later versions will need 22. Quipu has an exact version, so operators need not care. */
+/**
+ * Suppresses the SDK's warning on Node.js 20 that its later versions will need 22. Quipu pins the SDK's version, so
+ * operators need not care.
+ */
 function withoutWarning<Result>(create: () => Result): Result {
   const name = "AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED";
   const before = process.env[name];
@@ -170,7 +176,7 @@ function problem(what: string, bucket: string, error: Partial<S3ServiceException
     : (advice[name] ?? (name === "" || name === "Error" ? message : `${message} (${name})`));
   const isSetting = isRegionMissing || name in advice;
   const text = `s3://${bucket}: cannot ${what}: ${reason}`;
-  // Stores have no common name for it.
+  // Stores have no common error name for being full.
   const isFull = error.$metadata?.httpStatusCode === 507 || /Quota.*Exceeded|StorageFull/.test(name);
   if (isFull) return new QuipuError("DISK_FULL", text, { cause: error });
   return new QuipuError(isSetting ? "BACKUP_PLACE_UNUSABLE" : "CONNECTION_LOST", text, { cause: error });

@@ -1,40 +1,43 @@
 /**
- * One memory budget for everything that the server stores for clients: incomplete commands and request bodies, open MULTIs
- * and WATCH lists, unread replies. Each connection has its own limits, but thousands of connections together could exceed the
- * server's memory.
+ * One memory budget for everything that the server stores for clients: incomplete commands and request bodies, open
+ * MULTIs and WATCH lists, unread replies. Each connection has its own limits, but thousands of connections together
+ * could exceed the server's memory.
  *
- * Connections report how many bytes came in and went out. The sum is an upper bound of what they hold, and costs one addition
- * to maintain. Only when it reaches the budget does the server ask all connections for the real number. If they really hold
- * too much, it disconnects the largest ones until the rest fits (as Redis does with `maxmemory-clients`), so well-behaved
- * clients notice nothing.
+ * Connections report how many bytes came in and went out. The sum is an upper bound of what they hold, and costs one
+ * addition to maintain. Only when it reaches the budget does the server ask all connections for the real number. If
+ * they really hold too much, it disconnects the largest ones until the rest fits (as Redis does with
+ * `maxmemory-clients`), so well-behaved clients notice nothing.
  */
 import { totalmem } from "node:os";
 import { getHeapStatistics } from "node:v8";
 
 export interface MemoryHolder {
-  /** Bytes that it holds now. */
+  /** The number of bytes that the connection holds now. */
   readonly heldBytes: number;
-  /** Disconnects it. Its memory no longer counts. */
+  /** Disconnects the client. Its memory no longer counts. */
   evict(): void;
 }
 
-/** Share of the available memory. The rest is for counters, the log's queue, and garbage that is not collected yet. */
+/**
+ * The default budget, as a share of the available memory. The rest is for counters, the log's queue, and uncollected
+ * garbage.
+ */
 const shareOfMemory = 1 / 4;
-/** After evictions, at least this share is free. Otherwise, every new chunk would ask all connections again. */
+/** The share of the budget that evictions must free. Otherwise every new chunk would trigger another count. */
 const freeAfterEviction = 1 / 8;
 /** The server asks all connections again only after this share of the budget has arrived. */
 const stepShare = 1 / 64;
 
 export class ClientMemory {
   bytesMax: number;
-  /** Number of connections that the server disconnected. */
+  /** The number of connections that were evicted. */
   evictions = 0;
   /** Called for each disconnected connection, with the bytes that it held. */
   onEviction: (heldBytes: number) => void = () => undefined;
   readonly #holders = new Set<MemoryHolder>();
   /** An upper bound of the bytes that all connections hold. */
   #usedBytesMax = 0;
-  /** The number of bytes when all connections were last asked. */
+  /** The result of the last exact count. */
   #countedBytes = 0;
   #askAtBytes: number;
 
@@ -43,7 +46,7 @@ export class ClientMemory {
     this.#askAtBytes = bytesMax;
   }
 
-  /** Takes effect when a holder grows the next time. */
+  /** Changes the budget. It takes effect the next time that a holder grows. */
   limitTo(bytesMax: number = defaultClientMemoryBytes()): void {
     this.bytesMax = this.#askAtBytes = bytesMax;
   }
@@ -64,8 +67,8 @@ export class ClientMemory {
   }
 
   /**
-   * Returns how many of the free bytes one holder may take. So several large clients get similar shares, and others still get
-   * some.
+   * Returns how many of the free bytes one holder may take: half. So several large clients get similar shares, and some
+   * is left for others.
    */
   shareOfFree(wantedBytes: number): number {
     const isStale = this.#usedBytesMax - this.#countedBytes > this.bytesMax * stepShare;
@@ -106,10 +109,12 @@ export class ClientMemory {
   }
 }
 
-/** A share of the machine's, the container's or the heap's memory, whichever is smallest. */
+/**
+ * Returns the default budget: a share of the machine's, the container's or the heap's memory, whichever is smallest.
+ */
 export function defaultClientMemoryBytes(): number {
   const constrained = process.constrainedMemory();
-  // 0 or a huge number: no limit.
+  // Without a limit, the value is 0 or a huge number.
   const container = constrained > 0 ? constrained : Infinity;
   return Math.floor(Math.min(totalmem(), container, getHeapStatistics().heap_size_limit) * shareOfMemory);
 }

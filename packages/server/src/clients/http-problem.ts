@@ -44,10 +44,10 @@ export const problems: { readonly "4xx": ProblemReply; readonly "5xx": ProblemRe
   "5xx": problemReply,
 };
 
-/** Seconds after which a client should try again. */
+/** The number of seconds after which a client should retry. */
 const retryAfterSeconds = 1;
 
-/** The document for an error. `status`: if HTTP has a more exact one than the catalogue. */
+/** Returns the problem document for an error. Pass `status` if HTTP has a more exact one than the error catalogue. */
 export function problemOf(error: QuipuError, status: number = errorCatalogue[error.code].status): Problem {
   return {
     type: `urn:quipu:error:${error.code}`,
@@ -59,14 +59,14 @@ export function problemOf(error: QuipuError, status: number = errorCatalogue[err
   };
 }
 
-/** For clients of the REST protocol of Upstash, which look for `error`. */
+/** Adds the member `error`, which clients of Upstash's REST protocol expect. */
 export function withError(problem: Problem): Problem & { readonly error: string } {
   return { error: `ERR ${problem.detail}`, ...problem };
 }
 
 const codes = new WeakMap<FastifyReply, ErrorCode>();
 
-/** The code of the problem that was sent, for metrics; undefined: the reply is none. */
+/** Returns the code of the problem that was sent, for metrics. Undefined if the reply was no problem document. */
 export function codeOf(reply: FastifyReply): ErrorCode | undefined {
   return codes.get(reply);
 }
@@ -89,6 +89,6 @@ export function problemOfFailure(error: FastifyError | Error): Problem {
     return problemOf(new QuipuError("INVALID_ARGUMENT", text), status);
   }
   if (status >= 400 && status < 500) return problemOf(new QuipuError("INVALID_ARGUMENT", error.message), status);
-  // A bug in the server, so it is unknown how far the request came.
+  // This is a bug in the server, so it is unknown how far the request got.
   return problemOf(new InternalError(error, "unknown"), 500);
 }

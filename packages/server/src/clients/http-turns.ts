@@ -27,7 +27,7 @@ export function inTurn(request: IncomingMessage, response: ServerResponse, begin
   const before = newest.get(socket)?.response;
   newest.set(socket, { request, response, before });
   response.once("close", () => {
-    // Keeps nothing for an idle connection.
+    // Keep nothing for an idle connection.
     if (request.complete && newest.get(socket)?.response === response) newest.delete(socket);
   });
   const go = (): void => {
@@ -45,13 +45,13 @@ const statuses: Readonly<Record<string, number>> = {
 };
 
 interface MalformedRequest extends NodeJS.ErrnoException {
-  /** What Node.js could not parse. */
+  /** The bytes that Node.js could not parse. */
   readonly rawPacket?: unknown;
 }
 
 /**
- * For `clientError`: the client sent something that is not a request. The error comes after the pending replies.
- * Otherwise a change that was made would seem to be refused.
+ * Handles `clientError`, which means that the client sent something other than a request. The error is sent after the
+ * pending replies; otherwise a change that was made would seem to be refused.
  */
 export function refuseMalformed(error: MalformedRequest, socket: Socket): void {
   if (error.code === "ECONNRESET" || socket.destroyed || refused.has(socket)) return;
@@ -77,7 +77,7 @@ function refusalOf({ code = "", message, rawPacket }: MalformedRequest): string 
   return wholeResponse(problemOf(new QuipuError("INVALID_ARGUMENT", message), statuses[code] ?? 400));
 }
 
-/** A complete reply for a socket without a request. The connection closes after it. */
+/** Returns a complete HTTP response for a socket without a request. The connection closes after it. */
 export function wholeResponse(problem: Problem): string {
   const body = JSON.stringify(problem);
   return (

@@ -1,10 +1,13 @@
 /**
- * Refuses a connection without holding its descriptor for long: refusals come by the hundreds, exactly when descriptors are
- * scarce.
+ * Refuses a connection without holding its descriptor for long: refusals come by the hundreds, exactly when descriptors
+ * are scarce.
  */
 import type { ClientStream } from "./client-stream.ts";
 
-/** This many refused connections may close gracefully, so that a client that has already sent something gets the reason. */
+/**
+ * The number of refused connections that may close gracefully at a time, so that a client that has already sent
+ * something learns the reason.
+ */
 const lingeringMax = 32;
 const lingerMs = 1_000;
 let lingering = 0;

@@ -1,4 +1,4 @@
-/** What all ports of a process share, so that the limits apply to all clients together. */
+/** The client limits that all ports of a process share, so that they apply to all clients together. */
 import type { Clock } from "@quipu/core";
 import { ClientSlots, clientsMaxWithin, descriptorLimit } from "@quipu/platform/connections/client-slots";
 import { UnauthenticatedConnections } from "@quipu/platform/connections/unauthenticated";
@@ -14,7 +14,7 @@ export interface SharedClients {
   readonly turns: Turns;
 }
 
-/** As many as are wanted, or as the process can open files for. */
+/** Returns the client limit: `wanted`, or fewer if the process cannot open that many files. */
 export function possibleClients(wanted: number, { cluster }: Configuration, log: Log): number {
   const descriptors = descriptorLimit();
   const clientsMax = clientsMaxWithin(wanted, descriptors, cluster !== undefined);
@@ -27,7 +27,7 @@ export function possibleClients(wanted: number, { cluster }: Configuration, log:
   return clientsMax;
 }
 
-/** `isLoading`: true while the node cannot check logins, so that clients have to wait. */
+/** Creates the shared limits. `isLoading` is true while the node cannot check logins, so that clients have to wait. */
 export function shareClients(
   configuration: Configuration,
   log: Log,

@@ -1,6 +1,6 @@
 /**
- * Nodes that were let into the cluster and never served: their start was interrupted, or failed. The leader takes such a node out again when it has
- * not been reachable for a while. Otherwise it would count as a lost node for ever.
+ * Removes nodes that joined the cluster but never served, because their start failed or was interrupted. The leader
+ * removes such a node once it has been unreachable for a while. Otherwise it would count as a lost node forever.
  */
 import type { Clock } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
@@ -10,16 +10,19 @@ import type { NodeRegistry } from "../api/node-registry.ts";
 export interface AbandonedJoinsOptions {
   readonly clock: Pick<Clock, "monotonicMs">;
   readonly log: Log;
-  /** On this node, which leads the cluster. */
+  /** Executes a request on this node, which leads the cluster. */
   readonly operate: (request: LeaderRequest) => Promise<ClusterAnswer>;
 }
 
-/** Longer than a supervisor, or a person, takes to start a process again. */
+/**
+ * The time after which an unreachable new node is removed. It is longer than a supervisor or a person needs to restart
+ * a process.
+ */
 export const abandonedMs = 120_000;
 
 export class AbandonedJoins {
   readonly #options: AbandonedJoinsOptions;
-  /** By name: since when a node that never served cannot be reached. */
+  /** The time since which each node that never served has been unreachable, by name. */
   readonly #awayMs: Map<string, number> = new Map();
   #isBusy = false;
 
@@ -27,7 +30,10 @@ export class AbandonedJoins {
     this.#options = options;
   }
 
-  /** To be called some times a second. `nodeRegistry` is undefined on nodes that do not lead the cluster. */
+  /**
+   * Checks for abandoned joins. Call it a few times per second. `nodeRegistry` is undefined on nodes that do not lead
+   * the cluster.
+   */
   look(nodeRegistry: NodeRegistry | undefined, isReachable: (name: string) => boolean): void {
     const nowMs = this.#options.clock.monotonicMs();
     const away = (nodeRegistry?.nodes ?? []).filter(({ name, isNew }) => isNew === true && !isReachable(name));
@@ -50,7 +56,7 @@ export class AbandonedJoins {
     } catch (error) {
       log.info({ node: name, error: String(error) }, `${name} joined and never served; it is removed later`);
     } finally {
-      // The node registry here may still have it.
+      // Restart the wait, since the local copy of the node registry may still list the node.
       this.#awayMs.set(name, clock.monotonicMs());
       this.#isBusy = false;
     }

@@ -1,6 +1,6 @@
 /**
- * Which place in the node registry a new node gets. A node is recognized by its address: if its request is repeated, or if it comes back with an
- * empty disk, it gets its former name and number.
+ * Decides which entry in the node registry a joining node gets. A node is recognized by its address: if it repeats its
+ * request, or returns with an empty disk, it gets its former name and number.
  */
 import { nodeNumberMax } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
@@ -21,8 +21,9 @@ export interface Admission {
 }
 
 /**
- * `isRunning`: of a node in the node registry; its name is free only if it is not.
- * @throws {QuipuError} INVALID_ARGUMENT: the cluster does not accept the node; the node registry stays as it is.
+ * Returns the entry of a joining node and the updated node registry. `isRunning` tells whether a registered node is
+ * running; only the name of a node that is not running can be reused.
+ * @throws {QuipuError} INVALID_ARGUMENT if the cluster does not accept the node.
  */
 export function admit(
   nodeRegistry: NodeRegistry,
@@ -59,8 +60,8 @@ export function admit(
 }
 
 /**
- * A cluster is created with a number of shards, and a node that expects another one was meant for another cluster. Once shards were split, all nodes
- * are still started as before.
+ * Refuses a node whose --shards differs from the cluster's, since it was probably meant for another cluster. The check
+ * is skipped after a split, because nodes are still started with the original number.
  */
 export function requireSameShards({ shards }: AdmitRequest, { shards: present, epoch }: ShardMap): void {
   if (shards === null || shards === present.length || epoch > 1) return;
@@ -68,7 +69,7 @@ export function requireSameShards({ shards }: AdmitRequest, { shards: present, e
   throw refuse(`${what}: --shards is only for a new cluster. Leave it out`);
 }
 
-/** n4 for node 4, unless somebody has chosen that name for another one. */
+/** Returns the default name, such as n4 for node 4, with a suffix if another node has that name. */
 function freeName(nodeRegistry: NodeRegistry, number: number): string {
   const base = `n${number}`;
   let name = base;
@@ -76,7 +77,10 @@ function freeName(nodeRegistry: NodeRegistry, number: number): string {
   return name;
 }
 
-/** An address such as 127.0.0.1 works only if all nodes are on one machine. */
+/**
+ * Refuses a mix of loopback and other addresses. An address such as 127.0.0.1 works only if all nodes are on one
+ * machine.
+ */
 function requireSameReach(nodeRegistry: NodeRegistry, address: RegisteredNode["address"]): void {
   const different = nodeRegistry.nodes.find((node) => isLoopback(node.address.host) !== isLoopback(address.host));
   if (different === undefined) return;

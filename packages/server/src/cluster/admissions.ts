@@ -1,6 +1,7 @@
 /**
- * Lets new nodes into the cluster that have asked this node (quipu start --join). It first connects to the new node, as all others will have
- * to, so that a wrong address or a closed port shows at once. Then the leader adds the node to the node registry.
+ * Handles the join requests that this node receives (`quipu start --join`). It first connects to the new node, as all
+ * other nodes will have to, so that a wrong address or a closed port shows at once. Then it asks the leader to add the
+ * node to the node registry.
  */
 import type { JoinReply, JoinRequest } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
@@ -17,13 +18,19 @@ export interface AdmissionsOptions {
   readonly transport: PeerTransport;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly settings: RuntimeSettings | undefined;
-  /** Has the leader carry it out. */
+  /** Sends the request to the leader. */
   readonly ask: (request: AdmitRequest) => Promise<ClusterAnswer>;
 }
 
-/** Longer than an attempt that gets no answer (`handshakeMs`); after another failure, the next attempt follows within a second. */
+/**
+ * The time limit for reaching the new node. It is longer than a connection attempt that gets no answer (`handshakeMs`);
+ * after any other failure, the next attempt follows within a second.
+ */
 const reachMsMax = 4_000;
-/** What an address answers that is not that of the new node. Other failures may only mean that a machine is busy. */
+/**
+ * Matches the errors that prove that an address is not the new node's. Other failures may only mean that a machine is
+ * busy.
+ */
 const isWrong = /ECONNREFUSED|EHOSTUNREACH|ENETUNREACH|ENOTFOUND|connected to itself|answers at the address/;
 const pollMs = 25;
 
@@ -34,7 +41,7 @@ export class Admissions {
     this.#options = options;
   }
 
-  /** `from`: the name under which the node has connected. Never rejects. */
+  /** Answers a join request. `from` is the temporary name under which the new node has connected. Never rejects. */
   async join(from: string, request: JoinRequest): Promise<JoinReply> {
     const { cluster, ask, nodeRegistry, settings } = this.#options;
     try {
@@ -61,7 +68,10 @@ export class Admissions {
     }
   }
 
-  /** A node on this machine connects from 127.0.0.1, but others reach it as they reach this one. */
+  /**
+   * Returns the address of the new node. A node on this machine connects from 127.0.0.1, but others reach it at this
+   * node's host.
+   */
   #addressOf(from: string, { host, port }: JoinRequest): PeerAddress {
     const { nodeRegistry, transport } = this.#options;
     const seen = host ?? transport.hostOf(from);
@@ -69,7 +79,7 @@ export class Admissions {
     return { host: host === null && isLoopback(seen) ? nodeRegistry.address.host : seen, port };
   }
 
-  /** Undefined: it is reached. */
+  /** Tries to connect to the new node. Returns the reason for a failure, or undefined on success. */
   async #unreachable(name: string, address: PeerAddress): Promise<string | undefined> {
     const { nodeRegistry, transport, clock } = this.#options;
     const endMs = clock.monotonicMs() + reachMsMax;

@@ -1,10 +1,10 @@
-/** Which nodes the leader of a cluster lets in: those in the node registry, as it is now. */
+/** Tells the leader of a cluster which nodes it may accept as members: those in the current node registry. */
 import { AdmittedNodes, type ClusterNode } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { registryName, registryOf } from "../api/node-registry.ts";
 import { readNow } from "../common/promise-caller.ts";
 
-/** `node`: undefined until there is one. */
+/** Connects {@link AdmittedNodes} to the node registry. `node` returns undefined until the node has been created. */
 export function admittedNodes(node: () => ClusterNode | undefined): AdmittedNodes {
   return new AdmittedNodes({
     group: () => node()?.metadataGroup,

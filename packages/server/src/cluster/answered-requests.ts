@@ -1,27 +1,30 @@
-/** Requests that other nodes repeat until they hear the answer: each is carried out once, and answered each time. */
+/**
+ * Deduplicates requests that other nodes repeat until they get an answer. Each request is executed once, and its
+ * repetitions get the same answer.
+ */
 import { type Clock, QuipuError } from "@quipu/core";
 
 interface Known<Answer> {
   readonly answer: Promise<Answer>;
   isOpen: boolean;
-  /** When the other node has long given up. */
+  /** The time at which the entry is forgotten, long after the sender has given up. */
   readonly untilMs: number;
 }
 
-/** Answers that are kept; operators ask for a few a minute. */
+/** The maximum number of answers that are kept. Operators send only a few requests per minute. */
 const keptMax = 1_024;
 
 export interface AnsweredRequestsOptions {
-  /** Requests that are carried out at the same time. */
+  /** The maximum number of requests that are executed at the same time. */
   readonly openMax: number;
-  /** How long an answer is kept: longer than the other node repeats its request. */
+  /** The time for which an answer is kept. It must be longer than the sender repeats its request. */
   readonly keptMs: number;
 }
 
 export class AnsweredRequests<Answer> {
   readonly #clock: Clock;
   readonly #options: AnsweredRequestsOptions;
-  /** By the request's name, oldest first. */
+  /** The known requests by id, oldest first. */
   readonly #known: Map<string, Known<Answer>> = new Map();
   #open = 0;
 
@@ -31,9 +34,10 @@ export class AnsweredRequests<Answer> {
   }
 
   /**
-   * The answer to send now; undefined: this is a repetition of a request that is still being carried out.
+   * Executes a request unless it is known, and resolves to the answer to send. Resolves to undefined for a repetition
+   * of a request that is still in progress.
    *
-   * @throws {QuipuError} OVERLOADED: too many requests at the same time; this one is not carried out.
+   * @throws {QuipuError} OVERLOADED if there are too many requests. The request is then not executed.
    */
   async once(request: string, carryOut: () => Promise<Answer>): Promise<Answer | undefined> {
     this.#forget();

@@ -1,6 +1,6 @@
 /**
- * Carries out what operators ask of a cluster, on the node that leads. Everything is checked before the first change, and each
- * step is of the kind that may be repeated: an operator who got no answer asks again.
+ * Executes operators' requests on the node that leads the cluster. Everything is checked before the first change, and
+ * each step is idempotent, because an operator who got no answer will repeat the request.
  */
 import { type ClusterNode, Departures, MemberChanges, nodesToldMax, ShardMoves } from "@quipu/cluster";
 import { type Configuration, isVoter, type MemberId, nodeNumberMax, nodeOf } from "@quipu/consensus";
@@ -24,19 +24,25 @@ import { type DrainRequest, PlacementOperations } from "./placement-operations.t
 import { operatePlanning } from "./planning/planning-operations.ts";
 import { type Members, replicaProgress, voidCommand } from "./stopped-replicas.ts";
 
-/** A transfer takes a round trip and an election; the core gives up after an election timeout. */
+/**
+ * The timeout of a leadership transfer. A transfer takes a round trip and an election, and the consensus core gives up
+ * after an election timeout.
+ */
 const transferMsMax = 5_000;
 const transferPollMs = 5;
-/** A change of members waits for the logs at most this long. An operator who asked through another node hears nothing after 25 s. */
+/**
+ * The longest time that a membership change waits for the logs to follow it. It is below the 25 s after which a
+ * forwarded request times out.
+ */
 const followMsMax = 20_000;
-/** A node that was let in takes part in the cluster within this time. */
+/** The time within which an admitted node is expected to become active. */
 const startMsMax = 10_000;
-/** A request waits at most this long for another one to end. */
+/** The longest time that a request waits for another change to end. */
 const turnMsMax = 5_000;
-/** An election takes less, if there is a majority. */
+/** The longest wait for a new leader. An election takes less time if there is a majority. */
 const electionMsMax = 2_000;
 
-/** Requests that wait for the cluster, and go on where they were if another leader gets them. */
+/** The types of requests that wait for the cluster, and that a new leader can resume. */
 const lengthy: ReadonlySet<LeaderRequest["type"]> = new Set(["drain", "remove", "promote", "replace", "moveShard"]);
 const ofLostLead: ReadonlySet<ErrorCode> = new Set(["OVERLOADED", "NOQUORUM"]);
 
@@ -44,7 +50,10 @@ function refuse(message: string): QuipuError {
   return new QuipuError("INVALID_ARGUMENT", message);
 }
 
-/** A node that was started without others: nothing that concerns them can be done before it is started with them. */
+/**
+ * Executes a request on a node that was started without cluster settings. Requests that involve other nodes are
+ * refused.
+ */
 export function operateAlone(operations: ClusterOperations, request: LeaderRequest): Promise<ClusterAnswer> {
   const how = "start this server again with --cluster-secret-file, and others with --join";
   if (["splitShard", "promoteStandby", "voidCommand"].includes(request.type)) return operations.run(request);
@@ -60,9 +69,9 @@ export function operateAlone(operations: ClusterOperations, request: LeaderReque
 export interface ClusterOperationsOptions {
   readonly node: ClusterNode;
   readonly clock: Clock;
-  /** What other nodes said last. */
+  /** Returns the latest reports of the other nodes. */
   readonly reports: () => Iterable<NodeReport>;
-  /** Has the node carry it out that leads now. */
+  /** Sends a request to the current leader. */
   readonly askLeader: (request: LeaderRequest) => Promise<ClusterAnswer>;
   readonly members: Members;
 }
@@ -75,11 +84,11 @@ export class ClusterOperations {
   readonly #members: MemberChanges;
   readonly #departures: Departures;
   readonly #placement: PlacementOperations;
-  /** By number: nodes that were let in and may still be starting, with the time. */
+  /** The times at which nodes were admitted, by node number. These nodes may still be starting. */
   readonly #admittedMs: Map<number, number> = new Map();
-  /** Numbers of the nodes that this one was asked to remove, by name. */
+  /** The numbers of the nodes that this node was asked to remove, by name. */
   readonly #leaving: Map<string, number> = new Map();
-  /** A change of members or of the engine is in progress. */
+  /** True while a change of members or of the engine is in progress. */
   #isChanging = false;
 
   constructor({ node, clock, reports, askLeader, members }: ClusterOperationsOptions) {
@@ -101,23 +110,24 @@ export class ClusterOperations {
     this.#placement = new PlacementOperations({ node, clock, moves, numberOf: (name) => this.#known(name).node });
   }
 
-  /** Rejects with OVERLOADED (definite) where this node does not lead. */
+  /** Executes a request. Rejects with OVERLOADED (definite) if this node does not lead the cluster. */
   async run(request: LeaderRequest): Promise<ClusterAnswer> {
     try {
       return await this.#carryOut(request);
     } catch (error) {
-      // The cluster changes its leader by itself, for example after a switch of the engine. The operator need not ask again for that.
+      // The cluster may change its leader by itself, for example after an engine switch. Forward the request, so that
+      // the operator need not repeat it.
       const mayGoOn = lengthy.has(request.type) && error instanceof QuipuError && ofLostLead.has(error.code);
       if (!mayGoOn || !(await this.#hasSuccessor())) throw error;
       return await this.#askLeader(request);
     }
   }
 
-  /** Whether another node leads the cluster now, or after an election. */
+  /** Waits for a leader to be known, and returns true if it is another node. */
   async #hasSuccessor(): Promise<boolean> {
     const startMs = this.#clock.monotonicMs();
     do {
-      // Also before the first look: two nodes may take each other for the leader for a moment.
+      // Pause before the first check too: for a moment, two nodes may each believe that the other one leads.
       await this.#pause();
       const { role, leader } = this.#node.metadataGroup?.leadership ?? {};
       if (leader !== undefined) return role !== "leader";
@@ -194,7 +204,7 @@ export class ClusterOperations {
     };
   }
 
-  /** A node that another one has asked to let it in. Idempotent: a repeated request gets the same answer. */
+  /** Adds a joining node to the node registry. It is idempotent: a repeated request gets the same answer. */
   async #admit(request: AdmitRequest): Promise<ClusterAnswer> {
     const { view } = this.#members.leading();
     const { featureLevel } = this.#node.machine;
@@ -217,14 +227,17 @@ export class ClusterOperations {
     const { name, node } = (admission as Admission).node;
     this.#admittedMs.set(node, nowMs);
     const nodes = nodeRegistry.nodes.map((each) => ({ name: each.name, node: each.node, ...each.address }));
-    // The new node itself, this one, which leads, and some others.
+    // The answer lists the new node and this leader first, and then as many other nodes as fit.
     const isFirst = (each: { readonly node: number }): boolean =>
       each.node === node || each.node === nodeOf(view.member);
     const told = [...nodes.filter(isFirst), ...nodes.filter((each) => !isFirst(each))].slice(0, nodesToldMax);
     return { text: `${name} joins as node ${node}`, admitted: { name, node, nodes: told } };
   }
 
-  /** One change of members or of the engine after another: each would look at what the other one is about to change. */
+  /**
+   * Runs changes of members or of the engine one at a time. Otherwise each would decide on state that another is about
+   * to change.
+   */
   async #inTurn<Result>(change: (untilMs: number) => Promise<Result>): Promise<Result> {
     const startMs = this.#clock.monotonicMs();
     while (this.#isChanging) {
@@ -244,10 +257,14 @@ export class ClusterOperations {
     }
   }
 
-  /** Empties a node, or takes it out of the cluster. If it leads the cluster, another voter takes over and goes on with the request. */
+  /**
+   * Drains a node, or removes it from the cluster. If that node leads the cluster, another voter becomes leader and
+   * resumes the request.
+   */
   async #letGo(request: DrainRequest | RemoveRequest): Promise<ClusterAnswer> {
     const { name, type } = request;
-    // Its name is struck off before the last steps are done, or the answer may be lost. The operator asks again.
+    // A repeated request may name a node that is no longer registered: the name is removed before the last steps, and
+    // the answer may have been lost.
     const node = this.#leavingNode(name) ?? this.#known(name).node;
     if (type === "remove") this.#leaving.set(name, node);
     const isDone = await this.#inTurn((untilMs) => this.#departures[type](node, untilMs));
@@ -263,7 +280,7 @@ export class ClusterOperations {
     return { text };
   }
 
-  /** Of a node that is not listed any more. */
+  /** Returns the number of a node that this node was asked to remove, if the node registry no longer lists it. */
   #leavingNode(name: string): number | undefined {
     return nodeNamed(registryOf(this.#node.machine), name) === undefined ? this.#leaving.get(name) : undefined;
   }
@@ -319,7 +336,7 @@ export class ClusterOperations {
     const nodeRegistry = registryOf(this.#node.machine);
     if (address !== undefined && nodeRegistry !== undefined) requireFree(nodeRegistry, name, address);
     await this.#members.takeOut(node, untilMs);
-    // Only now, as in `remove`.
+    // Change the node registry only after the old member is out, as `remove` does.
     if (address !== undefined) await changeRegistry(this.#node.handler, (present) => moved(present, name, address));
     const where = address === undefined ? "" : ` at ${formatAddress(address)}`;
     return { text: `start ${name}${where} with an empty data directory; it takes the place of the old one by itself` };
@@ -328,8 +345,9 @@ export class ClusterOperations {
   async #transfer(name: string): Promise<ClusterAnswer> {
     const { node } = this.#known(name);
     const { group: cluster } = this.#members.leading();
-    // Where a service keeps the log, only the cluster itself is led. Whoever leads the only log leads the cluster soon after; of
-    // several, each node leads some, and gives them away by itself when it leaves.
+    // If an external service stores the log, only the metadata group has a leader. With one shard, transfer the shard's
+    // log: its leader soon leads the cluster too. With several shards, each node leads some, and hands them over by
+    // itself when it leaves.
     const isOneLog = this.#node.shards.map.shards.length === 1;
     const group = (isOneLog ? this.#node.logGroup : undefined) ?? cluster;
     const { configuration, role, member: self } = group.inspect();
@@ -376,7 +394,10 @@ export class ClusterOperations {
   }
 }
 
-/** Older versions do not say it, but which shards they do not serve. */
+/**
+ * Returns `chainVersionsReached` of a report. If the report lacks it, a node that serves all shards counts as up to
+ * date.
+ */
 function reachedBy(report: NodeReport | undefined): number | undefined {
   if (report === undefined) return undefined;
   const servesAll = report.ready && report.phase === "serving" && (report.unserved ?? []).length === 0;
@@ -396,7 +417,7 @@ function requireFree(nodeRegistry: NodeRegistry, name: string, address: PeerAddr
   if (owner !== undefined) throw refuse(`${formatAddress(address)} is the address of ${owner.name}`);
 }
 
-/** In the words of `quipu status`. */
+/** Returns the role of a member in a configuration, as `quipu status` prints it. */
 export function standingOf(configuration: Configuration, member: MemberId | undefined): "voter" | "learner" | "none" {
   if (member === undefined) return "none";
   if (isVoter(configuration, member)) return "voter";

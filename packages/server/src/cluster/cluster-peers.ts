@@ -1,6 +1,6 @@
 /**
- * The other nodes of a cluster, beside the log: the links to them, what they say of themselves, who they are. A node that is alone has
- * none, and opens no port for any.
+ * Manages this node's contact with the other nodes of its cluster, apart from log replication: the links to them, their
+ * reports and their identities. A node without cluster settings has no peers, and opens no peer port.
  */
 import { type ClusterMembership, type ClusterNode, type BootstrapLink, BootstrapResponder } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
@@ -31,21 +31,21 @@ export interface ClusterPeersOptions {
   readonly cluster: OwnClusterSettings;
   readonly clock: Clock;
   readonly log: Log;
-  /** For people: what is waited for. */
+  /** Called with a readable description of what the node is waiting for. */
   readonly onWaiting: (text: string) => void;
   readonly settings: RuntimeSettings | undefined;
-  /** Undefined: there is nothing to tell yet. */
+  /** Returns this node's report, or undefined if there is nothing to report yet. */
   readonly ownReport: () => NodeReport | undefined;
-  /** A broken invariant. */
+  /** Called when an invariant is broken. */
   readonly onFatal: (error: unknown) => void;
-  /** Another node asks this one, which leads. */
+  /** Executes a request that another node has sent to this node as the leader. */
   readonly operate: (request: LeaderRequest) => Promise<ClusterAnswer>;
-  /** Has the leader carry it out, which may be this node or another one. */
+  /** Sends a request to the leader, which may be this node. */
   readonly askLeader: (request: LeaderRequest) => Promise<ClusterAnswer>;
 }
 
 export class ClusterPeers {
-  /** As they said last, by name. */
+  /** The latest report of each peer, by name. */
   readonly reports: Map<string, NodeReport> = new Map();
   readonly #options: ClusterPeersOptions;
   readonly #control: ControlChannel;
@@ -53,7 +53,7 @@ export class ClusterPeers {
   readonly #joins: AbandonedJoins;
   #transport: PeerTransport | undefined;
   #turn = 0;
-  /** Since this node serves. */
+  /** The planner and the autoscaler. They are created when this node first serves. */
   #planning: ClusterPlanning | undefined;
 
   constructor(options: ClusterPeersOptions) {
@@ -64,7 +64,7 @@ export class ClusterPeers {
     this.#joins = new AbandonedJoins({ clock, log, operate: options.operate });
   }
 
-  /** Listens for them, and dials those that are listed. */
+  /** Listens for peers, and connects to the known ones. */
   async open(): Promise<void> {
     const { cluster, clock, log, operate } = this.#options;
     const transport = await PeerTransport.start({
@@ -94,7 +94,7 @@ export class ClusterPeers {
     this.#control.close();
   }
 
-  /** After the node itself, which speaks until its end. */
+  /** Closes the links. Call it after the node has stopped, since the node uses them until then. */
   async closeLinks(): Promise<void> {
     await this.#transport?.close();
   }
@@ -103,7 +103,7 @@ export class ClusterPeers {
     return this.#opened.network;
   }
 
-  /** Where other nodes reach this one. */
+  /** The address at which other nodes reach this one. */
   get address(): PeerAddress {
     return this.#nodeRegistry.address;
   }
@@ -112,12 +112,12 @@ export class ClusterPeers {
     return this.#control.peers();
   }
 
-  /** Of this node, for the others. */
+  /** This node's load, for its report to the other nodes. */
   get work(): WorkReport | undefined {
     return this.#planning?.report;
   }
 
-  /** Of this node, and of those that it reaches; by name. */
+  /** The reports of this node and of all reachable peers, by name. */
   get reportsNow(): ReadonlyMap<string, NodeReport> {
     const own = this.#options.ownReport();
     const reports = new Map(own === undefined ? [] : [[this.#options.cluster.name, own]]);
@@ -128,7 +128,7 @@ export class ClusterPeers {
     return reports;
   }
 
-  /** Names of those that this node has a link of its own to. */
+  /** The names of the peers to which this node has a direct link. */
   get linked(): readonly string[] {
     return this.#opened.peers().flatMap(({ name, reachable }) => (reachable ? [name] : []));
   }
@@ -146,8 +146,8 @@ export class ClusterPeers {
   }
 
   /**
-   * This node knows its cluster. To be called before a quorum is waited for: others that are to belong to it may be waiting for
-   * this very word.
+   * Announces this node's membership, and starts answering bootstrap and join requests. Call it before waiting for a
+   * quorum, because the other members may be waiting for these answers.
    */
   belongTo({ cluster, node, bootstrappedWith }: ClusterMembership): void {
     this.#nodeRegistry.bootstrappedWith = bootstrappedWith;
@@ -161,7 +161,7 @@ export class ClusterPeers {
       settings,
       ask,
     });
-    // It lives on as the handler of bootstrap messages.
+    // The responder stays alive as the handler of bootstrap messages.
     void new BootstrapResponder({
       link: this.bootstrapLink,
       cluster,
@@ -171,7 +171,7 @@ export class ClusterPeers {
     this.#opened.setSelf({ name: this.#options.cluster.name, cluster, node });
   }
 
-  /** Tells others how this node is: after a change all of them, otherwise the {@link reportAudience}. */
+  /** Sends this node's report: to all peers after a change, and otherwise to the {@link reportAudience}. */
   tell(hasChanged: boolean = false): void {
     const own = this.#options.ownReport();
     if (own === undefined) return;
@@ -181,14 +181,20 @@ export class ClusterPeers {
     for (const name of audience) this.#control.sendReport(name, own);
   }
 
-  /** By the node registry, or else by what the node says of itself: a stopped shard 0 may lack the newest registry. */
+  /**
+   * Returns the name of a member's node from the node registry, or else from the peer's own handshake. The fallback is
+   * needed because a stopped shard 0 may lack the newest registry.
+   */
   nameOf(member: number): string | undefined {
     const number = nodeOf(member as MemberId);
     const isIt = ({ node }: { readonly node: number | undefined }): boolean => node === number;
     return (this.#nodeRegistry.nodeRegistry?.nodes.find(isIt) ?? this.peers.find(isIt))?.name;
   }
 
-  /** Takes over what the node registry says. `node` once its log is open. */
+  /**
+   * Does the periodic work: follows the node registry, measures load and checks for abandoned joins. `node` is
+   * undefined until its log is open.
+   */
   follow(node: ClusterNode | undefined): void {
     if (this.#transport !== undefined) this.#nodeRegistry.follow(node, this.#transport);
     const { clock, log, onFatal } = this.#options;
@@ -200,19 +206,19 @@ export class ClusterPeers {
     this.#joins.look(isLeading ? this.#nodeRegistry.nodeRegistry : undefined, (name) => present?.has(name) === true);
   }
 
-  /** Has another node carry out a request. */
+  /** Sends a request to another node, and resolves to its answer. */
   async ask(leader: MemberId, request: LeaderRequest): Promise<ClusterAnswer> {
     const name = this.nameOf(leader);
     if (name === undefined) throw new QuipuError("OVERLOADED", "the cluster is starting; retry");
     return leaderAnswerSchema.parse(await this.#control.request(name, request));
   }
 
-  /** RESP doors of others that serve. */
+  /** The RESP addresses of the peers that serve. */
   get nodeAddresses(): readonly NodeAddress[] {
     return this.peers.flatMap((peer) => {
       const report = this.reports.get(peer.name);
       if (report?.ready !== true || !peer.reachable) return [];
-      // Doors that only another machine itself reaches would be taken for doors of the client's own machine.
+      // Omit the loopback address of another machine: a client would connect to its own machine instead.
       const isElsewhere = isLoopback(report.resp.host) && !isLoopback(peer.address.host);
       return isElsewhere ? [] : [{ name: peer.name, ...report.resp }];
     });

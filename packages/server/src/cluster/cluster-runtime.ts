@@ -1,8 +1,10 @@
 /**
- * The core of a node: what `ClusterNode` needs of the world, and what operators want to know of it.
- *   data directory ─┬→ in a cluster: neighbours → prepareCluster (found, join, or what the disk says) ─┬→ ClusterNode → door
- *                   ├→ alone: prepareAlone ──────────────────────────────────────────────────────┤
- *                   └→ in front of a service: ExternalLogBackend ─────────────────────────────────────────┘
+ * The runtime of an ordinary node (not a standby). It gives `ClusterNode` its disk, network and settings, and reports
+ * the node's status to operators. A node starts in one of three ways:
+ *
+ *     data directory ─┬→ in a cluster: peers → prepareCluster (bootstrap, join or restart) ─┬→ ClusterNode → handler
+ *                     ├→ single node: prepareAlone ─────────────────────────────────────────┤
+ *                     └→ external-log node: ExternalLogBackend ─────────────────────────────┘
  */
 import {
   ClusterHandler,
@@ -52,9 +54,9 @@ import { ShardLoads } from "./shard-loads.ts";
 import { stoppedReplicas, voidCommandInService } from "./stopped-replicas.ts";
 import { StartMode } from "./start-mode.ts";
 
-/** Reports go out so often; a status page is as fresh as that. */
+/** The interval between reports to other nodes. It determines how fresh a status is. */
 const reportMs = 500;
-/** Longer than an election takes. */
+/** A node that has known no leader for this long stops counting as serving. It is longer than an election takes. */
 const leaderlessMsMax = 3_000;
 
 export async function openClusterRuntime(options: CoreOptions): Promise<NodeRuntime> {
@@ -68,12 +70,12 @@ class ClusterRuntime implements NodeRuntime {
   readonly #options: CoreOptions;
   readonly #start: RuntimeStart;
   readonly #startMode: StartMode;
-  /** Undefined: this node has a log of its own. */
+  /** Undefined unless this is an external-log node. */
   readonly #externalLog: ExternalLogBackend | undefined;
   #membership: ClusterMembership | undefined;
   #node: ClusterNode | undefined;
   #services: ServiceEngines | undefined;
-  /** Since the first request of an operator. */
+  /** Created at the first request of an operator. */
   #operations: ClusterOperations | undefined;
   #opened: ClusterHandler | undefined;
   #endpoints: NodeEndpoints | undefined;
@@ -82,9 +84,9 @@ class ClusterRuntime implements NodeRuntime {
   readonly #loads = new ShardLoads();
   readonly #admitted = admittedNodes(() => this.#node);
   readonly #removal: RemovalWatch;
-  /** When a leader was last known, monotonic ms. */
+  /** The monotonic time at which a leader was last known. */
   #leaderKnownMs = Number.NEGATIVE_INFINITY;
-  /** It reads the directory, which is not to be closed meanwhile. */
+  /** The start-up step in progress. It reads the data directory, which must stay open until the step ends. */
   #preparing: Promise<unknown> = Promise.resolve();
   #isClosed = false;
 
@@ -105,7 +107,7 @@ class ClusterRuntime implements NodeRuntime {
     });
   }
 
-  /** Undefined: this node is alone, or has not joined its cluster yet. */
+  /** Undefined if this is a single node, or has not joined its cluster yet. */
   get #clusterPeers(): ClusterPeers | undefined {
     return this.#startMode.clusterPeers;
   }
@@ -114,7 +116,10 @@ class ClusterRuntime implements NodeRuntime {
     return this.#startMode.name;
   }
 
-  /** For as long as the node runs. The router itself, if it is there already: one step less for each command. */
+  /**
+   * A request handler that stays valid while the node runs. Once the router exists, it is returned directly, which
+   * saves a call per command.
+   */
   get handler(): RequestHandler {
     const { handler } = this.#start;
     return this.transactions === undefined ? handler : (handler.target ?? handler);
@@ -132,10 +137,13 @@ class ClusterRuntime implements NodeRuntime {
     return this.#start.serving;
   }
 
-  /** Resolves when the node can be asked for its status; it goes on to `serving` by itself. */
+  /**
+   * Starts the node. Resolves once its status can be read; the start continues in the background until `serving`
+   * resolves.
+   */
   async open(): Promise<void> {
     const { configuration, ports, log, closers, watch } = this.#options;
-    // First: LevelDB's lock keeps a second process away from everything else in the directory.
+    // Take the directory first: LevelDB's lock keeps a second process away from everything else in it.
     const isReplaceable = (directory: string): Promise<boolean> => isStoreReplaceable(ports.openDisk(directory));
     const damaged = tellDamagedStore(
       log,
@@ -149,12 +157,15 @@ class ClusterRuntime implements NodeRuntime {
     if (this.#externalLog === undefined) await this.#startMode.begin(ports.openDisk(taken.path));
     closers.add("the links to other nodes", () => this.#clusterPeers?.closeLinks());
     closers.add("the node", () => this.#close());
-    // After it served, a failure is the node's own affair, which it reports as fatal.
+    // This handles only failures of the start. Once the node serves, it reports failures as fatal itself.
     this.#run(taken.open(damaged)).catch((error: unknown) => this.#start.fail(this.#withAdvice(error)));
     this.#report();
   }
 
-  /** A node without a leader for a while, or in no configuration, takes nothing: balancers should go elsewhere. */
+  /**
+   * True if the node can take requests. False if it has had no leader for a while or is not a member, so that load
+   * balancers avoid it.
+   */
   get isServing(): boolean {
     if (this.#node?.isServing !== true || this.#node.logProblem !== undefined) return false;
     if (this.#options.watch.lost !== undefined) return false;
@@ -165,7 +176,7 @@ class ClusterRuntime implements NodeRuntime {
     return nowMs - this.#leaderKnownMs < leaderlessMsMax && membersOf(view.configuration).includes(view.member);
   }
 
-  /** For people; undefined: it serves. */
+  /** A readable description of what keeps the node from serving. Undefined if it serves. */
   get #obstacle(): string | undefined {
     if (this.isServing) return undefined;
     const { lost } = this.#options.watch;
@@ -325,9 +336,12 @@ class ClusterRuntime implements NodeRuntime {
     return this.#clusterPeers === undefined ? operateAlone(this.#operations, request) : this.#operations.run(request);
   }
 
-  // From a data directory to a node that serves
+  // Start-up: from a data directory to a serving node
 
-  /** `opening`: takes some seconds after a large checkpoint, in which probes want an answer. */
+  /**
+   * Runs the start-up. `opening` can take seconds after a large checkpoint, and health probes must be answered
+   * meanwhile.
+   */
   async #run(opening: Promise<DataDirectory>): Promise<void> {
     const { ports, configuration, watch } = this.#options;
     const data = await opening;
@@ -421,19 +435,22 @@ class ClusterRuntime implements NodeRuntime {
     };
   }
 
-  /** What is wrong with the files of a node that has not served yet ends its start, which says what to do. */
+  /**
+   * Handles a fatal error. Before the node has served, a problem with its files fails the start instead, with advice
+   * for the operator.
+   */
   #fatal(error: unknown): void {
     const isOfStart = this.#node?.isServing !== true && error instanceof QuipuError && !(error instanceof DiskError);
     if (isOfStart && !this.#start.hasServed) return this.#start.fail(this.#withAdvice(error));
     const { watch, onFatal } = this.#options;
     if (!isOfMissingFile(error)) return onFatal(error);
-    // If the whole directory is gone, the watch says so, and decides whether this node ends.
+    // If the whole directory is gone, the directory watch reports that and decides whether the node ends.
     void watch.look().then(() => {
       if (watch.lost === undefined) onFatal(error);
     });
   }
 
-  /** No other node can ever have a part of the data. */
+  /** True if no other node can ever have any of this node's data. */
   get #isPrivate(): boolean {
     return this.#options.configuration.cluster === undefined && this.#externalLog === undefined;
   }
@@ -443,9 +460,10 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   /**
-   * In a cluster the others go on without this node; started again, it comes back as one that has lost its disk. The memory of a node
-   * that is alone may be the only place that still has the numbers, so it does not end: it refuses changes and answers reads. A
-   * supervisor would start it again on an empty directory.
+   * Handles the loss or return of the data directory. A node of a cluster ends: the others continue without it, and
+   * after a restart it rejoins as a node that has lost its disk. A single node does not end, because its memory may be
+   * the only remaining copy of the data, and a supervisor would restart it on an empty directory. It refuses changes
+   * and keeps answering reads.
    */
   #onDirectory(lost: QuipuError | undefined): void {
     const { log, onFatal } = this.#options;
@@ -455,7 +473,7 @@ class ClusterRuntime implements NodeRuntime {
     if (lost === undefined) {
       log.warn({}, "the data directory is back in its place: changes are taken again");
     } else if (isLogElsewhere) {
-      // Nothing is lost; but only this directory says where the log is.
+      // No data is lost, but only this directory records where the log is.
       onFatal(lost);
     } else {
       const advice = "put the directory back, or read out the values before you stop this process";
@@ -487,9 +505,9 @@ class ClusterRuntime implements NodeRuntime {
     await this.#externalLog?.close();
   }
 
-  // What the nodes tell each other
+  // Reports between nodes
 
-  /** Some times a second: tells the others how this node is, and takes over what the node registry says. */
+  /** Runs a few times per second: sends this node's report to its peers, and applies changes of the node registry. */
   #report(): void {
     if (this.#isClosed) return;
     const { clock } = this.#options.ports;
@@ -518,7 +536,7 @@ class ClusterRuntime implements NodeRuntime {
     });
   }
 
-  /** Before a quorum is waited for: who waits wants to know. */
+  /** Reports a damaged log. This happens before the wait for a quorum, so that an operator who is waiting knows why. */
   #tellDamage(damage: string): void {
     const text = "the log of this node was damaged or is too old, and was put aside: it comes back as a new member";
     this.#options.log.warn({ damage }, text);

@@ -1,4 +1,4 @@
-/** The shards of the cluster as one node sees them: what slots each has, who leads it, who has a replica, how busy it is. */
+/** Builds the status of the cluster's shards as one node sees them: their slots, leaders, replicas and load. */
 import { type ClusterNode, isMoving, moveText, type Placement, replicaNodes } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import type { ShardMap } from "@quipu/routing";
@@ -6,10 +6,10 @@ import type { NodeReport } from "../api/node-report.ts";
 import type { ClusterNodeStatus, ClusterShardStatus, ShardMoveStatus } from "../status/node-status.ts";
 
 export interface ClusterShardsParts {
-  /** Undefined before its logs are open. */
+  /** Undefined until the node's logs are open. */
   readonly node: ClusterNode | undefined;
   readonly nodes: readonly ClusterNodeStatus[];
-  /** This node's, and those of others that can be reached. */
+  /** The reports of this node and of all reachable nodes. */
   readonly reports: readonly NodeReport[];
 }
 
@@ -55,7 +55,7 @@ function splitOf(map: ShardMap, shard: number): ClusterShardStatus["split"] {
   return { shard: split.child, slots: split.leaving.ranges.map(([first, last]) => ({ first, last })) };
 }
 
-/** Who leads the log of a shard. If all its replicas are on other nodes, as those said last. */
+/** Returns the leader of a shard's log. If all replicas are on other nodes, it relies on their latest reports. */
 export function leadershipOf(
   node: ClusterNode,
   shard: number,
@@ -82,7 +82,10 @@ function moveOf(
   return { to: nodes.map(nameOf), from: [...leaving, ...drained].map(nameOf), state, reason, sinceMs };
 }
 
-/** Only who leads knows how far the others are. */
+/**
+ * Returns the lag of each follower of a shard. The list is empty unless this node leads the shard, since only the
+ * leader knows.
+ */
 function followersOf(node: ClusterNode, shard: number): readonly { readonly member: MemberId; readonly lag: number }[] {
   const { group } = node.logOf(shard);
   if (group?.leadership.role !== "leader") return [];

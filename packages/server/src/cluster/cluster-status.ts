@@ -1,4 +1,7 @@
-/** The cluster as one node sees it: its own log and configuration, the links it has, what the others report of themselves. */
+/**
+ * Builds the status of the cluster as one node sees it, from its own log and configuration, its links, and the other
+ * nodes' reports.
+ */
 import type { ClusterNode } from "@quipu/cluster";
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { clusterText } from "@quipu/platform/peers/handshake";
@@ -17,7 +20,7 @@ type View = NonNullable<ClusterNode["view"]>;
 export interface ClusterStatusParts {
   readonly name: string;
   readonly cluster: number;
-  /** Peer addresses that this process was started with; a node that is alone has none. */
+  /** The peer addresses that this process was started with, by name. A single node has no address. */
   readonly listed: ReadonlyMap<string, PeerAddress | undefined>;
   readonly peers: readonly ReachedPeer[];
   readonly node: ClusterNode | undefined;
@@ -50,13 +53,13 @@ export function clusterStatus(parts: ClusterStatusParts): ClusterStatus {
   };
 }
 
-/** This node's, and those of nodes that can be reached. */
+/** Returns the reports of this node and of all reachable nodes. */
 function reportsNow({ own, reports, peers }: ClusterStatusParts): readonly NodeReport[] {
   const others = peers.flatMap(({ name, reachable }) => (reachable ? (reports.get(name) ?? []) : []));
   return own === undefined ? others : [own, ...others];
 }
 
-/** By the node registry, where there is one; before, by what this node was started with. */
+/** Lists the nodes in the node registry or, until there is one, the nodes that this process was started with. */
 function nodesOf(parts: ClusterStatusParts): readonly ClusterNodeStatus[] {
   const { node, listed, peers } = parts;
   const nodeRegistry = node === undefined ? undefined : registryOf(node.machine);
@@ -110,7 +113,10 @@ function numberOf({ node }: ClusterStatusParts): number {
   return node === undefined ? 0 : nodeOf(node.member);
 }
 
-/** While a member is being replaced there are two of one node: the one that votes, or the last. */
+/**
+ * Returns the member of a node. During a replacement a node has two members; then it returns the voter, or else the
+ * last one.
+ */
 function memberOfNode(view: View | undefined, node: number): MemberId | undefined {
   if (view === undefined) return undefined;
   const { configuration } = view;

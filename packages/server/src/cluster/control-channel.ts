@@ -1,7 +1,8 @@
 /**
- * What nodes of a cluster tell each other beside the log: how they are, requests of operators to whoever leads, and who is
- * to belong to the cluster. Small JSON messages, by node name, on the links of the peer transport; best effort. To a node that
- * cannot be reached they go through one that reaches it, as frames do (decision 0026).
+ * The channel for messages between nodes other than log replication: node reports, operators' requests to the leader,
+ * and bootstrap and join messages. They are small JSON messages, addressed by node name and sent over the peer
+ * transport without a delivery guarantee. If there is no link to a node, they are relayed by a node that has one, as
+ * frames are (decision 0026).
  */
 import { type Clock, type ErrorCode, errorCatalogue, QuipuError, type Random } from "@quipu/core";
 import type { PeerStatus } from "@quipu/platform/peers/peer-status";
@@ -24,20 +25,23 @@ const controlMessageSchema = z.discriminatedUnion("kind", [
 type ControlMessage = z.infer<typeof controlMessageSchema>;
 type Onward = Extract<ControlMessage, { readonly kind: "onward" }>;
 
-/** Longer than a change of members may take (20 s, `changeDeadlineTicks` of the raft engine); beyond that nobody knows. */
+/**
+ * The timeout of a request, after which its outcome is unknown. It is longer than a membership change may take (20 s,
+ * `changeDeadlineTicks` of the raft engine).
+ */
 const answerMsMax = 25_000;
 /**
- * How often a request without an answer is sent again, if the other node is still the one that was asked. The first one, or
- * its answer, is lost where a link has just broken.
+ * The interval at which an unanswered request is resent, as long as the receiver has not restarted. A request or its
+ * answer is lost when a link breaks.
  */
 const repeatMs = 1_000;
-/** Operators are few. */
+/** The maximum number of open requests, in each direction. Only operators cause them, so there are few. */
 const requestsOpenMax = 64;
 
 interface OpenRequest {
   readonly to: string;
   readonly request: unknown;
-  /** Of the other node: its next one knows nothing of the request. */
+  /** Identifies the receiver's process. After a restart, the receiver knows nothing of the request. */
   readonly process: number | undefined;
   readonly untilMs: number;
   readonly resolve: (result: unknown) => void;
@@ -46,16 +50,16 @@ interface OpenRequest {
   cancel: () => void;
 }
 
-/** A peer as it is reached. */
+/** The status of a peer, including the relay that reaches it. */
 export interface ReachedPeer extends PeerStatus {
-  /** The node through which it is reached, where this one has no link to it; undefined: none is needed, or there is none. */
+  /** The node that relays messages to this peer. Undefined if there is a direct link, or if no relay is available. */
   readonly through: string | undefined;
 }
 
 export class ControlChannel {
   readonly #name: string;
   readonly #clock: Clock;
-  /** By node: to whom it has links, as it said last. */
+  /** The names of the peers to which each node has links, according to its latest report. */
   readonly #links: Map<string, readonly string[]> = new Map();
   readonly #open: Map<number, OpenRequest> = new Map();
   #transport: Pick<PeerTransport, "peers" | "sendControl"> | undefined;
@@ -63,20 +67,20 @@ export class ControlChannel {
   readonly #answered: AnsweredRequests<ControlMessage>;
   onBootstrap: (from: string, message: unknown) => void = () => undefined;
   onReport: (from: string, report: NodeReport) => void = () => undefined;
-  /** Answers a request of another node; what it rejects with is told there. */
+  /** Answers a request of another node. If it rejects, the error is sent to that node. */
   onRequest: (from: string, request: unknown) => Promise<unknown> = () =>
     Promise.reject(new QuipuError("OVERLOADED", "the node is starting"));
 
-  /** `name`: of this node. */
+  /** `name` is the name of this node. */
   constructor(name: string, ports: { readonly clock: Clock; readonly random: Pick<Random, "uint32"> }) {
     this.#name = name;
     this.#clock = ports.clock;
     this.#answered = new AnsweredRequests(ports.clock, { openMax: requestsOpenMax, keptMs: 2 * answerMsMax });
-    // Other nodes must not take the first request of this process for one of the process before.
+    // Start at a random id, so that peers do not mistake a request for one of this node's previous process.
     this.#nextRequest = ports.random.uint32() * 0x10_0000;
   }
 
-  /** Other nodes; `reachable` says also of those that are reached through another that they are. */
+  /** Returns the other nodes. A peer that can only be reached through a relay also counts as `reachable`. */
   peers(): readonly ReachedPeer[] {
     const peers = this.#transport?.peers() ?? [];
     return peers.map((peer) => {
@@ -88,7 +92,9 @@ export class ControlChannel {
     });
   }
 
-  /** The transport is made with {@link ControlChannel.receive}, so it comes later. */
+  /**
+   * Sets the transport. It cannot be a constructor argument, because it is created with {@link ControlChannel.receive}.
+   */
   attach(transport: Pick<PeerTransport, "peers" | "sendControl">): void {
     this.#transport = transport;
   }
@@ -99,12 +105,14 @@ export class ControlChannel {
 
   sendReport(to: string, report: NodeReport): void {
     const message = { kind: "report", report } as const;
-    // With very many shards and nodes: what matters most fits.
+    // With very many shards and nodes the report may be too large. It fits without loads and links.
     const isTooLarge = encodeControl(message) === undefined;
     this.#send(to, isTooLarge ? { kind: "report", report: { ...report, loads: [], links: [] } } : message);
   }
 
-  /** Rejects with the other node's refusal; INDOUBT where no answer came. */
+  /**
+   * Sends a request and resolves to its answer. Rejects with the other node's error, or with INDOUBT if no answer came.
+   */
   request(to: string, request: unknown): Promise<unknown> {
     if (this.#open.size >= requestsOpenMax) {
       return Promise.reject(new QuipuError("OVERLOADED", `${this.#open.size} requests to other nodes are open`));
@@ -133,7 +141,7 @@ export class ControlChannel {
   #whyHopeless(open: OpenRequest): string | undefined {
     if (this.#clock.monotonicMs() >= open.untilMs) return `did not answer within ${answerMsMax} ms`;
     const peer = this.#peer(open.to);
-    // For a moment any link may be down.
+    // Any link may be down for a moment, so give up only after two failed checks in a row.
     const isGone = peer?.reachable !== true && open.wasGone;
     open.wasGone = peer?.reachable !== true;
     return isGone || peer?.process !== open.process ? "went away before it answered" : undefined;
@@ -143,7 +151,7 @@ export class ControlChannel {
     return this.peers().find((peer) => peer.name === name);
   }
 
-  /** Anything that a node may send; what is no message is dropped. */
+  /** Handles a message from another node. Invalid messages are dropped. */
   receive(from: string, value: unknown): void {
     const parsed = controlMessageSchema.safeParse(value);
     if (parsed.success) this.#take(from, parsed.data);
@@ -207,11 +215,14 @@ export class ControlChannel {
   }
 
   #sendOnward(to: string, onward: Onward): void {
-    // What just fits by itself may not with the names around it.
+    // A message that barely fits may be too large once it is wrapped for the relay.
     if (encodeControl(onward) !== undefined) this.#transport?.sendControl(to, onward);
   }
 
-  /** Through one node at most: only its sender's own word is passed on, and only over a link. */
+  /**
+   * Receives or forwards a relayed message. There is at most one relay: a message is forwarded only if it came from its
+   * original sender, and only over a direct link.
+   */
   #takeOnward(from: string, onward: Onward): void {
     if (onward.to === this.#name) {
       const parsed = controlMessageSchema.safeParse(onward.message);

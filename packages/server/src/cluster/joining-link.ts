@@ -1,4 +1,7 @@
-/** The connections of a node that has no cluster yet: to the addresses that it was given, and from there back to it. */
+/**
+ * The temporary connections of a node that is joining a cluster: to the seed addresses that it was given, and from the
+ * seeds back to it.
+ */
 import type { JoiningLink } from "@quipu/cluster";
 import type { Clock, Random } from "@quipu/core";
 import type { PeerAddress } from "@quipu/platform/peers/peer-status";
@@ -15,13 +18,13 @@ export interface JoiningLinkOptions {
   readonly log: Log;
 }
 
-/** Rejects with PORT_IN_USE or INVALID_CONFIGURATION. */
+/** Opens the peer port and connects to the seeds. Rejects with PORT_IN_USE or INVALID_CONFIGURATION. */
 export async function openJoiningLink(
   options: JoiningLinkOptions,
 ): Promise<{ readonly link: JoiningLink; close(): Promise<void> }> {
   const { settings, seeds, clock, random, log } = options;
   const { secret, listen, tls } = settings;
-  // The cluster gives the node its name, so it connects under one that no other node has.
+  // The cluster assigns the node's name, so until then the node connects under a unique temporary one.
   const name = newJoiningName(random);
   const control = new ControlChannel(name, { clock, random });
   const transport = await PeerTransport.start({

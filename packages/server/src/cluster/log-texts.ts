@@ -1,13 +1,13 @@
-/** Texts for the log, and for what a node is waiting for. */
+/** Texts for the server's log, and for the status of a node that is waiting. */
 import type { ClusterNode } from "@quipu/cluster";
 import { membersOf } from "@quipu/consensus";
 import type { DivergenceReport } from "@quipu/shard";
 import type { NodeReport } from "../api/node-report.ts";
 
-/** In a sentence. */
+/** The maximum number of slot ranges that one message lists. */
 const slotRangesNamedMax = 8;
 
-/** Which keys cannot be served, where others can. */
+/** Describes the wait for a leader. If only some shards lack one, it lists their hash slots. */
 export function leaderlessText(node: ClusterNode): string {
   const { map } = node.shards;
   const isHere = (shard: number): boolean => node.openShards?.hasReplica(shard) === true;
@@ -18,7 +18,10 @@ export function leaderlessText(node: ClusterNode): string {
   return `a leader of ${leaderless.length} of ${map.shards.length} shards; out of reach are hash slots ${named.join(", ")}`;
 }
 
-/** Why a node that does not serve belongs to the cluster no more. Undefined: it does, as far as it knows. `reports`: of the others. */
+/**
+ * Explains why a node that does not serve is no longer a member of the cluster. Returns undefined if it still is one,
+ * as far as it knows. `reports` are those of the other nodes.
+ */
 export function removalText(
   name: string,
   node: ClusterNode | undefined,
@@ -35,7 +38,7 @@ export function removalText(
   return isKnown ? undefined : `${name} was replaced or removed since`;
 }
 
-/** Whose state differs. */
+/** Describes which side has the wrong state when replicas have diverged. */
 export const divergenceText: Readonly<Record<DivergenceReport["whose"], string>> = {
   ours: "a majority has another one than this node, which fetches theirs",
   "another's": "a majority has that of this node",

@@ -1,10 +1,12 @@
 /**
- * What a node does about the cluster's registry. It follows the node registry: which nodes to connect to, and which to accept; and remembers it for its
- * next start. The leader also writes it: first the initial members, later other addresses and labels of nodes.
+ * Keeps this node in step with the node registry. Every node uses the registry to decide which nodes to connect to and
+ * which to accept, and stores a copy for its next start. The leader also writes the registry: first the initial
+ * members, and later the changed addresses and labels of nodes.
  *
- * The node registry comes with the log, and the log from the leader: perhaps a node that joined while this one was away, or before
- * it had a node registry at all. So this node also accepts nodes that are newer than its node registry, and connects to them as they introduce themselves.
- * Numbers are never given out twice, so a node that was removed from the cluster is not among them.
+ * The registry arrives through the log, and the log comes from the leader. That leader may have joined while this node
+ * was down, or before this node had a registry at all. So this node also accepts nodes with numbers newer than its copy
+ * of the registry, and connects to them when their reports arrive. Numbers are never reused, so this does not readmit a
+ * removed node.
  */
 import type { ClusterNode, KnownCluster } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
@@ -28,32 +30,32 @@ export interface NodeRegistryControllerOptions {
   readonly cluster: OwnClusterSettings;
   readonly clock: Pick<Clock, "monotonicMs">;
   readonly log: Log;
-  /** For people: what the node registry cannot be written without. */
+  /** Called with a readable description of what is missing to write the node registry. */
   readonly onWaiting: (text: string) => void;
 }
 
 export class NodeRegistryController {
   readonly #options: NodeRegistryControllerOptions;
   readonly #addresses: PeerAddresses;
-  /** Names that the cluster was bootstrapped with, in the order of their numbers; undefined on a node that joined. */
+  /** The names of the initial members, in the order of their node numbers. Undefined on a node that joined later. */
   bootstrappedWith: readonly string[] | undefined;
-  /** The cluster that this node belongs to; undefined: none yet. */
+  /** The id of this node's cluster. Undefined until it is known. */
   cluster: number | undefined;
   #nodeRegistry: NodeRegistry | undefined;
-  /** By name: nodes that the node registry here does not know yet. */
+  /** The nodes that are newer than the local copy of the node registry, by name. */
   readonly #newer: Map<string, RegisteredNode> = new Map();
-  /** Nodes that want to join, to see whether they can be reached. */
+  /** The joining nodes to which this node connects as a test of their address, by name. */
   readonly #triedOut: Map<string, PeerAddress> = new Map();
-  /** By name: as they said last. */
+  /** The labels in each node's latest report, by name. */
   readonly #labels: Map<string, readonly string[]> = new Map();
-  /** Names of nodes that serve, or did. */
+  /** The names of the nodes that serve or have served. */
   readonly #served: Set<string> = new Set();
-  /** Where others reach this node. */
+  /** The address at which other nodes reach this one. */
   #address: PeerAddress;
   #isBeingWritten = false;
-  /** What was stored for the next start, as text. */
+  /** The JSON that was last stored for the next start, to detect changes. */
   #remembered = "";
-  /** What the transport was told last, as text. */
+  /** The JSON of the peers that were last given to the transport, to detect changes. */
   #chosen = "";
 
   constructor(options: NodeRegistryControllerOptions) {
@@ -64,7 +66,7 @@ export class NodeRegistryController {
     this.#labels.set(cluster.name, cluster.labels);
   }
 
-  /** Of this node. */
+  /** The name of this node. */
   get name(): string {
     return this.#options.cluster.name;
   }
@@ -73,26 +75,32 @@ export class NodeRegistryController {
     return this.#address;
   }
 
-  /** Another node has found this one there. Of several addresses of this machine, it shows which one others reach. */
+  /**
+   * Records that another node has reached this one at `address`. If the machine has several addresses, this shows which
+   * one others can use.
+   */
   wasReachedAt(address: string): void {
     const { host } = this.#address;
     const dialled = address.replace(/:\d+$/, "").replace(/^\[(.*)\]$/, "$1");
     if (dialled !== host && isOwnHost(host) && isOwnHost(dialled)) this.#address = { ...this.#address, host: dialled };
   }
 
-  /** Connects to a node that is not in the node registry, until `address` is undefined. */
+  /** Connects to a node that is not in the node registry. Call it with an undefined `address` to disconnect. */
   tryOut(name: string, address: PeerAddress | undefined, transport: PeerTransport): void {
     if (address === undefined) this.#triedOut.delete(name);
     else this.#triedOut.set(name, address);
     this.#connect(transport);
   }
 
-  /** As this node saw it last; undefined before there is one. */
+  /** The last node registry that this node has seen. Undefined until there is one. */
   get nodeRegistry(): NodeRegistry | undefined {
     return this.#nodeRegistry;
   }
 
-  /** Some times a second; `node` once its log is open. */
+  /**
+   * Updates the connections from the node registry and, on the leader, writes changes to it. Call it a few times per
+   * second. `node` is undefined until its log is open.
+   */
   follow(node: ClusterNode | undefined, transport: PeerTransport): void {
     this.#nodeRegistry = (node === undefined ? undefined : registryOf(node.machine)) ?? this.#nodeRegistry;
     if (this.#nodeRegistry === undefined && node !== undefined) this.#found(node);
@@ -113,7 +121,7 @@ export class NodeRegistryController {
     return peers;
   }
 
-  /** For the next start of this node, which then needs no address of another one. */
+  /** Stores the nodes' addresses, so that this node's next start needs no address of another node. */
   #remember(node: ClusterNode, { nodes }: NodeRegistry): void {
     const known = nodes.map(({ name, node: number, address }) => ({ name, node: number, ...address }));
     const own = known.map((each) => (each.name === this.name ? { ...each, ...this.#address } : each));
@@ -121,16 +129,19 @@ export class NodeRegistryController {
     const text = JSON.stringify(cluster);
     if (text === this.#remembered) return;
     this.#remembered = text;
-    // For example on a full disk: the next look tries again.
+    // If this fails, for example on a full disk, the next pass tries again.
     node.remember(cluster).catch(() => (this.#remembered = ""));
   }
 
-  /** The number of a name, for nodes that ask to belong; undefined: it is not in the node registry. */
+  /**
+   * Returns the number of the node with this name, undefined if it is not registered, or "unknown" if there is no
+   * registry yet.
+   */
   numberOf(name: string): number | "unknown" | undefined {
     return this.#nodeRegistry === undefined ? "unknown" : nodeNamed(this.#nodeRegistry, name)?.node;
   }
 
-  /** Another node says how it is, and with that where it is. */
+  /** Records the address, labels and readiness from another node's report. */
   introduced(name: string, { member, peer, ready, labels = [] }: NodeReport): void {
     if (ready) this.#served.add(name);
     const node = nodeOf(member as MemberId);
@@ -142,19 +153,19 @@ export class NodeRegistryController {
     this.#newer.set(name, { name, node, address: peer });
   }
 
-  /** Whom to dial. */
+  /** Returns the nodes to connect to. */
   #known(): readonly Whereabouts[] {
     for (const [name, { node }] of this.#newer) if (!this.#isNewer(node)) this.#newer.delete(name);
     const known = this.#nodeRegistry?.nodes ?? this.#addresses.listed;
     return [...known, ...[...this.#newer.values()].filter(({ name }) => known.every((each) => each.name !== name))];
   }
 
-  /** Than the node registry here. */
+  /** True if this node number was assigned after the local copy of the node registry was written. */
   #isNewer(node: number): boolean {
     return node >= (this.#nodeRegistry?.nextNode ?? 1);
   }
 
-  /** Why another node is not let in; undefined: it is. */
+  /** Returns the reason to refuse a connection from another node, or undefined if it is accepted. */
   refusalOf({ name, cluster, node }: PeerSelf): string | undefined {
     if (cluster === 0 && node === 0 && isJoiningName(name)) return undefined;
     if (cluster !== 0 && cluster === this.cluster && this.#isNewer(node)) return undefined;
@@ -166,7 +177,7 @@ export class NodeRegistryController {
     return node === 0 || node === known.node ? undefined : `${name} is node ${known.node}, not ${node}`;
   }
 
-  /** Whoever leads a cluster that was just bootstrapped writes down who is in it. */
+  /** On the leader of a newly bootstrapped cluster, creates the node registry with the initial members. */
   #found(node: ClusterNode): void {
     const { peers } = this.#options.cluster;
     if (this.bootstrappedWith === undefined || !this.#mayWrite(node)) return;
@@ -182,7 +193,10 @@ export class NodeRegistryController {
     this.#write(createRegistry(node.handler, nodes));
   }
 
-  /** The leader writes down other addresses at which it has found nodes, and other labels that they have. */
+  /**
+   * On the leader, writes to the node registry that a node has a new address or new labels, or has served for the first
+   * time.
+   */
   #writeChanges(node: ClusterNode, nodeRegistry: NodeRegistry, peers: readonly PeerStatus[]): void {
     if (!this.#mayWrite(node)) return;
     const { cluster, log } = this.#options;
@@ -190,7 +204,7 @@ export class NodeRegistryController {
       const peer = peers.find(({ name, reachable }) => name === known.name && reachable);
       const found = peer?.node === known.node ? peer.address : undefined;
       const address = (known.name === cluster.name ? this.#address : found) ?? known.address;
-      // A node that is started without labels keeps those that it had, as it keeps its name.
+      // A node that is started without labels keeps its previous ones, just as it keeps its name.
       const said = this.#labels.get(known.name) ?? [];
       const labels = said.length > 0 ? said : (known.labels ?? []);
       const hasServed = known.isNew === true && this.#served.has(known.name);
@@ -216,7 +230,7 @@ export class NodeRegistryController {
   }
 }
 
-/** Only if it was not moved elsewhere in the meantime. */
+/** Replaces a node's entry, unless its address was changed in the meantime. */
 function withChange(present: NodeRegistry, known: RegisteredNode, changed: RegisteredNode): NodeRegistry {
   const isIt = (each: RegisteredNode): boolean =>
     each.name === known.name && isSameAddress(each.address, known.address);

@@ -1,4 +1,7 @@
-/** What a node tells its operator in the log: trouble that it gets over by itself, and settings that do nothing. */
+/**
+ * The warnings that a node writes to its log: about problems with its storage and replicas, and about settings that
+ * have no effect.
+ */
 import type { ClusterNode, NodeOptions } from "@quipu/cluster";
 import type { Log } from "@quipu/platform/process/log";
 import type { Configuration } from "../config/settings.ts";
@@ -13,7 +16,7 @@ type Warnings = Required<
 export function nodeWarnings(log: Log): Warnings {
   return {
     onPublishFailure: (error) => {
-      // Of a service that is away every request tells.
+      // If the external service is unavailable, every request already reports that.
       if (error.code === "NOQUORUM" || error.code === "LOG_APPEND_UNKNOWN") return;
       log.warn({ error: error.message }, "no snapshot could be published; until then the log is not trimmed");
     },
@@ -29,7 +32,7 @@ export function nodeWarnings(log: Log): Warnings {
   };
 }
 
-/** Settings with which a cluster is created, on a node of one that is there. */
+/** Logs the settings that apply only to a new cluster, if they differ from those of the existing cluster. */
 export function tellIgnoredSettings(log: Log, node: ClusterNode, { shards, replicas }: Configuration): void {
   const { placements } = node;
   if (placements === undefined) return;

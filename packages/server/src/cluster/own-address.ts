@@ -1,8 +1,8 @@
-/** The address at which other nodes reach this one, as far as it can tell by itself. */
+/** Guesses the address at which other nodes can reach this one. */
 import { networkInterfaces } from "node:os";
 import { isLoopback } from "../config/loopback.ts";
 
-/** Addresses of this machine, apart from those that only it reaches. IPv4 first. */
+/** Returns this machine's addresses, except loopback and IPv6 link-local ones. IPv4 addresses come first. */
 function ownHosts(): readonly string[] {
   const all = Object.values(networkInterfaces()).flatMap((each) => each ?? []);
   const outward = all.filter(({ internal, address }) => !internal && !address.startsWith("fe80:"));
@@ -14,10 +14,14 @@ export function isOwnHost(host: string): boolean {
   return ownHosts().includes(host);
 }
 
-/** `bind`: where the node listens. `before`: the address that it had at its last start. */
+/**
+ * Returns the host to advertise. `bind` is the address that the node listens on, and `before` the host that it had at
+ * its last start.
+ */
 export function guessHost(bind: string, before: string | undefined): string {
   if (bind !== "0.0.0.0" && bind !== "::") return bind;
-  // Not an address of this machine: another node has seen it, or the operator has chosen it.
+  // Keep the previous host, which another node has seen or the operator has chosen, unless it is an IP address that
+  // this machine no longer has.
   const hosts = ownHosts();
   const isStale = before !== undefined && /^[\d.]+$|:/.test(before) && !isLoopback(before) && !hosts.includes(before);
   if (before !== undefined && !isStale) return before;

@@ -1,4 +1,4 @@
-/** What this node tells the others about itself. */
+/** Builds the report about this node that is sent to the other nodes. */
 import type { ClusterNode } from "@quipu/cluster";
 import { membersOf } from "@quipu/consensus";
 import type { NodeReport } from "../api/node-report.ts";
@@ -9,26 +9,26 @@ import { stoppedReplicas } from "./stopped-replicas.ts";
 
 export interface OwnReportParts {
   readonly node: ClusterNode;
-  /** Of its doors. */
+  /** True if the node's RESP and HTTP servers are ready. */
   readonly isReady: boolean;
   readonly isServing: boolean;
   readonly endpoints: NodeEndpoints;
-  /** Where other nodes find it; undefined: there are none. */
+  /** The node's peer address. Undefined on a single node. */
   readonly peer: ListenAddress | undefined;
   readonly loads: readonly (readonly [shard: number, perSecond: number])[];
   readonly links: readonly string[];
   readonly differing: readonly string[];
   readonly labels: readonly string[];
-  /** Undefined before it serves. */
+  /** Undefined until the node serves. */
   readonly work: WorkReport | undefined;
 }
 
-/** Undefined before the log is open. */
+/** Returns this node's report, or undefined until its log is open. */
 export function ownReport(parts: OwnReportParts): NodeReport | undefined {
   const { node, isReady, isServing, endpoints, peer, loads, links, differing, labels, work } = parts;
   const { openShard: shard, openShards: shards, view } = node;
   if (shard === undefined || shards === undefined || view === undefined) return undefined;
-  // Doors on every address of the machine are told by the host that the other nodes know.
+  // A server that listens on all addresses is reported with the host that the other nodes already know.
   const reachableAt = ({ host, port }: ListenAddress): ListenAddress => {
     const isEvery = host === "0.0.0.0" || host === "::";
     return { host: isEvery && peer !== undefined ? peer.host : host, port };

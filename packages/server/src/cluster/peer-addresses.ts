@@ -1,14 +1,15 @@
 /**
- * Where this node connects to the others. Three sources may differ: the node registry, on which the cluster has agreed; what this process knew at its
- * start (--cluster-peers, or its data directory); and what the other node says itself. Machines get other addresses while they are down, and
- * only a cluster that runs can change its node registry. So a node that does not answer at one address is tried at the next.
+ * Chooses the address at which this node connects to each peer. There are three sources, which may differ: the node
+ * registry, on which the cluster has agreed; the addresses that this process knew at its start (--cluster-peers, or its
+ * data directory); and the peer's own report. Machines may get new addresses while they are down, and only a running
+ * cluster can change its node registry. So if a peer does not answer at one address, the next one is tried.
  */
 import type { Clock } from "@quipu/core";
 import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
 import type { RegisteredNode } from "../api/node-registry.ts";
 import { formatAddress } from "../config/cluster-settings.ts";
 
-/** Some attempts to connect. */
+/** The time after which the next address is tried. It allows for several connection attempts. */
 const timeoutMs = 2_000;
 
 interface Choice {
@@ -17,7 +18,7 @@ interface Choice {
   sinceMs: number;
 }
 
-/** A node and where it should be. */
+/** The name of a node and its expected address. */
 export type Whereabouts = Pick<RegisteredNode, "name" | "address">;
 
 export class PeerAddresses {
@@ -33,17 +34,17 @@ export class PeerAddresses {
     this.#clock = clock;
   }
 
-  /** As this process was started with. */
+  /** The nodes and addresses that this process was started with. */
   get listed(): readonly Whereabouts[] {
     return [...this.#listed].map(([name, address]) => ({ name, address }));
   }
 
-  /** A node says where it is. */
+  /** Records the address that a node has reported for itself. */
   tell(name: string, address: PeerAddress): void {
     this.#told.set(name, address);
   }
 
-  /** By name, of all others among `nodes`. Call it now and then. */
+  /** Returns the address to use for each of `nodes` except this node, by name. Call it periodically. */
   choose(nodes: readonly Whereabouts[], isReachable: (name: string) => boolean): ReadonlyMap<string, PeerAddress> {
     const chosen = new Map<string, PeerAddress>();
     for (const { name, address } of nodes) {
@@ -61,7 +62,7 @@ export class PeerAddresses {
     }
     let choice = this.#choices.get(name);
     if (choice === undefined || !isSameList(choice.candidates, candidates)) {
-      // What is in use goes on being used, if it is still one of them.
+      // Keep the address in use if it is still a candidate.
       const before = choice?.candidates[choice.at];
       const at = before === undefined ? -1 : candidates.findIndex((each) => isSameAddress(each, before));
       choice = { candidates, at: Math.max(0, at), sinceMs: nowMs };

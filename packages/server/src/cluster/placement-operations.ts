@@ -1,6 +1,6 @@
 /**
- * What operators ask about the places and slots of shards: `quipu shards move`, `quipu shards split`, `quipu cluster drain`. On the node that
- * leads the cluster.
+ * Executes operators' requests about the placement and slots of shards: `quipu shards move`, `quipu shards split`, and
+ * the cancellation of `quipu cluster drain`. It runs on the node that leads the cluster.
  */
 import { type ClusterNode, requestSplit, type ShardMoves, untilSplit, upperHalf } from "@quipu/cluster";
 import type { Clock } from "@quipu/core";
@@ -13,7 +13,7 @@ export interface PlacementOperationsOptions {
   readonly node: ClusterNode;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly moves: ShardMoves;
-  /** Throws INVALID_ARGUMENT if no node of the cluster has this name. */
+  /** Returns the number of the node with this name. Throws INVALID_ARGUMENT if there is none. */
   readonly numberOf: (name: string) => number;
 }
 

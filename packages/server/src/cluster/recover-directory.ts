@@ -1,4 +1,7 @@
-/** `quipu cluster recover`, the running: takes the data directory, recovers it, and says in words what that means. */
+/**
+ * Implements `quipu cluster recover`: locks the data directory, recovers it as a new single-node cluster, and explains
+ * the result to the operator.
+ */
 import path from "node:path";
 import { existsSync } from "node:fs";
 import { recoverCluster, type RecoveryReport } from "@quipu/cluster";
@@ -14,34 +17,37 @@ export interface ShardAnswer {
   readonly storedPosition: number;
   readonly keptRecords: number;
   readonly position: number;
-  /** The engine that kept what comes above the position, if this node has nothing of that; else null. */
+  /** The engine that stored the records after `position`, if this node has none of them. Otherwise null. */
   readonly missingOn: string | null;
-  /** It comes from a directory that was given with --also. */
+  /** True if the shard comes from a directory that was given with --also. */
   readonly isFromOther: boolean;
 }
 
 /** A shard that none of the directories has. */
 export interface LackingAnswer {
   readonly shard: number;
-  /** Names of the nodes that had its replicas. */
+  /** The names of the nodes that had the shard's replicas. */
   readonly on: readonly string[];
 }
 
 export interface RecoveryAnswer {
   readonly outcome: RecoveryReport["outcome"];
   readonly node: number;
-  /** Of this node, as the cluster's registry has it; null where it has none yet. */
+  /** The name of this node in the node registry, or null if the registry has none yet. */
   readonly name: string | null;
   readonly fromCluster: string;
   readonly toCluster: string | null;
   readonly shards: readonly ShardAnswer[];
   readonly lacking: readonly LackingAnswer[];
-  /** Names of the other nodes in the node registry: they join again, empty. */
+  /** The names of the other nodes in the node registry. They have to rejoin with empty data directories. */
   readonly others: readonly string[];
   readonly text: string;
 }
 
-/** `also`: data directories of other nodes that remain, or copies of them. They are only read. */
+/**
+ * Recovers a data directory or, unless `isMeant`, only reports what would happen. `also` lists data directories of
+ * other surviving nodes, or copies of them, which are only read.
+ */
 export async function recoverDirectory(
   directory: string,
   isMeant: boolean,
@@ -71,7 +77,7 @@ export async function recoverDirectory(
 }
 
 function requireDataDirectory(directory: string): void {
-  // Taking it would make one.
+  // Check first, because locking a directory would create it.
   if (existsSync(path.join(directory, metadataDirectory))) return;
   const what = `${path.resolve(directory)} is no data directory: it has no ${metadataDirectory}/`;
   throw new QuipuError("INVALID_CONFIGURATION", `there is nothing to recover: ${what}`);

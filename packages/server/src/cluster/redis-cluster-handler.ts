@@ -1,12 +1,12 @@
-/** The door for clients that know clusters. */
+/** The request handler for Redis Cluster clients. */
 import type { ClusterNode } from "@quipu/cluster";
 import { type RequestHandler, Router, StableHandler } from "@quipu/shard";
 import type { RuntimeStart } from "../core/runtime-start.ts";
 import { RedisClusterRoles, type RedisClusterView } from "../resp/base/cluster-view.ts";
 
 /**
- * These clients ask every master for its DBSIZE, KEYS or SCAN and put the answers together, so each node tells only of the slots
- * that it is told to be master of. While there is one shard, there is one master.
+ * Returns a handler that limits DBSIZE, KEYS and SCAN to the slots of which this node is announced as master. Redis
+ * Cluster clients send these commands to every master and combine the answers. With one shard there is only one master.
  */
 export function redisClusterHandler(
   start: RuntimeStart,

@@ -1,17 +1,20 @@
-/** The cluster for clients that know clusters: who leads what, and where the doors for such clients are. */
+/**
+ * Builds the view of the cluster for Redis Cluster clients: the leader of each shard, and the address of each node's
+ * Redis Cluster port.
+ */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import type { PeerStatus } from "@quipu/platform/peers/peer-transport";
 import type { NodeReport } from "../api/node-report.ts";
 import { isLoopback } from "../config/loopback.ts";
 import type { RedisClusterNode, RedisClusterView, SlotInterval } from "../resp/base/cluster-view.ts";
 
-/** A shard as this node's log knows it. */
+/** The slots and the leader of a shard, as far as this node knows. */
 export interface ShardLeadership {
   readonly shard: number;
   readonly ranges: readonly SlotInterval[];
   readonly leader: MemberId | undefined;
   readonly term: number;
-  /** This node forwards its commands to other nodes, which have its replicas. */
+  /** True if this node has no replica of the shard, and forwards its commands to nodes that do. */
   readonly isForwarded?: boolean;
 }
 
@@ -27,7 +30,7 @@ export interface RedisClusterParts {
 export function redisClusterOf({ name, cluster, own, peers, reports, shards }: RedisClusterParts): RedisClusterView {
   const known = peers.flatMap((peer) => {
     const report = reports.get(peer.name);
-    // Doors that only another machine itself reaches would be taken for doors of the client's own machine.
+    // Omit the loopback address of another machine: a client would connect to its own machine instead.
     const host = report?.cluster?.host;
     const isElsewhere = host !== undefined && isLoopback(host) && !isLoopback(peer.address.host);
     return report === undefined || isElsewhere ? [] : [{ name: peer.name, report, isReachable: peer.reachable }];
@@ -41,7 +44,7 @@ export function redisClusterOf({ name, cluster, own, peers, reports, shards }: R
   const servers = all.filter(({ report }) => report.cluster !== undefined);
   const serversOf = ({ shard, isForwarded = false }: ShardLeadership): readonly string[] => {
     const serving = servers.filter((each) => serves(each, shard)).map((each) => each.name);
-    // Clients cannot reach the doors of the nodes that have replicas. They can use this one, which forwards their commands.
+    // If clients can reach none of the nodes with a replica, they can use this node, which forwards their commands.
     return serving.length === 0 && isForwarded && own?.ready === true ? [name] : serving;
   };
   return {
@@ -63,16 +66,18 @@ interface KnownNode {
   readonly isReachable: boolean;
 }
 
-/** A node may be without some of its shards, and not ready for that, while the others go on. */
+/**
+ * True if the node serves the shard. A node that lacks some of its shards is not ready, but still serves the others.
+ */
 function serves({ report: { ready, unserved = [] }, isReachable }: KnownNode, shard: number): boolean {
   if (!isReachable) return false;
-  // Ready and without a shard: its replicas are on other nodes.
+  // On a ready node, an unserved shard is one whose replicas are on other nodes.
   if (ready) return !unserved.includes(shard);
-  // With none missing it is the node itself that is out: without a majority, or removed.
+  // If the node is not ready although it lacks no shard, the whole node is out: it has no majority, or was removed.
   return unserved.length > 0 && !unserved.includes(shard);
 }
 
-/** None: a version without a door for such clients. */
+/** Describes a node for Redis Cluster clients. Returns an empty list if the node reports no Redis Cluster port. */
 function clusterNode(cluster: number, { name, report }: KnownNode, isOnline: boolean): readonly RedisClusterNode[] {
   if (report.cluster === undefined) return [];
   const number = nodeOf(report.member as MemberId);

@@ -1,4 +1,7 @@
-/** Whether this node was taken out of its cluster. Just after it has joined, the others may not know that yet, so only what lasts counts. */
+/**
+ * Detects that this node was removed from its cluster. Just after a node has joined, the others may not know of it yet,
+ * so a removal counts only if it persists.
+ */
 import type { ClusterNode } from "@quipu/cluster";
 import { membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
@@ -6,9 +9,15 @@ import type { WriteGate } from "@quipu/shard";
 import type { NodeReport } from "../api/node-report.ts";
 import { removalText } from "./log-texts.ts";
 
-/** With two a second, longer than a node takes until all others have heard of it. */
+/**
+ * The number of consecutive checks that confirm a removal. At two per second, this is longer than all nodes need to
+ * learn of a new one.
+ */
 const looksMin = 6;
-/** A node that is drained expects its removal. The logs let it go some round trips after the cluster has. */
+/**
+ * The interval of checks on a drained node, which expects its removal. The shards' logs drop it only a few round trips
+ * after the cluster does.
+ */
 const drainedLookMs = 10;
 
 export class RemovalWatch {
@@ -16,7 +25,7 @@ export class RemovalWatch {
   readonly #clock: Pick<Clock, "setTimer">;
   #looks = 0;
   #text: string | undefined;
-  /** It was drained, and is no member any more: that needs no second look. */
+  /** True if the node was drained and is no longer a member. That needs no confirmation. */
   #hasLeft = false;
   #cancel: (() => void) | undefined;
 
@@ -25,12 +34,12 @@ export class RemovalWatch {
     this.#clock = clock;
   }
 
-  /** Why the node belongs to the cluster no more; undefined: it does, as far as it knows. */
+  /** The reason why this node is no longer a member. Undefined if it still is one, as far as it knows. */
   get text(): string | undefined {
     return this.#looks < looksMin ? undefined : this.#text;
   }
 
-  /** Twice a second. */
+  /** Checks for a removal, and closes the write gate if there was one. Call it twice per second. */
   look(name: string, node: ClusterNode | undefined, isServing: boolean, reports: Iterable<NodeReport>): void {
     this.#text = isServing ? undefined : removalText(name, node, [...reports]);
     this.#looks = this.#text === undefined ? 0 : this.#looks + 1;

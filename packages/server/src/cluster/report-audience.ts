@@ -1,11 +1,15 @@
 /**
- * Which nodes hear next how this one is. In a small cluster, all. In a large one, a few in turn and always the leader, so that the reports of a cluster
- * grow with its nodes, and not with the pairs of them: of 100 nodes, each hears from each other one within seven seconds.
+ * Chooses the nodes that get this node's next report. In a small cluster, all do. In a large one, it is a few nodes in
+ * rotation and always the leader, so that the number of reports grows linearly with the cluster and not quadratically.
+ * With 100 nodes, each hears from every other within seven seconds.
  */
 
 const atOnceMax = 8;
 
-/** `others`: names, always in the same order. `turn` grows by one with each call. */
+/**
+ * Returns the receivers of the next report. `others` are node names, always in the same order. `turn` must grow by one
+ * with each call.
+ */
 export function reportAudience(others: readonly string[], leader: string | undefined, turn: number): readonly string[] {
   if (others.length <= atOnceMax) return others;
   const first = turn * atOnceMax;

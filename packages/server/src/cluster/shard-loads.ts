@@ -1,10 +1,13 @@
-/** How busy each shard is: commands in a second that the callers of this node give, over the last few seconds. */
+/**
+ * Measures the load of each shard: the commands per second from this node's clients, averaged over the last few
+ * seconds.
+ */
 
-/** Half of what was measured is forgotten after this time. */
+/** The half-life of the moving average. */
 const halfLifeMs = 3_000;
 
 interface Measured {
-  /** Of the shard since the replica's life began. */
+  /** The number of commands that the replica's current incarnation has answered. */
   readonly commands: number;
   readonly perSecond: number;
 }
@@ -13,7 +16,7 @@ export class ShardLoads {
   #measured: ReadonlyMap<number, Measured> = new Map();
   #lastMs = 0;
 
-  /** To be called several times a second. */
+  /** Takes a sample. `answered` has the total number of commands by shard. Call it several times per second. */
   measure(nowMs: number, answered: ReadonlyMap<number, number>): void {
     const elapsedMs = nowMs - this.#lastMs;
     if (elapsedMs <= 0) return;
@@ -21,7 +24,7 @@ export class ShardLoads {
     const measured = new Map<number, Measured>();
     for (const [shard, commands] of answered) {
       const last = this.#measured.get(shard);
-      // Another life of the replica counts anew.
+      // A new incarnation of the replica counts from zero.
       const isNewLife = last === undefined || commands < last.commands;
       const now = isNewLife ? 0 : ((commands - last.commands) * 1000) / elapsedMs;
       measured.set(shard, { commands, perSecond: kept * (last?.perSecond ?? 0) + (1 - kept) * now });
@@ -30,7 +33,7 @@ export class ShardLoads {
     this.#lastMs = nowMs;
   }
 
-  /** Those that have any, rounded. */
+  /** The rounded commands per second of each shard that has any load. */
   get perSecond(): readonly (readonly [shard: number, perSecond: number])[] {
     return [...this.#measured]
       .map(([shard, { perSecond }]) => [shard, Math.round(perSecond)] as const)

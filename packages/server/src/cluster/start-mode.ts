@@ -1,11 +1,11 @@
 /**
- * How a process becomes a node of its cluster. Its settings and its data directory decide:
+ * Decides how a process becomes a node of a cluster, from its settings and its data directory:
  *
- *   no settings of a cluster          alone, and no other node can join
- *   the directory is a member's    the same member, which knows where the others are
- *   --cluster-peers                   creates a cluster together with the others in the list
- *   --join                         joins the cluster of the node at that address
- *   only the secret                creates a cluster of one node, which others can join
+ *     no cluster settings            runs as a single node, which no other node can join
+ *     a member's data directory      restarts as that member, which knows where its peers are
+ *     --cluster-peers                bootstraps a cluster together with the other listed nodes
+ *     --join                         joins the cluster of the node at that address
+ *     only the cluster secret        bootstraps a cluster of one node, which others can join
  */
 import {
   type ClusterMembership,
@@ -30,18 +30,18 @@ import { ClusterPeers, type ClusterPeersOptions } from "./cluster-peers.ts";
 import { guessHost } from "./own-address.ts";
 
 export interface StartModeOptions extends Omit<ClusterPeersOptions, "cluster" | "clock"> {
-  /** Undefined: the node is alone. */
+  /** Undefined for a single node. */
   readonly cluster: ClusterSettings | undefined;
-  /** --shards; undefined: not given. */
+  /** The value of --shards, or undefined if it was not given. */
   readonly shards: number | undefined;
   readonly ports: NodePorts;
   readonly log: Log;
   readonly onFatal: (error: unknown) => void;
-  /** What is waited for is given up. */
+  /** Cancels any wait for other nodes. */
   readonly signal: { readonly isStopped: boolean };
 }
 
-/** Of the first node of a cluster, if it was given no name. */
+/** The default name of the first node of a cluster. */
 const firstName = "n1";
 
 function refuse(message: string): QuipuError {
@@ -49,7 +49,7 @@ function refuse(message: string): QuipuError {
 }
 
 export class StartMode {
-  /** Undefined: the node is alone, or has not joined its cluster yet. */
+  /** Undefined if this is a single node, or has not joined its cluster yet. */
   clusterPeers: ClusterPeers | undefined;
   readonly #options: StartModeOptions;
   #own: OwnClusterSettings | undefined;
@@ -63,17 +63,22 @@ export class StartMode {
     return this.#own?.name ?? this.#options.cluster?.name ?? firstName;
   }
 
-  /** Peer addresses of the nodes that it knows at its start. */
+  /** The peer addresses of the nodes that were known at the start, by name. */
   get listed(): ReadonlyMap<string, PeerAddress | undefined> {
     return this.#own?.peers ?? new Map([[this.name, undefined]]);
   }
 
-  /** It creates a cluster with other nodes: its log needs an engine of several nodes from the beginning. */
+  /**
+   * True if the node bootstraps a cluster together with other nodes. Its log then needs a replicated engine from the
+   * start.
+   */
   get bootstrapsWithOthers(): boolean {
     return (this.#own?.initialMembers.length ?? 0) > 1;
   }
 
-  /** Connects to the other nodes, if it knows who they are. Needs only the lock of the directory. */
+  /**
+   * Connects to the other nodes, if they are known. It needs only the lock of the data directory, not the open store.
+   */
   async begin(disk: Disk): Promise<void> {
     const { cluster } = this.#options;
     if (cluster === undefined) return;
@@ -82,7 +87,7 @@ export class StartMode {
     if (own !== undefined) await this.#open(own);
   }
 
-  /** Resolves when the node may start as a member of its cluster. May wait for other nodes. */
+  /** Bootstraps, joins or resumes the membership, and resolves when the node may start. It may wait for other nodes. */
   async enter(disk: Disk, store: KeyValueStore): Promise<ClusterMembership> {
     const { cluster, ports, onFatal, onWaiting, signal } = this.#options;
     const common = { disk, store, random: new CryptoRandom(), onFatal };
@@ -124,13 +129,13 @@ export class StartMode {
     }
   }
 
-  /** The settings may name nodes of another cluster than the data directory. */
+  /** Checks that the --join addresses belong to the same cluster as the data directory. */
   async #checkSeeds(cluster: ClusterSettings, options: Omit<JoinClusterOptions, "link" | "request">): Promise<void> {
     const { identity, cluster: known } = this.#directory;
     const addresses = known?.nodes.map(formatAddress) ?? [];
     const isKnown = cluster.join.some((seed) => addresses.includes(formatAddress(seed)));
     if (identity === undefined || cluster.join.length === 0 || isKnown) return;
-    // The peer port is in use by the connections to the known nodes.
+    // Listen on a temporary port, since the peer port is in use for the connections to the known nodes.
     const settings = { ...cluster, listen: { host: "127.0.0.1", port: 0 } };
     const asking = await openJoiningLink({ ...this.#forLinks, settings, seeds: cluster.join });
     try {
@@ -145,7 +150,10 @@ export class StartMode {
     return { clock: ports.clock, log, random: new CryptoRandom() };
   }
 
-  /** Undefined: the node has to join its cluster first. */
+  /**
+   * Combines the settings with what the data directory knows. Returns undefined if the node has to join its cluster
+   * first.
+   */
   #ownSettings(cluster: ClusterSettings): OwnClusterSettings | undefined {
     const { identity, cluster: known, name } = this.#directory;
     const hasList = cluster.peers.size > 0;

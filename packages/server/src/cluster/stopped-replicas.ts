@@ -1,4 +1,4 @@
-/** Reports replicas that have stopped on a record, and voids the command if none can apply it (decision 0064). */
+/** Reports replicas that have stopped at a record, and voids the command if no replica can apply it (decision 0064). */
 import type { ClusterNode } from "@quipu/cluster";
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { lsn, QuipuError } from "@quipu/core";
@@ -8,7 +8,7 @@ import { linePlaceText } from "@quipu/state";
 import type { ClusterAnswer, ProgressRequest, ReplicaProgress, VoidRequest } from "../api/cluster-requests.ts";
 import type { StoppedReplica } from "../status/node-status.ts";
 
-/** The replicas of this node that have stopped, and do not serve again yet. */
+/** Returns the replicas of this node that have stopped and do not serve again yet. */
 export function stoppedReplicas(node: ClusterNode | undefined): readonly StoppedReplica[] {
   return [...(node?.openShards?.entries() ?? [])].flatMap(([shard, { failure }]) => {
     if (failure === undefined) return [];
@@ -17,7 +17,9 @@ export function stoppedReplicas(node: ClusterNode | undefined): readonly Stopped
   });
 }
 
-/** How far this node's replica of the shard has come. Throws OVERLOADED while the node does not know its shards. */
+/**
+ * Returns the progress of this node's replica of the shard. Throws OVERLOADED while the node does not know its shards.
+ */
 export function replicaProgress(node: ClusterNode, shard: number): ReplicaProgress {
   const shards = node.openShards;
   if (shards === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
@@ -25,21 +27,22 @@ export function replicaProgress(node: ClusterNode, shard: number): ReplicaProgre
   if (replica === undefined) return { phase: "none", position: 0 };
   const { phase, appliedLsn: position } = replica.status;
   const stopped = stoppedReplicas(node).find((each) => each.shard === shard);
-  // While it installs a copy, it still has the phase "failed"; but then the sender has applied the command, and says so.
+  // A replica that is installing a snapshot still has the phase "failed". But then the snapshot's sender has applied
+  // the command, and reports that.
   if (phase !== "failed" || stopped === undefined) return { phase, position };
   return { phase, position, stopped, key: keyTextOf(replica.failure?.key) };
 }
 
-/** For logs and admins. */
+/** Decodes a key as UTF-8, for logs and admins. */
 export function keyTextOf(key: Uint8Array | undefined): string | undefined {
   return key && new TextDecoder().decode(key);
 }
 
-/** The members of the cluster, as its leader reaches them. */
+/** The leader's access to the members of the cluster. */
 export interface Members {
-  /** Undefined: its name is not known here. */
+  /** Returns the name of a member's node, or undefined if it is unknown here. */
   nameOf(member: MemberId): string | undefined;
-  /** Undefined: there is no way to other nodes. */
+  /** Asks a member for its progress. Returns undefined if this node has no peers. */
   ask(member: MemberId, request: ProgressRequest): Promise<ClusterAnswer> | undefined;
 }
 
@@ -48,8 +51,8 @@ interface Answer extends ReplicaProgress {
 }
 
 /**
- * Voids the command, if every member of the cluster answers that it has not applied it and is not about to.
- * Rejects with INVALID_ARGUMENT or CONFLICT, and changes nothing, otherwise.
+ * Voids a command, if every member of the cluster answers that it has not applied the command and is not about to.
+ * Otherwise it rejects with INVALID_ARGUMENT or CONFLICT, and changes nothing.
  */
 export async function voidCommand(node: ClusterNode, request: VoidRequest, members: Members): Promise<ClusterAnswer> {
   const { shard, command, othersAreLost } = request;
@@ -73,8 +76,8 @@ export async function voidCommand(node: ClusterNode, request: VoidRequest, membe
 }
 
 /**
- * The same for nodes in front of a service: this node has stopped at the command, and every other one has reported the same
- * or, with `othersAreLost`, is retired.
+ * Voids a command on external-log nodes. This node must have stopped at the command. Every other node must have
+ * reported the same or, with `othersAreLost`, is retired.
  */
 export async function voidCommandInService(
   node: ClusterNode | undefined,
@@ -97,7 +100,8 @@ export async function voidCommandInService(
   }
   if (!acceptLoss || silent.length === 0) return await decide(reports.registers, request, { ...progress, stopped });
   try {
-    // In this order: after the decision, a node that has applied the command must never serve again, also if this one crashes now.
+    // Retire first: after the decision, a node that has applied the command must never serve again, even if this node
+    // crashes now.
     await reports.retire(silent);
     return await decide(reports.registers, request, { ...progress, stopped });
   } catch (cause) {
@@ -108,10 +112,13 @@ export async function voidCommandInService(
   }
 }
 
-/** Nodes that start with an empty directory each time leave many numbers behind. */
+/**
+ * The maximum number of nodes that a message lists. Nodes that always start with an empty directory leave many numbers
+ * behind.
+ */
 const nodesShownMax = 20;
 
-/** Stores the decision, if the operator has accepted the risk. */
+/** Stores the decision to void the command, if the operator has accepted the risk. */
 async function decide(
   metadata: MetadataStore,
   { shard, command, acceptLoss }: VoidRequest,
@@ -132,7 +139,7 @@ interface Asked {
   readonly progress: ReplicaProgress | Promise<ReplicaProgress | undefined> | undefined;
 }
 
-/** Rejects with CONFLICT unless all answer. */
+/** Collects the progress of all members. Rejects with CONFLICT unless all of them answer. */
 async function answersOf(asked: readonly Asked[]): Promise<readonly Answer[]> {
   const results = await Promise.allSettled(asked.map(({ progress }) => Promise.resolve(progress)));
   const answers: Answer[] = [];
@@ -155,7 +162,10 @@ function notStoppedAt(shard: number, command: string, answers: readonly ReplicaP
   return refuse(`shard ${shard} has stopped at ${other.what}. ${why}: install a version of Quipu that fixes the bug`);
 }
 
-/** A replica that has stopped earlier, or waits for a copy, will not apply the command before it hears of the decision. */
+/**
+ * Throws CONFLICT if this replica may have applied the command, or still may. A replica that has stopped earlier, or
+ * waits for a snapshot, will not apply the command before it learns of the decision.
+ */
 function requireNotApplied({ name, phase, position, stopped }: Answer, failed: Answer): void {
   const isSame = position === failed.position && stopped?.command === failed.stopped?.command;
   if (phase === "none" || isSame) return;

@@ -1,4 +1,4 @@
-/** A door that passes everything on to another one. Doors that change requests extend it. */
+/** A request handler that delegates everything to another one. Handlers that change requests extend it. */
 import type { Lsn } from "@quipu/core";
 import {
   type Caller,

@@ -1,4 +1,7 @@
-/** Texts for what an error knows besides its code: how much a counter has left, how a hold ended, who has lost a lock. */
+/**
+ * Formats the details of an error, such as how much a counter has left, how a hold ended, or which token has lost a
+ * lock.
+ */
 import type { ErrorCode } from "@quipu/core";
 import { type OutcomeValue, resourceBits, stateResources } from "@quipu/state";
 import { wordOf } from "./user-limits.ts";
@@ -6,10 +9,10 @@ import { wordOf } from "./user-limits.ts";
 type ErrorDetail = NonNullable<Extract<OutcomeValue, { readonly type: "error" }>["detail"]>;
 
 const dayMs = 86_400_000;
-/** Longer keys are cut in messages. */
+/** Keys longer than this many bytes are shortened in messages. */
 const keyShownMax = 100;
 
-/** The text after the first word of the reply. `nowMs`: decides whether a time needs its date. */
+/** Returns the text after the first word of an error reply. `nowMs` decides whether a time is shown with its date. */
 export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number = Date.now()): string {
   switch (detail.type) {
     case "counter":
@@ -51,7 +54,7 @@ function counterText(detail: Extract<ErrorDetail, { readonly type: "counter" }>,
   return `${has}, ${isTaking ? `${held} of them` : `and ${held} more`} held until ${timeText(untilMs, nowMs)}`;
 }
 
-/** In UTC; with the date if it is not within a day. */
+/** Formats a time in UTC, with its date unless it is within a day of now. */
 function timeText(atMs: number, nowMs: number): string {
   const text = new Date(atMs).toISOString();
   const time = `${text.slice(11, 19)} UTC`;

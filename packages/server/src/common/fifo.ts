@@ -1,6 +1,9 @@
-/** A queue that does not move its items. It has what replies need besides their tag, in the order of the replies. */
+/**
+ * A queue that does not move its items on every `shift`. Connections use it for the data of pending replies, in reply
+ * order.
+ */
 
-/** Used places are freed when there are this many. */
+/** The array is compacted when this many items have been taken from it. */
 const compactAt = 1024;
 
 export class Fifo<T> {

@@ -4,7 +4,7 @@ import type { OnceCommand } from "@quipu/state";
 import { idempotencyRetentionMsDefault as idempotencyRetentionMs } from "./limits.ts";
 import { timeOfUuid7 } from "./uuid7.ts";
 
-/** The longest key that popular HTTP APIs accept. */
+/** The maximum length of a key, as in popular HTTP APIs. */
 const idempotencyKeyCharactersMax = 255;
 
 /** Returns the time in a UUID of version 7, in ms since the epoch, or null for any other key. */
@@ -14,8 +14,8 @@ function bornAtMsOf(key: string): number | null {
 }
 
 /**
- * Parses an `Idempotency-Key` header. The IETF draft requires a quoted string, but most clients send the key without quotes.
- * Both forms mean the same key.
+ * Parses an `Idempotency-Key` header. The IETF draft requires a quoted string, but most clients send the key without
+ * quotes. Both forms mean the same key.
  */
 export function parseIdempotencyKey(header: string): string {
   const quoted = /^"(.*)"$/.exec(header);
@@ -29,7 +29,10 @@ export function parseIdempotencyKey(header: string): string {
   return key;
 }
 
-/** Returns an `once` command without its inner command. It is the same as in `Q.ONCE`, so HTTP and RESP share their keys. */
+/**
+ * Returns an `once` command without its inner command. It is the same as in `Q.ONCE`, so HTTP and RESP share their
+ * keys.
+ */
 export function onceOf(key: string): Omit<OnceCommand, "command"> {
   return {
     type: "once",

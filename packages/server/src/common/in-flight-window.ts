@@ -1,4 +1,4 @@
-/** Limits how much is in progress at a time. Throws the first error to the waiting caller. */
+/** Limits the amount of work in flight. The first failure is thrown to the waiting caller. */
 export class Window {
   readonly #limit: number;
   #open = 0;
@@ -14,7 +14,7 @@ export class Window {
     return this.#open < this.#limit && this.#failure === undefined;
   }
 
-  /** `weight`: for limits in bytes, for example. */
+  /** Counts new work. `weight` allows limits in other units, such as bytes. */
   enter(weight: number = 1): void {
     this.#open += weight;
   }

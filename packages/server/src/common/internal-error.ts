@@ -1,8 +1,8 @@
-/** Logs the bugs that end a request or a connection. The node goes on. */
+/** Logs bugs that end a request or a connection. The node keeps running. */
 import { InternalError } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 
-/** `error`: the exception, or the {@link InternalError} that carries it. */
+/** Logs a bug with its stack. `error` is the exception, or the {@link InternalError} that wraps it. */
 export function logInternalError(log: Log, error: unknown, fields: Readonly<Record<string, unknown>>): void {
   const cause = error instanceof InternalError ? error.cause : error;
   const stack = cause instanceof Error ? cause.stack : undefined;

@@ -1,4 +1,4 @@
-/** The error of an outcome, for callers that throw it. */
+/** Converts outcomes to errors, for callers that throw them. */
 import { errorCatalogue, QuipuError } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/state";
 import { detailText } from "./error-detail.ts";

@@ -48,7 +48,7 @@ export function submit(replica: RequestHandler, command: Command): Promise<Answe
   });
 }
 
-/** A linearizable read. */
+/** Performs a linearizable read. */
 export function readNow(replica: RequestHandler, operation: ReadOperation): Promise<Answer> {
   const machine = replica.readableNow();
   if (machine !== undefined) {

@@ -1,6 +1,7 @@
 /**
- * A document of the cluster itself (which nodes it has, which users), as one entry of the replicated state, in the system database.
- * Changes use compare-and-set on its version. Like all other state, it is in snapshots and checkpoints, and on every node.
+ * A JSON document about the cluster itself, such as its nodes or its users, stored as one entry of the replicated state
+ * in the system database. Changes use compare-and-set on its version. Like all other state, it is in snapshots and
+ * checkpoints, and on every node.
  */
 import { type ErrorCode, QuipuError } from "@quipu/core";
 import type { RequestHandler } from "@quipu/shard";
@@ -15,7 +16,7 @@ import {
 import type { z } from "zod";
 import { readNow, submit } from "./promise-caller.ts";
 
-/** How often a change is tried, if others change the document at the same time. */
+/** The number of attempts at a change while others change the document concurrently. */
 const attemptsMax = 16;
 
 export class SystemEntry<T> {
@@ -33,19 +34,19 @@ export class SystemEntry<T> {
     return { database: systemDatabase, key: this.#key };
   }
 
-  /** As of the state of this replica, which may be behind. Undefined: there is none yet. */
+  /** Reads the document from this replica's state, which may be stale. Returns undefined if there is none yet. */
   knownTo(machine: CounterMachine): T | undefined {
     return this.#decode(machine.read({ type: "get", database: systemDatabase, key: this.#key }));
   }
 
-  /** Writes the first version. Does nothing if there is one. */
+  /** Creates the document, unless it exists. */
   async create(handler: RequestHandler, value: T): Promise<void> {
     await submit(handler, this.#set(value, "ifAbsent"));
   }
 
   /**
-   * Replaces the document by what `change` makes of it. `change` may be called several times; if it throws, nothing changes. `initial`:
-   * what it gets if there is none yet; without it, such a change is refused (OVERLOADED).
+   * Replaces the document with the result of `change`. `change` may be called several times; if it throws, nothing
+   * changes. If there is no document yet, `change` gets `initial`; without `initial`, the call rejects with OVERLOADED.
    */
   async change(handler: RequestHandler, change: (value: T) => T, initial?: T): Promise<T> {
     const at = { database: systemDatabase, key: this.#key };

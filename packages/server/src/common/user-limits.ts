@@ -2,19 +2,19 @@
 import { type StateResource, stateResources } from "@quipu/state";
 import { z } from "zod";
 
-/** These count on each node by itself, the others in the whole cluster. */
+/** The resources that are counted on each node separately. All others are counted for the whole cluster. */
 export const nodeResources = ["connections", "readers"] as const;
 
 export type Resource = StateResource | (typeof nodeResources)[number];
 
 export const resources: readonly [Resource, ...Resource[]] = [...stateResources, ...nodeResources];
 
-/** What is missing is limited only by the user's share. */
+/** The limits of a user. A resource without one is limited only by the user's share. */
 export type UserLimits = Readonly<Partial<Record<Resource, number>>>;
 
 export const userLimitsSchema: z.ZodType<UserLimits, UserLimits> = z.partialRecord(z.enum(resources), z.int().min(0));
 
-/** The name for people: `idempotency-keys`. */
+/** Returns the name of a resource as users write it, such as `idempotency-keys`. */
 export function wordOf(resource: Resource): string {
   return resource.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
 }

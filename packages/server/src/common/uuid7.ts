@@ -1,11 +1,11 @@
-/** The time in a UUIDv7 (RFC 9562 §5.7): its first 48 bits are milliseconds since the Unix epoch. */
+/** Reads the time in a UUIDv7 (RFC 9562 §5.7): its first 48 bits are milliseconds since the Unix epoch. */
 
 const textLength = 36;
 const versionPlace = 14;
 const dash = 45;
 const digitSeven = 55;
 
-/** Milliseconds, or null if [start, end) is not a UUIDv7 as text. */
+/** Returns the time in ms, or null if the bytes in [start, end) are not the text of a UUIDv7. */
 export function timeOfUuid7(bytes: Uint8Array, start: number, end: number): number | null {
   if (end - start !== textLength || bytes[start + versionPlace] !== digitSeven) return null;
   let timeMs = 0;

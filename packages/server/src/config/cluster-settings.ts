@@ -1,50 +1,56 @@
-/** What makes a process a node of a cluster: the secret that all nodes share, and how it finds them. */
+/**
+ * The settings that make a process a node of a cluster: the secret that all nodes share, and the addresses at which it
+ * finds them.
+ */
 import { readFileSync, statSync } from "node:fs";
 import { QuipuError, type Random } from "@quipu/core";
 import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 
-/** Letters, digits, dot, dash, underscore: a name stands in flags, file names, logs and metrics. */
+/**
+ * The valid node names: letters, digits, dots, dashes and underscores. Names appear in flags, file names, logs and
+ * metrics.
+ */
 export const namePattern: RegExp = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
 
-/** Names of this form stand for nodes that are joining and have no name yet. */
+/** The prefix of the temporary names of joining nodes. */
 const joiningPrefix = "joining-";
 
-/** As many as a configuration holds. */
+/** The maximum number of nodes in a cluster, which is as many as a group's configuration can hold. */
 export const clusterNodesMax = 128;
 
-/** Shorter secrets could be guessed by trying. */
+/** The minimum size of the cluster secret. A shorter one could be guessed by brute force. */
 const secretBytesMin = 16;
 
-/** How a node reaches the others, and they reach it. */
+/** The settings of the connections between nodes. */
 export interface LinkSettings {
   readonly listen: PeerAddress;
   readonly secret: Uint8Array;
-  /** Undefined: the nodes connect without TLS. */
+  /** Undefined if the nodes connect without TLS. */
   readonly tls: CertificateFiles | undefined;
 }
 
-/** As a process was started. */
+/** The cluster settings that a process was started with. */
 export interface ClusterSettings extends LinkSettings {
-  /** Undefined: the data directory has it, or the cluster chooses one. */
+  /** The node's name. If undefined, it comes from the data directory, or the cluster chooses one. */
   readonly name: string | undefined;
-  /** Peer addresses of the initial members by name; empty: there is no list. */
+  /** The peer addresses of the initial members, by name. Empty without --cluster-peers. */
   readonly peers: ReadonlyMap<string, PeerAddress>;
-  /** Nodes through which a node with an empty data directory joins. */
+  /** The addresses of the nodes through which a node with an empty data directory joins. */
   readonly join: readonly PeerAddress[];
-  /** Where other nodes reach this one; undefined: it finds out. */
+  /** The address at which other nodes reach this one. If undefined, the node works it out. */
   readonly advertise: PeerAddress | undefined;
-  /** `key=value`, ascending. */
+  /** The node's labels as `key=value`, sorted. */
   readonly labels: readonly string[];
 }
 
-/** Of a node that knows who it is. */
+/** The cluster settings of a node whose name and address have been determined. */
 export interface OwnClusterSettings extends LinkSettings {
   readonly name: string;
-  /** Peer addresses of all nodes that it knows at its start by name, its own included. */
+  /** The peer addresses of all nodes known at the start, including this one, by name. */
   readonly peers: ReadonlyMap<string, PeerAddress>;
-  /** Names of the nodes that found the cluster together, ascending. Only this one, unless there is a list. */
+  /** The sorted names of the nodes that bootstrap the cluster together. Without --cluster-peers, only this node. */
   readonly initialMembers: readonly string[];
   readonly labels: readonly string[];
 }
@@ -66,7 +72,7 @@ export function parseNodeName(text: string, where: string): string {
   throw refuse(`${where}: ${JSON.stringify(text)} is no name: letters, digits, ".", "-" and "_", at most 63 of them`);
 }
 
-/** `host:port`; an IPv6 address stands in brackets. */
+/** Parses `host:port`. An IPv6 address must be in brackets. */
 export function parsePeerAddress(text: string, where: string): PeerAddress {
   const match = /^(?:\[([0-9A-Fa-f:.]+)\]|([^\s:[\]]+)):(\d{1,5})$/.exec(text);
   const port = Number(match?.[3]);
@@ -76,7 +82,7 @@ export function parsePeerAddress(text: string, where: string): PeerAddress {
   return { host: (match[1] ?? match[2]) as string, port };
 }
 
-/** `host` or `host:port`. */
+/** Parses `host` or `host:port`. */
 export function parseAdvertised(text: string, where: string): { readonly host: string; readonly port?: number } {
   if (/:\d+$/.test(text) && !/^[0-9A-Fa-f]*:[0-9A-Fa-f:]*$/.test(text)) return parsePeerAddress(text, where);
   const host = text.replace(/^\[(.*)\]$/, "$1");
@@ -87,7 +93,7 @@ export function parseAdvertised(text: string, where: string): { readonly host: s
 const labelPattern = /^[A-Za-z0-9][A-Za-z0-9._/-]{0,62}=[A-Za-z0-9._/-]{1,63}$/;
 export const labelsMax = 16;
 
-/** `key=value,key=value`, each key once. Returns them ascending. */
+/** Parses `key=value,key=value`, with each key at most once. Returns the labels sorted. */
 export function parseLabels(list: string | undefined, where: string): readonly string[] {
   const labels = (list ?? "").split(",").flatMap((part) => (part.trim() === "" ? [] : [part.trim()]));
   const wrong = labels.find((label) => !labelPattern.test(label));
@@ -100,14 +106,14 @@ export function parseLabels(list: string | undefined, where: string): readonly s
   return labels.toSorted();
 }
 
-/** `name=host:port`. */
+/** Parses `name=host:port`. */
 export function parseNamedPeer(text: string, where: string): readonly [name: string, address: PeerAddress] {
   const at = text.indexOf("=");
   if (at < 0) throw refuse(`${where}: ${JSON.stringify(text)} names no node: expected name=host:port`);
   return [parseNodeName(text.slice(0, at), where), parsePeerAddress(text.slice(at + 1), where)];
 }
 
-/** `n1=host:port,n2=host:port`. */
+/** Parses `n1=host:port,n2=host:port`. */
 export function parsePeers(text: string, where: string): ReadonlyMap<string, PeerAddress> {
   const peers = new Map<string, PeerAddress>();
   const owners = new Map<string, string>();
@@ -130,7 +136,10 @@ export function formatAddress({ host, port }: PeerAddress): string {
   return `${host.includes(":") ? `[${host}]` : host}:${port}`;
 }
 
-/** The content of the file, or the text itself; without the line end that editors leave. */
+/**
+ * Returns the cluster secret from `file`, or else from `text`, without surrounding white space such as a final line
+ * break.
+ */
 export function readSecret(file: string | undefined, text: string | undefined, hint: string): Uint8Array {
   if (file === undefined && text === undefined) {
     throw refuse(
@@ -143,11 +152,14 @@ export function readSecret(file: string | undefined, text: string | undefined, h
   throw refuse(`${where} has ${secret.length} bytes, at least ${secretBytesMin} are needed; openssl rand -hex 32`);
 }
 
-/** Where Docker puts secrets: readable by all users of the container, of which there is one. */
+/** The directory of Docker's secrets. They are readable by all users of the container, but it has only one. */
 const containerSecrets = "/run/secrets/";
 const readableByOthers = 0o004;
 
-/** @throws QuipuError INVALID_CONFIGURATION: it cannot be read, or every user of the machine can read it. */
+/**
+ * Reads a file that holds a secret.
+ * @throws {QuipuError} INVALID_CONFIGURATION if it cannot be read, or if every user of the machine can read it.
+ */
 export function readSecretFile(file: string): string {
   let secret: string;
   let mode: number;

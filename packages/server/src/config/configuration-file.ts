@@ -4,13 +4,13 @@ import { QuipuError } from "@quipu/core";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 
 export interface ConfigurationFile {
-  /** Its path, for error messages. */
+  /** The path of the file, for error messages. */
   readonly file: string;
-  /** Setting name to value. */
+  /** The values by setting name. */
   readonly settings: Readonly<Record<string, unknown>>;
 }
 
-/** Rejects with INVALID_CONFIGURATION if the file cannot be read, or has no settings in it. */
+/** Reads the YAML file. Rejects with INVALID_CONFIGURATION if it cannot be read, or does not contain settings. */
 export async function readConfigurationFile(file: string): Promise<ConfigurationFile> {
   let document: unknown;
   try {

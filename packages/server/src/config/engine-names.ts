@@ -13,7 +13,7 @@ export function isServiceEngine(engine: string): engine is ServiceEngineName {
   return (serviceEngineNames as readonly string[]).includes(engine);
 }
 
-/** For `quipu engine list`. */
+/** The descriptions that `quipu engine list` prints. */
 export const engineDescriptions: Readonly<Record<EngineName, string>> = {
   local: "one node; a change is acknowledged when it is on that node's disk",
   raft: "a majority of the cluster's nodes; members are added and removed one by one",

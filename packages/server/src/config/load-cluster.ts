@@ -1,4 +1,4 @@
-/** Reads the settings of a cluster. A server without any of them is alone, and no other node can join it. */
+/** Reads the cluster settings. A server without any is a single node, which no other node can join. */
 import { QuipuError } from "@quipu/core";
 import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
@@ -17,9 +17,9 @@ import { peerPortStep, portBeside } from "./ports-beside.ts";
 import type { SettingName } from "./settings.ts";
 
 export interface ClusterSources {
-  /** Undefined: the setting is not given. */
+  /** Returns the value of a setting, or undefined if it is not given. */
   readonly read: (name: SettingName) => string | undefined;
-  /** Where a setting comes from, for error messages. */
+  /** Returns the source of a setting, for error messages. */
   readonly whereOf: (name: SettingName) => string;
   readonly peerPort: number | undefined;
   readonly respPort: number;
@@ -27,12 +27,18 @@ export interface ClusterSources {
   readonly clientTls: ClientTls | undefined;
 }
 
-/** Each of them makes the server a node of a cluster. */
+/** The settings that each make the server a node of a cluster. */
 const decisive: readonly SettingName[] = ["cluster-secret-file", "cluster-secret", "join", "cluster-peers"];
-/** The others, without those that only say where to listen for other nodes: they are harmless without a cluster. */
+/**
+ * The settings that are refused without a cluster. Those that only say where to listen for peers are harmless, and not
+ * listed.
+ */
 const idle: readonly SettingName[] = ["name", "advertise", "label", "peer-tls"];
 
-/** From port 7379 to 7381, so that a second server on the same machine needs no extra flag. */
+/**
+ * The peer port if none can be derived from the RESP port. It is usually the RESP port + 2, so that a second server on
+ * the same machine needs no extra flag.
+ */
 const peerPortDefault = 7381;
 
 function refuse(message: string): QuipuError {
@@ -67,7 +73,7 @@ export function readCluster(sources: ClusterSources): ClusterSettings | undefine
   return { name, peers, join, advertise, labels, listen: { host, port }, secret, tls: peerTls(sources) };
 }
 
-/** A node that is not in the list may join the listed ones. */
+/** Reads --cluster-peers. A node that is not in the list is accepted only with --join, and then ignores the list. */
 function readPeers(
   { read, whereOf }: ClusterSources,
   name: string | undefined,
@@ -88,7 +94,9 @@ function addresses(list: string | undefined, where: string): readonly PeerAddres
   return parts.filter((part) => part !== "").map((part) => parsePeerAddress(part, where));
 }
 
-/** Nodes check each other's certificates, so they need the authority. */
+/**
+ * Returns the certificates for connections between nodes. Nodes verify each other's certificates, so they need ca.crt.
+ */
 function peerTls({ read, isTlsOptional, clientTls }: ClusterSources): CertificateFiles | undefined {
   const directory = read("peer-tls");
   const required = { certificate: true, ca: true };

@@ -1,6 +1,6 @@
 /**
- * Reads the configuration from flags, environment and file. Flags override the environment, which overrides the file. Unknown
- * names and invalid values are refused; the error names their source and the expected value.
+ * Reads the configuration from flags, environment and file. Flags override the environment, which overrides the file.
+ * Unknown names and invalid values are refused; the error names their source and the expected value.
  */
 import { QuipuError } from "@quipu/core";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
@@ -30,7 +30,7 @@ import { type SharedName, sharedNames } from "./shared-names.ts";
 import { suggestion } from "./suggest.ts";
 
 export interface ConfigurationSources {
-  /** Setting name to value, from the command line. */
+  /** The values from the command line, by setting name. */
   readonly flags: Readonly<Record<string, unknown>>;
   readonly environment: Readonly<Record<string, string | undefined>>;
   readonly file?: ConfigurationFile | undefined;
@@ -38,7 +38,7 @@ export interface ConfigurationSources {
 
 interface Given {
   readonly value: unknown;
-  /** Where the value comes from, as the user wrote it: `--resp-port`, `QUIPU_RESP_PORT`, `resp-port in quipu.yaml`. */
+  /** The source of the value, as the user wrote it: `--resp-port`, `QUIPU_RESP_PORT` or `resp-port in quipu.yaml`. */
   readonly where: string;
 }
 
@@ -49,7 +49,7 @@ function refuse(message: string, cause?: unknown): QuipuError {
   return new QuipuError("INVALID_CONFIGURATION", message, { cause });
 }
 
-/** Throws QuipuError INVALID_CONFIGURATION or PUBLIC_BIND_REFUSED. */
+/** Merges and validates the settings. Throws a QuipuError with INVALID_CONFIGURATION or PUBLIC_BIND_REFUSED. */
 export function loadConfiguration(sources: ConfigurationSources): Configuration {
   const { flags, environment, file } = sources;
   const given = new Map<SettingName, Given>([
@@ -139,7 +139,10 @@ function readChangeSettings(given: ReadonlyMap<SettingName, Given>): Pick<Config
   return { changeSettings: names.map(known) };
 }
 
-/** A secret without its setting is of use only to a node that takes the setting over from others. */
+/**
+ * Refuses an archive key or a webhook secret without its setting, unless the node can get that setting from other
+ * nodes.
+ */
 function checkSecretsAlone(configuration: Configuration, given: ReadonlyMap<SettingName, Given>): void {
   const { cluster, engine, archiveKeyFile, webhookSecrets, changeSettings = [] } = configuration;
   const hasOthers = cluster !== undefined || (engine !== undefined && isServiceEngine(engine));
@@ -152,7 +155,7 @@ function checkSecretsAlone(configuration: Configuration, given: ReadonlyMap<Sett
   }
 }
 
-/** What would change or share the log of a server that only follows another one. */
+/** The settings that a standby cannot have, because they would change or share its log. */
 const notOfReplicas: readonly SettingName[] = ["join", "cluster-peers", "engine", "shards"];
 
 function readStandbyOf(given: ReadonlyMap<SettingName, Given>): Pick<Configuration, "standbyOf"> {
@@ -278,7 +281,7 @@ function readAdminSecrets(given: ReadonlyMap<SettingName, Given>): readonly stri
 
 function checkSecret(text: string, { where }: Given): string {
   const secret = text.trim();
-  // A token in the header Authorization has none (RFC 6750 §2.1).
+  // A token in an Authorization header cannot contain such characters (RFC 6750 §2.1).
   if (/[^!-~]/.test(secret)) throw refuse(`${where}: a secret has no blanks and only ASCII characters`);
   if (secret.length >= secretCharactersMin) return secret;
   throw refuse(

@@ -1,6 +1,6 @@
 /**
- * Default ports, counted from the RESP port: HTTP + 1, other nodes + 2, Redis Cluster + 3. So a second server on the same machine needs only
- * `--resp-port`.
+ * The default ports, relative to the RESP port: HTTP + 1, peers + 2, Redis Cluster + 3. So a second server on the same
+ * machine needs only `--resp-port`.
  */
 
 const portMax = 65_535;
@@ -9,7 +9,10 @@ export const httpPortStep = 1;
 export const peerPortStep = 2;
 export const clusterPortStep = 3;
 
-/** Undefined if the RESP port is 0, a free one, or if the result is not a valid port. */
+/**
+ * Returns the RESP port plus `step`. Undefined if the RESP port is 0 (any free port), or if the result is not a valid
+ * port.
+ */
 export function portBeside(respPort: number, step: number): number | undefined {
   return respPort === 0 || respPort + step > portMax ? undefined : respPort + step;
 }

@@ -5,18 +5,18 @@ import { type EngineName, isServiceEngine, type ServiceEngineName, serviceEngine
 
 export interface ServiceSettings {
   /**
-   * Endpoints of the engine that the node is started with. Without such an engine, of each service that has none in
-   * `endpointsOf`.
+   * The endpoints of the external engine that the node is started with. Without such an engine, they apply to each
+   * service that has none in `endpointsOf`.
    */
   readonly endpoints: readonly string[] | undefined;
-  /** Endpoints of services to which the log may also move. */
+  /** The endpoints of other services to which the log may move. */
   readonly endpointsOf?: Partial<Record<ServiceEngineName, readonly string[]>>;
   readonly prefix: string | undefined;
   readonly user: { readonly name: string; readonly password: string } | undefined;
-  /** For PostgreSQL, whose addresses contain the user. */
+  /** The password for PostgreSQL, whose addresses already contain the user. */
   readonly password?: string | undefined;
   readonly tls: CertificateFiles | undefined;
-  /** Limits on the use of etcd. Absent: the defaults of `@quipu/log-etcd`. */
+  /** The limits on the use of etcd. If absent, the defaults of `@quipu/log-etcd` apply. */
   readonly etcd?: { readonly quotaBytes: number; readonly compactAfterMs: number };
 }
 
@@ -28,14 +28,17 @@ type ServiceSettingName =
   | "engine-password"
   | "engine-tls";
 
-/** For errors about missing addresses. */
+/** Example endpoints, for errors about missing addresses. */
 export const endpointExamples: Readonly<Record<ServiceEngineName, string>> = {
   etcd: "http://127.0.0.1:2379",
   zookeeper: "127.0.0.1:2181",
   postgresql: "postgres://user@127.0.0.1:5432/database",
 };
 
-/** Throws INVALID_CONFIGURATION for a user without password, a certificate without key, or the reverse. */
+/**
+ * Reads the settings of external services. Throws INVALID_CONFIGURATION for a user without a password, a certificate
+ * without a key, or the reverse.
+ */
 export function readServiceSettings(read: (name: ServiceSettingName) => string | undefined): ServiceSettings {
   let password = read("engine-password");
   const list = (setting: "endpoints" | `${ServiceEngineName}-endpoints`): readonly string[] | undefined => {
@@ -75,7 +78,7 @@ export function readServiceSettings(read: (name: ServiceSettingName) => string |
 }
 
 /**
- * Splits the password off an address of PostgreSQL, where many write it. It must not get into the chain of the log, nor into
+ * Splits the password off a PostgreSQL address, where many people put it. It must not end up in the log's chain or in
  * messages.
  */
 function withoutPassword(endpoint: string): { readonly endpoint: string; readonly password?: string } {
@@ -86,7 +89,7 @@ function withoutPassword(endpoint: string): { readonly endpoint: string; readonl
   return { endpoint: url.href, password };
 }
 
-/** The endpoints of a service in a node's own settings; undefined if it has none there. */
+/** Returns the endpoints of a service from a node's own settings, or undefined if there are none. */
 export function endpointsOf(
   name: ServiceEngineName,
   { endpoints, endpointsOf: others }: ServiceSettings,
@@ -104,7 +107,7 @@ function placeText(endpoint: string): string {
     .replace(/\/+$/, "");
 }
 
-/** The endpoints of `own` that are in `asked`, written as in `own`; undefined if `asked` contains others too. */
+/** Returns the `asked` endpoints as they are written in `own`. Undefined if any of them is not in `own`. */
 export function amongOwn(own: readonly string[], asked: readonly string[]): readonly string[] | undefined {
   const places = new Map(own.map((endpoint) => [placeText(endpoint), endpoint]));
   const found = asked.map((endpoint) => places.get(placeText(endpoint)));

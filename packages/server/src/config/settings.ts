@@ -1,6 +1,6 @@
 /**
- * The settings of a server: one table for flags, environment and file, so that the three always agree. A setting `resp-port`
- * is the flag `--resp-port`, the variable `QUIPU_RESP_PORT` and the YAML key `resp-port`.
+ * The settings of a server: one table for flags, environment and file, so that the three always agree. A setting
+ * `resp-port` is the flag `--resp-port`, the variable `QUIPU_RESP_PORT` and the YAML key `resp-port`.
  */
 import { clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { type LogLevel, logLevels } from "@quipu/platform/process/log";
@@ -26,9 +26,12 @@ interface Setting<T> {
   readonly description: string;
   /** The placeholder in `--help`; absent for a switch without a value. */
   readonly argument?: string;
-  /** The flag may be given several times; elsewhere, values are separated by commas. */
+  /** True if the flag may be given several times. In the environment and the file, values are separated by commas. */
   readonly isRepeatable?: true;
-  /** For secrets: read only from the environment or a file, because every user of the machine can see flags. */
+  /**
+   * True for a secret, which is read only from the environment or a file, because every user of the machine can see
+   * flags.
+   */
   readonly environmentOnly?: true;
 }
 
@@ -362,47 +365,53 @@ export interface ArchiveSettings {
   readonly keyFile: string | undefined;
 }
 
-/** A complete and validated configuration. Where a setting belongs to the cluster, `SettingsController` has the value that is in effect. */
+/**
+ * A complete and validated configuration. For a setting that the cluster shares, `SettingsController` has the value in
+ * effect.
+ */
 export interface Configuration {
   readonly dataDirectory: string;
   readonly bind: string;
   readonly respPort: number;
   readonly httpPort: number;
   readonly clusterPort: number;
-  /** Undefined: clients connect without TLS. */
+  /** Undefined if clients connect without TLS. */
   readonly tls: ClientTls | undefined;
   readonly allowFlush: boolean;
   readonly clientsMax: number;
-  /** Undefined: chosen by the size of the machine's memory. */
+  /** If undefined, the limit is derived from the machine's memory. */
   readonly clientMemoryBytes: number | undefined;
-  /** In lower case. */
+  /** The allowed host names, in lower case. */
   readonly allowedHosts: readonly string[];
   readonly checkpointSeconds: number;
-  /** Where the logs are archived. Absent: nowhere. */
+  /** The location and key of the archive. Absent without `--archive`. */
   readonly archive?: ArchiveSettings;
-  /** Given without `--archive`: for the archive of the cluster. */
+  /** A key file given without `--archive`, to be used for the cluster's archive. */
   readonly archiveKeyFile?: string;
-  /** HTTP addresses of nodes of the cluster that this server follows. Absent: it follows none. */
+  /** The HTTP addresses of the primary cluster's nodes. Absent unless this server is a standby. */
   readonly standbyOf?: readonly string[];
-  /** Where warnings are sent. Absent: nowhere. */
+  /** The receiver of warnings. Absent without `--webhook`. */
   readonly webhook?: WebhookSettings;
-  /** Given without `--webhook`: for the webhook of the cluster. */
+  /** Secrets given without `--webhook`, to be used for the cluster's webhook. */
   readonly webhookSecrets?: readonly Uint8Array[];
-  /** The cluster is to get this node's values of these settings. Absent: the node takes over those of its cluster. */
+  /**
+   * The settings for which the cluster should adopt this node's values. If absent, the node adopts those of its
+   * cluster.
+   */
   readonly changeSettings?: readonly SharedName[];
   readonly trustClock: boolean;
   readonly logLevel: LogLevel;
-  /** The tokens of the user admin. None: everyone who reaches the server may do everything. */
+  /** The tokens of the user admin. If there are none, everyone who reaches the server may do everything. */
   readonly adminSecrets: readonly string[];
-  /** Undefined: the node is not part of a cluster with other nodes. */
+  /** Undefined for a node without cluster settings. */
   readonly cluster: ClusterSettings | undefined;
-  /** Undefined: the existing number; 1 for a new server or cluster. */
+  /** The number of shards. If undefined, an existing cluster keeps its number, and a new one gets 1. */
   readonly shards: number | undefined;
   readonly replicas: number | undefined;
   readonly commitProtocol: CommitProtocol;
-  /** The engine for a new log. Undefined: `local`, or `raft` in a cluster of several nodes. */
+  /** The engine for a new log. The default is `local`, or `raft` in a cluster of several nodes. */
   readonly engine: EngineName | undefined;
-  /** How this node reaches etcd, ZooKeeper or PostgreSQL. */
+  /** The settings for connecting to etcd, ZooKeeper or PostgreSQL. */
   readonly service: ServiceSettings;
 }
 

@@ -1,4 +1,4 @@
-/** The names of the settings that belong to a cluster, and not to one of its nodes, as `--change-settings` takes them. */
+/** The names of the settings that all nodes of a cluster share, as `--change-settings` accepts them. */
 export const sharedNames = [
   "login",
   "tls",

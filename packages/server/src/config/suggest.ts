@@ -3,7 +3,10 @@
 /** With more edits, the word is probably not a typing error but a different word. */
 const editsMax = 3;
 
-/** Optimal string alignment distance: insertions, deletions, replacements and swaps of neighbours. */
+/**
+ * Returns the optimal string alignment distance: the number of insertions, deletions, replacements and swaps of
+ * adjacent characters.
+ */
 function editDistance(left: string, right: string): number {
   let beforePrevious: number[] = [];
   let previous = Array.from({ length: right.length + 1 }, (_, index) => index);

@@ -1,4 +1,7 @@
-/** What stands below the doors: the engine room of a node. */
+/**
+ * The interface between the RESP and HTTP servers and the rest of a node. Ordinary nodes and standbys each have an
+ * implementation.
+ */
 import type { NodeBackupSource } from "@quipu/backup";
 import type { PeerStatus } from "@quipu/platform/peers/peer-status";
 import type { RequestHandler, WatchedShards } from "@quipu/shard";
@@ -8,7 +11,7 @@ import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-face.ts";
 import type { NodeEndpoints, NodeStatus } from "../status/node-status.ts";
 
-/** The part of the status that the core knows; the rest belongs to the doors. */
+/** The part of a node's status that the runtime knows. The servers add the rest. */
 export type RuntimeStatus = Pick<
   NodeStatus,
   | "node"
@@ -26,31 +29,44 @@ export type RuntimeStatus = Pick<
 
 export interface NodeRuntime {
   readonly dataDirectory: string;
-  /** Refuses until the core serves. */
+  /** The handler of clients' requests. It refuses them until the runtime serves. */
   readonly handler: RequestHandler;
-  /** Resolves when requests can be served for the first time; rejects where that will never be. */
+  /** Resolves when the node can serve requests for the first time. Rejects if the start fails. */
   readonly serving: Promise<void>;
   readonly isServing: boolean;
-  /** `isHashed`: with hashes of the state, which take time; see {@link shardStatus}. */
+  /**
+   * Returns the status. With `isHashed` it includes hashes of the state, which take time to compute; see
+   * {@link shardStatus}.
+   */
   status(isHashed?: boolean): RuntimeStatus;
-  /** Where the doors are, as soon as that is known: the other nodes of a cluster are told. */
+  /**
+   * Tells the runtime the addresses and readiness of the RESP and HTTP servers, so that it can report them to other
+   * nodes.
+   */
   announce(endpoints: NodeEndpoints, isReady: boolean): void;
-  /** RESP doors of the cluster that serve, as the SDK is told; absent or undefined: there is only this process. */
+  /**
+   * Returns the RESP addresses of the serving nodes, for the SDK. Absent or undefined if this process is the only node.
+   */
   nodeAddresses?(): readonly NodeAddress[] | undefined;
-  /** The cluster, for clients that know clusters; absent or undefined: this process is all there is. */
+  /**
+   * Returns the view of the cluster for Redis Cluster clients. Absent or undefined if this process is the only node.
+   */
   redisCluster?(): RedisClusterView | undefined;
-  /** What the door for such clients asks, from when the core serves; undefined: the same as the others. */
+  /** Returns the handler for Redis Cluster clients, once the runtime serves. If absent, they use {@link handler}. */
   redisClusterHandler?(): RequestHandler;
-  /** Links to the other nodes of the cluster. */
+  /** The links to the other nodes of the cluster. */
   readonly peers: readonly PeerStatus[];
-  /** Rejects with INVALID_ARGUMENT where it needs other nodes, and there can be none. */
+  /**
+   * Executes an operator's request. Rejects with INVALID_ARGUMENT if it needs other nodes and this node cannot have
+   * any.
+   */
   operate(request: ClusterRequest): Promise<ClusterAnswer>;
-  /** Those over several shards that are in progress. Absent: there is one shard, or none yet. */
+  /** The transactions over several shards that are in progress. Absent if there is only one shard, or none yet. */
   readonly transactions?: OpenTransactions | undefined;
-  /** What backups read of this node. Undefined while it does not serve. */
+  /** This node as a source of backups. Undefined while it does not serve. */
   readonly backup: NodeBackupSource | undefined;
-  /** The replicas whose changes clients can watch. Undefined while it does not serve. */
+  /** The replicas whose changes clients can watch. Undefined while the node does not serve. */
   readonly watched: WatchedShards | undefined;
-  /** Whether this node leads the shard. In front of a service, where nobody leads, each node says so. */
+  /** True if this node leads the shard. External-log nodes have no leader, so each of them returns true. */
   leads(shard: number): boolean;
 }

@@ -1,5 +1,6 @@
 /**
- * What a core needs to start, the door that refuses requests until it is ready, and a promise for the code that opens the node.
+ * The start of a node's runtime: its options, a handler that refuses requests until the node is ready, and a promise
+ * that resolves at that point.
  */
 import { lsn, QuipuError } from "@quipu/core";
 import type { TornTail } from "@quipu/log";
@@ -13,16 +14,19 @@ import type { EngineName } from "../config/engine-names.ts";
 import type { Configuration } from "../config/settings.ts";
 import type { DirectoryWatch } from "../data-directory/directory-watch.ts";
 
-/** What a core needs of the settings that all nodes of its cluster share. */
+/** The runtime's access to the settings that all nodes of a cluster share. */
 export interface RuntimeSettings {
-  /** Names of those in which this node differs from its cluster. */
+  /** The names of the settings in which this node differs from its cluster. */
   readonly differing: readonly string[];
-  /** The cluster has an archive, or this node does not know yet: it learns that only when its state is loaded. */
+  /** True if the cluster has an archive, or if that is still unknown because the node's state is not loaded yet. */
   readonly mayArchive: boolean;
   readonly etcd: { readonly quotaBytes: number; readonly compactAfterMs: number };
-  /** What this node tells a cluster that it wants to join. */
+  /** This node's settings, encoded for its join request. */
   readonly forJoining: string;
-  /** Of a node that wants to join. Throws INVALID_ARGUMENT if it lacks a secret, and OVERLOADED if this node cannot know yet. */
+  /**
+   * Checks the settings of a joining node. Throws INVALID_ARGUMENT if it lacks a secret, and OVERLOADED if this node
+   * does not know the cluster's settings yet.
+   */
   requireFitting(joining: string): void;
 }
 
@@ -32,19 +36,20 @@ export interface CoreOptions {
   readonly ports: NodePorts;
   readonly onFatal: (error: unknown) => void;
   readonly closers: Closers;
-  /** To be started with the data directory. */
+  /** The watch over the data directory. The runtime starts it once the directory is open. */
   readonly watch: DirectoryWatch;
-  /** Closed while another cluster has taken over from this one. */
+  /** Refuses changes after this cluster's standby was promoted, or this node was removed. */
   readonly gate?: WriteGate;
-  /** Absent inside an application. */
+  /** Absent if the node is embedded in an application. */
   readonly settings?: RuntimeSettings;
-  /** Takes the times of writes, for metrics. */
+  /** Records the durations of writes, for metrics. */
   readonly writeTimes?: WriteTimes;
 }
 
 /**
- * How long to wait for more commands if clients send one after another (`ReplicaLimits`). On ZooKeeper a cluster counts 1.7 times as fast with it
- * (docs/benchmarks.md); a log on our own nodes is too quick to be worth the wait.
+ * The longest wait for more commands when clients send them one after another (`ReplicaLimits`). It makes a cluster on
+ * ZooKeeper count 1.7 times as fast (docs/benchmarks.md). A log on Quipu's own nodes is too fast for the wait to pay
+ * off.
  */
 export const gatherMsMax = 5;
 const gatherOnServices: Readonly<Partial<Record<EngineName, number>>> = {
@@ -53,7 +58,7 @@ const gatherOnServices: Readonly<Partial<Record<EngineName, number>>> = {
   postgresql: gatherMsMax,
 };
 
-/** Of the replicas of a node that shares its logs with others. */
+/** Returns the replica limits for a node that shares its logs with other nodes. */
 export function sharedLimitsOf(configuration: Pick<Configuration, "trustClock">): Partial<ReplicaLimits> {
   return { gatherMsMax: gatherOnServices, ...clockLimitsOf(configuration) };
 }
@@ -62,7 +67,7 @@ export function clockLimitsOf({ trustClock }: Pick<Configuration, "trustClock">)
   return trustClock ? { clockProbationMs: 0 } : {};
 }
 
-/** What a node waits for while its state is read from the disk, millions of counters for some seconds. */
+/** Describes the wait while the state is loaded from disk, which takes seconds for millions of counters. */
 export function loadingText(entries: number): string {
   return `its state: ${formatCount(entries)} entries are loaded`;
 }
@@ -75,10 +80,13 @@ export function warnOfTornTail(log: Log, torn: TornTail): void {
   );
 }
 
+/**
+ * Tracks the start of a runtime. `handler` refuses requests, and `serving` is pending, until {@link serve} is called.
+ */
 export class RuntimeStart {
   readonly handler: StableHandler<RequestHandler>;
   readonly serving: Promise<void>;
-  /** For people; undefined: for nothing. */
+  /** A readable description of what the node is waiting for. Undefined if it is not waiting. */
   waitingFor: string | undefined;
   #hasServed = false;
   #onHandler: (handler: RequestHandler) => void = () => undefined;
@@ -97,7 +105,7 @@ export class RuntimeStart {
       this.#served = resolve;
       this.#failed = reject;
     });
-    // Whoever opens the node awaits it; a start that fails before is told by itself.
+    // The code that opens the node awaits this promise. A failure before then must not count as an unhandled rejection.
     this.serving.catch(() => undefined);
   }
 
@@ -109,7 +117,7 @@ export class RuntimeStart {
     return this.#hasServed;
   }
 
-  /** From here on `handler` is what is asked. */
+  /** Directs all further requests to `handler`, and resolves `serving`. */
   serve(handler: RequestHandler | undefined): void {
     this.#hasServed = true;
     this.handler.target = handler;
@@ -118,13 +126,13 @@ export class RuntimeStart {
     this.#served();
   }
 
-  /** Calls `onHandler` with what is asked now, and again when that changes. */
+  /** Calls `onHandler` with the current handler, and again whenever it changes. */
   onHandler(onHandler: (handler: RequestHandler) => void): void {
     this.#onHandler = onHandler;
     if (this.handler.target !== undefined) onHandler(this.handler.target);
   }
 
-  /** After it served, a failure is the node's own affair, which it reports as fatal. */
+  /** Fails the start. It has no effect once the node has served: the node then reports failures as fatal itself. */
   fail(error: unknown): void {
     this.#failed(error);
   }

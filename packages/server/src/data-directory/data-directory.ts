@@ -1,15 +1,15 @@
 /**
  * The data directory, and its lock.
  *
- *     guard/     an empty LevelDB whose LOCK file is the real lock. The operating system releases it when the process dies,
- *                so there are no stale locks. Node.js has no other way to get such a lock.
- *     store/     LevelDB with the last checkpoint. Its own lock is not enough: it is free for a moment when the store is
- *                reopened after a full disk.
+ *     guard/     an empty LevelDB whose LOCK file is the real lock. The operating system releases it when the process
+ *                dies, so there are no stale locks. Node.js has no other way to get such a lock.
+ *     store/     LevelDB with the last checkpoint. Its own lock is not enough: it is free for a moment when the store
+ *                is reopened after a full disk.
  *     wal/       the write-ahead log
- *     metadata/  chains of the log, identity of the node
- *     marks/     how far the logs in PostgreSQL are that this node knows
- *     restoring  there while `quipu restore` fills the directory
- *     lock       describes the process that uses the directory, for error messages; not a lock itself
+ *     metadata/  the chains of the logs, and the identity of the node
+ *     marks/     the last known positions of logs in PostgreSQL
+ *     restoring  exists while `quipu restore` fills the directory
+ *     lock       describes the process that uses the directory, for error messages; it is not a lock itself
  */
 import path from "node:path";
 import {
@@ -52,15 +52,15 @@ export interface DataDirectory {
   readonly path: string;
   readonly store: LevelStore;
   /**
-   * Returns a description of a part that another process removed, moved, replaced or locked, or undefined. Covers everything
-   * except the log and the metadata, which the {@link WatchedDisk} checks.
+   * Returns a description of a part that another process removed, moved, replaced or locked, or undefined. Covers
+   * everything except the log and the metadata, which the {@link WatchedDisk} checks.
    */
   findLost(): Promise<string | undefined>;
   /** Closes the store and releases the lock. */
   release(): Promise<void>;
 }
 
-/** What to do if LevelDB cannot open the state store because its files are damaged. */
+/** The policy for a state store that LevelDB cannot open because its files are damaged. */
 export interface DamagedStore {
   /** Returns true if the state can be restored from elsewhere. Called while the directory is locked. */
   readonly isReplaceable: (directory: string) => Promise<boolean>;
@@ -73,8 +73,8 @@ export interface DamagedStore {
 export interface TakenDirectory {
   readonly path: string;
   /**
-   * Opens the state store; call it once. Rejects with STORE_CORRUPT if the store is damaged, unless `damagedStore` says that
-   * it can be replaced. Then the old store is set aside and a new one is created.
+   * Opens the state store; call it once. Rejects with STORE_CORRUPT if the store is damaged, unless `damagedStore` says
+   * that it can be replaced. Then the old store is set aside and a new one is created.
    */
   open(damagedStore?: DamagedStore): Promise<DataDirectory>;
   /** Closes everything that is open and releases the lock. */
@@ -82,8 +82,9 @@ export interface TakenDirectory {
 }
 
 /**
- * Creates the directory if needed and locks it. Rejects with DATA_DIRECTORY_IN_USE, whose message names the process that uses
- * it. `restoresAgain`: the caller removes what an interrupted restore has left.
+ * Creates the directory if needed and locks it. Rejects with DATA_DIRECTORY_IN_USE, whose message names the process
+ * that uses it. With `restoresAgain`, the remains of an interrupted restore are accepted, and the caller must remove
+ * them.
  */
 export async function takeDataDirectory(directory: string, restoresAgain: boolean = false): Promise<TakenDirectory> {
   const absolute = path.resolve(directory);
@@ -123,7 +124,10 @@ export async function takeDataDirectory(directory: string, restoresAgain: boolea
   return { path: absolute, open, release };
 }
 
-/** Until {@link restoreEnded}, no server starts on the directory. Both are durable when they return. */
+/**
+ * Marks the directory so that no server starts on it until {@link restoreEnded}. Both calls are durable when they
+ * return.
+ */
 export function restoreBegun({ path: directory }: DataDirectory): void {
   writeFileSync(path.join(directory, restoringFile), "", { mode: 0o600 });
   syncNames(directory);
@@ -147,8 +151,8 @@ export async function holdDataDirectory(directory: string, damagedStore?: Damage
 
 /**
  * Creates the directory and its missing parents, and syncs each new name: otherwise a power failure could remove the
- * directory with all its content. Does not use Node's `recursive` option, because that syncs nothing, and never returns if an
- * existing parent accepts no directories, as below /proc.
+ * directory with all its content. Does not use Node's `recursive` option, because that syncs nothing, and never returns
+ * if an existing parent accepts no directories, as below /proc.
  */
 function makeDirectories(directory: string): void {
   if (statSync(directory, { throwIfNoEntry: false })?.isDirectory() === true) return;
@@ -187,7 +191,9 @@ async function openStore(directory: string, damagedStore: DamagedStore | undefin
   }
 }
 
-/** Others have the state of a member that is not the only voter, and of a node in front of a service. */
+/**
+ * True if the state can be fetched from elsewhere: on a member that is not the only voter, and on an external-log node.
+ */
 export async function isStoreReplaceable(disk: Disk): Promise<boolean> {
   if (!(await disk.exists(metadataDirectory))) return false;
   const metadata = await fileMetadataStore(disk, metadataDirectory);
@@ -218,7 +224,10 @@ export function withAdvice(error: unknown): unknown {
   return new QuipuError(error.code, `${error.message}. ${advice}.`, { cause: error });
 }
 
-/** Repairs the only copy of the state. Uses the result only if LevelDB can repair it and the state has the expected hash. */
+/**
+ * Repairs the only copy of the state. Uses the result only if LevelDB can repair it and the state has the expected
+ * hash.
+ */
 async function repaired(
   directory: string,
   damage: QuipuError,
@@ -272,8 +281,8 @@ function writeHolder(directory: string): string {
 }
 
 /**
- * On network file systems, locks may not reach other machines. There, a changed description shows that another process has
- * opened the directory too.
+ * On network file systems, locks may not reach other machines. There, a changed description shows that another process
+ * has opened the directory too.
  */
 async function otherHolder(directory: string, ownContent: string): Promise<string | undefined> {
   const content = await readFile(path.join(directory, holderFile), "utf8").catch(undefinedIfMissing);
@@ -283,7 +292,10 @@ async function otherHolder(directory: string, ownContent: string): Promise<strin
   return `${holder === undefined ? "another process" : describeHolder(holder)} uses it too`;
 }
 
-/** Used only for messages, so any invalid content counts as unknown. */
+/**
+ * Reads the description of the process that uses the directory. It is only for messages, so invalid content counts as
+ * unknown.
+ */
 function readHolder(directory: string): Holder | undefined {
   try {
     const holder = JSON.parse(readFileSync(path.join(directory, holderFile), "utf8")) as Partial<Holder>;
@@ -301,5 +313,5 @@ function unusable(directory: string, error: unknown): QuipuError {
   });
 }
 
-/** What a new volume has although it is empty. They belong to the file system, and often only root may read them. */
+/** The entries that a new, empty volume may have. They belong to the file system, and often only root may read them. */
 export const volumeEntries: ReadonlySet<string> = new Set(["lost+found", ".snapshot", ".zfs"]);

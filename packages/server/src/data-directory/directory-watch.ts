@@ -1,9 +1,9 @@
 /**
- * Detects that the data directory was removed, moved or replaced while the process runs, for instance by a clean-up job, an
- * unmounted volume, or a restored backup.
+ * Detects that the data directory was removed, moved or replaced while the process runs, for instance by a clean-up
+ * job, an unmounted volume, or a restored backup.
  *
- * The process still has its files open, and writes and syncs succeed, but no later start will find the files. So the process
- * compares the paths with the open files once a second, and once more before it reports a clean stop.
+ * The process still has its files open, and writes and syncs succeed, but no later start will find the files. So the
+ * process compares the paths with the open files once a second, and once more before it reports a clean stop.
  */
 import { type Clock, DiskError, QuipuError } from "@quipu/core";
 import type { WatchedDisk } from "@quipu/platform/ports/node-disk";
@@ -18,8 +18,8 @@ export interface WatchedDirectory {
 }
 
 /**
- * Changes that are acknowledged between the loss and the next check are on no disk, so check often. A check takes about ten
- * system calls.
+ * The interval between checks. It is short because changes acknowledged between a loss and the next check are on no
+ * disk. A check takes about ten system calls.
  */
 const lookMs = 1_000;
 
@@ -85,7 +85,7 @@ function directoryLost(directory: string, what: string): QuipuError {
   return new QuipuError("DATA_DIRECTORY_LOST", `${when}: ${what}`);
 }
 
-/** The disk failed because a file or directory is not there any more. */
+/** True if the error means that a file or directory no longer exists. */
 export function isOfMissingFile(error: unknown): boolean {
   if (error instanceof DiskError) return error.code === "ENOENT";
   return error instanceof Error && error.cause !== undefined && isOfMissingFile(error.cause);

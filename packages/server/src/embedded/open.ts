@@ -18,19 +18,19 @@ import { version } from "../version.ts";
 export interface OpenOptions extends Pick<ClientOptions, "requestTimeoutMs" | "operationsOpenMax" | "sessions"> {
   /** The data directory; created if needed. Only one process can use it at a time. */
   readonly data: string;
-  /** Default: no log. */
+  /** The destination of log messages. By default, nothing is logged. */
   readonly log?: Log;
   /**
-   * Called if the disk fails or an invariant is broken. The counters in memory and on disk may differ then, so the node saves
-   * nothing more, and all calls fail. End this process and open the directory in a new one. Default: throws the error as an
-   * uncaught exception.
+   * Called if the disk fails or an invariant is broken. The counters in memory and on disk may differ then, so the node
+   * saves nothing more, and all calls fail. End this process and open the directory in a new one. Default: throws the
+   * error as an uncaught exception.
    */
   readonly onFailure?: (error: unknown) => void;
 }
 
 /**
- * Opens a node. Resolves when the state is loaded. A call to the returned client resolves when its change is on disk. The
- * client's `close()` waits for calls in progress, writes a checkpoint and releases the directory. It rejects with
+ * Opens a node. Resolves when the state is loaded. A call to the returned client resolves when its change is on disk.
+ * The client's `close()` waits for calls in progress, writes a checkpoint and releases the directory. It rejects with
  * DATA_DIRECTORY_LOST if acknowledged changes are on no disk.
  *
  * @throws {QuipuError} DATA_DIRECTORY_IN_USE, DATA_DIRECTORY_UNUSABLE, LOG_CORRUPT, STORE_CORRUPT

@@ -1,6 +1,6 @@
 /**
- * The home of a node in front of an etcd, a ZooKeeper or a PostgreSQL: what such a node needs of the data directory and of the service, and what
- * operators can ask of it.
+ * The log backend of an external-log node, which stores its log in etcd, ZooKeeper or PostgreSQL. It prepares the data
+ * directory, connects to the service, and executes operators' requests.
  */
 import { type ClusterNode, requireExternalLog, requireSameService, type ServiceMember } from "@quipu/cluster";
 import { type Clock, type Disk, type KeyValueStore, QuipuError } from "@quipu/core";
@@ -12,7 +12,7 @@ import { metadataDirectory } from "../data-directory/data-directory.ts";
 import { servicePrefix, type ServiceEngines } from "./service-engines.ts";
 import { switchEngine } from "./switch-engine.ts";
 
-/** Undefined: the node has a log of its own, alone or in a cluster. */
+/** Returns the backend of an external-log node, or undefined if this is a single node or a node of a cluster. */
 export function externalLogBackendOf(configuration: Configuration): ExternalLogBackend | undefined {
   const { engine, cluster } = configuration;
   if (cluster !== undefined || engine === undefined || !isServiceEngine(engine)) return undefined;
@@ -29,12 +29,15 @@ export class ExternalLogBackend {
     this.#service = service;
   }
 
-  /** For people. */
+  /** The engine and its endpoints, for messages. */
   get place(): string {
     return `${this.#engine} at ${this.#service.endpoints?.join(",") ?? "?"}`;
   }
 
-  /** Rejects with INVALID_CONFIGURATION if the data directory belongs to another kind of node, or to another service. */
+  /**
+   * Prepares the data directory and connects to the service. Rejects with INVALID_CONFIGURATION if the directory
+   * belongs to another kind of node, or to another service.
+   */
   async open(
     disk: Disk,
     store: KeyValueStore,
@@ -42,7 +45,8 @@ export class ExternalLogBackend {
     onFatal: (error: unknown) => void,
   ): Promise<ServiceMember> {
     if (!(await disk.exists(metadataDirectory))) await disk.makeDirectory(metadataDirectory);
-    // The names of all directories made so far (the store's too) are durable before anything in them counts.
+    // Make the names of all directories created so far durable, including the store's, before anything in them is
+    // relied on.
     await disk.syncDirectory(".");
     const metadata = await fileMetadataStore(disk, metadataDirectory, onFatal);
     this.#metadata = metadata;
@@ -52,7 +56,10 @@ export class ExternalLogBackend {
     return { backend: { ...backend, metadata, service: await services.service(this.#engine) } };
   }
 
-  /** There is no cluster, but the log can move to another service. */
+  /**
+   * Executes an operator's request. These nodes form no cluster, so only a switch to another external service is
+   * accepted.
+   */
   async operate(node: ClusterNode, clock: Clock, request: ClusterRequest): Promise<ClusterAnswer> {
     if (request.type !== "switchEngine") {
       const what = "these nodes do not form a cluster: you can start and stop them at any time";

@@ -1,6 +1,7 @@
 /**
- * Files `marks/LOG` in the data directory: how far each log in PostgreSQL was when this node last saw it. The node writes them for every
- * batch, without fsync: they survive `kill -9`, and a power failure costs the last seconds of them.
+ * Stores the marks of logs in PostgreSQL, as files `marks/LOG` in the data directory. A mark records how far a log was
+ * when this node last saw it, so that the node notices if PostgreSQL loses data. Marks are written for every batch
+ * without fsync: they survive `kill -9`, but a power failure loses the last few seconds.
  */
 import path from "node:path";
 import { closeSync, constants, mkdirSync, openSync, readFileSync, rmSync, writeSync } from "node:fs";
@@ -8,13 +9,13 @@ import type { Mark, MarkStore } from "@quipu/log";
 import type { Log } from "@quipu/platform/process/log";
 
 const marksDirectory = "marks";
-/** One size for all marks, so that each covers the one before. */
+/** The fixed size of a mark, so that each one completely overwrites the previous one. */
 const markCharacters = 64;
 
 export class LogMarks implements MarkStore {
   readonly #directory: string;
   readonly #log: Log;
-  /** Open files, by log. */
+  /** The file descriptors of the open files, by log. */
   readonly #files: Map<string, number> = new Map();
   #hasFailed = false;
 
@@ -23,7 +24,7 @@ export class LogMarks implements MarkStore {
     this.#log = log;
   }
 
-  /** A file that is missing or was not written completely counts as none. */
+  /** Reads the mark of a log. Returns undefined if the file is missing or incomplete. */
   load(log: string): Mark | undefined {
     try {
       const text = readFileSync(path.join(this.#directory, log), "utf8");
@@ -65,7 +66,7 @@ export class LogMarks implements MarkStore {
     return file;
   }
 
-  /** The log itself works without marks. */
+  /** Warns once about a failure. The log itself works without marks. */
   #failed(error: unknown): void {
     if (this.#hasFailed) return;
     this.#hasFailed = true;

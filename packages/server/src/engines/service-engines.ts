@@ -1,10 +1,12 @@
 /**
- * The engines that store the log in an external service: etcd, ZooKeeper and PostgreSQL. Their client code is loaded only when it is
- * needed. The chain of the log stores where a segment is (endpoints, prefix, name of the log). User, password and
- * certificates are settings of each node, and so are the endpoints of a service that has moved since the chain was written.
+ * The engines that store the log in an external service: etcd, ZooKeeper and PostgreSQL. Their client code is loaded
+ * only when it is needed. The chain of the log stores where a segment is (endpoints, prefix, name of the log). User,
+ * password and certificates are settings of each node, and so are the endpoints of a service that has moved since the
+ * chain was written.
  *
- * Clients of a server may request a switch, so a request alone must never send the log or a password to a foreign server: the
- * log moves only to services in the node's own settings, and the node sends user and password only to those.
+ * Clients of a server may request a switch, so a request alone must never send the log or a password to a foreign
+ * server: the log moves only to services in the node's own settings, and the node sends user and password only to
+ * those.
  */
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import { externalEngine, type ExternalService, type Loglet, type LogletEngine, type LogletName } from "@quipu/log";
@@ -24,29 +26,32 @@ export interface EngineRequest {
 export interface ServiceEnginesOptions {
   readonly settings: ServiceSettings;
   /**
-   * The engine that this node was started with; `settings.endpoints` belongs to it. Undefined: the endpoints are used for
-   * either service.
+   * The engine that this node was started with, to which `settings.endpoints` belongs. If undefined, the endpoints are
+   * used for any service.
    */
   readonly engine: EngineName | undefined;
   readonly clock: Clock;
   readonly random: Random;
   readonly log: Log;
-  /** What the cluster has stored, which replaces `settings.etcd`. */
+  /** Returns the cluster's shared etcd settings, which override `settings.etcd`. */
   readonly etcd?: () => ServiceSettings["etcd"];
   /** The owner of the logs: see `ExternalEngineOptions`. */
   readonly owner?: string;
-  /** The node's data directory, where it remembers how far logs in PostgreSQL were. Undefined: it forgets that when it stops. */
+  /**
+   * The node's data directory, where it stores the marks of logs in PostgreSQL. If undefined, the marks are lost when
+   * the node stops.
+   */
   readonly directory?: string;
 }
 
-/** For operators whose PostgreSQL has no synchronous standby. */
+/** The warning for operators whose PostgreSQL has no synchronous standby. */
 const oneDiskText =
   "PostgreSQL has no synchronous standby (synchronous_standby_names is empty): each change is on one disk only.";
 
-/** For a node without the setting `engine-prefix`. */
+/** The default of the setting `engine-prefix`. */
 const prefixDefault = "/quipu";
 
-/** A prefix means the same with and without a slash at the end. */
+/** Removes trailing slashes, which do not change the meaning of a prefix. */
 function trimmed(prefix: string): string {
   return prefix.replace(/\/+$/, "");
 }
@@ -62,7 +67,7 @@ const placeSchema: z.ZodType<Place> = z.object({
   log: z.string().optional(),
 });
 
-/** Location of a segment, as stored in the chain. */
+/** The location of a segment, as stored in the chain. */
 interface Place {
   readonly endpoints: readonly string[];
   readonly prefix: string;
@@ -76,19 +81,19 @@ interface OpenService {
 
 export class ServiceEngines {
   readonly #options: ServiceEnginesOptions;
-  /** By engine, endpoints and prefix. */
+  /** The open connections, by engine, endpoints and prefix. */
   readonly #open: Map<string, Promise<OpenService>> = new Map();
-  /** By engine: location of the newest segment in the chain. */
+  /** The location of the newest segment in the chain, by engine. */
   readonly #newest: Map<ServiceEngineName, Place> = new Map();
 
-  /** PostgreSQL has no synchronous standby. */
+  /** True if PostgreSQL has no synchronous standby. */
   #isOnOneDisk = false;
 
   constructor(options: ServiceEnginesOptions) {
     this.#options = options;
   }
 
-  /** The engines, for the table of all engines. */
+  /** The external engines, to be added to the node's table of engines. */
   get engines(): Readonly<Record<ServiceEngineName, LogletEngine>> {
     return {
       etcd: this.#engine("etcd"),
@@ -97,7 +102,7 @@ export class ServiceEngines {
     };
   }
 
-  /** What operators should know about the service that has the log. */
+  /** Returns a notice for operators about the service that stores the log, if there is one. */
   noticeOf(engine: string): Pick<NodeStatus, "notice"> {
     return engine === "postgresql" && this.#isOnOneDisk ? { notice: oneDiskText } : {};
   }
@@ -107,7 +112,10 @@ export class ServiceEngines {
     return (await this.#at(name, this.#placeOf(name, {}))).service;
   }
 
-  /** Connects to the service that stores a segment; undefined for other engines. */
+  /**
+   * Connects to the service that stores a segment. Resolves to undefined if the segment's engine is not an external
+   * one.
+   */
   async serviceOf({ engine, parameters }: LogletName): Promise<ExternalService | undefined> {
     if (!isServiceEngine(engine)) return undefined;
     return (await this.#at(engine, decodePlace(engine, parameters))).service;
@@ -140,8 +148,8 @@ export class ServiceEngines {
   }
 
   /**
-   * Runs `action` at the location in the chain. If that fails, tries this node's own endpoints, because the service may have
-   * moved.
+   * Runs `action` at the location in the chain. If that fails, tries this node's own endpoints, because the service may
+   * have moved.
    */
   async #where<Result>(
     name: ServiceEngineName,
@@ -160,7 +168,10 @@ export class ServiceEngines {
     }
   }
 
-  /** The same prefix at this node's own endpoints; undefined if these are the ones in the chain. */
+  /**
+   * Returns the location with the same prefix at this node's own endpoints. Undefined if there is none that differs
+   * from `place`.
+   */
   #own(name: ServiceEngineName, place: Place): Place | undefined {
     if (this.#ownEndpoints(name) === undefined) return undefined;
     const own = this.#placeOf(name, {});
@@ -189,8 +200,8 @@ export class ServiceEngines {
   }
 
   /**
-   * The node's settings for a service at `endpoints`. User and password are left out if the settings do not contain these
-   * endpoints.
+   * Returns the node's settings for a service at `endpoints`. User and password are left out unless the settings
+   * contain these endpoints.
    */
   #settingsAt(name: ServiceEngineName, endpoints: readonly string[]): ServiceSettings {
     const { settings, log } = this.#options;
@@ -309,7 +320,7 @@ async function postgresql({
   const { postgresqlService } = await import("@quipu/log-postgresql");
   return postgresqlService({
     endpoints,
-    // The default is a path, as etcd and ZooKeeper need it.
+    // The default prefix starts with a slash, because etcd and ZooKeeper need a path.
     schema: prefix.replace(/^\//, ""),
     clock,
     ...(password === undefined ? {} : { user: { name: user?.name, password } }),

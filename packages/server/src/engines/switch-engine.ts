@@ -1,6 +1,6 @@
 /**
- * `quipu engine switch`, on the node that performs it: moves the log to another engine while clients write. A probe writes
- * all the time, and measures the longest time without a successful write.
+ * Implements `quipu engine switch` on the server: moves the log to another engine while clients keep writing. A probe
+ * writes continuously, and measures the longest time without a successful write.
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
@@ -17,17 +17,20 @@ export interface SwitchParts {
   readonly clock: Clock;
 }
 
-/** Pause between two writes of the probe; also the accuracy of the measured time. */
+/** The pause between two writes of the probe, and so the accuracy of the measured time. */
 const probeMs = 2;
 /** After the switch, the probe continues until a write succeeds, at most for this long. */
 const probeMsMax = 10_000;
 
-/** Most of the time it is one look of the nodes at their logs. */
+/** The longest wait for a switch to complete. It usually takes only until the nodes next check their logs. */
 const completeMsMax = 10_000;
 
-/** Shards that switch at the same time. Each creates a group, elects a leader and runs a probe. */
+/** The number of shards that switch at the same time. Each creates a group, elects a leader and runs a probe. */
 const switchesAtOnce = 8;
-/** No new shard starts after this time: a client that asked through another node gets a timeout after 25 s. */
+/**
+ * No further shard starts its switch after this time, because a request that was forwarded by another node times out
+ * after 25 s.
+ */
 const allMsMax = 15_000;
 
 const probeKey: Uint8Array = new TextEncoder().encode("engine-switch-probe");
@@ -36,7 +39,7 @@ type SwitchRequest = EngineRequest & { readonly engine: string };
 
 interface Switched {
   readonly from: string | undefined;
-  /** Differs from the requested engine if another client switched at the same time. */
+  /** The new engine. It differs from the requested one if another client switched at the same time. */
   readonly to: string | undefined;
   readonly base: number | undefined;
   readonly longestGapMs: number;
@@ -50,8 +53,8 @@ export async function switchEngine(parts: SwitchParts, request: SwitchRequest): 
 }
 
 /**
- * Switches the logs of all shards, a few at a time. Shards that already use the engine are skipped, unless all do. So after
- * an interruption, the same request continues with the rest. Rejects with INDOUBT if it did not finish.
+ * Switches the logs of all shards, a few at a time. Shards that already use the engine are skipped, unless all do. So
+ * after an interruption, the same request continues with the rest. Rejects with INDOUBT if it did not finish.
  */
 export async function switchShards(
   shards: readonly Omit<SwitchParts, "clock">[],
@@ -106,7 +109,10 @@ async function switchLog({ log, handler, clock }: SwitchParts, request: SwitchRe
   }
 }
 
-/** If this node has no replica of the shard, it only begins the switch: a node that has one completes it within a second or two. */
+/**
+ * Waits until no switch of the log is in progress. A node without a replica of the shard only begins a switch; a node
+ * with one completes it within a second or two.
+ */
 async function untilComplete(log: VirtualLog, clock: Clock): Promise<void> {
   const endMs = clock.monotonicMs() + completeMsMax;
   while (log.chain().next !== undefined) {
@@ -137,7 +143,7 @@ class WriteProbe {
     this.#running = this.#run();
   }
 
-  /** Includes the time since the last success. */
+  /** The longest time without a successful write, including the time since the last one. */
   get longestGapMs(): number {
     return Math.max(this.#longestGapMs, this.#clock.monotonicMs() - this.#lastMs);
   }

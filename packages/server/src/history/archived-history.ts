@@ -1,4 +1,4 @@
-/** Reads the history of a counter from a place with backups and archived logs. */
+/** Reads the history of a counter from the backups and archived logs in a directory or bucket. */
 import { findHistory, type FoundHistory, type HistoryQuery, type HistorySource } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
@@ -8,15 +8,15 @@ import { backupsOfCluster } from "../backup/cluster-choice.ts";
 import type { BackupKey } from "../backup/part-format.ts";
 
 export interface HistoryPlace {
-  /** As the operator names it. */
+  /** The directory or bucket, as the operator wrote it. */
   readonly name: string;
   readonly blobs: BlobStore;
   readonly key: BackupKey | undefined;
-  /** Id. Undefined: the one that was restored from all others. */
+  /** The id of the cluster. If undefined, it is the cluster that descends from all others by restores. */
   readonly cluster?: string | undefined;
 }
 
-/** Rejects with NOT_FOUND if the place has nothing to begin with. */
+/** Reads a history. Rejects with NOT_FOUND if there is neither a backup nor the beginning of a log to start from. */
 export async function readHistory(place: HistoryPlace, query: HistoryQuery): Promise<FoundHistory> {
   const backups = new BackupFiles(place);
   const catalog = await backups.catalog();
@@ -37,7 +37,10 @@ export async function readHistory(place: HistoryPlace, query: HistoryQuery): Pro
   );
 }
 
-/** The ancestors of the cluster that is meant, the oldest first, and that cluster. Rejects with INVALID_CONFIGURATION if it is not clear which one that is. */
+/**
+ * Returns the ids of the chosen cluster's ancestors, oldest first, followed by its own. Rejects with
+ * INVALID_CONFIGURATION if the cluster is ambiguous.
+ */
 async function lineOf(place: HistoryPlace, catalog: Catalog, archived: readonly string[]): Promise<readonly string[]> {
   const line = (cluster: string): readonly string[] => [
     ...(catalog.clusters.get(cluster)?.[0]?.description.ancestors ?? []),
@@ -51,7 +54,9 @@ async function lineOf(place: HistoryPlace, catalog: Catalog, archived: readonly 
   return line((only as ListedBackup).description.cluster);
 }
 
-/** Of a cluster that has no ancestors and only one shard, and was archived from its first record on. */
+/**
+ * Returns the start of the log, if the cluster has no ancestors and one shard, and was archived from its first record.
+ */
 async function beginningOf(
   { blobs, key }: HistoryPlace,
   [cluster = "", ...later]: readonly string[],

@@ -1,4 +1,7 @@
-/** What each port does before a client gets a history: the client must have the right to read the counter, and the node an archive. */
+/**
+ * The checks that both protocols make before they return a history: the client must be allowed to read the counter, and
+ * the node must have an archive.
+ */
 import { errorCatalogue, QuipuError } from "@quipu/core";
 import type { RequestHandler } from "@quipu/shard";
 import { readNow } from "../common/promise-caller.ts";
@@ -6,7 +9,9 @@ import type { HistoryDocument } from "./history-document.ts";
 import { archivedName, wrongName } from "./history-name.ts";
 import { type HistoryQuestion, type HistoryReader, noArchive } from "./history-reader.ts";
 
-/** `handler` and `owner`: those of the user. `reader` undefined: the node has no archive. */
+/**
+ * Reads a history for a user, identified by `handler` and `owner`. `reader` is undefined if the node has no archive.
+ */
 export async function askHistory(
   handler: RequestHandler,
   owner: string | undefined,

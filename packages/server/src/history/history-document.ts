@@ -1,4 +1,4 @@
-/** The history of a counter as JSON, which is the same over HTTP and on the command line, and as a table for people. */
+/** Formats the history of a counter: as JSON, which is the same over HTTP and on the command line, and as a table. */
 import type { FoundHistory } from "@quipu/backup";
 import type { Int64 } from "@quipu/core";
 import { formatTable } from "@quipu/platform/terminal/table";
@@ -22,7 +22,7 @@ export interface ListedChange {
 
 export interface HistoryDocument {
   readonly key: string;
-  /** Of a hash. */
+  /** The field, if the key is a hash. */
   readonly field?: string | undefined;
   readonly database: number;
   readonly from: string;
@@ -105,7 +105,7 @@ function listed({ position, atMs, cause, requests, before, after, held }: KeyCha
   };
 }
 
-/** A counter that does not exist counts as 0. */
+/** Returns the signed difference, or null if a value is not an integer. A missing counter counts as 0. */
 function difference(before: KeyChange["before"], after: KeyChange["after"]): string | null {
   if (before instanceof Uint8Array || after instanceof Uint8Array) return null;
   const delta = BigInt(after ?? 0) - BigInt(before ?? 0);
@@ -124,7 +124,7 @@ function timeText(ms: number): string {
   return new Date(ms).toISOString();
 }
 
-/** "stock:7 is 12", then a line for each change. */
+/** Formats a history as text: a headline such as "stock:7 is 12", and a line for each change. */
 export function historyTable({
   key,
   field,

@@ -1,9 +1,9 @@
-/** The name under which the archive has a counter, or a field of a hash. */
+/** Finds the name under which the archive stores a counter, or a field of a hash. */
 import { QuipuError } from "@quipu/core";
 import { defaultLimits, fieldName, fieldNameBytes, type KeyName } from "@quipu/state";
 
 export interface AskedName extends KeyName {
-  /** Undefined: the key is a counter or string. */
+  /** The field of a hash. Undefined if the key is a counter or a string. */
   readonly field?: Uint8Array | undefined;
 }
 
@@ -14,7 +14,7 @@ export function archivedName({ database, key, field }: AskedName): KeyName {
   throw new QuipuError("KEY_TOO_LARGE", `the key and the field are together longer than ${longest} bytes`);
 }
 
-/** The key is a hash, and no field was named; or it is none, and one was. */
+/** Returns the error for a hash without a field, or for a field of a key that is not a hash. */
 export function wrongName({ key, field }: AskedName): QuipuError {
   const shown = Buffer.from(key).toString();
   const text =

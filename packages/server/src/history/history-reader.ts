@@ -1,6 +1,6 @@
 /**
- * Answers questions for histories on a node: each is read by a process of its own, so that clients do not wait for it, and the node's
- * memory stays free.
+ * Answers history requests on a node. Each is read by a separate process, so that it neither delays clients nor uses
+ * the node's memory.
  */
 import { type ChildProcess, execFile } from "node:child_process";
 import { type ErrorCode, errorCatalogue, QuipuError } from "@quipu/core";
@@ -12,21 +12,21 @@ import type { HistoryDocument } from "./history-document.ts";
 export interface HistoryQuestion {
   readonly database: number;
   readonly key: Uint8Array;
-  /** Of a hash. */
+  /** The field, if the key is a hash. */
   readonly field?: Uint8Array | undefined;
   readonly sinceMs: number;
   readonly untilMs?: number | undefined;
   readonly limit: number;
-  /** Only the last change in each step of this length is wanted. */
+  /** If set, only the last change in each interval of this length is returned. */
   readonly stepMs?: number | undefined;
 }
 
-/** More would wait for longer than a client does. */
+/** The maximum number of waiting requests. Any more would wait longer than a client does. */
 const waitingMax = 8;
 const timeoutMsDefault = 60_000;
-/** Of the process that reads: `quipu history --from` has no such limit. */
+/** The memory limit of the reading process. `quipu history --from` has no such limit. */
 const memoryMebibytes = 1_024;
-/** 10,000 changes with long keys. */
+/** The maximum size of an answer, which is enough for 10,000 changes with long keys. */
 const answerBytesMax = 64 * 1024 * 1024;
 
 export function noArchive(): QuipuError {
@@ -34,11 +34,13 @@ export function noArchive(): QuipuError {
 }
 
 export class HistoryReader {
-  /** Undefined: the node has none at present. */
+  /** The archive to read. Undefined if the node has none at present. */
   archive: ArchiveSettings | undefined;
-  /** The answer is to have the changes that the client has just made. */
+  /** Archives the newest records, so that the answer includes changes that the client has just made. */
   archiveNow: () => Promise<void> = () => Promise.resolve();
-  /** Id of the node's cluster. Other clusters may use the same place, and clients must not see their counters. */
+  /**
+   * Returns the id of the node's cluster. Other clusters may share the store, and clients must not see their counters.
+   */
   cluster: () => string | undefined = () => undefined;
   readonly #timeoutMs: number;
   #running: ChildProcess | undefined;
@@ -58,8 +60,8 @@ export class HistoryReader {
   }
 
   /**
-   * One after another, and users take turns. `owner`: the user whose share of the waiting places it takes. Rejects with OVERLOADED if many are
-   * waiting, or if it takes too long or too much memory.
+   * Reads a history. Requests run one at a time, and users take turns. `owner` is the user whose share of the queue is
+   * used. Rejects with OVERLOADED if too many are waiting, or if the read takes too long or too much memory.
    */
   async read(question: HistoryQuestion, owner: string | undefined): Promise<HistoryDocument> {
     if (!isWithinShare(this.#owned.countOf(owner), this.#waiting, waitingMax)) {
@@ -67,7 +69,7 @@ export class HistoryReader {
     }
     this.#waiting++;
     this.#owned.add(owner, 1, 0);
-    // It joins the line of all users only after the earlier ones of its user.
+    // A request joins the queue of all users only after the earlier requests of its own user have ended.
     const mine = (this.#lastOf.get(owner) ?? Promise.resolve()).then(() => {
       const asked = this.#last.then(() => this.#ask(question));
       this.#last = asked.catch(() => undefined);
@@ -117,7 +119,7 @@ export class HistoryReader {
       ...["--database", String(database), "--limit", String(limit), "--since", time(sinceMs)],
       ...(untilMs === undefined ? [] : ["--until", time(untilMs)]),
       ...(stepMs === undefined ? [] : ["--step", String(stepMs)]),
-      // An argument cannot have all bytes that a key can have.
+      // Use base64, because a key can contain bytes that an argument cannot.
       ...(field === undefined ? [] : ["--field", Buffer.from(field).toString("base64")]),
       ...["--", Buffer.from(key).toString("base64")],
     ];

@@ -35,9 +35,9 @@ export type HttpApplication = FastifyInstance<
   ZodTypeProvider
 >;
 
-/** A change has some dozen bytes. */
+/** The default limit of a request body. A change has only a few dozen bytes. */
 const bodyBytesMax = 16 * 1024;
-/** Request line and headers together, which also limits the URL. */
+/** The limit of the request line and the headers together, and so of the URL. */
 const headerBytesMax = 16 * 1024;
 /** A request must be complete within this time. */
 const requestTimeoutMs = 30_000;
@@ -47,9 +47,12 @@ export interface ApplicationOptions {
   readonly log: Log;
   /** The limits for all clients of the process. */
   readonly clients?: HttpClients;
-  /** Host names, in lower case, from which web pages may use the server, besides those of the machine itself. */
+  /**
+   * Returns the host names, in lower case, from which web pages may use the server, besides those of the machine
+   * itself.
+   */
   readonly allowedHosts?: () => readonly string[];
-  /** True while the node has a state, but does not know yet who may read it. */
+  /** True while the node has loaded its state, but does not yet know who may read it. */
   readonly isClosed?: () => boolean;
   /** If set, clients have to use TLS. */
   readonly tls?: ClientTls | undefined;
@@ -68,7 +71,7 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
       : // The application is the same; only the type of its server differs.
         { https: { maxHeaderSize: headerBytesMax, ...tlsOptions(options.tls) } as unknown as null }),
     clientErrorHandler: refuseMalformed,
-    // These come before the token is checked.
+    // These errors occur before the token is checked.
     frameworkErrors: (error, _request, reply) =>
       void sendProblem(reply.header("connection", "close"), problemOfFailure(error)),
   }).withTypeProvider<ZodTypeProvider>();
@@ -94,8 +97,9 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
 }
 
 /**
- * A connection has logged in with its first request that has a valid token. The reply to a request without one closes the
- * connection, so that its body is not awaited. The gateway relies on that too.
+ * Adds the hooks that authenticate requests. A connection counts as logged in from its first request with a valid
+ * token. The reply to a request without one closes the connection, so that its body is not awaited. The gateway relies
+ * on that too.
  */
 function authenticate(application: HttpApplication, options: ApplicationOptions, { slots }: HttpClients): void {
   const { users, log } = options;
@@ -115,7 +119,7 @@ function authenticate(application: HttpApplication, options: ApplicationOptions,
     if (refusal === undefined) done();
     else void sendProblem(reply, problemOf(refusal));
   });
-  // A client can hold back its body until its user is removed.
+  // Check again, because a client can delay its body until its user has been removed.
   application.addHook("preHandler", (request, reply, done) => {
     const refusal = identifyAgain(request, users);
     if (refusal === undefined) done();
@@ -123,7 +127,7 @@ function authenticate(application: HttpApplication, options: ApplicationOptions,
   });
 }
 
-/** Many clients always send the content type of JSON, also without a body. */
+/** Drops the content type of an empty request. Many clients always send that of JSON, even without a body. */
 function ignoreTypeOfNothing(application: HttpApplication): void {
   application.addHook("onRequest", ({ raw: { headers } }, _reply, done) => {
     const isEmpty = headers["transfer-encoding"] === undefined && Number(headers["content-length"] ?? 0) === 0;
@@ -133,8 +137,8 @@ function ignoreTypeOfNothing(application: HttpApplication): void {
 }
 
 /**
- * Decoding would turn all invalid UTF-8 into the same replacement character, so that different keys would be one
- * counter.
+ * Refuses bodies with invalid UTF-8. Lenient decoding would turn all invalid bytes into the same replacement character,
+ * and so merge different keys.
  */
 function readStrictly(application: HttpApplication): void {
   const parse = application.getDefaultJsonParser("error", "error");
@@ -157,7 +161,7 @@ function refusalWhileClosed({ url }: FastifyRequest, { isClosed }: ApplicationOp
   return new QuipuError("NOT_READY", "this node is not ready: it waits for the settings of its cluster");
 }
 
-/** They say what a node waits for. */
+/** The paths that report what a node is waiting for, and so stay open during its start. */
 const statusPaths: ReadonlySet<string> = new Set(["/v1/cluster", "/metrics"]);
 
 function refuseForeignPages(application: HttpApplication, { users, allowedHosts }: ApplicationOptions): void {
@@ -184,7 +188,7 @@ async function registerOpenApi(application: HttpApplication, users: Users): Prom
     },
     transform: (route) => {
       const transformed = jsonSchemaTransform(route);
-      // How the router writes "a key, then a colon and a verb".
+      // Convert the router's notation for a key that is followed by a colon and a verb.
       return { ...transformed, url: transformed.url.replace(/:(key|id)\(\.\+\)::/, "{$1}::") };
     },
     transformObject: jsonSchemaTransformObject,

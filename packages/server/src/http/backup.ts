@@ -1,4 +1,4 @@
-/** /v1/backup: what `quipu backup create` reads of a node (docs/protocols/backup.md). */
+/** /v1/backup: the routes through which `quipu backup create` reads a node (docs/protocols/backup.md). */
 import { Readable } from "node:stream";
 import type { NodeBackupSource } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
@@ -10,10 +10,13 @@ import type { HttpApplication } from "./application.ts";
 
 const shard = z.object({ shard: z.coerce.number().int().min(0).max(shardsMax) });
 const count = z.coerce.number().int().min(0);
-/** The cluster that is meant. A standby cluster says it each time: if the nodes were restored, their positions are those of another log. */
+/**
+ * The id of the expected cluster. A standby sends it with every request, because after a restore the positions belong
+ * to another log.
+ */
 const cluster = z.string().optional();
 
-/** `present`: undefined while the node does not serve. */
+/** Adds the routes. `present` returns undefined while the node does not serve. */
 export function registerBackup(application: HttpApplication, present: () => NodeBackupSource | undefined): void {
   const source = (meant?: string): NodeBackupSource => {
     const found = present();
@@ -47,7 +50,7 @@ export function registerBackup(application: HttpApplication, present: () => Node
       const log = source(meant);
       const records = past === undefined ? log.readApplied(number, after) : log.readLog(number, after, past);
       const chunks = records[Symbol.asyncIterator]();
-      // Errors come with the first chunk, and then there is still time for a status.
+      // Read the first chunk before replying, so that an error can still set the HTTP status.
       const first = await chunks.next();
       return await send(reply, first.done === true ? undefined : first.value, chunks);
     },

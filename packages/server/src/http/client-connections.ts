@@ -1,4 +1,4 @@
-/** Counts the connections of an HTTP server among all clients of the process, with their memory. */
+/** Counts the connections of an HTTP server, and their memory, against the limits for all clients of the process. */
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { Server as TlsServer } from "node:tls";
@@ -15,11 +15,11 @@ export interface HttpClients {
   readonly slots: ClientSlots;
 }
 
-/** Memory of an idle connection: its objects and the parser of Node.js. */
+/** The memory of an idle connection: its objects and the parser of Node.js. */
 const connectionBytes = 16 * 1024;
 /**
- * Head and body of a request that is arriving. Its size is unknown until it is complete; {@link application.ts} limits
- * it.
+ * The memory assumed for the head and body of an arriving request. The real size is unknown until it is complete;
+ * application.ts limits it.
  */
 const requestBytes = 32 * 1024;
 
@@ -28,7 +28,7 @@ export const plainTextRefusal: string = wholeResponse(
   problemOf(new QuipuError("INVALID_ARGUMENT", "this port requires TLS: use https://")),
 );
 
-/** `tls`: whether connections begin with a TLS handshake. */
+/** Applies the client limits to a server. If `tls` is set, connections begin with a TLS handshake. */
 export function admitClients(server: Server, { memory, slots }: HttpClients, tls: ClientTls | undefined): void {
   const holders = new WeakMap<Socket, HttpConnection>();
   const refusal = wholeResponse(
@@ -48,7 +48,7 @@ export function admitClients(server: Server, { memory, slots }: HttpClients, tls
     socket.once("close", () => memory.remove(holder));
   };
   if (tls === undefined) {
-    // Before Node.js reads the first request.
+    // Prepend, so that this runs before Node.js reads the first request.
     server.prependListener("connection", (socket: Socket) => {
       if (admit(socket)) hold(socket);
     });
@@ -65,11 +65,11 @@ export function admitClients(server: Server, { memory, slots }: HttpClients, tls
   });
 }
 
-/** Memory of a request that waits for earlier ones on its connection: objects of Node.js and Fastify. */
+/** The memory of a request that waits for earlier ones on its connection: objects of Node.js and Fastify. */
 const waitingRequestBytes = 8 * 1024;
 
 class HttpConnection implements MemoryHolder {
-  /** Number of requests without a reply. */
+  /** The number of requests without a reply. */
   requests = 0;
   readonly #socket: Socket;
 

@@ -1,4 +1,7 @@
-/** `GET /v1/counters/{key}/available`: how much can be taken of a counter, how much is held, and which rules say so. */
+/**
+ * `GET /v1/counters/{key}/available`: reports how much can be taken from a counter, how much is held, and which rules
+ * apply.
+ */
 import { QuipuError } from "@quipu/core";
 import type { RequestHandler } from "@quipu/shard";
 import { z } from "zod";

@@ -1,6 +1,6 @@
 /**
- * /v1/counters/{key}:… for everything that is not just a new value: adding within limits, bounds, expiry, renaming. Each is a command of
- * the Redis protocol, so a retry may come through either door.
+ * /v1/counters/{key}:…: the changes other than a new value: adding within limits, bounds, expiry and renaming. Each
+ * maps to a Redis command, so a retry may use either protocol.
  */
 import { invariant } from "@quipu/core";
 import type { RequestHandler } from "@quipu/shard";
@@ -32,7 +32,7 @@ import {
   whetherChangedReply,
 } from "./schemas.ts";
 
-/** What all these routes have. */
+/** The schema parts that all these routes share. */
 const common = { tags: ["counters"], params: keyParameters, querystring: databaseQuery } as const;
 
 export function registerCounterChanges(application: HttpApplication, replica: RequestHandler): void {
@@ -191,7 +191,7 @@ function registerRename(application: HttpApplication, replica: RequestHandler): 
   });
 }
 
-/** RENAME has no integer. */
+/** True if the command changed something. RENAME replies with OK, the others with 1 or 0. */
 function isDone(outcome: OutcomeValue): boolean {
   return outcome.type === "ok" || (outcome as IntegerOutcome).value === 1;
 }

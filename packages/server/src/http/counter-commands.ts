@@ -34,10 +34,13 @@ export interface CounterName {
   readonly text: string;
 }
 
-/** Use the Redis protocol for longer keys: URLs have a limit of their own (docs/http.md). */
+/**
+ * The maximum size of a key over HTTP, where URLs have their own limit (docs/http.md). Longer keys need the Redis
+ * protocol.
+ */
 export const httpKeyBytesMax = 4096;
 
-/** `field`: of the hash with this key. */
+/** Encodes the name of a counter or, with `field`, of a field of the hash with this key. */
 export function counterName(database: number, text: string, field?: string): CounterName {
   const name = field === undefined ? undefined : fieldName(database, encodeText(text), encodeText(field));
   const { key } = name ?? { key: encodeText(text) };
@@ -47,7 +50,7 @@ export function counterName(database: number, text: string, field?: string): Cou
   return { database: name?.database ?? database, key, text };
 }
 
-/** The changes that have requests of their own. Each is a command of the Redis protocol, so a retry may come through either door. */
+/** Plans an addition. Like the other changes below, it maps to a Redis command, so a retry may use either protocol. */
 export const planAdd = ({ database, key }: CounterName, delta: string): Plan =>
   planCommand(database, ["INCRBY", key, delta]);
 
@@ -60,7 +63,7 @@ export function planSet({ database, key }: CounterName, value: string, expiry: E
   return planCommand(database, ["SET", key, value, ...(words.length === 0 ? ["KEEPTTL"] : words)]);
 }
 
-/** The options of SET and INCREX. */
+/** Converts an expiry to the options of SET and INCREX. */
 export function expiryWords({ expiresInMs, expiresAtMs }: ExpiryBody): readonly string[] {
   if (expiresInMs !== undefined && expiresAtMs !== undefined) {
     throw new QuipuError("INVALID_ARGUMENT", "send either expiresInMs or expiresAtMs, not both");
@@ -87,9 +90,7 @@ export function planCommand(database: number, words: readonly (string | Uint8Arr
 /** The result of a change. */
 export interface Changed {
   readonly outcome: OutcomeValue;
-  /**
-   * The counter right after the change. If the first request came over the Redis protocol: the counter as it is now.
-   */
+  /** The counter right after the change or, if the original request used the Redis protocol, as it is now. */
   readonly description: OutcomeValue;
   readonly isReplay: boolean;
   readonly answer: Answer;
@@ -131,7 +132,7 @@ export async function makeChange(
   };
 }
 
-/** The outcome of a once command that describes: outcome, description, replayed. */
+/** The number of items in the outcome of a `once` command with `describes`: outcome, description, replayed. */
 const describedItems = 3;
 
 /** Adds the preconditions. SET has its own conditions, as with `SET … XX` and `NX`. */
@@ -165,7 +166,10 @@ function itemsOf(outcome: OutcomeValue, count: number): readonly OutcomeValue[] 
   return whole.items;
 }
 
-/** Throws if nothing was done. nil: a watched version has changed, or a condition of SET was not met. */
+/**
+ * Returns the outcome, or throws if nothing was done. nil means that a watched version has changed, or a condition of
+ * SET was not met.
+ */
 function done(outcome: OutcomeValue): OutcomeValue {
   if (outcome.type === "error") throw errorOf(outcome);
   if (outcome.type === "nil") {
@@ -178,8 +182,8 @@ function done(outcome: OutcomeValue): OutcomeValue {
 }
 
 /**
- * `description`: the outcome of `describe`, which is nil or [value, position text, min | nil, max | nil, expiry ms or
- * -1].
+ * Builds the reply for a counter. `description` is the outcome of `describe`: nil, or [value, position text, min | nil,
+ * max | nil, expiry ms or -1].
  */
 export function describeCounter(
   name: CounterName,

@@ -1,4 +1,4 @@
-/** `GET /v1/counters/{key}/history`: why a counter has its value. */
+/** `GET /v1/counters/{key}/history`: lists the changes that led to a counter's value. */
 import type { RequestHandler } from "@quipu/shard";
 import { z } from "zod";
 import { problems } from "../clients/http-problem.ts";
@@ -30,7 +30,7 @@ const query = z.strictObject({
     .describe("Only the last changes are returned"),
 });
 
-/** `reader` undefined: the node has no archive. */
+/** Adds the route. `reader` is undefined if the node has no archive. */
 export function registerCounterHistory(
   application: HttpApplication,
   replica: RequestHandler,
@@ -54,7 +54,7 @@ export function registerCounterHistory(
       const field = fieldText === undefined ? undefined : encodeText(fieldText);
       const question = { database, key, field, sinceMs, untilMs, limit };
       const history = await askHistory(handlerOf(request, replica), userOf(request).owner, reader, question);
-      // That took a while, and rights can change.
+      // Check again: the read took a while, and rights can change.
       requireReading(request, users, key);
       return history;
     },

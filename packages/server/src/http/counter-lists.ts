@@ -1,4 +1,6 @@
-/** Several counters in one request: `GET /v1/counters` finds them by prefix, `POST /v1/counters:read` reads given ones. */
+/**
+ * Several counters in one request: `GET /v1/counters` finds them by prefix, `POST /v1/counters:read` reads given ones.
+ */
 import { QuipuError } from "@quipu/core";
 import { prefixPattern } from "@quipu/protocol";
 import type { RequestHandler } from "@quipu/shard";
@@ -23,10 +25,10 @@ import {
   valuesReply,
 } from "./schemas.ts";
 
-/** If few keys have the prefix, a page ends after so many searches, so that no request takes long. */
+/** The maximum number of scans for one page, so that a request ends soon even if few keys match. */
 const scansMax = 16;
 
-/** Enough for the maximum of keys with some hundred bytes each. */
+/** The limit of a request body. It is enough for the maximum number of keys with a few hundred bytes each. */
 const bodyBytesMax = 256 * 1024;
 
 export function registerCounterLists(application: HttpApplication, replica: RequestHandler): void {
@@ -83,7 +85,7 @@ async function readPage(
   let next = Number(cursor ?? 0);
   let checked = 0;
   for (let scans = 0; scans < scansMax && keys.length < limit; scans++) {
-    // As many as it takes if the other keys have the prefix as often as those before.
+    // Estimate how many keys to scan from the share that has matched so far.
     const count = Math.min(scanCountMax, Math.ceil(((limit - keys.length) * (checked + 1)) / (keys.length + 1)));
     checked += count;
     const { outcome } = await readNow(handler, { type: "scan", database, cursor: next, count, pattern });
@@ -100,7 +102,10 @@ async function readPage(
 
 const decoder = new TextDecoder("utf-8", { fatal: true });
 
-/** Undefined: it was deleted since, or is no counter that has an address over HTTP. */
+/**
+ * Reads one listed counter. Returns undefined if it was deleted meanwhile, is not an integer, or has a key that is not
+ * UTF-8.
+ */
 async function readCounter(
   handler: RequestHandler,
   database: number,

@@ -1,4 +1,4 @@
-/** /v1/counters: read, add, set, delete. */
+/** /v1/counters: the routes that read, add to, set and delete a counter. */
 import { int64Format } from "@quipu/core";
 import type { RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
@@ -168,7 +168,10 @@ export function sendChanged(reply: FastifyReply, name: CounterName, value: strin
   return counter;
 }
 
-/** A first reply has the counter's new version. For a repetition, it may have changed since. */
+/**
+ * Sets the ETag of a first reply, or the header that marks a replayed one. A replay has no ETag, since the counter may
+ * have changed.
+ */
 export function markReplay(reply: FastifyReply, { isReplay, description }: Changed): void {
   const version = description.type === "array" ? description.items[1] : undefined;
   if (isReplay) void reply.header("idempotency-replayed", "true");

@@ -1,4 +1,4 @@
-/** `GET /v1/overview/day` and `GET /v1/counters/{key}/curve`: what the node remembers of the last day, for charts. */
+/** `GET /v1/overview/day` and `GET /v1/counters/{key}/curve`: the node's data of the last day, for charts. */
 import type { RequestHandler } from "@quipu/shard";
 import { z } from "zod";
 import { problems } from "../clients/http-problem.ts";
@@ -62,7 +62,7 @@ export function registerDay(application: HttpApplication, replica: RequestHandle
       const name = counterName(number, request.params.key);
       const { key } = name;
       const answer = await readNow(handlerOf(request, replica), { type: "describe", database: number, key });
-      // Refuses what does not exist, or is no integer.
+      // Throws if the counter does not exist, or is not an integer.
       describeCounter(name, answer.outcome, answer);
       const curve = day.counters.curveOf({ database: number, key });
       return { ...curve, points: later(curve.points, request.query.after) };

@@ -50,7 +50,7 @@ section { border-top: 1px solid #8886; margin-top: 1.5rem }
 ul { padding-left: 1.5rem }
 `;
 
-/** `origin`: the address of this page, for the examples. */
+/** Renders the page. `origin` is the server's address, for the examples. */
 export function docsPage({ info, paths, components }: OpenApiDocument, origin: string): string {
   const operations = Object.entries(paths).flatMap(([path, methods]) =>
     Object.entries(methods).map(([method, operation]) => ({ path, method: method.toUpperCase(), operation })),
@@ -60,7 +60,7 @@ export function docsPage({ info, paths, components }: OpenApiDocument, origin: s
       `<li><a href="#${idOf(operation)}"><code>${method} ${escaped(path)}</code></a> ${escaped(operation.summary ?? "")}</li>`,
   );
   const sections = operations.map(({ path, method, operation }) => operationSection(method, path, operation, origin));
-  // If a request and a reply share a schema, the document contains it twice.
+  // If a request and a reply share a schema, the document contains it twice. Show it once.
   const schemas = Object.entries(components.schemas).filter(
     ([name]) => !(name.endsWith("Input") && name.slice(0, -"Input".length) in components.schemas),
   );
@@ -82,7 +82,7 @@ function idOf({ operationId }: Operation): string {
   return escaped(operationId ?? "");
 }
 
-/** Each content has one media type: JSON, or that of problem documents. */
+/** Returns the schema of a body. Each has one media type: JSON, or that of problem documents. */
 function schemaOf({ content = {} }: Content = {}): Schema | undefined {
   return Object.values(content)[0]?.schema;
 }
@@ -106,10 +106,10 @@ ${body === undefined ? "" : `<p>Body: ${shown(body)}</p>`}
 ${exampleOf(method, path, operation, body, origin)}</section>`;
 }
 
-/** Values of path parameters, if they are no key. */
+/** Example values for the path parameters that are not keys. */
 const samplesOfPaths: Readonly<Record<string, string>> = { id: "basket-17", name: "shop" };
 
-/** An example for `curl`. Requests to the cluster have none, because trying them would change the cluster. */
+/** Returns an example for `curl`. Requests that would change the cluster get none, so that nobody tries them out. */
 function exampleOf(
   method: string,
   path: string,

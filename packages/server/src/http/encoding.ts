@@ -1,8 +1,9 @@
-/** Text and integers of HTTP requests as the state machine has them. */
+/** Converts the text and integers of HTTP requests to the types of the state machine. */
 import { type Int64, int64Parse, QuipuError } from "@quipu/core";
 
 export function encodeText(text: string): Uint8Array {
-  // A lone surrogate has no UTF-8. All would become the same replacement character, and so the same counter.
+  // A lone surrogate has no UTF-8 encoding. All of them would become the same replacement character, and so name the
+  // same counter.
   if (/\p{Surrogate}/u.test(text))
     throw new QuipuError("INVALID_ARGUMENT", "the request has text that is not valid Unicode");
   return new TextEncoder().encode(text);

@@ -1,4 +1,7 @@
-/** `GET /v1/events`: changes of a counter, or of all whose keys begin with a prefix, as server-sent events (docs/http.md). */
+/**
+ * `GET /v1/events`: streams the changes of a counter, or of all counters with a prefix, as server-sent events
+ * (docs/http.md).
+ */
 import type { Readable } from "node:stream";
 import { type Clock, QuipuError } from "@quipu/core";
 import { type EventReader, type KeyEvents, parsePositions, type ReadEvent } from "@quipu/shard";
@@ -12,11 +15,14 @@ import { eventHeaders, eventStream } from "./event-stream.ts";
 import { requireReading, userOf } from "./request-user.ts";
 import { Wake } from "./wake.ts";
 
-/** While nothing happens, so that proxies keep the connection, and a client that comes back need not search far. */
+/**
+ * The interval of heartbeats on an idle stream. They keep proxies from closing it, and give a reconnecting client a
+ * recent position.
+ */
 const heartbeatMs = 15_000;
-/** After which a browser connects again. */
+/** The delay after which a browser reconnects. */
 const retryMs = 1_000;
-/** Given to the socket together. The next ones follow when the client has taken them. */
+/** The number of events written to the socket at once. The next ones follow when the client has read them. */
 const eventsAtOnce = 100;
 
 const position = z.string().regex(/^\d{1,4}:\d{1,15}(,\d{1,4}:\d{1,15})*(@[0-9a-f]{1,12})?$/);
@@ -37,7 +43,7 @@ const headers = z.object({
 
 const stream = {
   description: "Server-sent events: change, warning, gap and end",
-  // Text for readers of the description; the handler sends it piece by piece.
+  // The document describes the body as a string, but the handler streams it.
   content: { "text/event-stream": { schema: z.string() as unknown as z.ZodType<Readable> } },
 };
 
@@ -86,7 +92,7 @@ export function registerEvents(application: HttpApplication, { events, users, cl
 }
 
 async function* textOf(reader: EventReader, wake: Wake, check: () => void): AsyncGenerator<string, void> {
-  // The client knows at once that it is connected, and where.
+  // Tell the client at once that it is connected, and at which position.
   yield `retry: ${retryMs}\n${reader.hasGap ? "" : idOf(reader.position)}\n`;
   while (!wake.isClosed) {
     try {
@@ -102,14 +108,14 @@ async function* textOf(reader: EventReader, wake: Wake, check: () => void): Asyn
   }
 }
 
-/** Without an event, browsers only remember it. */
+/** Formats the id line of an event. If no data follows it, browsers only remember the id. */
 function idOf(id: string): string {
   return id === "" ? "" : `id: ${id}\n`;
 }
 
 const decoder = new TextDecoder("utf-8", { fatal: true });
 
-/** Empty if the key has no address over HTTP. */
+/** Formats an event. If its key is not UTF-8, and so cannot be named over HTTP, only its id is sent. */
 function eventText({ event, resumeAt }: ReadEvent): string {
   const id = idOf(resumeAt ?? "");
   if (event.type === "gap") return `${id}event: gap\ndata: ${JSON.stringify({ missing: event.reason })}\n\n`;

@@ -1,6 +1,6 @@
 /**
- * The header `Quipu-Fence: 12 job:7`: the request changes something only if fencing token 12 holds the lock job:7. It is `Q.FENCE` of the
- * Redis protocol.
+ * Handles the header `Quipu-Fence: 12 job:7`, with which a request changes something only if fencing token 12 holds the
+ * lock job:7. It corresponds to `Q.FENCE` in the Redis protocol.
  */
 import { type Int64, QuipuError } from "@quipu/core";
 import type { Condition, Operation, OutcomeValue, TransactionCommand } from "@quipu/state";
@@ -10,14 +10,14 @@ export interface FenceHeaders {
   readonly "quipu-fence"?: string | undefined;
 }
 
-/** At most one condition. `database`: that of the lock. */
+/** Converts the header to a list of at most one condition. `database` is that of the lock. */
 export function fencesOf({ "quipu-fence": header }: FenceHeaders, database: number): readonly Condition[] {
   if (header === undefined) return [];
   const { key, token } = fenceOf(header);
   return [{ type: "locked", database, key, value: token }];
 }
 
-/** The lock and the token that the header names. */
+/** Parses the lock and the token in the header. */
 export function fenceOf(header: string): { readonly key: Uint8Array; readonly token: Int64 } {
   const [, token, name] = /^(\d+) +(\S+)$/.exec(header.trim()) ?? [];
   if (token === undefined || name === undefined) {
@@ -35,13 +35,13 @@ function decoded(name: string): string {
   }
 }
 
-/** The outcome is an array with that of the operation, if there are fences: see {@link onlyOutcome}. */
+/** Wraps an operation in a transaction if there are fences. Its outcome is then an array; see {@link onlyOutcome}. */
 export function withFences(operation: Operation, fences: readonly Condition[]): Operation | TransactionCommand {
   if (fences.length === 0) return operation;
   return { type: "transaction", watches: [], conditions: fences, atomicity: "all", operations: [operation] };
 }
 
-/** The outcome of the operation in a command of {@link withFences}. */
+/** Extracts the operation's outcome from that of a command made by {@link withFences}. */
 export function onlyOutcome(outcome: OutcomeValue, fences: readonly Condition[]): OutcomeValue {
   return fences.length > 0 && outcome.type === "array" ? (outcome.items[0] as OutcomeValue) : outcome;
 }

@@ -1,12 +1,12 @@
 /**
- * Holds the HTTP port until the server behind it is loaded, which takes longer than everything else at the start of a node. Clients that
+ * Holds the HTTP port until the HTTP server is loaded, which is the slowest part of a node's start. Clients that
  * connect meanwhile wait.
  */
 import type { Server } from "node:http";
 import { type AddressInfo, createServer, type Server as NetServer, type Socket } from "node:net";
 import { listenFailure } from "@quipu/platform/process/listen-failure";
 
-/** Probes and a few early clients. Further connections are closed. */
+/** The number of connections that may wait: enough for probes and early clients. Any more are closed. */
 const waitingMax = 1_024;
 
 export class HeldPort {
@@ -23,10 +23,10 @@ export class HeldPort {
     this.#waiting = waiting;
   }
 
-  /** `port` 0: a free one. Rejects with PORT_IN_USE or INVALID_CONFIGURATION. */
+  /** Listens on `port`, or on a free one if it is 0. Rejects with PORT_IN_USE or INVALID_CONFIGURATION. */
   static async open(bind: string, port: number): Promise<HeldPort> {
     const waiting = new Set<Socket>();
-    // Paused, so that no byte is read before the server is there.
+    // Pause the sockets, so that no byte is read before the server exists.
     const listener = createServer({ pauseOnConnect: true }, (socket) => {
       waiting.add(socket);
       socket.on("error", () => waiting.delete(socket));
@@ -39,7 +39,7 @@ export class HeldPort {
     return new HeldPort(bind, listener, waiting);
   }
 
-  /** `listen` makes `server` listen on this port. It gets the connections that wait. */
+  /** Hands the port and the waiting connections over to `server`. `listen` must make it listen on this port. */
   async handOver(server: Server, listen: () => Promise<unknown>): Promise<void> {
     const waiting = [...this.#waiting];
     this.#waiting.clear();

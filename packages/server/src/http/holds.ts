@@ -1,4 +1,4 @@
-/** /v1/holds: takes amounts of counters for a while. Each request is one command of the Redis protocol. */
+/** /v1/holds: reserves amounts of counters for a limited time. Each request maps to one Redis command. */
 import type { RequestHandler } from "@quipu/shard";
 import { listedHold } from "../api/listed-hold.ts";
 import { problems } from "../clients/http-problem.ts";
@@ -24,7 +24,7 @@ import { runCommand } from "./run-command.ts";
 import { databaseQuery, keyHeader } from "./schemas.ts";
 
 const tags: readonly string[] = ["holds"];
-/** What all commands on one hold have. */
+/** The schema parts that all routes on one hold share. */
 const ofHold = { tags, params: holdParameters, querystring: databaseQuery } as const;
 
 export function registerHolds(application: HttpApplication, replica: RequestHandler): void {

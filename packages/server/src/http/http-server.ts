@@ -39,37 +39,43 @@ import { registerUsers } from "./users.ts";
 
 export interface HttpServerOptions extends ApplicationOptions {
   readonly replica: RequestHandler;
-  /** `isHashed`: with hashes of the state, which take time. */
+  /** Returns the node's status. With `isHashed` it includes hashes of the state, which take time to compute. */
   readonly status: (isHashed?: boolean) => NodeStatus;
   readonly metrics: Metrics;
   /** Executes a request of an operator. Rejects if there is no cluster. */
   readonly operate: (request: ClusterRequest) => Promise<ClusterAnswer>;
-  /** Undefined: there is only one shard. Throws OVERLOADED if the node does not know yet. */
+  /**
+   * Returns the open transactions, or undefined if there is only one shard. Throws OVERLOADED if the node does not know
+   * yet.
+   */
   readonly transactions: () => OpenTransactions | undefined;
-  /** Undefined while the node does not serve. */
+  /** Returns the node as a source of backups, or undefined while it does not serve. */
   readonly backup: () => NodeBackupSource | undefined;
-  /** Missing only in tests of other things. */
+  /** The source of key events. Only tests omit it. */
   readonly events?: KeyEvents;
-  /** Missing only in tests of other things. */
+  /** Returns the shards that the web page and event readers can watch. Only tests omit it. */
   readonly watched?: () => WatchedShards | undefined;
-  /** The Redis port, for clients that send its commands over HTTP. Undefined: they are refused. */
+  /** The RESP server, for clients that send Redis commands over HTTP. If undefined, they are refused. */
   readonly resp?: Pick<RespServer, "accept"> | undefined;
-  /** Undefined: the node has no archive. */
+  /** Undefined if the node has no archive. */
   readonly history?: HistoryReader | undefined;
-  /** How long close() waits for requests that are in progress or incomplete. */
+  /** The time that close() waits for requests that are in progress or incomplete. */
   readonly closeWaitMs?: number;
 }
 
-/** A request takes milliseconds. A client that sends only half of one must not delay the stop of the node. */
+/**
+ * The default of `closeWaitMs`. A request takes milliseconds, and a client that sends only half of one must not keep
+ * the node from stopping.
+ */
 const closeWaitMsDefault = 5_000;
 
 export interface HttpServer {
   readonly port: number;
-  /** Accepts no more requests, answers those in progress, then resolves. */
+  /** Stops accepting requests, answers those in progress, and then resolves. */
   close(): Promise<void>;
 }
 
-/** The application without a port, for tests. */
+/** Creates the application with all routes, without listening on a port. Tests use it directly. */
 export async function createHttpApplication(options: HttpServerOptions): Promise<HttpApplication> {
   const application = await createApplication(options);
   application.addHook("onRequest", (request, _reply, done) => {

@@ -1,4 +1,4 @@
-/** /v1/locks: one client at a time. Each request is one command of the Redis protocol. */
+/** /v1/locks: takes, renews, releases and lists locks. Each request maps to one Redis command. */
 import type { Clock } from "@quipu/core";
 import type { RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
@@ -153,7 +153,7 @@ function registerList(application: HttpApplication, replica: RequestHandler): vo
   });
 }
 
-/** [name, token, state, permits, owner | nil, since | nil, ends at]. */
+/** Converts an outcome of the form [name, token, state, permits, owner | nil, since | nil, ends at]. */
 function listed(place: OutcomeValue): ListedLock {
   const [name, token, state, permits, owner, sinceMs, endsAtMs] = itemsOf(place);
   return {

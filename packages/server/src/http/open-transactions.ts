@@ -5,7 +5,7 @@ import type { OpenTransactions, ResolveAnswer } from "../api/transaction-request
 import { problems } from "../clients/http-problem.ts";
 import type { HttpApplication } from "./application.ts";
 
-/** People cannot read more. The oldest come first. */
+/** The maximum number of transactions listed, oldest first. A person would not read more. */
 const listedMax = 1_000;
 
 const count = z.number().int();

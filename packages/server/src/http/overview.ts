@@ -1,4 +1,4 @@
-/** `GET /v1/overview`: what the page of a node shows first, and each change of it, as server-sent events. */
+/** `GET /v1/overview`: streams the overview of a node's web page, and each change of it, as server-sent events. */
 import type { Readable } from "node:stream";
 import { type Clock, QuipuError } from "@quipu/core";
 import type { Overview } from "@quipu/page";
@@ -13,7 +13,7 @@ import { presentUser, userOf } from "./request-user.ts";
 import { database } from "./schemas.ts";
 import { Wake } from "./wake.ts";
 
-/** While nothing changes, so that the page notices a node that is gone. */
+/** The interval of heartbeats on an idle stream, so that the page notices when the node is gone. */
 const heartbeatMs = 5_000;
 
 const sectionNames = [
@@ -36,7 +36,7 @@ const query = z.strictObject({
 const stream = {
   description:
     "Server-sent events: user, health, cluster, backup, counters, holds, transactions, day, counter; each with a JSON document. end: the stream ends",
-  // Text for readers of the description; the handler sends it piece by piece.
+  // The document describes the body as a string, but the handler streams it.
   content: { "text/event-stream": { schema: z.string() as unknown as z.ZodType<Readable> } },
 };
 
@@ -82,7 +82,7 @@ export function registerOverview(application: HttpApplication, { overviews, user
   });
 }
 
-/** Looks up the user each time: its rights can change while the page is open. */
+/** Returns the new sections. It looks up the user each time, because rights can change while the page is open. */
 type Take = () => ReturnType<OverviewReader["take"]>;
 
 async function* textOf(reader: OverviewReader, wake: Wake, take: Take): AsyncGenerator<string, void> {

@@ -1,4 +1,7 @@
-/** The web page of the node (`packages/page`): three files, served from memory. They are the same for everybody, and have no data. */
+/**
+ * Serves the node's web page (`packages/page`): three files, from memory. They are the same for everybody, and contain
+ * no data.
+ */
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { gzipSync } from "node:zlib";
@@ -6,7 +9,10 @@ import { QuipuError } from "@quipu/core";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import type { HttpApplication } from "./application.ts";
 
-/** scripts/bundle.ts writes them. The same relative path works from `src/http` and `dist/http`; in the bundle all modules are one level up. */
+/**
+ * The folders in which scripts/bundle.ts may have put the files. The first path works from `src/http` and `dist/http`,
+ * the second from the bundle.
+ */
 const folders = ["../../bundle/page/", "./page/"].map((path) => new URL(path, import.meta.url));
 
 const types = {
@@ -15,7 +21,10 @@ const types = {
   "page.css": "text/css; charset=utf-8",
 } as const;
 
-/** Only our own files and requests. No other page may show this one in a frame, and click through it. */
+/**
+ * Allows only this server's own files and requests. No other page may embed this one in a frame, which prevents
+ * clickjacking.
+ */
 const contentPolicy = [
   "default-src 'none'",
   "script-src 'self'",
@@ -28,7 +37,7 @@ const contentPolicy = [
 ].join("; ");
 
 const headers = {
-  // The browser asks each time whether its copy is still the present one, so it never has parts of two versions.
+  // The browser revalidates its copy each time, so it never mixes files of two versions.
   "cache-control": "no-cache",
   "content-security-policy": contentPolicy,
   "x-content-type-options": "nosniff",

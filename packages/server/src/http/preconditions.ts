@@ -1,14 +1,15 @@
 /**
- * If-Match and If-None-Match (RFC 9110 §13.1). The tag of a counter is its version, in quotes.
+ * Handles If-Match and If-None-Match (RFC 9110 §13.1). The ETag of a counter is its version, in quotes.
  *
- * A proxy that compresses replies changes our tag: nginx and Envoy make it weak (`W/"2-1"`), Apache and Caddy put the coding behind it
- * (`"2-1-gzip"`). If-Match would then never hold, since a weak tag says that the bytes may differ while the meaning is the same. Ours
- * never names bytes, only the version of a number, so each such copy still names exactly one version, and we take it as that version.
+ * A proxy that compresses replies changes the tag: nginx and Envoy make it weak (`W/"2-1"`), and Apache and Caddy
+ * append the encoding (`"2-1-gzip"`). By the RFC, If-Match would then never hold, since a weak tag says that the bytes
+ * may differ. But our tag identifies the version of a number and not bytes, so a changed tag still names exactly one
+ * version, and is accepted as that version.
  */
 import { lsn, QuipuError } from "@quipu/core";
 import type { Position } from "@quipu/state";
 
-/** The precondition of a request. Both undefined: there is none. */
+/** The precondition of a request. If both fields are undefined, there is none. */
 export interface Precondition {
   readonly version?: Position;
   readonly exists?: boolean;
@@ -19,9 +20,9 @@ export interface PreconditionHeaders {
   readonly "if-none-match"?: string | undefined;
 }
 
-/** Encodings that proxies append to a tag. */
+/** Matches one of our tags, perhaps with an encoding that a proxy has appended. */
 const ourTag = /^(\d{1,15})-(\d{1,9})(?:-(?:gzip|br|zstd|deflate))?$/;
-/** RFC 9110 §8.8.3. A list may have empty elements. */
+/** Matches a list of tags (RFC 9110 §8.8.3), which may have empty elements. */
 const tagList = /^[\t ]*(?:(?:W\/)?"[^"]*"[\t ]*)?(?:,[\t ]*(?:(?:W\/)?"[^"]*"[\t ]*)?)*$/;
 
 export function preconditionOf(headers: PreconditionHeaders): Precondition {
@@ -44,18 +45,18 @@ export function preconditionOf(headers: PreconditionHeaders): Precondition {
   if (newest === undefined) {
     throw new QuipuError("INVALID_ARGUMENT", `If-Match: ${ifMatch} is not a version of a counter, such as "12-1"`);
   }
-  // Versions only grow, so only the newest version that the client has seen can be the present one.
+  // Versions only grow, so only the newest version that the client has seen can be the current one.
   return { version: newest };
 }
 
-/** For reads: true if the client already has this version. */
+/** True if the If-None-Match header of a read says that the client already has this version. */
 export function isKnown(ifNoneMatch: string | undefined, version: string): boolean {
   if (ifNoneMatch === undefined) return false;
   if (ifNoneMatch.trim() === "*") return true;
   return versionsIn("If-None-Match", ifNoneMatch).some((known) => `${known.lsn}-${known.index}` === version);
 }
 
-/** Ignores tags that are not ours, because no counter has them. */
+/** Parses the versions in a list of tags. Foreign tags are ignored, because no counter has them. */
 function versionsIn(header: string, list: string): readonly Position[] {
   const tags = tagList.test(list) ? [...list.matchAll(/"([^"]*)"/g)].map(([, tag]) => tag as string) : [];
   if (tags.length === 0) {

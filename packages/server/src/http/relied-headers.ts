@@ -1,6 +1,6 @@
 /**
- * `Idempotency-Key` and `Quipu-Fence`: a client that sends them relies on them, and repeats a request or goes on without a lock. So a request that
- * changes something is refused if its route does not look at them.
+ * Refuses a change whose route would ignore `Idempotency-Key` or `Quipu-Fence`. A client that sends these headers
+ * relies on them: it may repeat the request, or continue after it has lost its lock.
  */
 import { QuipuError } from "@quipu/core";
 import type { FastifyRequest } from "fastify";
@@ -9,10 +9,13 @@ import { commandPath } from "./request-user.ts";
 
 const reliedOn = { "idempotency-key": "Idempotency-Key", "quipu-fence": "Quipu-Fence" } as const;
 
-/** Those that read, whatever their method; and those of commands, which look at the headers themselves (upstash.ts). */
+/**
+ * The exempt routes: those that only read despite their method, and those of Redis commands, which handle the headers
+ * themselves (upstash.ts).
+ */
 const others: ReadonlySet<string> = new Set(["/v1/counters::read", "/", "/pipeline", "/multi-exec", ...commandPath]);
 
-/** Undefined: the request has no such header, or its route looks at it, which its schema says. */
+/** Returns the error for such a request. Undefined if it has neither header, or if its route's schema declares them. */
 export function refusalOfHeaders({ method, headers, url: path, routeOptions }: FastifyRequest): QuipuError | undefined {
   const { url = "", schema } = routeOptions;
   if (method === "GET" || method === "HEAD" || url === "" || others.has(url)) return undefined;

@@ -1,4 +1,7 @@
-/** Which user sent a request, and what the user may ask of this port. Rights on keys are checked by the user's door. */
+/**
+ * Identifies the user of an HTTP request, and checks which routes that user may call. Rights on keys are checked by the
+ * user's request handler.
+ */
 import type { Socket } from "node:net";
 import { invariant, QuipuError } from "@quipu/core";
 import type { RequestHandler } from "@quipu/shard";
@@ -11,19 +14,28 @@ import type { Users } from "../users/users.ts";
 import { bearerToken } from "./bearer-token.ts";
 import { tracedHandler } from "./traces.ts";
 
-/** Open without a token: probes have none, nor has a browser that reads the documentation. */
+/** The paths that need no token, since probes and browsers that read the documentation have none. */
 export const openPaths: ReadonlySet<string> = new Set(["/healthz", "/readyz", "/docs", "/openapi.json"]);
 
-/** The page and its parts, without any data: it asks for the token. Other methods at the same paths are commands (upstash.ts). */
+/**
+ * The paths of the web page. They need no token, since the page contains no data and asks for the token itself. Other
+ * methods at the same paths are Redis commands (upstash.ts).
+ */
 export const pagePaths: ReadonlySet<string> = new Set(["/", "/page.js", "/page.css"]);
 
-/** Routes whose commands the user's door checks key by key. */
+/** Matches the routes whose commands the user's request handler checks key by key. */
 const onKeys = / \/v1\/(?:counters|holds|locks)\b/;
 
-/** Commands of the Redis protocol as a path: `/incr/visits`. No command has a digit in its name, and `/v1` is none. */
+/**
+ * The routes for Redis commands written as a path, such as `/incr/visits`. No command has a digit in its name, so `/v1`
+ * does not match.
+ */
 export const commandPath: readonly string[] = ["/:command(^[A-Za-z._]+$)", "/:command(^[A-Za-z._]+$)/*"];
 
-/** Besides those. Everything else is for admins, so that a new route cannot be forgotten here. */
+/**
+ * The routes, besides those on keys, that all users may call. Everything else is for admins, so a new route is safe by
+ * default.
+ */
 const routesOfAllUsers: ReadonlySet<string> = new Set([
   "POST /v1/transactions",
   "GET /v1/rules",
@@ -32,14 +44,14 @@ const routesOfAllUsers: ReadonlySet<string> = new Set([
   "GET /v1/overview",
   "GET /v1/overview/day",
   "GET /metrics",
-  // The connection to the Redis port has the user's rights.
+  // These run on a RESP connection that has the user's rights.
   ...["POST /", "POST /pipeline", "POST /multi-exec"],
   ...commandPath.flatMap((url) => [`GET ${url}`, `POST ${url}`]),
 ]);
 
 const usersOfRequests = new WeakMap<FastifyRequest, User>();
 
-/** {@link Users.changes} when the user of the request was found. */
+/** The value of {@link Users.changes} at the time when each request's user was identified. */
 const identifiedAt = new WeakMap<FastifyRequest, number>();
 
 export function userOf(request: FastifyRequest): User {
@@ -48,18 +60,21 @@ export function userOf(request: FastifyRequest): User {
   return user;
 }
 
-/** False: the request has no valid token, or asks for a path that needs none. */
+/** False if the request has no valid token, or is for a path that needs none. */
 export function hasUser(request: FastifyRequest): boolean {
   return usersOfRequests.has(request);
 }
 
-/** The door through which the user of `request` reaches the counters. */
+/** Returns the request handler through which the user of `request` accesses counters. */
 export function handlerOf(request: FastifyRequest, handler: RequestHandler): RequestHandler {
   const user = userOf(request);
   return tracedHandler(namingHandler(authorizingHandler(handler, user), user), request);
 }
 
-/** Finds the user of a request. Returns why the request is refused: no valid token, or the user may not ask this. */
+/**
+ * Identifies the user of a request. Returns an error if there is no valid token, or if the user may not call this
+ * route.
+ */
 export function identify(request: FastifyRequest, users: Users): QuipuError | undefined {
   const { url = "" } = request.routeOptions;
   if (openPaths.has(url) || (pagePaths.has(url) && isReading(request))) return undefined;
@@ -67,19 +82,22 @@ export function identify(request: FastifyRequest, users: Users): QuipuError | un
   if (found instanceof QuipuError) return found;
   usersOfRequests.set(request, found);
   if (users.areRequired) identifiedAt.set(request, users.changes);
-  // Nothing is at this path, which its reply says.
+  // No route matches, so the reply will be 404.
   if (url === "") return undefined;
   return refusalFor(found, `${request.method} ${url}`);
 }
 
-/** As {@link identify}, if users have changed since. */
+/** Repeats {@link identify} if the users have changed since. */
 export function identifyAgain(request: FastifyRequest, users: Users): QuipuError | undefined {
   return (identifiedAt.get(request) ?? users.changes) === users.changes ? undefined : identify(request, users);
 }
 
 const countedSockets = new WeakSet<Socket>();
 
-/** The connection counts for the user of its last request. If that user has too many, returns why; the connection then closes. */
+/**
+ * Counts the connection for the user of its latest request. If that user has too many, it returns an error, and the
+ * connection closes.
+ */
 export function countConnection(
   request: FastifyRequest,
   reply: FastifyReply,
@@ -100,14 +118,14 @@ export function countConnection(
 
 const isReading = ({ method }: FastifyRequest): boolean => method === "GET" || method === "HEAD";
 
-/** For a request that lasts. Throws if its token is not valid any more. */
+/** Looks up the user of a long-running request again. Throws if its token is no longer valid. */
 export function presentUser(request: FastifyRequest, users: Users): User {
   const user = users.areRequired ? findUser(request, users) : everyone;
   if (user instanceof QuipuError) throw user;
   return user;
 }
 
-/** For a request that lasts, and names a prefix or a key. Throws if its user may not read them, or not any more. */
+/** Throws unless the user of a long-running request may still read this key or prefix. */
 export function requireReading(request: FastifyRequest, users: Users, prefix: Uint8Array): void {
   const user = presentUser(request, users);
   if (user.mayRead(prefix)) return;

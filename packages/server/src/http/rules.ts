@@ -1,4 +1,7 @@
-/** /v1/rules: what holds for all counters with a prefix. Everyone reads the rules of their keys; admins change them. */
+/**
+ * /v1/rules: the settings for all counters with a prefix. Every user can read the rules of their own keys; only admins
+ * can change rules.
+ */
 import type { Clock } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
 import type { RequestHandler } from "@quipu/shard";
@@ -48,7 +51,7 @@ export interface RuleChangesReply {
   readonly changes: readonly RuleDifference[];
 }
 
-/** Rules of 1,000 prefixes. */
+/** The limit of a request body, which is enough for the rules of 1,000 prefixes. */
 const bodyBytesMax = 1024 * 1024;
 
 export function registerRules(application: HttpApplication, handler: RequestHandler, clock: Clock): void {

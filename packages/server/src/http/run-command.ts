@@ -1,4 +1,4 @@
-/** Requests that are one command of the Redis protocol, such as those on holds and locks. */
+/** Runs HTTP requests that map to one Redis command, such as those on holds and locks. */
 import type { RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyRequest } from "fastify";
@@ -9,7 +9,10 @@ import { planCommand } from "./counter-commands.ts";
 import { fencesOf, onlyOutcome, withFences } from "./fence.ts";
 import { handlerOf } from "./request-user.ts";
 
-/** Runs a command, with an idempotency key only once. */
+/**
+ * Runs a command with the request's fence, and only once if it has an idempotency key. Throws if the outcome is an
+ * error.
+ */
 export async function runCommand(
   request: FastifyRequest,
   replica: RequestHandler,

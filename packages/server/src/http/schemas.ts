@@ -26,7 +26,7 @@ export const database: z.ZodDefault<z.ZodCoercedNumber> = z.coerce
 
 export const databaseQuery: z.ZodType<{ readonly database: number }> = z.strictObject({ database });
 
-/** A field of a hash is a counter, too. */
+/** The query of routes that also work on a field of a hash. */
 export const fieldQuery: z.ZodType<{ readonly database: number; readonly field?: string | undefined }> = z.strictObject(
   {
     database,
@@ -78,7 +78,7 @@ export const addBody: z.ZodType<{ readonly delta: string }> = z.strictObject({
   delta: int64Text.describe("How much to add; negative to subtract"),
 });
 
-/** When a counter expires: at most one of the two. */
+/** The expiry of a counter. At most one of the two fields may be set. */
 export interface ExpiryBody {
   readonly expiresInMs?: string | undefined;
   readonly expiresAtMs?: string | undefined;
@@ -172,7 +172,7 @@ export interface ReadBody {
   readonly keys: readonly string[];
 }
 
-/** Reads of as many keys as this take about a millisecond of the event loop. */
+/** The maximum number of keys in one read. It takes about a millisecond of the event loop. */
 const readKeysMax = 1_000;
 
 export const readBody: z.ZodType<ReadBody> = z.strictObject({

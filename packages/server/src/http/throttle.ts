@@ -1,6 +1,6 @@
 /**
- * /v1/counters/{key}:throttle: CL.THROTTLE of the Redis protocol. Its reply has the headers with which a service tells its clients about
- * their limit, so that they can be passed on (draft-ietf-httpapi-ratelimit-headers-10).
+ * /v1/counters/{key}:throttle: the HTTP form of CL.THROTTLE. The reply has the standard rate limit headers
+ * (draft-ietf-httpapi-ratelimit-headers-10), so that a service can pass them on to its own clients.
  */
 import type { RequestHandler } from "@quipu/shard";
 import { z } from "zod";

@@ -1,7 +1,8 @@
 /**
- * Traces of requests, for clients that send a `traceparent` (W3C Trace Context), through the API of OpenTelemetry: a span for the
- * request, and in it one for each stage of a write. The spans go to the SDK that the operator loads (docs/monitoring.md). Without a
- * `traceparent` or an SDK nothing is made. The stages cost nothing more, because the replica takes their times in any case.
+ * Traces requests that have a `traceparent` header (W3C Trace Context), through the OpenTelemetry API. Each gets a
+ * span, with a child span for each stage of a write. The spans go to the SDK that the operator loads
+ * (docs/monitoring.md); without the header or an SDK, none are recorded. The stages cost nothing extra, because the
+ * replica measures them anyway.
  */
 import { propagation, ROOT_CONTEXT, type Span, SpanKind, SpanStatusCode, trace } from "@opentelemetry/api";
 import type { Int64, QuipuError } from "@quipu/core";
@@ -14,7 +15,7 @@ import { version } from "../version.ts";
 
 const spans = new WeakMap<FastifyRequest, Span>();
 
-/** `route`: the pattern, because a path contains a key. */
+/** Starts the span of a request. `route` is the route's pattern, because the path contains a key. */
 export function beginTrace(request: FastifyRequest, route: string): void {
   const { headers, method } = request;
   if (headers["traceparent"] === undefined) return;
@@ -23,7 +24,7 @@ export function beginTrace(request: FastifyRequest, route: string): void {
   const span = trace
     .getTracer("quipu", version)
     .startSpan(`${method} ${route}`, { kind: SpanKind.SERVER, attributes }, parent);
-  // False: there is no SDK, or it does not sample this trace.
+  // The span does not record if there is no SDK, or if it does not sample this trace.
   if (span.isRecording()) spans.set(request, span);
 }
 
@@ -37,7 +38,7 @@ export function endTrace(request: FastifyRequest, reply: FastifyReply): void {
   span.end();
 }
 
-/** The same door, which adds the stages of writes to the trace of the request, if it has one. */
+/** Wraps a handler so that it adds the stages of writes to the request's trace, if there is one. */
 export function tracedHandler(handler: RequestHandler, request: FastifyRequest): RequestHandler {
   const span = spans.get(request);
   return span === undefined ? handler : new TracedHandler(handler, span);
@@ -107,7 +108,10 @@ class TracedCaller implements Caller {
     this.#caller.flush();
   }
 
-  /** A read has none, nor has a transaction over several shards, whose steps are records of their own. */
+  /**
+   * Adds the stages of the record being delivered. A read has none, nor does a transaction over several shards, whose
+   * steps are separate records.
+   */
   #addStages(): void {
     const times = this.#handler.deliveringTimes;
     if (times !== undefined) addStages(this.#span, times);

@@ -2,7 +2,7 @@
 import { z } from "zod";
 import { int64Text } from "./schemas.ts";
 
-/** Send more in several requests, because a body is parsed on the event loop. */
+/** The maximum length of each list in a request, because the body is parsed on the event loop. */
 const itemsMax = 10_000;
 
 interface OnCounter {

@@ -36,7 +36,7 @@ import {
   transactionReply,
 } from "./transaction-schemas.ts";
 
-/** Enough for some ten thousand operations with keys of usual length. */
+/** The limit of a request body. It is enough for about ten thousand operations with keys of usual length. */
 const bodyBytesMax = 1024 * 1024;
 
 export function registerTransactions(application: HttpApplication, replica: RequestHandler): void {
@@ -113,14 +113,15 @@ function planOf(body: OperationBody): Plan {
 }
 
 /**
- * The reply is stored with the counter that has the lowest slot, as by `Q.ONCE`, so the same key with other counters
- * would count as another one. To prevent this, a first command stores which request belongs to the key, at a place that
- * depends only on the key. The state machine refuses another request there.
+ * Returns a command that binds an idempotency key to this request. As with `Q.ONCE`, the reply is stored with the
+ * counter that has the lowest slot, so reusing the key with other counters would go unnoticed. This command runs first
+ * and stores the request's fingerprint in a slot that depends only on the key, where the state machine refuses a
+ * different request.
  */
 function claimOf(command: TransactionCommand, key: string, { owner }: User): OnceCommand {
   const { low, high } = fingerprintOf(command);
   const place = createHash("sha256").update("/v1/transactions claim\n").update(key).digest().subarray(0, 16);
-  // A read of a key that does not exist. Its hash tag is the place, and its name contains the request.
+  // The command reads a key that does not exist. Its hash tag selects the slot, and its name contains the fingerprint.
   const name = new TextEncoder().encode(`{${place.toString("hex")}}${low}-${high}`);
   const id = ownedId(owner, new Uint8Array(place));
   return { ...onceOf(key), id, command: { type: "exists", database: 0, keys: [name] } };
@@ -133,7 +134,7 @@ function replyOf(body: TransactionBody, plans: readonly Plan[], outcome: Outcome
   return { results: body.operations.map((operation, index) => resultOf(operation, replies[index])) };
 }
 
-/** The value after this operation. Null: the counter does not exist. */
+/** Returns the result of one operation: the value after it, or null if the counter does not exist. */
 function resultOf(operation: OperationBody, reply: unknown): OperationResult {
   switch (operation.type) {
     case "command":
@@ -147,7 +148,7 @@ function resultOf(operation: OperationBody, reply: unknown): OperationResult {
   }
 }
 
-/** The replies of the Redis protocol. Everything except null and arrays becomes a string. */
+/** Converts outcomes to their replies in the Redis protocol. Everything except null and arrays becomes a string. */
 function textsOf(outcomes: readonly OutcomeValue[], replies: readonly PlannedReply[]): readonly unknown[] {
   const writer = new RespWriter(2);
   writeReplies(writer, outcomes, replies);

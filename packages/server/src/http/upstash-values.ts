@@ -1,4 +1,4 @@
-/** Commands and replies as the REST protocol of Upstash writes them. */
+/** Converts commands and replies from and to the format of Upstash's REST protocol. */
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
 import type { CommandArguments } from "../arguments/command-arguments.ts";
@@ -13,7 +13,7 @@ export function parseBody(body: Uint8Array): unknown {
   }
 }
 
-/** `["SET", "a", 5]`. */
+/** Converts a JSON command such as `["SET", "a", 5]` to its words. */
 export function wordsOf(command: unknown): CommandArguments {
   if (!Array.isArray(command) || command.length === 0) {
     throw new QuipuError(
@@ -30,14 +30,17 @@ function textOf(word: unknown): string {
   if (typeof word !== "number") {
     throw new QuipuError("INVALID_ARGUMENT", "the arguments of a command are strings, numbers or booleans");
   }
-  // JSON.parse has rounded it, and the command would count something else than the client wanted.
+  // JSON.parse has rounded the number, so the command would not do what the client wanted.
   if (Number.isInteger(word) && !Number.isSafeInteger(word)) {
     throw new QuipuError("INVALID_ARGUMENT", `the number ${word} is not exact in JSON; send it as a string`);
   }
   return String(word);
 }
 
-/** `["a%2Fb", "1"]` of `/incrby/a%2Fb/1?EX=60`, then the body, then the parameters. */
+/**
+ * Returns the words of a command such as `/incrby/a%2Fb/1?EX=60`: the decoded path segments, then the body, then the
+ * query parameters.
+ */
 export function wordsOfPath(url: string, body: Uint8Array | undefined): CommandArguments {
   const [path = "", query = ""] = url.split(/\?(.*)/s, 2);
   const words = path.slice(1).split("/").map(decodeURIComponent);
@@ -45,14 +48,17 @@ export function wordsOfPath(url: string, body: Uint8Array | undefined): CommandA
   return [...words.map(encodeUtf8), ...(body === undefined ? [] : [body]), ...options.map(encodeUtf8)];
 }
 
-/** `isBase64`: the client has asked for strings in Base64, so that JSON can carry any bytes. */
+/**
+ * Formats a reply as JSON. `isBase64` is true if the client has asked for strings in Base64, so that JSON can carry any
+ * bytes.
+ */
 export function answerText(reply: ReplyValue, isBase64: boolean): string {
   if (reply instanceof ReplyError) return `{"error":${JSON.stringify(reply.text)}}`;
-  // The only string that the clients do not decode.
+  // "OK" is the only string that the clients do not decode.
   return `{"result":${reply === "OK" ? '"OK"' : jsonOf(reply, isBase64)}}`;
 }
 
-/** Integers keep all their digits. */
+/** Formats a value as JSON. Integers keep all their digits. */
 function jsonOf(reply: ReplyValue, isBase64: boolean): string {
   if (Array.isArray(reply)) return `[${reply.map((item: ReplyValue) => jsonOf(item, isBase64)).join(",")}]`;
   if (reply === null || typeof reply === "number" || typeof reply === "bigint") return String(reply);

@@ -1,6 +1,7 @@
 /**
- * The REST protocol of Upstash, so that its SDKs for edge functions work: `POST /` with a command of the Redis protocol as JSON,
- * `/pipeline`, `/multi-exec`, and `/incr/visits` as a path. The commands run as on the Redis port, with the same rights, limits and errors.
+ * The REST protocol of Upstash, so that its SDKs for edge functions work: `POST /` with a command of the Redis protocol
+ * as JSON, `/pipeline`, `/multi-exec`, and `/incr/visits` as a path. The commands run as on the Redis port, with the
+ * same rights, limits and errors.
  */
 import { errorCatalogue, QuipuError } from "@quipu/core";
 import { encodeUtf8, ReplyError, type ReplyValue } from "@quipu/protocol";
@@ -16,17 +17,17 @@ import { fenceOf } from "./fence.ts";
 import { commandPath, userOf } from "./request-user.ts";
 import { answerText, parseBody, wordsOf, wordsOfPath } from "./upstash-values.ts";
 
-/** As for transactions. */
+/** The limit of a request body, which equals that of transactions. */
 const bodyBytesMax = 1024 * 1024;
 
 type Handler = (request: FastifyRequest, reply: FastifyReply) => Promise<unknown>;
 
 export async function registerUpstash(application: HttpApplication, server: Pick<RespServer, "accept">): Promise<void> {
-  // In a scope of its own, because the body of a path is a value of any type.
+  // Use a separate scope, because the body of a path command is a value of any content type.
   await application.register((scope, _options, done) => {
     scope.removeAllContentTypeParsers();
     scope.addContentTypeParser("*", { parseAs: "buffer" }, (_request, body, parsed) => parsed(null, body));
-    // Only problem documents come here: answers are texts already.
+    // Only problem documents get here, since other answers are already text.
     scope.addHook("preSerialization", (_request, _reply, payload, next) => next(null, withError(payload as Problem)));
     const route = (method: "GET" | "POST", url: string, handler: Handler): void => {
       scope.route({
@@ -57,7 +58,7 @@ function addRoutes(
     const replies = await runCommands(conversation(request, reply, server), commands);
     const result = replies.at(-1) as ReplyValue;
     if (Array.isArray(result)) return sendAll(request, reply, result);
-    // EXEC only says that there was an error.
+    // EXEC only says that there was an error, so report the first one.
     const first = replies.find((each) => each instanceof ReplyError);
     return send(request, reply, first ?? result);
   });
@@ -84,7 +85,10 @@ async function answerOne(
   return send(request, reply, result as ReplyValue);
 }
 
-/** What the headers `Idempotency-Key` and `Quipu-Fence` are before a command: the words of `Q.ONCE` and `Q.FENCE`. */
+/**
+ * Converts the headers `Idempotency-Key` and `Quipu-Fence` to the words of `Q.ONCE` and `Q.FENCE` that precede a
+ * command.
+ */
 function guardsOf({ headers }: FastifyRequest): CommandArguments {
   const { "idempotency-key": once, "quipu-fence": fence } = headers;
   const words: Uint8Array[] = [];
@@ -94,7 +98,10 @@ function guardsOf({ headers }: FastifyRequest): CommandArguments {
   return [...words, encodeUtf8("Q.FENCE"), key, encodeUtf8(String(token))];
 }
 
-/** Each command of a pipeline is done for itself, so one key or one refusal cannot be for all. */
+/**
+ * Refuses both headers on a pipeline. Its commands run independently, so one idempotency key or fence cannot cover them
+ * all.
+ */
 function refuseForSeveral({ headers }: FastifyRequest): void {
   for (const [name, command] of [
     ["idempotency-key", "Q.ONCE"],
@@ -107,8 +114,8 @@ function refuseForSeveral({ headers }: FastifyRequest): void {
 }
 
 /**
- * A page in a browser can make it send a GET, for example for an image, but not with a token. So there has to be one, even if the server
- * would not ask for it.
+ * Prepares the connection for a request's commands. It requires a token even if the server has no users: a web page can
+ * make a browser send a GET, for example for an image, but not with a token.
  */
 function conversation(request: FastifyRequest, reply: FastifyReply, server: Pick<RespServer, "accept">): Conversation {
   if (!/^Bearer +\S/i.test(request.headers.authorization ?? "")) {
@@ -140,7 +147,10 @@ function commandsOf(request: FastifyRequest): readonly CommandArguments[] {
 const ofNoConnection: ReadonlySet<string> = new Set(["ping", "echo"]);
 const groupsOfConnections: ReadonlySet<string> = new Set(["connection", "transactions", "pubsub"]);
 
-/** Commands that change how a connection works: some have no reply, or several, and the next request has another connection. */
+/**
+ * Refuses commands that change the state of a connection. Some have no reply or several, and the next request gets a
+ * new connection anyway.
+ */
 function refuseWithoutConnection(words: CommandArguments): void {
   const { entry, container } = findCommand(words);
   const { group, name } = entry ?? container ?? { group: "server", name: "" };
@@ -164,7 +174,7 @@ function sendAll(request: FastifyRequest, reply: FastifyReply, results: readonly
   return reply.type("application/json").send(`[${texts.join(",")}]`);
 }
 
-/** 400, unless it is not the fault of the request. */
+/** Returns the HTTP status of an error reply: 400, unless the server is at fault. */
 function statusOf({ code }: ReplyError): number {
   const known = Object.values(errorCatalogue).find(
     ({ resp, status }) => resp === code && code !== "ERR" && status >= 500,

@@ -1,4 +1,4 @@
-/** /v1/users: who may do what, and how much each user has. For admins. */
+/** /v1/users: lets admins manage users, their rights and their limits, and see their usage. */
 import type { KeyEvents } from "@quipu/shard";
 import { defaultLimits, stateResources } from "@quipu/state";
 import { z } from "zod";
@@ -92,7 +92,7 @@ export interface UserEnded {
 export interface UsersOptions extends RulesPort {
   readonly users: Users;
   readonly events?: KeyEvents;
-  /** The most connections that this node takes. */
+  /** Returns the maximum number of connections that this node accepts. */
   readonly clientsMax: () => number;
 }
 
@@ -179,7 +179,7 @@ function registerRights(application: HttpApplication, options: UsersOptions): vo
     method: "GET",
     url: "/v1/users",
     schema: { summary: "List the users", operationId: "listUsers", tags, response: { 200: listSchema, ...problems } },
-    // Fastify's type wants arrays that may be changed.
+    // Fastify's type requires mutable arrays.
     handler: (): z.infer<typeof listSchema> => structuredClone({ users: users.list() }) as never,
   });
   application.route({
@@ -222,7 +222,8 @@ function registerRights(application: HttpApplication, options: UsersOptions): vo
     },
     handler: async ({ params: { name } }, reply) => {
       await users.remove(name);
-      // Nobody could end them later. If a shard does not answer, they still end by themselves within a week.
+      // Drop the user's sessions, since nobody could end them later. If a shard does not answer, they still expire
+      // within a week.
       await dropSessionsOf(options, name).catch(() => undefined);
       return reply.status(204).send();
     },

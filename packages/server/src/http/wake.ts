@@ -1,4 +1,4 @@
-/** Lets the sender of a stream wait until there is something to send, for a while. */
+/** Lets the sender of a stream wait, with a timeout, until there is something to send. */
 import type { Clock } from "@quipu/core";
 
 export class Wake {
@@ -14,7 +14,7 @@ export class Wake {
     this.#resolve?.();
   }
 
-  /** Resolves to false if nothing has come. */
+  /** Resolves to true when woken, and to false after the timeout. */
   next(withinMs: number): Promise<boolean> {
     return new Promise((resolve) => {
       const cancel = this.#clock.setTimer(withinMs, () => resolve(false));

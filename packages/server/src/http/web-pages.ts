@@ -1,10 +1,11 @@
 /**
- * Requests that a web page makes through its visitor's browser.
+ * Refuses requests that a foreign web page makes through its visitor's browser.
  *
- * Without tokens the server trusts whoever reaches it, and a browser on this machine reaches it for any page that is open there. So a
- * browser's word decides: `Origin` and `Sec-Fetch-Site` say which page sent a request, and a page can forge neither. A page whose host
- * name its owner points at 127.0.0.1 (DNS rebinding) has our origin, but not a `Host` of ours.
- * Where tokens are set a page would have to know one, and nothing of this is needed (decision 0027).
+ * Without tokens, the server trusts any client that reaches it, and a browser on this machine reaches it on behalf of
+ * any open page. So the browser's headers decide: `Origin` and `Sec-Fetch-Site` say which page sent a request, and a
+ * page can forge neither. A page whose owner points its host name at 127.0.0.1 (DNS rebinding) has the same origin, but
+ * its `Host` is not one of ours. If tokens are required, a page would have to know one, and none of this is needed
+ * (decision 0027).
  */
 import type { IncomingHttpHeaders } from "node:http";
 import { isIP } from "node:net";
@@ -15,8 +16,8 @@ export interface WebRequest {
 }
 
 /**
- * Why the request is refused. Undefined: it is allowed. `allowedHosts`: in lower case, as in the setting
- * `allowed-hosts`.
+ * Returns the reason to refuse a request, or undefined if it is allowed. `allowedHosts` is the setting `allowed-hosts`,
+ * in lower case.
  */
 export function refusalOfPage({ method, headers }: WebRequest, allowedHosts: ReadonlySet<string>): string | undefined {
   const { host, origin } = headers;
@@ -25,7 +26,7 @@ export function refusalOfPage({ method, headers }: WebRequest, allowedHosts: Rea
     return `the header Host names ${shown(host)}, which is not a name of this server; ${advice(name)}`;
   }
   const site = headers["sec-fetch-site"];
-  // Only browsers send this header. "none": the user entered the address.
+  // Only browsers send this header. "none" means that the user entered the address.
   if (site === "same-origin" || site === "none") return undefined;
   if (origin === undefined) {
     const isRead = method === "GET" || method === "HEAD";
@@ -43,7 +44,7 @@ function advice(name: string | undefined): string {
   return `to allow this, add its host name${example} or let clients log in (--admin-secret-file)`;
 }
 
-/** Addresses, `localhost`, and names without a dot. An attacker cannot register such a name. */
+/** True for IP addresses, `localhost`, and names without a dot. An attacker cannot register such a name. */
 function isOurs(name: string): boolean {
   return isIP(name) !== 0 || !name.includes(".") || name.endsWith(".localhost");
 }
@@ -57,7 +58,7 @@ function hostsSeen({ host, "x-forwarded-host": forwarded }: IncomingHttpHeaders)
   return [host, first].filter((seen) => seen !== undefined);
 }
 
-/** Either side may omit the default port of the page's scheme. */
+/** True if `host` is that of the page. Either side may omit the default port of the page's scheme. */
 function isSameHost(page: URL, host: string): boolean {
   return urlOf(`${page.protocol}//${host}`)?.host === page.host;
 }

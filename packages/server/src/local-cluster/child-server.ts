@@ -1,27 +1,33 @@
-/** A Quipu server as a child process, which can be killed and restarted with its data: for local clusters, demo, benchmarks, tests. */
+/**
+ * Runs a Quipu server as a child process, which can be killed and restarted with its data. Local clusters, demos,
+ * benchmarks and tests use it.
+ */
 import path from "node:path";
 import { type Exit, freePort, ServerProcess } from "@quipu/processes";
 import { quipuCommand } from "../quipu-command.ts";
 
 export interface ChildServerOptions {
   readonly dataDirectory: string;
-  /** Default: free ones. */
+  /** The RESP port. Each port defaults to a free one. */
   readonly respPort?: number;
   readonly httpPort?: number;
   readonly clusterPort?: number;
-  /** Runs instead of the `quipu` command, for tests of faults. */
+  /** A program to run instead of the `quipu` command, for fault tests. */
   readonly program?: readonly [string, ...(readonly string[])];
-  /** A node of a cluster is ready only with a majority. */
+  /** The time limit for becoming ready. A node of a cluster is ready only with a majority. */
   readonly startTimeoutMs?: number;
   /** Further arguments of `quipu start`. */
   readonly extraArguments?: readonly string[];
   readonly environment?: Readonly<Record<string, string>>;
 }
 
-/** Longer than any start with a test's data; a server that hangs must not hang the test for ever. */
+/**
+ * The default start timeout. It is longer than any start with a test's data, but keeps a hung server from hanging the
+ * test.
+ */
 const startTimeoutMsDefault = 30_000;
 
-/** The first line on standard output of `quipu start`. */
+/** Matches the first line that `quipu start` prints on standard output. */
 const readyPattern = /^quipu \S+ is ready: RESP \S+:(\d+), HTTP \S+:(\d+)/m;
 
 export class ChildServer {
@@ -41,10 +47,10 @@ export class ChildServer {
     return server;
   }
 
-  /** Chooses the ports; {@link restart} starts the process. */
+  /** Chooses the ports without starting the process. {@link restart} starts it. */
   static async prepare(options: ChildServerOptions): Promise<ChildServer> {
     const server = new ChildServer(options);
-    // Fixed from the start, so that a client finds the server again where it was.
+    // Fix the ports now, so that clients find the server again after a restart.
     server.#respPort = options.respPort ?? (await freePort());
     server.#httpPort = options.httpPort ?? (await freePort());
     server.#clusterPort = options.clusterPort ?? (await freePort());
@@ -55,7 +61,7 @@ export class ChildServer {
     return this.#respPort;
   }
 
-  /** RESP for clients that know clusters. */
+  /** The port for Redis Cluster clients. */
   get clusterPort(): number {
     return this.#clusterPort;
   }
@@ -76,7 +82,7 @@ export class ChildServer {
     return this.#process?.isRunning ?? false;
   }
 
-  /** Resolves when the present process has ended, for whatever reason. */
+  /** Resolves when the current process has ended, for whatever reason. */
   get exited(): Promise<Exit> {
     return this.#started().exited;
   }
@@ -106,7 +112,7 @@ export class ChildServer {
     return this.#started().stop(signal);
   }
 
-  /** SIGSTOP, SIGCONT and the like: does not wait. */
+  /** Sends a signal such as SIGSTOP or SIGCONT, without waiting. */
   signal(signal: NodeJS.Signals): void {
     this.#process?.signal(signal);
   }
@@ -116,7 +122,7 @@ export class ChildServer {
     return this.#started().tell(command);
   }
 
-  /** For cleaning up, also in a signal handler: does not wait. */
+  /** Kills the process without waiting, so that a signal handler can use it to clean up. */
   killNow(): void {
     this.#process?.signal("SIGKILL");
   }

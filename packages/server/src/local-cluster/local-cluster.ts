@@ -1,4 +1,4 @@
-/** A cluster of several processes on this machine: `quipu dev`, the demo, tests and benchmarks. */
+/** Runs a cluster of several processes on this machine, for `quipu dev`, demos, tests and benchmarks. */
 import path from "node:path";
 import { randomBytes } from "node:crypto";
 import { existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
@@ -8,10 +8,10 @@ import type { ClusterStatus, NodeStatus } from "../status/node-status.ts";
 import { ChildServer, type ChildServerOptions } from "./child-server.ts";
 
 export interface LocalClusterOptions {
-  /** One directory for each node, and the secret, lie below it. */
+  /** The directory that holds the cluster secret and a data directory for each node. */
   readonly directory: string;
   readonly nodes: number;
-  /** The first node's ports; the second has them + 10, and so on. Free ones where they are not given. */
+  /** The ports of the first node. Each further node adds 10. By default, free ports are used. */
   readonly firstPorts?: {
     readonly resp: number;
     readonly http: number;
@@ -19,14 +19,17 @@ export interface LocalClusterOptions {
     readonly cluster: number;
   };
   readonly extraArguments?: readonly string[];
-  /** The first so many found the cluster; the others join when they are added. Default: all found it. */
+  /**
+   * The number of nodes that bootstrap the cluster. The others join when they are added. By default, all are initial
+   * members.
+   */
   readonly initialMembers?: number;
-  /** For some node only. */
+  /** Returns extra arguments for one node. */
   readonly argumentsOf?: (name: string) => readonly string[];
   readonly environment?: Readonly<Record<string, string>>;
-  /** Instead of the `quipu` command; tests only. */
+  /** A program to run instead of the `quipu` command. Only tests use it. */
   readonly program?: ChildServerOptions["program"];
-  /** Where each node finds another, if not at its own address: tests put proxies in between. */
+  /** Returns the address at which `viewer` connects to `target`, so that tests can put proxies in between. */
   readonly addressSeenBy?: (viewer: string, target: string, port: number) => string;
   readonly startTimeoutMs?: number;
 }
@@ -38,14 +41,14 @@ export interface LocalNode {
   readonly server: ChildServer;
 }
 
-/** Between the ports of one node and those of the next. */
+/** The distance between the ports of consecutive nodes. */
 const portStep = 10;
 
 export class LocalCluster {
   readonly secretFile: string;
   readonly #options: LocalClusterOptions;
   readonly #nodes: LocalNode[] = [];
-  /** Names and ports are not used again. */
+  /** The number of nodes added later. It only grows, so names and ports are not reused. */
   #joined = 0;
 
   private constructor(options: LocalClusterOptions) {
@@ -53,7 +56,10 @@ export class LocalCluster {
     this.secretFile = path.join(options.directory, "cluster-secret");
   }
 
-  /** Chooses ports and makes the secret; nothing is started. Nodes that the directory has beyond `nodes` belong to the cluster too. */
+  /**
+   * Chooses the ports and creates the secret, but starts nothing. Further nodes that have data in the directory are
+   * included too.
+   */
   static async prepare(options: LocalClusterOptions): Promise<LocalCluster> {
     mkdirSync(options.directory, { recursive: true });
     const cluster = new LocalCluster(options);
@@ -68,7 +74,7 @@ export class LocalCluster {
     for (let index = 0; index < options.nodes; index++) {
       cluster.#nodes.push(await prepareNode(options, cluster.secretFile, listedOthers(options, index, peerPorts)));
     }
-    // Those that have joined in an earlier run: shards may be on them alone.
+    // Include nodes that joined in an earlier run, since some shards may be only on them.
     const numbers = readdirSync(options.directory).map((name) => Number(/^n(\d+)$/.exec(name)?.[1] ?? 0));
     for (const number of numbers.filter((each) => each > options.nodes).toSorted((left, right) => left - right)) {
       cluster.#joined = number - options.nodes - 1;
@@ -77,7 +83,7 @@ export class LocalCluster {
     return cluster;
   }
 
-  /** The same, and all nodes serve. */
+  /** Prepares and starts a cluster. Resolves when all nodes serve. */
   static async start(options: LocalClusterOptions): Promise<LocalCluster> {
     const cluster = await LocalCluster.prepare(options);
     try {
@@ -122,7 +128,7 @@ export class LocalCluster {
     return node;
   }
 
-  /** For the SDK: every node's door. */
+  /** The SDK address that lists the RESP ports of all nodes. */
   get url(): string {
     return `quipu://${this.#nodes.map(({ server }) => `127.0.0.1:${server.respPort}`).join(",")}`;
   }
@@ -131,7 +137,7 @@ export class LocalCluster {
     await Promise.all(this.#nodes.map(({ server }) => server.restart()));
   }
 
-  /** Starts the initial members. */
+  /** Starts only the first `initialMembers` nodes. */
   async startInitialMembers(initialMembers: number): Promise<void> {
     await Promise.all(this.#nodes.slice(0, initialMembers).map(({ server }) => server.restart()));
   }
@@ -145,14 +151,15 @@ export class LocalCluster {
     for (const { server } of this.#nodes) server.killNow();
   }
 
-  /** What the first node that answers says; undefined where none does. */
+  /** Returns the status from the first node that answers, or undefined if none does. */
   async status(from: readonly LocalNode[] = this.#nodes): Promise<NodeStatus | undefined> {
     const answers = from.filter(({ server }) => server.isRunning).map(({ server }) => fetchStatus(server.httpUrl, {}));
     return Promise.any(answers).catch(() => undefined);
   }
 
   /**
-   * The node that leads, as most say: one that was cut off may still say otherwise. Undefined: none, or nobody says so.
+   * Returns the node that most nodes name as leader, since a node that was cut off may name an old one. Undefined if no
+   * node names one.
    */
   async leader(): Promise<LocalNode | undefined> {
     const statuses = await Promise.all(this.#nodes.map((node) => this.status([node])));
@@ -166,7 +173,7 @@ export class LocalCluster {
   }
 }
 
-/** Every node votes, is ready, and has come to within `lagMax` of the furthest. */
+/** True if the cluster has a leader and `nodes` ready voters, each at most `lagMax` positions behind. */
 export function isWhole(cluster: ClusterStatus, nodes: number, lagMax = 1000): boolean {
   const whole = cluster.nodes.filter(
     ({ standing, isReady, lag }) => standing === "voter" && isReady && lag !== null && lag <= lagMax,
@@ -176,17 +183,17 @@ export function isWhole(cluster: ClusterStatus, nodes: number, lagMax = 1000): b
 
 interface Place {
   readonly name: string;
-  /** Of all nodes that the cluster ever had. */
+  /** The node's index among all nodes that the cluster ever had. */
   readonly index: number;
   readonly peerPort: number;
-  /** Arguments that say where the others are. */
+  /** The arguments that tell the node where its peers are. */
   readonly singleNode: readonly string[];
 }
 
-/** Of a node that knows from the start who belongs to the cluster. */
+/** Returns the settings of a node that is started with --cluster-peers. */
 function listedOthers(options: LocalClusterOptions, index: number, peerPorts: ReadonlyMap<string, number>): Place {
   const [name, peerPort] = [...peerPorts][index] as [string, number];
-  // Who joins later is named by nobody who was there before.
+  // A node that joins later is not in the lists of the earlier ones.
   const known = [...peerPorts].slice(0, Math.max(options.initialMembers ?? options.nodes, index + 1));
   const seen = known.map(
     ([target, port]) => `${target}=${options.addressSeenBy?.(name, target, port) ?? `127.0.0.1:${port}`}`,

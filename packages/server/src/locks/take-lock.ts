@@ -1,8 +1,9 @@
 /**
- * Takes a lock for a client, and waits in line for it. The Redis protocol and HTTP share this.
+ * Takes a lock for a client, and waits in the lock's wait queue if necessary. The RESP and HTTP servers share this
+ * code.
  *
- * The place in line is part of the replicated state (decision 0049). The record that frees the lock brings the answer, so nobody polls. If a
- * node or a shard fails meanwhile, the same place is asked for again.
+ * The wait queue is part of the replicated state (decision 0049). The record that frees the lock also answers the
+ * waiter, so nobody polls. If a node or a shard fails meanwhile, the wait is resumed with the same place in the queue.
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { RequestHandler } from "@quipu/shard";
@@ -15,23 +16,24 @@ export type TakeLock = Extract<Operation, { readonly type: "lock" }>;
 export interface LockClient {
   readonly handler: RequestHandler;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
-  /** Calls `left` if the client goes away. Returns a function that ends this. */
+  /** Calls `left` if the client disconnects. Returns a function that removes the listener. */
   readonly onLeave: (left: () => void) => () => void;
-  /** False if the user was removed while it waits, or has lost the right to this lock. */
+  /** False if the user was removed during the wait, or has lost the right to this lock. */
   readonly mayLock: (name: Uint8Array) => boolean;
 }
 
-/** True if the command may have to wait in line. */
+/** True if the command may have to wait for the lock. */
 export function isWaitingLock(operation: Operation): operation is TakeLock {
   return operation.type === "lock" && operation.waitMs > 0;
 }
 
-/** Between two questions, while the log accepts none. */
+/** The pause between two attempts while the log accepts no commands. */
 const outagePauseMs = 100;
 
 /**
- * Resolves to the fencing token; undefined: the client has not got the lock in its time. If the client goes away, it leaves the line, unless
- * its request has an idempotency key: then it may repeat the request and keeps its place for some seconds.
+ * Resolves to the fencing token, or to undefined if the wait timed out. A client that disconnects leaves the wait
+ * queue, unless its request has an idempotency key: then it keeps its place for a few seconds, so that it can repeat
+ * the request.
  */
 export async function takeWaitedLock(
   client: LockClient,
@@ -44,7 +46,7 @@ export async function takeWaitedLock(
   let token: number | undefined;
   const leave = (): void => {
     hasLeft = true;
-    // If this fails, the place in line or the lease ends by itself.
+    // If this fails, the place in the queue or the lease expires by itself.
     if (token !== undefined && once === undefined)
       submit(handler, { type: "unlock", ...name, token }).catch(() => undefined);
   };
@@ -54,7 +56,7 @@ export async function takeWaitedLock(
     token = tokenOf(outcome);
     if (token === undefined) return undefined;
     if (hasLeft) leave();
-    // A repeated request gets the token of the first time, which may have lost the lock since.
+    // A repeated request gets its original token, which may have lost the lock since.
     else if (outcome.type === "array" || once !== undefined) {
       return (await untilHeld(client, { ...name, token }, () => hasLeft)) ? token : undefined;
     }
@@ -64,7 +66,7 @@ export async function takeWaitedLock(
   }
 }
 
-/** The token in an outcome of `lock`, whether it holds the lock already or waits. */
+/** Returns the token in an outcome of `lock`, whether it already holds the lock or is waiting. */
 function tokenOf(outcome: OutcomeValue): number | undefined {
   if (outcome.type === "error") throw errorOf(outcome);
   const token = outcome.type === "array" ? outcome.items[0] : outcome;
@@ -78,8 +80,8 @@ interface LockPlace {
 }
 
 /**
- * Waits for a request that is in line already. Resolves to true when it has the lock; false: it has neither the lock nor a place in line. A
- * client that goes away keeps its place for some seconds.
+ * Waits for a request that is already in the wait queue. Resolves to true when it has the lock, and to false if it has
+ * neither the lock nor a place in the queue. A client that disconnects keeps its place for a few seconds.
  */
 export async function awaitPlace(client: LockClient, place: LockPlace): Promise<boolean> {
   let hasLeft = false;
@@ -101,7 +103,8 @@ async function untilHeld(client: LockClient, place: LockPlace, hasLeft: () => bo
       const { outcome } = await submit(handler, { type: "awaitLock", ...place });
       answeredMs = clock.monotonicMs();
       if (!client.mayLock(place.key)) {
-        // The door has the rights from before. If this fails, the place in line or the lease ends by itself.
+        // The handler still has the user's old rights, so it can unlock. If that fails, the place in the queue or the
+        // lease expires by itself.
         await submit(handler, { type: "unlock", ...place }).catch(() => undefined);
         throw new QuipuError("NOT_PERMITTED", "the user has lost the right to this lock while it waited");
       }
@@ -111,7 +114,7 @@ async function untilHeld(client: LockClient, place: LockPlace, hasLeft: () => bo
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
       if (error.code === "NOT_PERMITTED") throw error;
-      // After this time the place in line is gone.
+      // After this time, the place in the queue has expired.
       const isLate = clock.monotonicMs() > answeredMs + defaultLimits.lockAbsenceMs;
       if (isLate || error.code === "SHUTTING_DOWN") throw doubtful(place.token, error);
       await new Promise<void>((resolve) => void clock.setTimer(outagePauseMs, resolve));

@@ -1,4 +1,4 @@
-/** How far the archive of the logs is behind. */
+/** Metrics of the archive: its lag, its gaps, and the latest restorable moment. */
 import type { ArchiveStatus } from "../status/node-status.ts";
 import { type Family, single } from "./families.ts";
 

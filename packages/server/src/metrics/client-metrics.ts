@@ -7,7 +7,7 @@ import type { ServerStatistics } from "../resp/base/statistics.ts";
 import type { Users } from "../users/users.ts";
 import { type Family, type Sample, single } from "./families.ts";
 
-/** What CONFIG RESETSTAT resets begins at 0 again, which Prometheus treats like a restart. */
+/** The totals that CONFIG RESETSTAT sets back to 0. Prometheus treats that like a restart. */
 type Totals = "connectionsReceived" | "connectionsRefused" | "commands" | "inputBytes" | "outputBytes";
 
 export interface RespFigures {
@@ -17,15 +17,15 @@ export interface RespFigures {
 
 export interface ClientFigures {
   readonly resp: readonly RespFigures[];
-  /** By the code of the error. */
+  /** The number of HTTP errors, by error code. */
   readonly httpErrors: ReadonlyMap<string, number>;
   readonly slots: Pick<ClientSlots, "http" | "respMax" | "unauthenticated">;
   readonly memory: Pick<ClientMemory, "evictions" | "bytesMax">;
   readonly users: Pick<Users, "loginsRefused">;
-  /** By their use: `clients`, `nodes`, `engine`. */
+  /** The certificates by purpose: `clients`, `nodes` or `engine`. */
   readonly certificates: ReadonlyMap<string, Pick<CertificateFiles, "expiresAtMs">>;
   readonly peers: readonly Pick<PeerStatus, "name" | "queuedBytes" | "bytesSent" | "bytesReceived" | "framesDropped">[];
-  /** Lines of the server's log. */
+  /** The number of lost lines of the server's log output. */
   readonly linesLost: number;
 }
 

@@ -1,7 +1,7 @@
 /**
- * Metrics of a cluster: leaders, unreachable nodes, lag of followers, replicas whose state differs. Each node reports only what
- * it knows itself, so query all nodes for the whole picture. Labels contain only shards and node names, whose numbers are
- * limited.
+ * Metrics of a cluster: leaders, unreachable nodes, lag of followers, replicas whose state differs. Each node reports
+ * only what it knows itself, so query all nodes for the whole picture. Labels contain only shards and node names, whose
+ * numbers are limited.
  */
 import type { ClusterNodeStatus, ClusterShardStatus, ClusterStatus } from "../status/node-status.ts";
 import { type Family, type Sample, single } from "./families.ts";
@@ -19,7 +19,7 @@ function ofShards(
   return { type, name, help, labelNames: ["shard"], samples };
 }
 
-/** Of the other nodes. `null`: there is no value now. */
+/** Defines a metric with a sample for each other node. `value` returns null if there is no value at present. */
 function ofPeers(
   type: Type,
   name: string,

@@ -1,4 +1,4 @@
-/** How full the disk is, and what of it this node uses. */
+/** Measures how full the disk is, and how much of it this node uses. */
 import path from "node:path";
 import type { Stats } from "node:fs";
 import { lstat, readdir, stat, statfs } from "node:fs/promises";
@@ -12,13 +12,19 @@ export interface DiskFigures {
   readonly usedBytes: Readonly<Record<string, number>>;
 }
 
-/** A large store has hundreds of files, so they are not counted for each request. */
+/**
+ * The time for which a measurement is reused. A large store has hundreds of files, so they are not counted for each
+ * request.
+ */
 const freshMs = 5_000;
-/** A disk that hangs must not keep the other metrics from being read. */
+/** The longest wait for a measurement. A disk that hangs must not block the other metrics. */
 const timeoutMs = 500;
-/** Parts of the data directory that have their own label; all else is `other`, as logs that were put aside. */
+/**
+ * The parts of the data directory that have their own label. Everything else, such as logs that were set aside, is
+ * `other`.
+ */
 const parts: ReadonlySet<string> = new Set(["wal", "store"]);
-/** Of `Stats.blocks`, on every system. */
+/** The unit of `Stats.blocks` on every system. */
 const blockBytes = 512;
 
 export class DiskUsage {
@@ -26,7 +32,7 @@ export class DiskUsage {
   readonly #clock: Pick<Clock, "monotonicMs" | "setTimer">;
   #looking: Promise<void> | undefined;
   #lookedMs = Number.NEGATIVE_INFINITY;
-  /** As of the last look; undefined before the first. */
+  /** The last measurement. Undefined before the first one, or if it failed. */
   figures: DiskFigures | undefined;
 
   constructor(directory: string, clock: Pick<Clock, "monotonicMs" | "setTimer">) {
@@ -34,7 +40,7 @@ export class DiskUsage {
     this.#clock = clock;
   }
 
-  /** Brings {@link figures} up to date, or gives up soon. Never rejects. */
+  /** Updates {@link figures}, but waits at most {@link timeoutMs}. Never rejects. */
   async refresh(): Promise<void> {
     if (this.#looking === undefined && this.#clock.monotonicMs() - this.#lookedMs >= freshMs) {
       this.#looking = this.#look().finally(() => {
@@ -53,10 +59,10 @@ export class DiskUsage {
     try {
       const { blocks, bavail, bsize } = await statfs(this.#directory);
       const usedBytes = await this.#used();
-      // What the file system reserves for root is not free for Quipu.
+      // The space that the file system reserves for root is not available to Quipu.
       this.figures = { sizeBytes: blocks * bsize, freeBytes: bavail * bsize, usedBytes };
     } catch {
-      // The directory is gone, or the disk fails: the metrics have no samples, and other ones tell why.
+      // The directory is gone, or the disk is failing. These metrics then have no samples, and others show the reason.
       this.figures = undefined;
     }
   }
@@ -77,7 +83,7 @@ export class DiskUsage {
     for (const top of await readdir(this.#directory)) {
       if (volumeEntries.has(top)) continue;
       const file = path.join(this.#directory, top);
-      // It follows a link, which may lead to another disk.
+      // `stat` follows a symbolic link, which may lead to another disk.
       const isDirectory = (await stat(file).catch(() => undefined))?.isDirectory() === true;
       const below = isDirectory ? await readdir(file, { recursive: true }) : [];
       names.push([top, ...below.map((name) => path.join(top, name))]);
@@ -86,7 +92,7 @@ export class DiskUsage {
   }
 }
 
-/** Undefined: the file was removed since it was listed. */
+/** Returns undefined if the file was removed after it was listed. */
 async function statsOf(file: string): Promise<Stats | undefined> {
   return await lstat(file).catch(() => undefined);
 }

@@ -1,6 +1,6 @@
 /**
- * Metrics whose values are kept elsewhere, and read only when Prometheus asks: in between they cost nothing. A family is one metric
- * with a sample for each value of its labels.
+ * Defines metrics whose values are kept elsewhere and read only when Prometheus asks, so that they cost nothing in
+ * between. A family is one metric, with a sample for each combination of labels.
  */
 import type { DurationHistogram } from "@quipu/core";
 import { Counter, Gauge, type Histogram, type Registry } from "prom-client";
@@ -16,7 +16,7 @@ export interface Family<Source> {
   readonly samples: (source: Source) => readonly Sample[];
 }
 
-/** A family without labels. `undefined`: there is no value now. */
+/** Defines a family without labels. `value` returns undefined if there is no value at present. */
 export function single<Source>(
   type: Family<Source>["type"],
   name: string,
@@ -30,7 +30,7 @@ export function single<Source>(
   return { name, help, type, samples };
 }
 
-/** `source`: returns undefined as long as there is nothing to read; then the metrics have no samples. */
+/** Registers families. While `source` returns undefined, they have no samples. */
 export function registerFamilies<Source>(
   registry: Registry,
   families: readonly Family<Source>[],
@@ -42,7 +42,8 @@ export function registerFamilies<Source>(
       const now = source();
       if (now !== undefined) for (const [labels, value] of samples(now)) set(labels, value);
     };
-    // Reset first: what has gone, as a node that left the cluster, must disappear; and totals are kept elsewhere.
+    // Reset before reading: stale samples, such as those of a node that has left, must disappear, and the totals are
+    // kept elsewhere.
     if (type === "gauge") {
       new Gauge({
         ...common,
@@ -73,7 +74,10 @@ export interface HistogramFamily {
   readonly histograms: readonly (readonly [labels: Labels, histogram: DurationHistogram])[];
 }
 
-/** prom-client's own histograms look up their labels for each sample, which is too slow for the path of a write. */
+/**
+ * Registers histograms that are recorded elsewhere. Those of prom-client look up their labels for each sample, which is
+ * too slow for the write path.
+ */
 export function registerHistograms(registry: Registry, { name, help, histograms }: HistogramFamily): void {
   const valuesOf = ([labels, histogram]: HistogramFamily["histograms"][number]): readonly object[] => {
     const counts = histogram.cumulative();
@@ -89,6 +93,6 @@ export function registerHistograms(registry: Registry, { name, help, histograms 
     get: () =>
       Promise.resolve({ name, help, type: "histogram", values: histograms.flatMap(valuesOf), aggregator: "sum" }),
   };
-  // A node registry asks a metric for its name and calls `get`; the type demands a whole class of the library.
+  // The registry only reads a metric's name and calls `get`, but its type demands a whole class of the library.
   registry.registerMetric(metric as unknown as Histogram);
 }

@@ -1,6 +1,7 @@
 /**
- * Metrics for Prometheus. Names contain the unit. No label grows with the number of keys, clients or paths, because each
- * value of a label creates a new time series. Most metrics are read when Prometheus asks for them, and cost nothing in between.
+ * Metrics for Prometheus. Names contain the unit. No label grows with the number of keys, clients or paths, because
+ * each value of a label creates a new time series. Most metrics are read when Prometheus asks for them, and cost
+ * nothing in between.
  */
 import { DurationHistogram, type ErrorCode } from "@quipu/core";
 import { WriteTimes } from "@quipu/shard";
@@ -15,25 +16,25 @@ import { nodeMetrics } from "./node-metrics.ts";
 import { shardMetrics } from "./shard-metrics.ts";
 import { type WebhookFigures, webhookMetrics } from "./webhook-metrics.ts";
 
-/** From the fdatasync of a fast NVMe disk to that of a failing disk. */
+/** The buckets range from the fdatasync of a fast NVMe disk to that of a failing one. */
 const syncMsBuckets = [0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 25, 100, 500, 2_000];
 const requestSecondsBuckets = [0.000_5, 0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 2, 10];
 
 /**
- * Gauges that prom-client names like counters, which parsers reject. `nodejs_active_handles` and similar metrics have the
- * same values, by type.
+ * Gauges that prom-client names like counters, which parsers reject. `nodejs_active_handles` and similar metrics have
+ * the same values, by type.
  */
 const misnamedGauges = ["nodejs_active_handles_total", "nodejs_active_requests_total", "nodejs_active_resources_total"];
 
 export class Metrics {
-  /** To be given to the node, which takes the times. */
+  /** The histograms in which the node records the durations of writes. */
   readonly writeTimes: WriteTimes = new WriteTimes();
   readonly #registry = new Registry();
   readonly #syncs = new DurationHistogram(syncMsBuckets);
   readonly #requests: Counter<"method" | "route" | "status">;
   readonly #httpErrors = new Map<ErrorCode, number>();
   readonly #requestSeconds: Histogram<"method" | "route">;
-  /** What the metrics show is read once for each answer. Undefined until the node can say it. */
+  /** Reads the node's status, once for each scrape. Undefined until the node has a status. */
   #read: (() => NodeStatus) | undefined;
   #status: NodeStatus | undefined;
   #clients: (() => Omit<ClientFigures, "httpErrors">) | undefined;
@@ -114,7 +115,10 @@ export class Metrics {
     this.#syncs.observe(durationMs);
   }
 
-  /** `route`: the pattern, never the path, because a path contains a key. `code`: of the error, if it is one. */
+  /**
+   * Records an HTTP request. `route` is the route's pattern, never the path, which contains a key. `code` is set if the
+   * reply is an error.
+   */
   observeRequest(method: string, route: string, status: number, durationMs: number, code?: ErrorCode): void {
     this.#requests.inc({ method, route, status: String(status) });
     if (code !== undefined) this.#httpErrors.set(code, (this.#httpErrors.get(code) ?? 0) + 1);

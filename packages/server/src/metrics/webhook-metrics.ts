@@ -1,4 +1,4 @@
-/** Whether the receiver of warnings takes them. */
+/** Metrics of the webhook: waiting, delivered and failed warnings. */
 import { type Family, single } from "./families.ts";
 
 export interface WebhookFigures {

@@ -1,4 +1,4 @@
-/** `quipu start --archive`: what a server does for it. */
+/** Implements `quipu start --archive`: runs the archiver, the base backup and the watch over the restore point. */
 import type { BackupSource, LogArchiver } from "@quipu/backup";
 import type { Clock } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
@@ -13,11 +13,11 @@ import type { ArchiveSettings } from "../config/settings.ts";
 import type { NodeRuntime } from "../core/node-runtime.ts";
 import type { ArchiveStatus } from "../status/node-status.ts";
 
-/** A store that is away is reported once, and when it is back. */
+/** Logs an outage of the archive's store once when it begins, and once when it ends. */
 class Outage {
   readonly #log: Log;
   readonly #place: string;
-  /** Why the last round has failed. Undefined: it has not. */
+  /** The error of the last round of archiving. Undefined if that round succeeded. */
   problem: string | undefined;
 
   constructor(log: Log, place: string) {
@@ -48,14 +48,17 @@ export class Archive {
     this.#key = key;
   }
 
-  /** Rejects with INVALID_CONFIGURATION if the settings are of no use. */
+  /** Opens the archive's store and reads its key. Rejects with INVALID_CONFIGURATION if the settings are invalid. */
   static async open(settings: ArchiveSettings): Promise<Archive> {
     return new Archive(settings, await openPlace(settings.place), readKey(settings.keyFile));
   }
 
   /**
-   * Begins when the core serves: its next checkpoint may trim the log. `cluster`: for the shards that this node does not have. Undefined: the core has no
-   * logs of its own at present. `endMs`: when the cluster has ended, because another one took over; the list of clusters then shows that.
+   * Starts archiving. Call it as soon as the runtime serves, because the next checkpoint may trim the log. Returns
+   * undefined if the runtime has no logs of its own at present.
+   *
+   * `cluster` is the source of the shards that this node does not have. `endMs` returns the time at which this
+   * cluster stopped taking changes because its standby was promoted, so that the list of clusters shows that time.
    */
   follow(
     runtime: NodeRuntime,
@@ -98,10 +101,10 @@ export class Archive {
   }
 }
 
-/** How often a replica looks whether it has taken over. */
+/** The interval at which a standby checks whether it has been promoted. */
 const lookMs = 1_000;
 
-/** Archives as soon as the core has logs of its own: a replica of another cluster has none until it takes over. */
+/** Starts archiving as soon as the runtime has logs of its own. A standby has none until it is promoted. */
 export class ServerArchive {
   readonly #begin: () => FollowedArchive | undefined;
   #followed: FollowedArchive | undefined;
@@ -124,12 +127,12 @@ export class ServerArchive {
     return this.#followed?.gaps ?? 0;
   }
 
-  /** Undefined: the core has no logs of its own yet. */
+  /** The status of the archive. Undefined while the runtime has no logs of its own. */
   get status(): ArchiveStatus | undefined {
     return this.#followed?.status;
   }
 
-  /** Whether the first read of the place has failed for want of any credentials. */
+  /** True if the first read of the archive failed because no credentials were found. */
   async lacksCredentials(): Promise<boolean> {
     const error = await this.#followed?.point.first;
     return error instanceof Error && error.cause instanceof Error && error.cause.name === "CredentialsProviderError";
@@ -145,7 +148,9 @@ export class ServerArchive {
   }
 }
 
-/** What a server archives, and the backup that a restore begins with. */
+/**
+ * A running archive: the archiver, the base backup from which a restore starts, and the watch over the restore point.
+ */
 export class FollowedArchive {
   readonly #archiver: LogArchiver;
   readonly #base: BaseBackup;
@@ -159,7 +164,7 @@ export class FollowedArchive {
     this.#base = base;
   }
 
-  /** How much would be lost with the cluster now. */
+  /** The time span of the changes that would be lost if the cluster were lost now. */
   get lagMs(): number {
     return Math.max(this.#archiver.lagMs, this.#base.missingMs, this.point.stalledMs);
   }

@@ -1,4 +1,4 @@
-/** What the webhook needs of a node. */
+/** Connects the webhook to a node: gives it the shards that the node leads, and a way to record deliveries. */
 import { type Clock, QuipuError } from "@quipu/core";
 import { submit } from "../common/promise-caller.ts";
 import type { Configuration } from "../config/settings.ts";
@@ -20,7 +20,7 @@ export function warningsOf(
       const led = new Map<number, WarnedMachine>();
       for (const shard of runtime.watched?.map.shards ?? []) {
         const machine = runtime.leads(shard) ? runtime.watched?.machineOf(shard) : undefined;
-        // Warnings leave the machine while it is divided.
+        // Skip a shard that is being split, since its warnings are moving to the new shard.
         if (machine?.isDividing === false) led.set(shard, machine);
       }
       return led;

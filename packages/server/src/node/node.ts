@@ -1,4 +1,7 @@
-/** A node: a core and its ports for clients. Opens the lower layers first, and closes them last. */
+/**
+ * Opens and closes a node: its runtime, and its RESP and HTTP servers. The lower layers are opened first and closed
+ * last.
+ */
 import { DiskError, QuipuError } from "@quipu/core";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { type NodePorts, nodePorts } from "@quipu/platform/ports/node-ports";
@@ -37,8 +40,8 @@ export interface NodeOptions {
   readonly configuration: Configuration;
   readonly log: Log;
   /**
-   * Called if the disk fails or an invariant is broken. Memory and disk may differ then, so the caller must end the process
-   * without closing the node, and start a new one.
+   * Called if the disk fails or an invariant is broken. Memory and disk may differ then, so the caller must end the
+   * process without closing the node, and start a new one.
    */
   readonly onFatal: (error: unknown) => void;
   /** Defaults to the production ports. Tests pass others to inject faults. */
@@ -52,15 +55,15 @@ export interface QuipuServer {
   readonly endpoints: NodeEndpoints;
   status(): NodeStatus;
   /**
-   * Closes the ports, answers requests in progress, writes a last checkpoint and releases the data directory. Rejects with
-   * DATA_DIRECTORY_LOST if acknowledged changes are on no disk.
+   * Closes the ports, answers requests in progress, writes a last checkpoint and releases the data directory. Rejects
+   * with DATA_DIRECTORY_LOST if acknowledged changes are not on any disk.
    */
   close(): Promise<void>;
 }
 
 /**
- * Resolves when the node serves. If the start fails, closes everything and rejects with a QuipuError that explains the
- * problem.
+ * Opens a node, and resolves when it serves. If the start fails, it closes everything and rejects with a QuipuError
+ * that explains the problem.
  */
 export async function openNode(options: NodeOptions): Promise<QuipuServer> {
   const closers = new Closers();
@@ -74,19 +77,20 @@ export async function openNode(options: NodeOptions): Promise<QuipuServer> {
   }
 }
 
-/** During startup, a disk error means that the data directory is unusable: the process has not served anything yet. */
+/** Converts a disk error during startup to DATA_DIRECTORY_UNUSABLE, since the process has not served anything yet. */
 export function startFailure(error: unknown): unknown {
   if (!(error instanceof DiskError)) return error;
   return new QuipuError("DATA_DIRECTORY_UNUSABLE", error.message, { cause: error });
 }
 
 /**
- * Loading the HTTP server takes longer than starting a node with few counters. Such a node serves Redis clients first. Any other one
- * opens its HTTP port after this time, so that probes learn what it waits for.
+ * The longest delay of the HTTP server. Loading it takes longer than starting a node with few counters, so such a node
+ * serves Redis clients first. A slower node starts its HTTP server after this time, so that probes learn what it is
+ * waiting for.
  */
 const httpDelayMs = 250;
 
-/** State of the ports. The core has its own state. */
+/** The state of the RESP and HTTP servers. The runtime has its own state. */
 type Phase = "starting" | "serving" | "stopping";
 
 async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer> {
@@ -126,8 +130,8 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
     const options = { ...shared, ...operations, status, metrics, clients, tls, history, events };
     servers.push(await startHttpServer({ ...options, resp: resp.plain }, held));
   };
-  // Open the ports before the state is loaded, which takes long: they report what the node is waiting for, and health checks
-  // would kill a node that does not answer.
+  // Open the ports before the state is loaded, which takes long: they report what the node is waiting for, and health
+  // checks would kill a node that does not answer.
   const resp = await openRespServers({
     ...{ runtime, configuration, shared, clients, history, events, clock },
     random: new CryptoRandom(),
@@ -188,7 +192,10 @@ interface Followers {
   readonly outlets: Outlets;
 }
 
-/** Resolves when the settings of the cluster are in effect on this node. Rejects with INVALID_CONFIGURATION if it lacks a secret for them. */
+/**
+ * Applies the cluster's shared settings to this node, now and whenever they change. Rejects with INVALID_CONFIGURATION
+ * if the node lacks a secret that they need.
+ */
 async function followSettings(
   runtime: NodeRuntime,
   settings: SettingsController,
@@ -215,7 +222,7 @@ async function followSettings(
   await outlets.start();
 }
 
-/** What operators ask of the core, and see of it. */
+/** Returns the functions through which the HTTP server operates and inspects the runtime. */
 function operationsOf(
   runtime: NodeRuntime,
   successor: PromotionWatch,
@@ -241,7 +248,7 @@ function transactionsOf(runtime: NodeRuntime, phase: Phase): NodeRuntime["transa
   );
 }
 
-/** What the node does from time to time with what is in the replicated state. */
+/** Starts the background tasks that work on the replicated state: for users, their limits, and rules. */
 function followState(
   runtime: NodeRuntime,
   { users, log }: { readonly users: Users; readonly log: Log },
@@ -264,7 +271,7 @@ function clientFigures(
   return () => ({ ...shared, certificates, peers: runtime.peers, linesLost: log.linesLost?.() ?? 0 });
 }
 
-/** By what they are for. */
+/** Returns the node's certificates, by purpose. */
 function certificatesOf({ tls, cluster, service }: Configuration): ReadonlyMap<string, CertificateFiles> {
   const all = { clients: tls?.files, nodes: cluster?.tls, engine: service.tls };
   return new Map(Object.entries(all).flatMap(([use, files]) => (files === undefined ? [] : [[use, files]])));
@@ -301,7 +308,10 @@ async function orAborted(serving: Promise<void>, signal: AbortSignal | undefined
   await Promise.race([serving, aborted]);
 }
 
-/** `serve` opens the node to Redis clients when it is `serving`. What is faster comes first: that, or {@link httpDelayMs}. */
+/**
+ * Calls `serve`, which opens the node to Redis clients, when `serving` resolves. The HTTP server starts right after
+ * that, or after {@link httpDelayMs} if that is sooner.
+ */
 async function serveBothPorts(
   serving: Promise<void>,
   clock: Pick<NodePorts["clock"], "setTimer">,

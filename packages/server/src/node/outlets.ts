@@ -1,4 +1,6 @@
-/** Runs the archive and the webhook of a node as the settings of its cluster say, and starts them anew when these change. */
+/**
+ * Runs the archive and the webhook of a node according to the cluster's settings, and restarts them when those change.
+ */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { textOf } from "../backup/base-backup.ts";
@@ -23,17 +25,20 @@ export interface OutletsOptions {
   readonly runtime: NodeRuntime;
   readonly configuration: Configuration;
   readonly settings: SettingsController;
-  /** That of the node's own `--archive`, which it has opened before its state. */
+  /** The archive from the node's own `--archive`, which was opened before the state was loaded. */
   readonly opened: Archive | undefined;
   readonly metrics: Metrics;
-  /** For HTTP. */
+  /** The node's HTTP port. */
   readonly held: Pick<HeldPort, "port">;
   readonly successor: Pick<PromotionWatch, "lastChangeMs">;
   readonly clock: Clock;
   readonly log: Log;
 }
 
-/** The search for credentials ends sooner. A store that does not answer must not keep a node from serving. */
+/**
+ * The longest wait for the check of the archive's credentials. The search for credentials takes less, and a store that
+ * does not answer must not keep a node from serving.
+ */
 const credentialsMsMax = 4_000;
 
 export class Outlets {
@@ -42,7 +47,7 @@ export class Outlets {
   readonly #options: OutletsOptions;
   #archive: { readonly settings: ArchiveSettings; readonly running: ServerArchive } | undefined;
   #webhook: { readonly url: string; readonly running: Webhook } | undefined;
-  /** Changes are carried out one after another. */
+  /** The last update of the archive. Updates run one after another. */
   #last: Promise<void> = Promise.resolve();
   #isClosed = false;
 
@@ -52,12 +57,15 @@ export class Outlets {
     this.history.cluster = () => options.runtime.backup?.clusterId;
   }
 
-  /** Undefined: this node archives nothing. */
+  /** The status of the archive. Undefined if this node archives nothing. */
   get archive(): ArchiveStatus | undefined {
     return this.#archive?.running.status;
   }
 
-  /** Rejects with INVALID_CONFIGURATION if the node has taken over an archive for which it has no credentials. */
+  /**
+   * Starts the archive and the webhook. Rejects with INVALID_CONFIGURATION if the archive comes from the cluster's
+   * settings and this node has no credentials for it.
+   */
   async start(): Promise<void> {
     const { configuration, clock } = this.#options;
     await this.#update();
@@ -73,7 +81,7 @@ export class Outlets {
     );
   }
 
-  /** Goes on in the background. */
+  /** Applies changed settings in the background. */
   settingsChanged(): void {
     this.#update().catch((error: unknown) => {
       this.#options.log.error({ error: textOf(error) }, "this node cannot archive as the settings of its cluster say");
@@ -93,7 +101,7 @@ export class Outlets {
     return mine;
   }
 
-  /** A node that lacks the secret does nothing, and has a warning in its status. */
+  /** False if the node is closing or lacks the necessary secret. In the latter case its status has a warning. */
   #mayRun(name: "archive" | "webhook"): boolean {
     const { values, own } = this.#options.settings;
     return !this.#isClosed && lackOf(values, own, name) === undefined;
@@ -132,7 +140,10 @@ export class Outlets {
     metrics.watchArchive(running);
   }
 
-  /** Of several tokens of the admin, the cluster may know only some. */
+  /**
+   * Returns a backup source for all shards. It uses only admin tokens that the cluster knows, since this node may have
+   * others too.
+   */
   #wholeCluster(): ReturnType<typeof wholeCluster> {
     const { configuration, settings, held } = this.#options;
     const adminSecrets = configuration.adminSecrets.filter(

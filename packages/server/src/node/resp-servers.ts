@@ -21,7 +21,7 @@ export interface RespServersSetup {
   readonly clock: Clock;
   readonly random: Random;
   readonly clients: SharedClients;
-  /** Undefined: the node has no archive. */
+  /** Undefined if the node has no archive. */
   readonly history: HistoryReader | undefined;
   readonly events: KeyEvents;
   /** Called for each port as soon as it is open, so that it is closed even if the other one fails. */
@@ -31,11 +31,11 @@ export interface RespServersSetup {
 export interface RespServers {
   readonly plain: RespServer;
   readonly cluster: RespServer;
-  /** Called when the core serves: the ports start to accept commands. */
+  /** Makes both ports accept commands. Call it when the runtime serves. */
   serve(): void;
 }
 
-/** Resolves when both ports are open. Clients are told to wait until {@link RespServers.serve}. */
+/** Opens both RESP ports. Clients are told to wait until {@link RespServers.serve} is called. */
 export async function openRespServers(setup: RespServersSetup): Promise<RespServers> {
   const { runtime, configuration, history, events } = setup;
   const { respPort, clusterPort, tls } = configuration;
@@ -77,7 +77,7 @@ async function openServer(
   return server;
 }
 
-/** A single server and a node in front of a service present themselves as a cluster of one node with all slots. */
+/** A single server or an external-log node presents itself as a cluster of one node with all slots. */
 function redisClusterOfOne({ runtime, configuration }: RespServersSetup, port: number): RedisClusterView {
   const { node } = runtime.status();
   const name = "self";

@@ -1,4 +1,7 @@
-/** The curve of a counter that the node has not followed for a day: from its history in the archive. */
+/**
+ * Builds the last day's curve of a counter from its history in the archive, for a counter that the node has not been
+ * sampling.
+ */
 import type { KeyName } from "@quipu/state";
 import { changesMax } from "../history/history-limits.ts";
 import type { HistoryDocument } from "../history/history-document.ts";
@@ -7,16 +10,22 @@ import { Curve, fineStepMs } from "./curve.ts";
 
 export const dayMs = 86_400_000;
 
-/** Any user can ask for curves, so together they get the share of one user. No user can have this name. */
+/**
+ * The owner of all history requests for curves. Any user can ask for curves, so together they get the share of one
+ * user. No real user can have this name.
+ */
 const curvesOwner = "the page";
 
 export interface KnownCurve {
   readonly curve: Curve;
-  /** Everything since then is known. */
+  /** The time from which the curve is complete. */
   readonly sinceMs: number;
 }
 
-/** The day before `nowMs`, in the same steps as if the node had followed the counter all the time. Rejects as the reader does. */
+/**
+ * Returns the curve of the day before `nowMs`, in the same steps as if the node had sampled the counter. Rejects with
+ * the errors of the history reader.
+ */
 export async function archivedCurve(
   history: Pick<HistoryReader, "read">,
   name: KeyName,
@@ -28,7 +37,7 @@ export async function archivedCurve(
 }
 
 function curveOf({ from, before, changes, omitted }: HistoryDocument, nowMs: number): KnownCurve {
-  // What was before a gap in the archive does not lead to what is after it.
+  // Start after the last gap in the archive, since earlier values do not connect to later ones.
   const gap = changes.findLastIndex(({ operation }) => operation === "unknown");
   const whole = changes.slice(Math.max(gap, 0)).map(({ at, value }) => ({ atMs: Date.parse(at), value }));
   const isCut = gap >= 0 || omitted > 0;
@@ -40,7 +49,7 @@ function curveOf({ from, before, changes, omitted }: HistoryDocument, nowMs: num
     for (let change = whole[next]; change !== undefined && change.atMs < endMs; change = whole[++next]) {
       value = change.value;
     }
-    // While it did not exist, or was a text, there is nothing to draw.
+    // There is nothing to draw while the key did not exist, or held text.
     if (value !== null && /^-?\d+$/.test(value)) curve.add(Math.min(endMs - 1, nowMs), [[Number(value), 1]]);
   }
   return { curve, sinceMs };

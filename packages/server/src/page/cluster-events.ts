@@ -1,4 +1,7 @@
-/** What has happened to a cluster between two looks at its status, in words: a leader has changed, a node is gone, a shard was split. */
+/**
+ * Describes the differences between two statuses of a cluster as events: a leader has changed, a node is gone, a shard
+ * was split.
+ */
 import { healthOf } from "../status/node-health.ts";
 import type { ClusterStatus, NodeStatus } from "../status/node-status.ts";
 

@@ -1,9 +1,9 @@
-/** Figures over time in bounded memory: the last half hour in small steps, and the last day in larger ones. */
+/** A time series in bounded memory: the last half hour in small steps, and the last day in larger ones. */
 
-/** A time in ms since 1970, and the figures; null: there was nothing to measure. */
+/** A time in ms since 1970, followed by the figures. A figure is null if there was nothing to measure. */
 export type Point = readonly [atMs: number, ...figures: readonly (number | null)[]];
 
-/** A sum over so many things, such as the time of some writes. What was measured once is one thing. */
+/** A sum and the number of measurements in it, such as the total duration of some writes and their count. */
 export type Sample = readonly [sum: number, count: number];
 
 export const fineStepMs = 10_000;
@@ -12,12 +12,12 @@ const steps = [
   { stepMs: 240_000, pointsMax: 360 },
 ] as const;
 
-/** Means of what comes within one step. Each thing counts the same, whichever sample it came with. */
+/** Averages samples over steps of a fixed length. Each measurement has the same weight, whichever sample it came in. */
 class Steps {
   readonly #stepMs: number;
   readonly #pointsMax: number;
   readonly points: Point[] = [];
-  /** Undefined: nothing came yet. */
+  /** The sums of the current step. Undefined until it has a sample. */
   #sums: readonly Sample[] | undefined;
   #endMs = 0;
 
@@ -26,7 +26,7 @@ class Steps {
     this.#pointsMax = pointsMax;
   }
 
-  /** True if a step is complete. */
+  /** Adds samples. Returns true if this has completed a step. */
   add(atMs: number, samples: readonly Sample[]): boolean {
     const isComplete = atMs >= this.#endMs && this.#sums !== undefined;
     if (isComplete) {
@@ -50,13 +50,13 @@ export class Curve {
   readonly #fine = new Steps(steps[0]);
   readonly #coarse = new Steps(steps[1]);
 
-  /** True if {@link Curve.points} has a new one. `atMs`: never before that of the last call. */
+  /** Adds samples, and returns true if {@link Curve.points} has a new point. `atMs` must never decrease. */
   add(atMs: number, samples: readonly Sample[]): boolean {
     this.#coarse.add(atMs, samples);
     return this.#fine.add(atMs, samples);
   }
 
-  /** The oldest first. */
+  /** The points, oldest first. */
   get points(): readonly Point[] {
     const [first] = this.#fine.points;
     const earlier = first === undefined ? [] : this.#coarse.points.filter(([atMs]) => atMs < first[0]);

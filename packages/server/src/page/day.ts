@@ -1,4 +1,7 @@
-/** What a node remembers of the last day for its page: its load, where the time of writes went, the values of some counters, and events. */
+/**
+ * Records a node's last day for its web page: the load, the durations of the stages of writes, the values of some
+ * counters, and events.
+ */
 import type { ClusterEvent } from "@quipu/page";
 import type { WriteTimes } from "@quipu/shard";
 import type { NodeStatus } from "../status/node-status.ts";
@@ -16,12 +19,12 @@ export interface DayOptions extends FollowedCountersOptions {
 
 export class Day {
   readonly #options: DayOptions;
-  /** Commands per second of the cluster; then ms of a write in each stage. */
+  /** The cluster's commands per second, followed by the mean ms of a write in each stage. */
   readonly load: Curve = new Curve();
   readonly counters: FollowedCounters;
   #events: readonly ClusterEvent[] = [];
   #status: NodeStatus | undefined;
-  /** Since the start of the node. */
+  /** The total duration and count of each stage since the node started. */
   #stageSums: readonly Sample[] = [];
 
   constructor(options: DayOptions) {
@@ -29,7 +32,7 @@ export class Day {
     this.counters = new FollowedCounters(options);
   }
 
-  /** The newest first. */
+  /** The recent events, newest first. */
   get events(): readonly ClusterEvent[] {
     return this.#events;
   }
@@ -46,7 +49,7 @@ export class Day {
     this.counters.look(atMs);
   }
 
-  /** How long the writes since the last call took, and how many they were. */
+  /** Returns the total duration and count of each stage since the last call. */
   #stageMs(): readonly Sample[] {
     const { writeTimes } = this.#options;
     if (writeTimes === undefined) return stages.map(() => [0, 0]);

@@ -1,6 +1,6 @@
 /**
- * The values of some counters in the last day: of the busiest, of those that run out next, and of those whose page was opened. When somebody
- * opens a page, the values from before the node followed the counter come from the archive, if there is one.
+ * Samples the values of some counters over the last day: the busiest, those that will run out next, and those whose
+ * page was opened. When a page is opened, earlier values are read from the archive, if there is one.
  */
 import type { Clock } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -11,33 +11,36 @@ import { archivedCurve, dayMs, type KnownCurve } from "./archived-curve.ts";
 import { Curve, type Point } from "./curve.ts";
 import { ScarceCounters, type ScarceCountersOptions } from "./scarce-counters.ts";
 
-/** Each has some 20 kB. The one that was looked for, busy or scarce the longest ago is forgotten. */
+/**
+ * The maximum number of sampled counters, at about 20 kB each. The one that was least recently viewed, busy or scarce
+ * is dropped.
+ */
 const countersMax = 200;
-/** Those are followed before somebody looks for them. */
+/** The number of busiest counters that are sampled before anyone views them. */
 const busiestMax = 20;
-/** After the archive could not be read. */
+/** The delay before a retry after the archive could not be read. */
 const retryMs = 60_000;
 
 export interface FollowedCountersOptions extends ScarceCountersOptions {
   readonly watched: () => WatchedShards | undefined;
-  /** Undefined: the node has no archive. */
+  /** Undefined if the node has no archive. */
   readonly history?: (Pick<HistoryReader, "read"> & { readonly isOff?: boolean }) | undefined;
   readonly clock: Pick<Clock, "monotonicMs" | "wallMs">;
 }
 
 interface FollowedCounter extends KeyName {
   known: KnownCurve;
-  /** Whether the archive has been read for it. */
+  /** The progress of reading this counter's earlier values from the archive. */
   archive: "unread" | "reading" | "read";
-  /** Not before then. */
+  /** The monotonic time before which the archive is not read again. */
   readAtMs: number;
 }
 
 export interface CounterCurve {
   readonly points: readonly Point[];
-  /** The node knows the values from then on. */
+  /** The time from which the node knows the values. */
   readonly sinceMs: number;
-  /** Earlier values will come from the archive. */
+  /** True while earlier values are being read from the archive. */
   readonly isReading: boolean;
 }
 
@@ -58,7 +61,7 @@ export class FollowedCounters {
     for (const counter of this.#counters.values()) this.#follow(counter, atMs);
   }
 
-  /** From now on the node follows the counter, unless it does already. */
+  /** Returns the curve of a counter, and starts sampling it if necessary. */
   curveOf(name: KeyName): CounterCurve {
     const counter = this.#counter(name);
     this.#readArchive(counter);
@@ -72,7 +75,7 @@ export class FollowedCounters {
       ...{ database, key: key.slice(), archive: "unread", readAtMs: Number.NEGATIVE_INFINITY },
       known: { curve: new Curve(), sinceMs: this.#options.clock.wallMs() },
     };
-    // The last in the map was wanted last.
+    // Move the entry to the end, so that the map is ordered by last use.
     this.#counters.delete(text);
     this.#counters.set(text, known);
     const [first] = this.#counters.keys();
@@ -85,11 +88,11 @@ export class FollowedCounters {
     const machine = watched?.machineOf(watched.map.shardOf(keySlot(key)));
     const outcome = machine?.read({ type: "describe", database, key });
     const value = outcome?.type === "array" ? outcome.items[0] : undefined;
-    // A chart has fewer digits than a double.
+    // Converting to a double is precise enough for a chart.
     if (value?.type === "integer") known.curve.add(atMs, [[Number(value.value), 1]]);
   }
 
-  /** Once for each counter, and not if the node has followed it for a day. */
+  /** Reads earlier values from the archive, once for each counter, unless the node has already sampled it for a day. */
   #readArchive(counter: FollowedCounter): void {
     const { history, clock } = this.#options;
     const [nowMs, wallMs] = [clock.monotonicMs(), clock.wallMs()];
@@ -104,7 +107,8 @@ export class FollowedCounters {
         if (archived.sinceMs < counter.known.sinceMs) counter.known = joined(archived, counter.known, wallMs);
       },
       () => {
-        // The page says from when on the curve is whole, and the history below it says what is wrong with the archive.
+        // No need to report this: the page shows where the curve begins, and its history section shows the archive's
+        // problem.
         counter.archive = "unread";
         counter.readAtMs = clock.monotonicMs() + retryMs;
       },
@@ -112,10 +116,13 @@ export class FollowedCounters {
   }
 }
 
-/** What the archive had until `untilMs`, and what the node has seen since, while the archive was being read. */
+/**
+ * Extends the archived curve, which ends at `untilMs`, with the points that the node sampled while the archive was
+ * being read.
+ */
 function joined({ curve, sinceMs }: KnownCurve, seen: KnownCurve, untilMs: number): KnownCurve {
   for (const [atMs, value] of seen.curve.points) {
-    // A point has the time at which its step ends.
+    // A point carries the end time of its step.
     if (atMs > untilMs && typeof value === "number") curve.add(atMs - 1, [[value, 1]]);
   }
   return { curve, sinceMs };

@@ -1,6 +1,6 @@
 /**
- * Computes what the pages of a node show, once in a second for all of them, and only while there are any. A page gets the sections that have
- * changed; one that reads slowly gets only the last state.
+ * Computes the content of a node's web page, once per second for all open pages together. A page gets only the sections
+ * that have changed, and a slow reader gets only the latest state.
  */
 import { type Clock, invariant, QuipuError } from "@quipu/core";
 import type { BackupSection, ClusterSection, Overview, StuckTransaction } from "@quipu/page";
@@ -16,33 +16,33 @@ import { healthSection } from "./remedies.ts";
 import { Survey, type SurveyOptions } from "./survey.ts";
 
 const everyMs = 1_000;
-/** While no page is open: enough to remember the last day. */
+/** The interval while no page is open, which is enough to record the last day. */
 const restMs = 5_000;
-/** Those that a chart and a short list show. */
+/** The number of events that are sent, for a chart and a short list. */
 const eventsMax = 30;
-/** On one node. Each has a connection. */
+/** The maximum number of open pages on one node. Each has a connection. */
 const readersMax = 2_000;
 
 export interface OverviewsOptions extends SurveyOptions, DayOptions {
-  /** Without hashes of the state, which would take long. */
+  /** Returns the node's status without hashes of the state, which would take long. */
   readonly status: () => NodeStatus;
-  /** As for `GET /v1/transactions`. */
+  /** Returns the open transactions, as for `GET /v1/transactions`. */
   readonly transactions: () => OpenTransactions | undefined;
   readonly clock: Pick<Clock, "monotonicMs" | "wallMs" | "setTimer">;
 }
 
 type SectionName = keyof Overview | "counter";
-/** Texts of the sections, as one kind of user sees them. */
+/** The JSON of each section, as one user sees it. */
 type Texts = ReadonlyMap<SectionName, string>;
 
 export class Overviews {
   readonly #options: OverviewsOptions;
   readonly #survey: Survey;
-  /** Also while no page is open. */
+  /** The record of the last day, which is kept even while no page is open. */
   readonly day: Day;
   readonly #readers = new Map<OverviewReader, string | undefined>();
   readonly #owned = new OwnerUsage();
-  /** Of the last tick, by the rights of users. */
+  /** The sections of the last tick, by user name and rights. */
   readonly #texts = new Map<string, Texts>();
   #status: NodeStatus | undefined;
   #tickedAtMs = Number.NEGATIVE_INFINITY;
@@ -56,7 +56,7 @@ export class Overviews {
     this.#cancel = options.clock.setTimer(restMs, () => this.#tick());
   }
 
-  /** `counter`: the page shows this one. Throws OVERLOADED. */
+  /** Opens a reader for a page, which may show the given counter. Throws OVERLOADED if the user has too many. */
   open({ owner }: User, counter?: KeyName): OverviewReader {
     if (this.closedBecause !== undefined) throw this.closedBecause;
     if (!isWithinShare(this.#owned.countOf(owner), this.#readers.size, readersMax)) {
@@ -70,7 +70,10 @@ export class Overviews {
     return reader;
   }
 
-  /** The first page sees the node as it is now, but whoever opens pages all the time causes no more work than one who leaves it open. */
+  /**
+   * Ticks for the first page, so that it is up to date. There is still at most one tick per second, however often pages
+   * are opened.
+   */
   #wake(): void {
     const { clock } = this.#options;
     const waitMs = this.#tickedAtMs + everyMs - clock.monotonicMs();
@@ -107,7 +110,7 @@ export class Overviews {
   #counterState(user: User, { database, key }: KeyName): string {
     const watched = this.#options.watched();
     const machine = watched?.machineOf(watched.map.shardOf(keySlot(key)));
-    // Where this node has no replica, the page looks again each second.
+    // Without a local replica, return a value that changes with each tick, so that the page reloads the counter.
     if (machine === undefined) return JSON.stringify(this.#tickedAtMs);
     if (!user.mayRead(key)) return "null";
     const outcome = machine.read({ type: "info", database, key });
@@ -142,13 +145,13 @@ export class Overviews {
   }
 }
 
-/** How the counter of a page is now, as a text that changes with it. */
+/** Returns a text that changes whenever the counter on a page does. */
 export type CounterState = (user: User) => string;
 
 export class OverviewReader {
   readonly #overviews: Overviews;
   readonly #counter: CounterState | undefined;
-  /** What the page has. */
+  /** The sections that the page already has. */
   readonly #sent = new Map<SectionName, string>();
   onNews: () => void = () => undefined;
 
@@ -161,7 +164,7 @@ export class OverviewReader {
     return this.#overviews.closedBecause;
   }
 
-  /** The sections that have changed since the last call. */
+  /** Returns the sections that have changed since the last call. */
   take(user: User): readonly (readonly [SectionName, string])[] {
     const counter = this.#counter === undefined ? [] : [["counter", this.#counter(user)] as const];
     const changed = [...this.#overviews.textsFor(user), ...counter].filter(
@@ -180,7 +183,7 @@ function stateText(item: OutcomeValue): string | null {
   return item.type === "bytes" ? Buffer.from(item.value).toString("latin1") : integerText(item);
 }
 
-/** Other nodes complete a transaction two seconds after its deadline at the latest. */
+/** A transaction that is this far past its deadline is stuck: other nodes complete one within two seconds. */
 const stuckAfterMs = 2_000;
 const transactionsMax = 10;
 
@@ -190,11 +193,11 @@ function stuckTransactions(open: OverviewsOptions["transactions"]): readonly Stu
       .filter(({ remainingMs }) => remainingMs < -stuckAfterMs)
       .map(({ id, state, ageMs, participants }) => {
         const shards = participants.map(({ shard }) => shard);
-        // Not exact, so that the section is not sent each second.
+        // Round the age, so that the section is not sent every second.
         return { id, state, ageMs: Math.floor(ageMs / 10_000) * 10_000, shards };
       });
   } catch (error) {
-    // The node is starting, and does not know of any yet.
+    // The node is starting, and knows of no transactions yet.
     if (error instanceof QuipuError) return [];
     throw error;
   }

@@ -1,4 +1,4 @@
-/** Which command repairs a node or its cluster, besides the sentence that says what is wrong (node-health.ts). */
+/** Suggests the commands that repair a node or its cluster. node-health.ts describes the problem itself. */
 import type { HealthSection, Remedy } from "@quipu/page";
 import { healthOf, warningsOfStatus } from "../status/node-health.ts";
 import type { NodeStatus } from "../status/node-status.ts";
@@ -18,7 +18,7 @@ function remediesOf({ follows, cluster, overloaded }: NodeStatus): readonly Reme
       { when: "If the other cluster is lost for good", command: "quipu cluster promote-standby", asksNode: true },
     ];
   }
-  // Nothing is wrong with the nodes that it does not reach.
+  // This node was removed, so nothing is wrong with the nodes that it cannot reach.
   if (cluster?.removal !== undefined) return [];
   const away = (cluster?.nodes ?? []).filter(({ isReachable }) => !isReachable);
   if (away.length > 0) {
@@ -26,7 +26,7 @@ function remediesOf({ follows, cluster, overloaded }: NodeStatus): readonly Reme
       const when = `On the machine of ${name}, with the settings of its last start`;
       return { when, command: "quipu start --data DIR", asksNode: false };
     });
-    // Only a majority can let another node in.
+    // Only a majority can admit a replacement node.
     if (lacksMajority(cluster)) return [...starts, recovery];
     return away.flatMap(({ name }, index) => {
       const when = `If the machine or disk of ${name} is lost`;

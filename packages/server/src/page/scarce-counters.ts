@@ -1,13 +1,16 @@
-/** Finds the counters that run out next, also while no page is open: rarely, a little at a time, and only if something has changed. */
+/**
+ * Finds the counters that will run out next, even while no page is open. It searches rarely, in short slices, and only
+ * if something has changed.
+ */
 import type { Clock } from "@quipu/core";
 import { type RequestHandler, machinesOf } from "@quipu/shard";
 import { type KeyName, LeastLeftSearch } from "@quipu/state";
 import { SearchRound } from "./search-round.ts";
 
-/** So many with the least left, and so many that have run out last. */
+/** The length of both lists: the counters with the least left, and those that ran out most recently. */
 const eachMax = 10;
 const everyMs = 60_000;
-/** How long a search may take each time. The next time it goes on. */
+/** The time limit of one slice of the search. The next slice continues where it stopped. */
 const lookMsMax = 2;
 
 export interface ScarceCountersOptions {
@@ -18,11 +21,11 @@ export interface ScarceCountersOptions {
 export class ScarceCounters {
   readonly #options: ScarceCountersOptions;
   readonly #round: SearchRound<LeastLeftSearch>;
-  /** When the next search begins. */
+  /** The earliest time at which the next search begins. */
   #nextAtMs = Number.NEGATIVE_INFINITY;
-  /** The log positions of all shards together, before the last complete search began. */
+  /** The sum of all shards' log positions at the start of the last complete search. */
   #searched = -1;
-  /** The same, of the search that is in progress. */
+  /** The sum of all shards' log positions at the start of the search in progress, if there is one. */
   #searching: number | undefined;
 
   constructor(options: ScarceCountersOptions) {
@@ -34,7 +37,7 @@ export class ScarceCounters {
     );
   }
 
-  /** Of the last complete search. */
+  /** The counters that the last complete search found. */
   get found(): readonly KeyName[] {
     const { scarce = [], empty = [] } = this.#round.found ?? {};
     return [...empty, ...scarce];

@@ -1,4 +1,6 @@
-/** A search over the counters or holds of a node, in slices. When it is complete, it begins again, so that its result stays new. */
+/**
+ * Searches the counters or holds of a node in slices. A complete search starts over, so that the result stays fresh.
+ */
 import type { Clock } from "@quipu/core";
 import type { CounterMachine, LeastLeftSearch, OldestHoldsSearch } from "@quipu/state";
 
@@ -6,14 +8,14 @@ export class SearchRound<Search extends LeastLeftSearch | OldestHoldsSearch> {
   readonly #clock: Pick<Clock, "monotonicMs">;
   readonly #machines: () => readonly CounterMachine[];
   readonly #begin: () => Search;
-  /** Those that the present search has yet to look at. */
+  /** The state machines that the current search has yet to cover. */
   #left: readonly CounterMachine[] = [];
   #search: Search | undefined;
-  /** The last complete one. */
+  /** The last complete search. */
   found: Search | undefined;
-  /** When somebody wanted to see it last. */
+  /** The time at which the result was last requested. */
   wantedAtMs: number;
-  /** When it went on last. */
+  /** The time of the last slice. */
   lookedAtMs: number = Number.NEGATIVE_INFINITY;
 
   constructor(clock: Pick<Clock, "monotonicMs">, machines: () => readonly CounterMachine[], begin: () => Search) {
@@ -23,7 +25,7 @@ export class SearchRound<Search extends LeastLeftSearch | OldestHoldsSearch> {
     this.wantedAtMs = clock.monotonicMs();
   }
 
-  /** Goes on until the search is complete, or it is `endMs`. */
+  /** Continues the search until it is complete, or until `endMs`. */
   look(endMs: number): void {
     this.lookedAtMs = this.#clock.monotonicMs();
     if (this.#search === undefined) {

@@ -1,4 +1,4 @@
-/** Looks at the counters and holds of a node for its page: a little at a time, and only while somebody looks. */
+/** Searches the counters and holds of a node for its web page, in short slices and only while a page is open. */
 import { type Clock, int64Format } from "@quipu/core";
 import type { BusyCounter, CountersSection, HoldsSection, OpenHold, ScarceCounter } from "@quipu/page";
 import { keySlot } from "@quipu/routing";
@@ -9,15 +9,15 @@ import { integerText } from "../common/outcome-values.ts";
 import type { User } from "../users/rights.ts";
 import { SearchRound } from "./search-round.ts";
 
-/** Rows that people read. */
+/** The number of rows that a list shows. */
 const rowsMax = 12;
-/** More than are shown, because some names have no address over HTTP. */
+/** The number of counters to find. It is more than are shown, because some keys cannot be named over HTTP. */
 const foundMax = 100;
-/** For people who look for the holds of one owner. */
+/** The number of holds to find. It is high so that users can look for the holds of one owner. */
 const holdsMax = 200;
-/** How long all searches together may take each time. The next time they go on. */
+/** The time limit of one slice for all searches together. The next slice continues where they stopped. */
 const lookMsMax = 4;
-/** Open pages ask every second. What nobody has asked for in this time is old, and is forgotten. */
+/** A search that nobody has asked for in this time is dropped. Open pages ask every second. */
 const wantedMsMax = 10_000;
 
 export interface SurveyOptions {
@@ -30,16 +30,19 @@ type Rounds<Search extends LeastLeftSearch | OldestHoldsSearch> = Map<string, Se
 
 export class Survey {
   readonly #options: SurveyOptions;
-  /** By what their readers may see: otherwise the counters of others would take all places. Not more than the cluster has users. */
+  /**
+   * The searches for counters, one for each set of read rights, so that other users' counters do not fill a list. There
+   * are at most as many as users.
+   */
   readonly #scarce: Rounds<LeastLeftSearch> = new Map();
-  /** As for counters. */
+  /** The searches for holds, one for each set of read rights. */
   readonly #holds: Rounds<OldestHoldsSearch> = new Map();
 
   constructor(options: SurveyOptions) {
     this.#options = options;
   }
 
-  /** Goes on with what is wanted. */
+  /** Continues the searches that are still wanted. */
   look(): void {
     const { clock } = this.#options;
     const nowMs = clock.monotonicMs();
@@ -53,7 +56,7 @@ export class Survey {
     }
   }
 
-  /** The last complete search. Undefined: the first one is in progress. */
+  /** Returns the last complete search of this kind, or undefined while the first one is in progress. */
   #find<Search extends LeastLeftSearch | OldestHoldsSearch>(
     rounds: Rounds<Search>,
     kind: string,
@@ -65,7 +68,7 @@ export class Survey {
     if (round === undefined || nowMs - round.wantedAtMs > wantedMsMax) {
       round = new SearchRound(clock, () => machinesOf(handler), begin);
       rounds.set(kind, round);
-      // Most nodes have so few counters that this is all.
+      // Most nodes have so few counters that this first slice completes the search.
       round.look(nowMs + lookMsMax);
     }
     round.wantedAtMs = nowMs;
@@ -97,7 +100,7 @@ export class Survey {
       ? this.#find(this.#holds, "", () => new OldestHoldsSearch(holdsMax))
       : this.#find(this.#holds, JSON.stringify(user.readable), () => new OldestHoldsSearch(holdsMax, isWanted));
     if (search === undefined) return { open, oldest: [], isWhole: false };
-    // Other nodes may have shards without a replica here.
+    // Some shards may have no replica on this node.
     const hasAllShards = machinesOf(handler).length === summaries.length;
     return { open, oldest: wholeHolds(search.found), isWhole: hasAllShards && search.found.length < holdsMax };
   }
@@ -105,7 +108,10 @@ export class Survey {
 
 const mayReadAll = (user: User): boolean => user.mayRead(new Uint8Array(0));
 
-/** A hold with counters on several shards comes in parts. Its own shard knows best when it ends, which may be later than the others know. */
+/**
+ * Merges the parts of holds that span several shards. The latest end wins, since only the primary shard may know of an
+ * extension.
+ */
 function wholeHolds(found: readonly OldHold[]): readonly OpenHold[] {
   const holds = new Map<string, OpenHold>();
   for (const { database, description } of found) {
@@ -125,7 +131,7 @@ function openHold(database: number, item: OldHold["description"]): OpenHold {
 
 const decoder = new TextDecoder("utf-8", { fatal: true });
 
-/** Undefined: the key has no address over HTTP. */
+/** Decodes a key. Returns undefined if it is not UTF-8, and so cannot be named over HTTP. */
 function textOf(key: Uint8Array): string | undefined {
   try {
     return decoder.decode(key);
@@ -139,7 +145,9 @@ function scarceCounter({ database, key, value, left, end }: LeftOfCounter): read
   return text === undefined ? [] : [{ database, key: text, value: int64Format(value), left: int64Format(left), end }];
 }
 
-/** Nothing for names of other things, such as holds, and for counters that are gone. */
+/**
+ * Describes a busy counter. Returns an empty list for other names, such as those of holds, and for deleted counters.
+ */
 function busyCounter(watched: WatchedShards, { database, key, share }: BusyKey): readonly BusyCounter[] {
   const text = textOf(key);
   const machine = watched.machineOf(watched.map.shardOf(keySlot(key)));

@@ -1,7 +1,8 @@
 /**
  * One RESP connection: parses commands, submits them to the replica, and writes the replies in order. It needs no queue
  * of replies because of three rules: after pending writes, everything goes through the replica's batches; a
- * linearizable read only has reads before it; a command that would overtake a waiting read waits, and pauses the socket.
+ * linearizable read only has reads before it; a command that would overtake a waiting read waits, and pauses the
+ * socket.
  */
 import { type Int64, InternalError, QuipuError } from "@quipu/core";
 import { RespRequestParser, type RespVersion, type RespWriter } from "@quipu/protocol";
@@ -40,10 +41,13 @@ import { heldBytesOf, TransactionState } from "./base/transaction-state.ts";
 import { dispatch } from "./dispatch.ts";
 import { type HotConnection, HotPath, hotPathNotTaken, hotPathStarted } from "./hot-path.ts";
 
-/** What a connection needs of its server. */
+/** The services that a connection needs from its server. */
 export interface ConnectionOwner extends ServerServices {
   connectionClosed(connection: Connection): void;
-  /** The replica accepts no commands at the moment. Call {@link Connection.resume} from time to time. */
+  /**
+   * Called when the replica accepts no commands at the moment. The server must then call {@link Connection.resume}
+   * periodically.
+   */
   connectionStalled(connection: Connection): void;
 }
 
@@ -55,11 +59,11 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     () => this.#replica,
     () => this.user,
   );
-  /** At most one of the two is > 0. */
+  /** At most one of `pendingOrdered` and `pendingReads` is above 0. */
   pendingOrdered = 0;
   pendingReads = 0;
   replyMode: ReplyMode = "on";
-  /** Only the router uses it. */
+  /** The router's state for this caller. Only the router uses it. */
   routing: Caller["routing"];
   user: Caller["user"];
 
@@ -68,11 +72,14 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   readonly #parser = new RespRequestParser();
   readonly #replies: Replies;
   readonly #window = new StepWindow();
-  /** Commands that have got their replies from the replica. */
+  /** The number of commands that have got their replies from the replica. */
   #settled = 0;
-  /** Of long scripts in progress, the oldest first. Each ends when so many commands are settled. */
+  /** The turns of long scripts in progress, oldest first. Each ends when `#settled` reaches its `settled`. */
   readonly #turns: { readonly turn: Turn; readonly settled: number }[] = [];
-  /** The last command waits in the line of long scripts. It counts as pending, and no later one may pass it. */
+  /**
+   * True while the last command is in the wait queue of long scripts. It counts as pending, and no later one may
+   * overtake it.
+   */
   #isInLine = false;
   #reading: Reading;
   #hotPath: HotPath;
@@ -80,39 +87,50 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   readonly #backlog = new Fifo<Uint8Array>();
   #backlogBytes = 0;
 
-  /** The fast path is allowed: the client is authenticated, the node serves, no MULTI is open, replies are on. */
+  /**
+   * True if the fast path is allowed: the client is authenticated, the node serves, no MULTI is open, replies are on.
+   */
   #isPlain = false;
-  /** No fast path: every command is checked, because some slots are not served here, or timed for SLOWLOG. */
+  /** True if the fast path is off because every command must be checked for redirection, or timed for SLOWLOG. */
   #isWatchful = false;
-  /** `silentFlag` while the present command gets no reply. */
+  /** `silentFlag` while the current command gets no reply, otherwise 0. */
   #silence = 0;
-  /** The tag of the present command. */
+  /** The tag of the current command. */
   #command = 0;
   #isRunning = false;
-  /** The parser's present command waits to be tried again. */
+  /** True if the parser's current command waits to be tried again. */
   #isHeld = false;
-  /** The words of this command, if they were copied. */
+  /** The words of the command that waits to be tried again, if they were copied. */
   #heldWords: CommandArguments | undefined;
-  /** Input waits, because a command waits, or too many replies are pending or unsent. The socket is paused. */
+  /**
+   * True while input waits, because a command waits, or too many replies are pending or unsent. The socket is then
+   * usually paused.
+   */
   #isBlocked = false;
   #isResumeScheduled = false;
-  /** The next turn comes with {@link Connection.takeTurn}, not before. */
+  /** True if the connection must not continue before {@link Connection.takeTurn}. */
   #waitsForTurn = false;
-  /** The handshake waits until the node serves. The socket is read meanwhile, to notice if the client gives up. */
+  /**
+   * True while the handshake waits until the node serves. The socket is read meanwhile, to notice if the client gives
+   * up.
+   */
   #waitsUntilLoaded = false;
-  /** Received since the connection has no user. */
+  /** The bytes received while the connection has had no user. */
   #unauthenticatedBytes = 0;
   countedPending = 0;
-  /** False if it serves a request over HTTP, whose connection counts for its user already. */
+  /**
+   * True if the connection counts against its user's limit. False if it serves an HTTP request, whose connection is
+   * counted already.
+   */
   isCounted = true;
-  /** When the replica first refused this connection, in monotonic ms. 0: it did not. */
+  /** The monotonic time in ms since which this connection waits for an overloaded replica, or 0 if it does not. */
   stalledSinceMs = 0;
-  /** True inside replica.read(), where a failure means that the read was refused. */
+  /** True while a read is being submitted to the replica, when a failure means that the read was refused. */
   #isReading = false;
   #readRefusal: QuipuError | undefined;
-  /** Reads no more commands, and closes when all replies are sent. */
+  /** True if the connection reads no more commands, and closes when all replies are sent. */
   #isClosing = false;
-  /** The client has closed its side. */
+  /** True if the client has closed its side. */
   #hasEnded = false;
   #isAborted = false;
 
@@ -171,14 +189,17 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.replicaChanged();
   }
 
-  /** Users were changed. Commands in an open MULTI were accepted under the rights from before. */
+  /**
+   * Called when users were changed. An open MULTI is aborted if the user's rights changed, because its commands were
+   * accepted under the old rights.
+   */
   usersChanged(): void {
     const { user } = this.client;
     if (user === undefined) return;
     const renewed = this.server.users.renewed(user);
     if (renewed === undefined || !haveSameRights(renewed, user)) this.transaction.isBroken ||= this.transaction.isOpen;
     else if (haveSameLimits(renewed, user)) return;
-    // A subscriber sends nothing, so it would never find out.
+    // A subscriber sends no commands, so it would never find out that its user was removed.
     if (renewed === undefined && this.transaction.isSubscribed) this.#socket.destroy();
     this.login(renewed);
   }
@@ -187,7 +208,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#updatePlain();
   }
 
-  /** The server has another replica, or the connection another user. */
+  /** Called when the server has a new replica, or the connection a new user. */
   replicaChanged(): void {
     const { user } = this.client;
     this.#replica = user === undefined ? this.server.replica : authorizingHandler(this.server.replica, user);
@@ -256,7 +277,8 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
       // A refusal comes at once, and is silent if its command is.
       this.#silence = silence;
       try {
-        // With the rights that the user has after the wait. Without a user, the server checks nothing.
+        // Submit with the rights that the user has after the wait. Without a user, the request handler would check
+        // nothing.
         if (this.client.user !== undefined) this.#replica.submit(this, tag, request);
         else this.refuse(tag, new QuipuError("NOT_PERMITTED", "the user was removed while its script waited"));
       } catch (error) {
@@ -267,7 +289,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     });
   }
 
-  /** The command will wait for the log. False: it spends no steps. */
+  /** Adds the cost of a command that will wait for the log to the window. Returns false if it costs nothing. */
   #countCost(command: Command): boolean {
     const cost = costOf(command);
     if (cost > 0) this.#window.add(cost, costOfKeys(command), this.server.clock.monotonicMs());
@@ -324,7 +346,9 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     return connectionBytes + input + this.transaction.heldBytes + this.scripts.heldBytes + this.#replies.heldBytes;
   }
 
-  /** Tells the client why, unless it could take the text for the reply to an earlier command. */
+  /**
+   * Closes the connection. Sends `why` first, unless the client could mistake it for the reply to an earlier command.
+   */
   evict(why: string = evictedText): void {
     const hasOutput = this.#socket.writableLength + this.#replies.writer.length > 0;
     const mayAnswer = this.pendingOrdered + this.pendingReads === 0 && !hasOutput;
@@ -390,7 +414,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#closeIfAnswered();
   }
 
-  /** One pending command has its reply. */
+  /** Records that one pending command has its reply. */
   #settle(): void {
     this.#settled += 1;
     if (this.pendingReads > 0) this.pendingReads -= 1;
@@ -399,7 +423,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
 
   // Input
 
-  /** Tries again what had to wait. */
+  /** Retries the input that had to wait. */
   resume(): void {
     if (this.#isBlocked && !this.#waitsForTurn) this.#run();
   }
@@ -409,7 +433,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.resume();
   }
 
-  /** Later, because the replica may be in the middle of a record. */
+  /** Resumes later, because the replica may be in the middle of applying a record. */
   #scheduleResume(): void {
     if (this.#isResumeScheduled) return;
     this.#isResumeScheduled = true;
@@ -433,7 +457,10 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     if (this.client.user === undefined) this.#countUnauthenticated(chunk.length);
   }
 
-  /** After the commands have run, because a client may send many right behind its login. */
+  /**
+   * Enforces the input limit for unauthenticated clients. Called after the commands have run, because a client may send
+   * many right after its login.
+   */
   #countUnauthenticated(bytes: number): void {
     this.#unauthenticatedBytes += bytes;
     if (this.#unauthenticatedBytes <= unauthenticatedBytesMax) return;
@@ -491,7 +518,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#closeIfAnswered();
   }
 
-  /** True: all input is used. */
+  /** Runs commands. Returns true if all input is consumed, false if some has to wait. */
   #work(): boolean {
     const { statistics, limits, turns } = this.server;
     const replies = this.#replies;
@@ -514,7 +541,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
           this.#backlogBytes -= chunk.length;
           // Long keys and values take time too.
           turns.taken += Math.floor(chunk.length / bytesPerCommand);
-          // A command over several chunks is in memory that grows by doubling.
+          // A command that spans several chunks is kept in a buffer that grows by doubling.
           const { heldBytes } = this.#parser;
           this.#parser.feed(chunk);
           this.server.memory.grew(Math.max(0, this.#parser.heldBytes - heldBytes));
@@ -539,7 +566,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     return true;
   }
 
-  /** Starts the parser's present command. False: it has to wait. */
+  /** Starts the parser's current command. Returns false if it has to wait. */
   #startCommand(): boolean {
     if (this.#isPlain && !this.#isWatchful) {
       const taken = this.#hotPath.start();
@@ -562,7 +589,10 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     return isStarted;
   }
 
-  /** False while earlier reads wait, and for some time while the replica is overloaded. */
+  /**
+   * True if a write may be submitted. False while earlier reads wait, and for a limited time while the replica is
+   * overloaded.
+   */
   mayWrite(): boolean {
     if (this.pendingReads > 0) return false;
     if (!this.#replica.overloaded) {
@@ -574,13 +604,13 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
       this.stalledSinceMs = nowMs;
       this.server.statistics.overloadWaits += 1;
     }
-    // It has waited long enough. Now the replica refuses it, in order.
+    // The write has waited long enough: submit it, so that the replica refuses it in order.
     if (nowMs - this.stalledSinceMs >= this.server.limits.overloadWaitMs) return true;
     this.server.connectionStalled(this);
     return false;
   }
 
-  /** False: the read has to wait and be tried again. */
+  /** Answers or submits a read. Returns false if it has to wait and be tried again. */
   read(operation: ReadOperation, tag: number): boolean {
     if (this.pendingOrdered > 0) {
       this.pendingOrdered += 1;
@@ -604,8 +634,8 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   }
 
   /**
-   * The replica has refused the read. It is tried again after other reads; if there are none, the client gets the
-   * error.
+   * Handles a read that the replica has refused. It is tried again after other pending reads; if there are none, the
+   * client gets the error.
    */
   #refuseRead(tag: number, error: QuipuError): boolean {
     this.pendingReads -= 1;

@@ -1,7 +1,7 @@
 /**
  * Detects HTTP requests on a Redis port. A web page, or a server that was tricked into a request, can send one to any
- * port, and its body would be executed as commands. As in Redis, the connection closes before that: at the request line, or
- * at the latest at the header `Host` (securityWarningCommand in server.c).
+ * port, and its body would be executed as commands. As in Redis, the connection closes before that: at the request
+ * line, or at the latest at the header `Host` (securityWarningCommand in server.c).
  */
 import { QuipuError } from "@quipu/core";
 import type { CommandArguments } from "../arguments/command-arguments.ts";
@@ -10,7 +10,7 @@ import { wholeResponse } from "../clients/http-turns.ts";
 
 const firstWordBytesMax = 5;
 
-/** The request line is a command of three words (`GET / HTTP/1.1`), a header one of two or more. */
+/** True if the words are an HTTP request line (`GET / HTTP/1.1`), or begin with `POST` or `Host:`. */
 export function isHttpRequest([word, , version]: CommandArguments): boolean {
   if (version !== undefined && textOf(version.subarray(0, 7)) === "http/1.") return true;
   if (word === undefined || word.length > firstWordBytesMax) return false;
@@ -22,7 +22,9 @@ function textOf(word: Uint8Array): string {
   return String.fromCharCode(...word).toLowerCase();
 }
 
-/** What the client gets, because a wrong port is the most frequent reason. */
+/**
+ * The HTTP response that such a client gets. It names the right port, because a wrong port is the most frequent cause.
+ */
 export const httpRefusal: string = wholeResponse(
   problemOf(
     new QuipuError("INVALID_ARGUMENT", "this port speaks the Redis protocol; HTTP is on port 7380, or --http-port"),

@@ -17,7 +17,7 @@ import { repeatedKeyBytes } from "./commands/hashes.ts";
 import { httpRefusal, isHttpRequest } from "./cross-protocol.ts";
 import { redirectWhereNotServed } from "./redirection.ts";
 
-/** False: the command has to wait. Call again with the same arguments after the next reply. */
+/** Runs one command. Returns false if it has to wait; call again with the same arguments after the next reply. */
 export function dispatch(connection: RespConnection, args: CommandArguments): boolean {
   const { byCommand } = connection.server.statistics;
   const found = findCommand(args);
@@ -61,7 +61,7 @@ function runTimed(connection: RespConnection, entry: CommandEntry, args: Command
   try {
     isStarted = run(connection, entry, args);
   } catch (error) {
-    // A refused command waits for earlier reads, and comes again.
+    // A refused command waits for earlier reads, and is then dispatched again.
     isStarted = connection.pendingReads === 0;
     isRefused = true;
     throw error;
@@ -86,7 +86,7 @@ function noteIfSlow(
 ): void {
   const { slowlogLogSlowerThan, slowlogMaxLen, latencyMonitorThreshold } = server.settings;
   const microseconds = Math.floor(elapsedMs * 1000);
-  // Commands before the authentication may contain a token.
+  // Commands that are allowed before authentication may contain a token.
   const isNoted = !hasFlag(entry, "skip_slowlog") && !hasFlag(entry, "no_auth");
   const isSlow = slowlogLogSlowerThan >= 0 && microseconds >= slowlogLogSlowerThan && isNoted;
   const isEvent = latencyMonitorThreshold > 0 && elapsedMs >= latencyMonitorThreshold;
@@ -127,7 +127,7 @@ function check(
   if (user === undefined) {
     if (!hasFlag(entry, "no_auth")) throw new Refusal("NOAUTH Authentication required.");
   } else if (!user.isAdmin && hasFlag(entry, "admin")) {
-    // Rights on keys are checked by the user's server (authorizing-handler.ts).
+    // Rights on keys are checked by the authorizing handler (authorizing-handler.ts).
     throw new Refusal(`NOPERM User ${user.name} has no permissions to run the '${entry.name}' command`);
   }
   if (connection.transaction.isOpen && (hasFlag(entry, "no_multi") || hasFlag(entry, "pubsub"))) {
@@ -146,7 +146,7 @@ function refuseTooManyKeys(count: number): void {
 
 const allowedAmongMessages: ReadonlySet<string> = new Set(["ping", "quit", "reset"]);
 
-/** In RESP2, a client could not tell a reply from a message. */
+/** Refuses most commands of a subscribed RESP2 client, which could not tell a reply from a message. */
 function refuseAmongMessages({ transaction, protocol }: RespConnection, entry: CommandEntry): void {
   if (!transaction.isSubscribed || protocol !== 2 || hasFlag(entry, "pubsub") || allowedAmongMessages.has(entry.name)) {
     return;
@@ -156,16 +156,19 @@ function refuseAmongMessages({ transaction, protocol }: RespConnection, entry: C
 }
 
 /**
- * A handshake gets its reply when the node serves. An error would make clients connect again, and ioredis fails its
- * commands after twenty attempts. Success, as in Redis, is no option: the users are not loaded yet, and clients with several
- * addresses use any server that replies to HELLO.
+ * True if a handshake must wait until the node serves. An error would make clients reconnect, and ioredis fails its
+ * commands after twenty attempts. Replying with success, as Redis does, is not possible: the users are not loaded yet,
+ * and clients with several addresses use any server that replies to HELLO.
  */
 function waitsUntilLoaded({ server }: RespConnection, { name }: CommandEntry, args: CommandArguments): boolean {
   if ((name !== "hello" && name !== "auth") || server.loading === undefined) return false;
   return name === "hello" || (server.users.areRequired && !server.users.isAdminToken(textAt(args, args.length - 1)));
 }
 
-/** LOADING is the first word that Redis uses, so clients know how to wait for it. */
+/**
+ * Refuses a command while the node is loading. The error begins with LOADING, as in Redis, so clients know that they
+ * should wait.
+ */
 function refuseWhileLoading({ server }: RespConnection, entry: CommandEntry): void {
   const { loading } = server;
   if (loading === undefined || hasFlag(entry, "loading")) return;
@@ -223,8 +226,8 @@ function enqueue(connection: RespConnection, entry: CommandEntry, args: CommandA
 }
 
 /**
- * The command was refused before it began. As in Redis, an open MULTI is then lost, or ends if the command is EXEC.
- * Returns the reply.
+ * Handles a command that was refused before it began, and returns the error text. As in Redis, an open MULTI is then
+ * aborted, or ends if the command is EXEC.
  */
 function loseTransaction(connection: RespConnection, text: string, entry: CommandEntry | undefined): string {
   const { transaction } = connection;
@@ -242,7 +245,9 @@ function refuse(connection: RespConnection, text: string): void {
   connection.replyLocally((reply) => reply.error(text));
 }
 
-/** Of a name that begins like Quipu's own commands: the most similar one. Redis has no such hint for its commands. */
+/**
+ * Suggests the most similar command for an unknown name that begins with `q.`. Other names get no hint, as in Redis.
+ */
 function hintOf(args: CommandArguments): string {
   const name = nameAt(args, 0) ?? "";
   if (!name.startsWith("q.")) return "";

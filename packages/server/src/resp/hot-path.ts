@@ -36,7 +36,7 @@ export const hotPathStarted = 1;
 /** The command has to wait: call again. */
 export const hotPathHeld = 2;
 
-/** What the fast path needs of the connection. */
+/** The part of the connection that the fast path needs. */
 export interface HotConnection extends RespConnection, Caller {
   pendingOrdered: number;
   mayWrite(): boolean;
@@ -46,7 +46,7 @@ export interface HotConnection extends RespConnection, Caller {
 type Reused<Request> = { -readonly [Field in keyof Request]: Request[Field] };
 
 const noBytes = new Uint8Array(0);
-/** The name of the field of the present HINCRBY. Longer ones take the general path. */
+/** The buffer for the field name of the current HINCRBY. Longer names take the general path. */
 const fieldKey = new Uint8Array(512);
 const pong = new TextEncoder().encode("+PONG\r\n");
 
@@ -67,7 +67,7 @@ export class HotPath {
   readonly #pingRow: CommandRow;
   readonly #onceRow: CommandRow;
   readonly #batchRow: CommandRow;
-  // Reused for every command: a server copies what it keeps.
+  // Reused for every command, because a request handler copies what it keeps.
   readonly #adding: Reused<AddRequest> = { type: "add", database: 0, bytes: noBytes, start: 0, end: 0, delta: 0 };
   readonly #onceAdding: Reused<OnceAddRequest>;
   readonly #onceId: Reused<OnceAddRequest["id"]> = { bytes: noBytes, start: 0, end: 0 };
@@ -103,7 +103,7 @@ export class HotPath {
     this.#batchRow = this.#statistics.row("q.batch");
   }
 
-  /** Starts the parser's present command if it is a hot one. */
+  /** Starts the parser's current command if it is one of the fast path. */
   start(): number {
     const parser = this.#parser;
     const { bytes } = parser;
@@ -152,7 +152,7 @@ export class HotPath {
     return hotPathStarted;
   }
 
-  /** `index`: that of the key among the arguments. */
+  /** Fills the reused add request. `index` is the key's index among the arguments. */
   #addOf(database: number, bytes: Uint8Array, index: number, delta: Int64): AddRequest {
     const adding = this.#adding;
     adding.database = database;
@@ -168,7 +168,7 @@ export class HotPath {
     return delta === undefined ? hotPathNotTaken : this.#add(bytes, this.#incrby, delta);
   }
 
-  /** `HINCRBY key field increment`: an addition to the counter that the field is. */
+  /** `HINCRBY key field increment`: adds to the field, which is a counter of its own. */
   #addToField(bytes: Uint8Array): number {
     const parser = this.#parser;
     const [keyStart, keyEnd] = [parser.argumentStart(1), parser.argumentEnd(1)];
@@ -199,7 +199,7 @@ export class HotPath {
     id.start = parser.argumentStart(1);
     id.end = parser.argumentEnd(1);
     const isIncr = hotCommand(bytes, parser.argumentStart(2), parser.argumentEnd(2)) === hotIncr;
-    // A key that begins with 0 may look as if it had an owner.
+    // An idempotency key that begins with a zero byte could be mistaken for one with an owner prefix.
     if (!isIncr || id.start === id.end || bytes[id.start] === 0) return hotPathNotTaken;
     if (!connection.mayWrite()) return hotPathHeld;
     const { client } = connection;

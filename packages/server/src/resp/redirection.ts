@@ -9,7 +9,10 @@ import { hostFor } from "./base/cluster-replies.ts";
 import { keyIndexes } from "./base/command.ts";
 import type { CommandEntry, RespConnection } from "./base/connection-face.ts";
 
-/** Throws the refusal for the client. Never CROSSSLOT, because commands over several shards are transactions. */
+/**
+ * Throws a MOVED or CLUSTERDOWN refusal if this node does not serve a key of the command. Never CROSSSLOT, because
+ * commands over several shards are transactions.
+ */
 export function redirectWhereNotServed(
   connection: RespConnection,
   entry: CommandEntry,

@@ -1,4 +1,4 @@
-/** The RESP server. It listens, has the connections, and offers them what they need. */
+/** The RESP server. It listens, owns the connections, and provides the services that they share. */
 import type { Server } from "node:net";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import { ClientSlots, clientsMaxDefault } from "@quipu/platform/connections/client-slots";
@@ -33,25 +33,27 @@ import { Connection, type ConnectionOwner } from "./connection.ts";
 import { crossProtocolWarning } from "./cross-protocol.ts";
 
 export interface RespServerOptions {
-  /** Without it, FLUSHDB and FLUSHALL are refused. */
+  /** True to allow FLUSHDB and FLUSHALL, which are refused by default. */
   readonly allowFlush?: boolean;
   readonly idempotencyRetentionMs?: number;
   /** Quipu's version, for INFO. */
   readonly version?: string;
   readonly limits?: Partial<RespServerLimits>;
-  /** All servers of the cluster. By default only this one. */
+  /** Returns the addresses of all RESP servers of the cluster. By default only this one is listed. */
   readonly nodeAddresses?: () => readonly NodeAddress[] | undefined;
   /** The limits that all servers of the process share. Otherwise the server has its own. */
   readonly clients?: Partial<SharedClients>;
   /** Makes this the server for Redis Cluster clients: database 0, `CLUSTER …`, MOVED. */
   readonly cluster?: () => RedisClusterView;
-  /** Answers `Q.WHY`. Undefined: the node has no archive. */
+  /** Answers `Q.WHY`. Undefined if the node has no archive. */
   readonly history?: Pick<HistoryReader, "read"> | undefined;
-  /** Undefined only in tests of other things. */
+  /** Undefined only in tests that need no events. */
   readonly events?: KeyEvents | undefined;
   /** If set, clients have to use TLS. */
   readonly tls?: ClientTls | undefined;
-  /** Set if the node does not serve yet: what it waits for. Until {@link RespServer.serve}, clients get LOADING. */
+  /**
+   * Set if the node does not serve yet; returns what it waits for. Until {@link RespServer.serve}, clients get LOADING.
+   */
   readonly loading?: () => string;
 }
 
@@ -61,20 +63,20 @@ export interface RespServerSetup {
   readonly clock: Clock;
   readonly random: Random;
   readonly bind: string;
-  /** 0: any free port. */
+  /** The port to listen on, or 0 for any free port. */
   readonly port: number;
   readonly options: RespServerOptions;
   readonly log: Log;
 }
 
 export interface RespServer {
-  /** Adds a client that did not connect through the port. `user`: it has logged in already. */
+  /** Adds a client that did not connect through the port. With `user`, it is logged in already. */
   accept(socket: ClientStream, user?: User): void;
   readonly port: number;
   readonly connectionCount: number;
   readonly statistics: ServerStatistics;
   isFlushAllowed: boolean;
-  /** From now on, commands go to `replica`. */
+  /** Ends loading, and sends all further commands to `replica`. */
   serve(replica: RequestHandler): void;
   /** Accepts no more commands, replies to those in progress, and closes the connections. */
   close(): Promise<void>;
@@ -82,7 +84,7 @@ export interface RespServer {
 
 const keepAliveDelayMs = 300_000;
 
-/** How often connections that wait for an overloaded replica try again. */
+/** The interval at which connections that wait for an overloaded replica try again. */
 const stallPollMs = 5;
 
 /** Starts listening. Rejects with PORT_IN_USE or INVALID_CONFIGURATION. */
@@ -247,8 +249,8 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
   }
 
   /**
-   * False: the connection is refused. With TLS this happens before the handshake, so that unfinished handshakes count
-   * too.
+   * Returns false if the connection is refused. With TLS this happens before the handshake, so that unfinished
+   * handshakes count too.
    */
   #admit(socket: ClientStream): boolean {
     if (this.#closed !== undefined) {

@@ -1,4 +1,4 @@
-/** Runs commands for a client that has no connection to the Redis port: on one within this process, which it has for itself. */
+/** Runs commands for a client that has no connection to the Redis port, on a private connection within this process. */
 import { QuipuError } from "@quipu/core";
 import { type ReplyLimits, replyLimits, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
 import type { CommandArguments } from "../arguments/command-arguments.ts";
@@ -6,21 +6,21 @@ import { InProcessSocket } from "../clients/in-process-socket.ts";
 import type { User } from "../users/rights.ts";
 import type { RespServer } from "./resp-server.ts";
 
-/** Replies of one request together. They are all in memory before the client gets them. */
+/** The maximum total size of one request's replies. They are all in memory before the client gets them. */
 const repliesBytesMax = 16 * 1024 * 1024;
-/** The reply of a script nests up to 100 deep, and that of EXEC is around it. */
+/** A script's reply nests up to 100 levels, and EXEC's reply wraps it. */
 const limits: ReplyLimits = { ...replyLimits, depthMax: 128 };
 
 export interface Conversation {
   readonly server: Pick<RespServer, "accept">;
   readonly user: User;
-  /** Calls its argument if the client does not wait any more. */
+  /** Registers a callback for when the client stops waiting. */
   readonly onLeave: (left: () => void) => void;
 }
 
 /**
- * Resolves to the replies, in order. Each command must have exactly one.
- * @throws QuipuError INDOUBT: there are fewer replies, or they are too long. Commands may have been done
+ * Runs the commands and resolves to their replies, in order. Each command must have exactly one. Rejects with INDOUBT
+ * if there are fewer replies, or they are too long; the commands may then have been executed.
  */
 export function runCommands(
   { server, user, onLeave }: Conversation,
@@ -37,13 +37,13 @@ export function runCommands(
         if (replyBytes > repliesBytesMax) return void socket.destroy();
         parser.feed(bytes);
         while (parser.next() === "reply") replies.push(parser.value);
-        // The parser cannot go on, so no more replies would come.
+        // The parser cannot continue, so no more replies would come.
         if (parser.errorText !== undefined) return void socket.destroy();
         if (replies.length < commands.length) return;
         resolve(replies);
         socket.destroy();
       },
-      // It comes too late if there are all replies.
+      // This has no effect if all replies have arrived.
       closed: () => reject(new QuipuError("INDOUBT", lossText(replyBytes))),
     });
     onLeave(() => socket.destroy());

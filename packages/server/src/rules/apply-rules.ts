@@ -1,4 +1,4 @@
-/** Makes the rules of a database those of a document: what `quipu rules apply` and `PUT /v1/rules` do. */
+/** Sets the rules of a database to those in a document. Implements `quipu rules apply` and `PUT /v1/rules`. */
 import { QuipuError } from "@quipu/core";
 import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
 import { presentMsOf } from "@quipu/shard";
@@ -11,15 +11,15 @@ import { checkPrefix, ruleText } from "./rule-words.ts";
 
 export interface RuleRequest {
   readonly rules: readonly RuleDocument[];
-  /** Deletes the rules of all other prefixes that begin with this. Undefined: they stay. */
+  /** If set, the rules of all other prefixes that begin with this are deleted. */
   readonly prune?: string | undefined;
-  /** Counters that break the rules stay as they are. */
+  /** If true, counters that break the rules are left as they are, and do not cause a refusal. */
   readonly force: boolean;
-  /** Only tells what would change. */
+  /** If true, only reports what would change. */
   readonly dryRun: boolean;
 }
 
-/** One prefix whose rule changes. Null: it has none. */
+/** The change of one prefix's rule. Null means that the prefix has no rule. */
 export interface RuleDifference {
   readonly prefix: string;
   readonly before: string | null;

@@ -1,6 +1,7 @@
 /**
- * Changes the rules of a cluster (decision 0035). The first shard has the list that counts: a change replaces the version that it
- * has read, or begins again. Then every shard adopts the new list, and the change is acknowledged when all have it.
+ * Changes the rules of a cluster (decision 0035). The first shard has the authoritative list: a change replaces the
+ * version that it has read, or starts over. Then every shard adopts the new list, and the change is acknowledged when
+ * all have it.
  */
 import { QuipuError } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
@@ -18,22 +19,28 @@ import { finishRules, pause, type RulesPort, searchHere } from "./finish-rules.t
 
 export interface RuleChange {
   readonly database: number;
-  /** The new rules of the database, or the same array if nothing changes. */
+  /** Returns the new rules of the database, or the same array if nothing changes. */
   readonly change: (rules: readonly Rule[]) => readonly Rule[];
   readonly force: boolean;
-  /** Checks everything, and changes nothing. */
+  /** If true, everything is checked, but nothing is changed. */
   readonly dryRun?: boolean;
 }
 
-/** How often a change is tried, if others change the rules at the same time. */
+/** The number of attempts at a change while others change the rules concurrently. */
 const attemptsMax = 16;
-/** Longer than a leader election, and than a transaction that a shard waits for. */
+/**
+ * The time limit for all shards to adopt the rules. It is longer than a leader election, or a transaction that a shard
+ * waits for.
+ */
 const finishMsMax = 15_000;
 const pauseMs = 100;
 
 const none = new Uint8Array(0);
 
-/** False: there was nothing to change. Rejects with OUT_OF_BOUNDS if counters would be outside, unless `force` is set. */
+/**
+ * Changes the rules of a database, and resolves to false if there was nothing to change. Unless `force` is set, it
+ * rejects with BOUND_EXCLUDES_VALUE if counters would break the new rules.
+ */
 export async function changeRules(
   port: RulesPort,
   { database, change, force, dryRun = false }: RuleChange,
@@ -63,7 +70,7 @@ export async function changeRules(
   throw new QuipuError("OVERLOADED", "others are changing the rules at the same time; retry");
 }
 
-/** Of all databases. Linearizable. */
+/** Reads the rules of all databases, linearizably. */
 export async function readRules(replica: RequestHandler): Promise<RuleList> {
   const { outcome } = await readNow(replica, { type: "listRules", database: systemDatabase, prefix: none });
   if (outcome.type !== "bytes") throw new QuipuError("OVERLOADED", "the rules cannot be read now; retry");
@@ -80,9 +87,9 @@ function refuseUnusable(list: RuleList): void {
   throw new QuipuError("INVALID_ARGUMENT", `MIN would be greater than MAX for keys that begin with ${prefix}`);
 }
 
-/** On this node's replicas, which are up to date first, and on those of other nodes. */
+/** Searches all shards: this node's replicas, after they have caught up, and those on other nodes. */
 async function searchEveryShard(port: RulesPort, search: ShardSearch): Promise<readonly SearchResult[]> {
-  // Every shard answers this, also one that has just been split off.
+  // Every shard answers this read, even one that has just been split off.
   const countShards = async (): Promise<number> => {
     await readNow(port.replica, { type: "databaseSize", database: 0 });
     return summariesOf(port.replica).length;
@@ -91,12 +98,12 @@ async function searchEveryShard(port: RulesPort, search: ShardSearch): Promise<r
     const shards = await countShards();
     const here = machinesOf(port.replica).map((machine) => searchHere(port, machine, search));
     const results = [...(await Promise.all(here)), ...(await searchElsewhere(port.replica, search))];
-    // Counters may have left a shard before the search came to them.
+    // After a split, counters may have left a shard before the search reached them.
     if ((await countShards()) === shards) return results;
   }
 }
 
-/** Counts the counters that would be outside. */
+/** Throws BOUND_EXCLUDES_VALUE if existing counters would break the new rules. */
 async function refuseOutside(port: RulesPort, database: number, present: RuleList, next: RuleList): Promise<void> {
   const searches = await searchEveryShard(port, { type: "breaches", database, present, next });
   const count = searches.reduce((sum, search) => sum + search.count, 0);
@@ -116,7 +123,9 @@ async function refuseOutside(port: RulesPort, database: number, present: RuleLis
   );
 }
 
-/** Tries again while a shard has no leader, or transactions keep it from taking the rules. */
+/**
+ * Distributes the rules to all shards. Retries while a shard has no leader, or transactions keep it from adopting them.
+ */
 async function finish(port: RulesPort): Promise<void> {
   const untilMs = port.clock.monotonicMs() + finishMsMax;
   for (;;) {

@@ -1,4 +1,7 @@
-/** Durations as users write them: `7d`, `24h`, `90m`, `30s`, `250ms`. Never without a unit, because `7` could mean days or milliseconds. */
+/**
+ * Durations as users write them: `7d`, `24h`, `90m`, `30s`, `250ms`. Never without a unit, because `7` could mean days
+ * or milliseconds.
+ */
 
 const unitsMs: readonly (readonly [unit: string, ms: number])[] = [
   ["d", 86_400_000],
@@ -8,7 +11,7 @@ const unitsMs: readonly (readonly [unit: string, ms: number])[] = [
   ["ms", 1],
 ];
 
-/** Undefined: it is none. */
+/** Returns the duration in ms, or undefined if the text is not a duration. */
 export function parseDuration(text: string): number | undefined {
   const [, digits, unit] = /^(\d{1,15})(ms|[dhms])$/i.exec(text) ?? [];
   const unitMs = unitsMs.find(([name]) => name === unit?.toLowerCase())?.[1];
@@ -16,7 +19,7 @@ export function parseDuration(text: string): number | undefined {
   return Number.isSafeInteger(ms) ? ms : undefined;
 }
 
-/** In the largest unit that is exact. */
+/** Formats a duration in the largest unit that is exact. */
 export function formatDuration(ms: number): string {
   const [unit, unitMs] = unitsMs.find(([, each]) => ms % each === 0) ?? ["ms", 1];
   return `${ms / unitMs}${unit}`;

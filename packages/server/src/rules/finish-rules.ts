@@ -1,4 +1,7 @@
-/** What follows a change of rules on the first shard: every shard gets them, and every counter its window. */
+/**
+ * Completes a change of rules that the first shard has stored: gives every shard the rules, and every counter its
+ * window.
+ */
 import { type Clock, QuipuError } from "@quipu/core";
 import {
   type RequestHandler,
@@ -12,7 +15,7 @@ import {
 import { type CounterMachine, type Operation, type RuleList } from "@quipu/state";
 import { readNow, submit } from "../common/promise-caller.ts";
 
-/** What changes of rules need of their node. */
+/** The parts of a node that changes of rules need. */
 export interface RulesPort {
   readonly replica: RequestHandler;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
@@ -21,8 +24,8 @@ export interface RulesPort {
 /**
  * Gives every shard the rules of the first one, and all counters their windows. Rejects if a shard does not answer.
  *
- * A version is settled only after all shards have it and have then been searched. So nothing is missed if several nodes do this at
- * the same time.
+ * A version is settled only after all shards have it and have then been searched. So nothing is missed if several nodes
+ * do this at the same time.
  */
 export async function finishRules(port: RulesPort): Promise<void> {
   for (;;) {
@@ -35,17 +38,20 @@ export async function finishRules(port: RulesPort): Promise<void> {
     const unsettled = machines.filter(({ rules }) => !rules.areWindowsSettled && rules.list.version === version);
     for (const machine of unsettled) await searchHere(port, machine, { type: "windows" });
     if (unsettled.length === 0) continue;
-    // Shards that have replicas on other nodes only. All shards are settled together.
+    // Search the shards that have replicas only on other nodes, because all shards are settled together.
     await searchElsewhere(port.replica, { type: "windows" });
-    // Every shard answers this, also one that has just been split off.
+    // Every shard answers this read, even one that has just been split off.
     await readNow(port.replica, { type: "databaseSize", database: 0 });
-    // Counters may have left a shard before the search came to them.
+    // After a split, counters may have left a shard before the search reached them.
     if (summariesOf(port.replica).length !== shards) continue;
     await submitToAll(port.replica, { type: "settleWindows", database: null, version });
   }
 }
 
-/** What a shard lacks. A shard takes no other windows before the last ones are settled, so the oldest version comes first. */
+/**
+ * Returns the list of rules that some shard has not adopted or settled yet, if any. A shard accepts no new windows
+ * until its last ones are settled, so the oldest version comes first.
+ */
 export function missingRules(machines: readonly CounterMachine[]): RuleList | undefined {
   const [first, ...others] = machines.map(({ rules }) => rules);
   const unsettled = [first, ...others]
@@ -56,7 +62,7 @@ export function missingRules(machines: readonly CounterMachine[]): RuleList | un
   return oldest ?? (isBehind ? first?.list : undefined);
 }
 
-/** In one replica of this node. */
+/** Runs a search on one of this node's replicas. */
 export function searchHere(port: RulesPort, machine: CounterMachine, search: ShardSearch): Promise<SearchResult> {
   const run = (operation: Operation): Promise<void> => submitToAll(port.replica, operation);
   return searchShard({ machine, clock: port.clock, run }, search);

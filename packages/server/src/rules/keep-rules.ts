@@ -1,18 +1,21 @@
 /**
- * What nodes do for the rules besides changing them: give them to shards that do not have them yet, put counters that are older than a
- * rule into its windows, and renew the offsets of time zones.
+ * The background work for rules: gives them to shards that lack them, assigns windows to counters that are older than
+ * their rule, and renews the offsets of time zones.
  *
- * The node that changes the rules does the first two at once. Every node looks whether something is left, because that node may have
- * stopped; it does no harm if several act.
+ * The node that changes the rules does the first two at once. Every node also checks for unfinished work, because that
+ * node may have stopped. It is harmless if several nodes act.
  */
 import { machinesOf } from "@quipu/shard";
 import { finishRules, missingRules, type RulesPort } from "./finish-rules.ts";
 import { renewZones } from "./renew-zones.ts";
 
-/** A change takes less, unless there are very many counters. So nodes act only if it was given up. */
+/**
+ * The interval between checks. A change takes less unless there are very many counters, so a node normally acts only on
+ * an abandoned one.
+ */
 const lookMs = 1_000;
 
-/** Returns what ends it. */
+/** Starts the background work. Returns a function that stops it. */
 export function keepRules(port: RulesPort): () => void {
   let unfinished = 0;
   let isWorking = false;
@@ -23,7 +26,7 @@ export function keepRules(port: RulesPort): () => void {
     const isOld = version !== 0 && version === unfinished;
     unfinished = version;
     isWorking = true;
-    // If a shard cannot be reached, the next look tries again.
+    // If a shard cannot be reached, the next check tries again.
     void (isOld ? finishRules(port) : renewZones(port)).catch(() => undefined).finally(() => (isWorking = false));
   };
   let cancel = port.clock.setTimer(lookMs, look);

@@ -1,11 +1,11 @@
-/** Renews the offsets of time zones in rules, years before they end. */
+/** Renews the time zone offsets that are stored in rules, years before they run out. */
 import { machinesOf, presentMsOf } from "@quipu/shard";
 import type { Rule } from "@quipu/state";
 import { changeRules } from "./change-rules.ts";
 import type { RulesPort } from "./finish-rules.ts";
 import { renewedWindow } from "./window-words.ts";
 
-/** Does nothing if all rules know enough. */
+/** Renews the offsets. Does nothing if those of all rules reach far enough. */
 export async function renewZones(port: RulesPort): Promise<void> {
   const nowMs = presentMsOf(port.replica);
   const renewed = (rule: Rule): Rule => {

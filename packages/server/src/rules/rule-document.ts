@@ -1,4 +1,7 @@
-/** Rules as JSON and YAML documents have them. Their values are the words of `Q.RULE SET`, so both ways check them alike. */
+/**
+ * Converts rules from and to JSON and YAML documents. Their values are the words of `Q.RULE SET`, so both forms are
+ * validated alike.
+ */
 import type { Rule, RuleProperties } from "@quipu/state";
 import { encodeUtf8 } from "@quipu/protocol";
 import { z } from "zod";
@@ -25,7 +28,7 @@ const properties = {
   refusals: value("How long refusals of requests with an idempotency key are repeated, such as 5m; at least 1m"),
 };
 
-/** A missing property comes from the next shorter prefix that has it. */
+/** A rule in a document. A missing property is inherited from the next shorter prefix that has it. */
 export interface RuleDocument {
   readonly prefix: string;
   readonly min?: string | undefined;
@@ -48,7 +51,7 @@ export const ruleSchema: z.ZodType<RuleDocument> = z
   })
   .meta({ id: "Rule" });
 
-/** The words of `Q.RULE SET` for each property, in an order that it takes. */
+/** The keyword of `Q.RULE SET` for each property, in an order that the command accepts. */
 const words: readonly (readonly [name: Exclude<keyof RuleDocument, "prefix">, word: string])[] = [
   ["min", "MIN"],
   ["max", "MAX"],
@@ -63,7 +66,7 @@ const words: readonly (readonly [name: Exclude<keyof RuleDocument, "prefix">, wo
   ["refusals", "REFUSALS"],
 ];
 
-/** Throws a Refusal for what cannot be a rule. */
+/** Parses the properties of a document. Throws a Refusal if they are not a valid rule. */
 export function propertiesOf(document: RuleDocument, nowMs: number): RuleProperties {
   const written = words.flatMap(([name, word]) => {
     const given = document[name];

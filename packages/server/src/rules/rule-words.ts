@@ -1,4 +1,4 @@
-/** The words for the properties of a rule, as `Q.RULE SET` takes them and `Q.RULE LIST` shows them. */
+/** Parses and formats the properties of a rule, as `Q.RULE SET` takes them and `Q.RULE LIST` shows them. */
 import { int64Format, type Int64 } from "@quipu/core";
 import { type RuleProperties, retentionMsMax, type WarningLevel, type Window } from "@quipu/state";
 import {
@@ -17,9 +17,9 @@ export const rulePropertySyntax: string = `[MIN minimum] [MAX maximum] [EVERY wi
 
 export interface RuleWords {
   readonly properties: RuleProperties;
-  /** The words of its window, if there is one. */
+  /** The words of the rule's window, if it has one. */
   readonly window: WindowWords | undefined;
-  /** Counters that break the rule stay as they are. */
+  /** True if counters that break the rule are left as they are. */
   readonly force: boolean;
 }
 
@@ -27,19 +27,19 @@ type Value = Int64 | boolean | Window | WarningLevel | null;
 
 interface Word {
   readonly name: keyof RuleProperties;
-  /** Without it, the word is a flag. */
+  /** Parses the keyword's value. Absent for a flag. */
   readonly read?: (args: CommandArguments, index: number) => Int64;
   readonly show?: (value: Int64) => string;
 }
 
 /**
- * A retry that comes after the retention is applied a second time. Clients retry for some minutes: their own attempts with growing pauses,
- * then a restart, or a job queue that delivers the job again.
+ * The minimum retention of idempotency keys. A retry that comes later is applied a second time, and clients retry for
+ * some minutes: first with growing pauses, then after a restart, or when a job queue delivers the job again.
  */
 const retentionMsMin = 600_000;
 /**
- * A client that was told "sold out" relies on it. A copy of its request that a proxy or a connection pool still sends must find the refusal,
- * and such copies come within a minute: their timeouts are not longer.
+ * The minimum retention of refusals. A client that was told "sold out" relies on it, so a copy of its request that a
+ * proxy or connection pool still sends must find the refusal. Their timeouts make such copies arrive within a minute.
  */
 const refusalRetentionMsMin = 60_000;
 
@@ -58,7 +58,10 @@ const words: Readonly<Record<string, Word>> = {
   REFUSALS: { name: "refusalRetentionMs", ...duration(refusalRetentionMsMin) },
 };
 
-/** Reads the words from `from` on. `nowMs`: for the offsets of time zones. `NONE` switches a property off, also if a shorter prefix has it. */
+/**
+ * Parses the words from index `from` on. `nowMs` is needed for the offsets of time zones. `NONE` switches a property
+ * off, even if a shorter prefix sets it.
+ */
 export function readRuleWords(args: CommandArguments, from: number, nowMs: number): RuleWords {
   const properties: Partial<Record<keyof RuleProperties, Value>> = {};
   let force = false;
@@ -101,7 +104,7 @@ export function readRuleWords(args: CommandArguments, from: number, nowMs: numbe
   return { properties: properties as RuleProperties, window: windowWords, force };
 }
 
-/** `EVERY window [ZONE zone] [FROM date]`, from `index` on. `next`: the index after it. */
+/** Parses `EVERY window [ZONE zone] [FROM date]` at `index`. `next` is the index after it. */
 function windowAt(args: CommandArguments, index: number): { words: WindowWords | null; next: number } {
   const every = textAt(args, requireOptionValue(args, index));
   if (every.toUpperCase() === "NONE") return { words: null, next: index + 2 };
@@ -127,7 +130,9 @@ function unknownWord(keyword: string): Refusal {
   return new Refusal(`ERR ${keyword} is not a property of a rule; expected ${rulePropertySyntax}`);
 }
 
-/** Throws a Refusal. Users of Redis know patterns, and a rule whose prefix ends in `*` would protect nothing. */
+/**
+ * Throws a Refusal if a prefix ends in `*`. Redis users are used to patterns, but such a rule would protect nothing.
+ */
 export function checkPrefix(prefix: string): void {
   if (prefix.endsWith("*")) throw new Refusal(`ERR ${prefix} is not a prefix: write it without *`);
 }
@@ -143,12 +148,12 @@ function durationAt(args: CommandArguments, index: number, msMin: number): numbe
   );
 }
 
-/** `MIN 0 MAX NONE`. */
+/** Formats the properties of a rule, such as `MIN 0 MAX NONE`. */
 export function ruleText(properties: RuleProperties): string {
   return wordsOfRule(properties).join(" ");
 }
 
-/** The words with which {@link readRuleWords} gives these properties. */
+/** Returns the words from which {@link readRuleWords} would parse these properties. */
 export function wordsOfRule(properties: RuleProperties): readonly string[] {
   const { window } = properties;
   const every = window === undefined ? [] : ["EVERY", ...(window === null ? ["NONE"] : windowText(window).split(" "))];

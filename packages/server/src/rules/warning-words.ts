@@ -1,4 +1,4 @@
-/** `WARN BELOW 10`, `WARN ABOVE 90%`, `WARN NONE`: the words for where a rule warns. */
+/** Parses and formats the warning thresholds of a rule: `WARN BELOW 10`, `WARN ABOVE 90%`, `WARN NONE`. */
 import { int64Format } from "@quipu/core";
 import { isWarningLevel, type RuleProperties, type WarningLevel } from "@quipu/state";
 import {
@@ -19,7 +19,7 @@ const ends = [
   ["ABOVE", "warnAbove"],
 ] as const;
 
-/** What stands behind `WARN`, which is at `index`. `next`: the index after it. */
+/** Parses the words after the `WARN` at `index`. `next` is the index after them. */
 export function warningsAt(args: CommandArguments, index: number): { readonly given: Warnings; readonly next: number } {
   const first = keywordAt(args, requireOptionValue(args, index));
   if (first === "NONE") return { given: { warnBelow: null, warnAbove: null }, next: index + 2 };

@@ -1,4 +1,4 @@
-/** Windows in words: `EVERY day ZONE Europe/Berlin FROM 2027-01-17`. */
+/** Parses and formats the window of a rule: `EVERY day ZONE Europe/Berlin FROM 2027-01-17`. */
 import type { Window } from "@quipu/state";
 import { isBeyondMonth } from "../common/calendar.ts";
 import { formatDuration, parseDuration } from "./durations.ts";
@@ -12,7 +12,10 @@ export interface WindowWords {
 
 const dayMs = 86_400_000;
 const yearMs = 366 * dayMs;
-/** How far back and ahead a rule knows the offsets of its zone. Nodes renew them after half of the time ahead. */
+/**
+ * The periods before and after now for which a rule stores the offsets of its zone. Nodes renew them when half of the
+ * future period has passed.
+ */
 const knownBehindMs: number = 2 * yearMs;
 const knownAheadMs: number = 10 * yearMs;
 const windowMsMin = 1_000;
@@ -32,7 +35,7 @@ const named: Readonly<Record<string, Length>> = {
 /** Weeks begin on Monday. */
 const firstMondayMs = 4 * dayMs;
 
-/** The window, or a text that says what is wrong. */
+/** Returns the window, or an error text. */
 export function parseWindow({ every, zone = "UTC", from }: WindowWords, nowMs: number): Window | string {
   const length = lengthOf(every.toLowerCase());
   if (length === undefined) {
@@ -52,7 +55,7 @@ export function parseWindow({ every, zone = "UTC", from }: WindowWords, nowMs: n
       knownUntilMs,
     };
   }
-  // Such windows do not follow the clocks of the zone; they begin with them.
+  // Windows of a fixed length are aligned with the zone's clock once, and ignore later changes of its offset.
   const at = from === undefined ? nowMs : localMs;
   const offsetMs = zoneOffsets(zone, at, at)[0]?.offsetMs ?? 0;
   return {
@@ -93,7 +96,7 @@ export function windowText(window: Window): string {
   return `${length}${zone === "UTC" ? "" : ` ZONE ${zone}`}${isUsual ? "" : ` FROM ${from}`}`;
 }
 
-/** The same window with offsets for the next years. Undefined: it knows enough. */
+/** Returns the window with offsets for the coming years, or undefined if its offsets still reach far enough. */
 export function renewedWindow(window: Window, nowMs: number): Window | undefined {
   if (window.knownUntilMs > nowMs + knownAheadMs / 2) return undefined;
   const knownUntilMs = nowMs + knownAheadMs;

@@ -1,8 +1,11 @@
-/** Time zones, from the tables of Node.js. Rules store the result, so that all replicas count with the same offsets. */
+/**
+ * Reads the offsets of time zones from the tables of Node.js. Rules store the result, so that all replicas use the same
+ * offsets.
+ */
 import type { ZoneOffset } from "@quipu/state";
 
 const dayMs = 86_400_000;
-/** Some zones change their offset for a month only. */
+/** The interval at which offsets are sampled. Some zones change their offset for only a month. */
 const stepMs = 7 * dayMs;
 
 export function isZone(zone: string): boolean {
@@ -13,7 +16,7 @@ export function isZone(zone: string): boolean {
   }
 }
 
-/** All offsets of the zone between the two times. The first one holds from `fromMs` on. */
+/** Returns all offsets of the zone between the two times. The first one applies from `fromMs`. */
 export function zoneOffsets(zone: string, fromMs: number, untilMs: number): readonly ZoneOffset[] {
   const offsetAt = offsetsOf(zone);
   const offsets: ZoneOffset[] = [{ fromMs, offsetMs: offsetAt(fromMs) }];
@@ -25,7 +28,7 @@ export function zoneOffsets(zone: string, fromMs: number, untilMs: number): read
   return offsets;
 }
 
-/** The first second at which the offset is that of `toMs`. */
+/** Finds, by binary search, the first second at which the offset is that of `toMs`. */
 function changeIn(offsetAt: (timeMs: number) => number, fromMs: number, toMs: number): number {
   const offsetMs = offsetAt(toMs);
   let [before, after] = [Math.floor(fromMs / 1_000), Math.ceil(toMs / 1_000)];

@@ -1,6 +1,7 @@
 /**
- * Keeps a node in line with the settings of its cluster, which are a document of the replicated state. At its start, the node stores what
- * it has to change, or is refused. Then it follows the changes of other nodes.
+ * Keeps a node in line with its cluster's shared settings, which are an entry of the replicated state. At its start,
+ * the node stores the changes that its flags ask for, or refuses to start. From then on it follows the changes that
+ * other nodes make.
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
@@ -34,7 +35,10 @@ import {
 
 const entry = new SystemEntry("settings", storedSettingsSchema);
 
-/** With the replication, a change takes effect on all nodes well within a second. */
+/**
+ * The interval between checks for changed settings. Including replication, a change takes effect on all nodes well
+ * within a second.
+ */
 const lookMs = 200;
 
 export class SettingsController implements RuntimeSettings {
@@ -44,15 +48,18 @@ export class SettingsController implements RuntimeSettings {
   readonly #configuration: Configuration;
   readonly #clock: Pick<Clock, "setTimer">;
   readonly #log: Log;
-  /** What is in effect. Undefined: the node does not know yet. */
+  /** The settings in effect. Undefined until the node knows them. */
   #present: StoredSettings | undefined;
-  /** False while {@link #present} is only what this node would store: it follows another cluster, or its first shard is stopped. */
+  /**
+   * False while {@link #present} is only what this node would store if it could write: it is a standby, or its first
+   * shard is stopped.
+   */
   #isStored = false;
   #warnings: readonly SettingWarning[] = [];
   #cancel: (() => void) | undefined;
   #isClosed = false;
 
-  /** Throws INVALID_CONFIGURATION. */
+  /** Throws INVALID_CONFIGURATION if the key of the archive cannot be read. */
   constructor(configuration: Configuration, clock: Pick<Clock, "setTimer">, log: Log) {
     this.#configuration = configuration;
     this.#clock = clock;
@@ -60,12 +67,12 @@ export class SettingsController implements RuntimeSettings {
     this.own = ownSettingsOf(configuration);
   }
 
-  /** Those of the cluster; until the node knows them, its own. */
+  /** The cluster's settings or, until the node knows them, its own. */
   get values(): SharedValues {
     return this.#present?.values ?? this.own.values;
   }
 
-  /** Undefined: the node does not know the settings yet. */
+  /** The settings and their warnings, for the status. Undefined until the node knows the settings. */
   get status(): SettingsStatus | undefined {
     if (this.#present === undefined) return undefined;
     const texts = sharedNames.flatMap((name) => {
@@ -77,7 +84,7 @@ export class SettingsController implements RuntimeSettings {
 
   get differing(): readonly SharedName[] {
     const dropped = this.#present?.dropped ?? {};
-    // What was dropped concerns the whole cluster, and each node says it.
+    // A dropped setting concerns the whole cluster, and every node warns about it.
     return this.#warnings.map(({ name }) => name).filter((name) => dropped[name] === undefined);
   }
 
@@ -108,8 +115,8 @@ export class SettingsController implements RuntimeSettings {
   }
 
   /**
-   * Call it when the core serves. Resolves when the node knows the settings, and follows them from then on. Rejects with
-   * INVALID_CONFIGURATION, and stores nothing, if the node lacks a secret.
+   * Loads or stores the cluster's settings, and follows them from then on. Call it when the runtime serves. Rejects
+   * with INVALID_CONFIGURATION, and stores nothing, if the node lacks a secret.
    */
   async settle(core: NodeRuntime): Promise<void> {
     for (let isTold = false; ; isTold = true) {
@@ -130,7 +137,10 @@ export class SettingsController implements RuntimeSettings {
     this.#cancel?.();
   }
 
-  /** `mayRefuse`: the node serves no clients yet. */
+  /**
+   * Merges this node's settings into the cluster's, and stores any change. `mayRefuse` is true while the node serves no
+   * clients yet.
+   */
   async #store(core: NodeRuntime, mayRefuse: boolean): Promise<void> {
     const { follows, stoppedReplicas, cluster, incarnation } = core.status();
     const { cluster: flags } = this.#configuration;
@@ -149,11 +159,13 @@ export class SettingsController implements RuntimeSettings {
       return after;
     };
     const known = knownTo(core) ?? noSettings;
-    // Neither can write. The second must start all the same, or nobody could void the command that has stopped it.
+    // Neither a standby nor a node whose shard 0 is stopped can write. The latter must still start, or nobody could
+    // void the command that stopped it.
     if (follows !== undefined || stoppedReplicas?.some(({ shard }) => shard === 0) === true) {
       return this.#take(next(known), false);
     }
-    // A usual start needs no other node. Before it changes or refuses something, it reads the newest version.
+    // An ordinary start needs no other node. Only a start that would change or refuse something reads the newest
+    // version first.
     const isUsual = settingsAfterStart(known, node) === known && refusalFor(known) === undefined;
     if (isUsual && this.own.changes.length === 0) return this.#take(known, true);
     this.#take(await entry.change(core.handler, next, noSettings), true);
@@ -176,7 +188,7 @@ export class SettingsController implements RuntimeSettings {
       });
     }
     const known = knownTo(core);
-    // A replica that loads a copy of the state has none for a while, or older ones.
+    // While a replica loads a snapshot, it has no settings or older ones.
     if (known !== undefined && known.version > (this.#present?.version ?? 0)) this.#take(known, true);
   }
 
@@ -199,7 +211,7 @@ function knownTo({ handler }: NodeRuntime): StoredSettings | undefined {
   return first && entry.knownTo(first);
 }
 
-/** The log has no leader, no room, or does not answer. */
+/** True for a transient error: the log has no leader, is full, or does not answer. */
 function isPassing(error: unknown): error is QuipuError {
   return error instanceof QuipuError && error.code !== "INVALID_CONFIGURATION" && error.code !== "STORE_CORRUPT";
 }

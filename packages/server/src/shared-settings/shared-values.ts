@@ -1,6 +1,6 @@
 /**
- * The values of the settings that are equal on all nodes of a cluster, and how a node reads its own from its flags. Of a secret, they
- * have only a hash.
+ * The values of the settings that all nodes of a cluster share, and the code that reads a node's own values from its
+ * flags. Secrets appear only as hashes.
  */
 import { createHash } from "node:crypto";
 import path from "node:path";
@@ -10,18 +10,18 @@ import { type Configuration, settings } from "../config/settings.ts";
 import { type SharedName, sharedNames } from "../config/shared-names.ts";
 import { hashOf } from "../users/users.ts";
 
-/** Each demands more of clients than the one before. */
+/** The TLS requirements for clients, from the weakest to the strictest. */
 export const tlsLevels = ["optional", "required", "client-certificates"] as const;
 export type TlsLevel = (typeof tlsLevels)[number];
 
-/** Absent: the setting is off, or has its default. */
+/** The values of the shared settings. An absent setting is off, or has its default. */
 export interface SharedValues {
-  /** Hashes of the tokens of the user admin. */
+  /** The hashes of the admin user's tokens. */
   readonly login?: readonly string[] | undefined;
   readonly tls?: TlsLevel | undefined;
-  /** `key`: hash of the key that encrypts it. */
+  /** The location of the archive. `key` is the hash of its encryption key. */
   readonly archive?: { readonly place: string; readonly key?: string | undefined } | undefined;
-  /** `secrets`: hashes of those that sign its messages. */
+  /** The URL of the webhook. `secrets` are the hashes of the secrets that sign its messages. */
   readonly webhook?: { readonly url: string; readonly secrets: readonly string[] } | undefined;
   readonly "allow-flush"?: true | undefined;
   readonly "allowed-hosts"?: readonly string[] | undefined;
@@ -46,13 +46,16 @@ export const sharedValuesSchema: z.ZodType<SharedValues> = z.object({
   "etcd-history-seconds": z.number().optional(),
 });
 
-/** What a node was started with. A joining node sends it to the cluster. */
+/** The settings that a node was started with. A joining node sends them to the cluster. */
 export interface OwnSettings {
   readonly values: SharedValues;
-  /** Hashes of its secrets. It may have them without `--archive` and `--webhook`, for those of its cluster. */
+  /**
+   * The hash of the node's archive key. A node may have this key and the webhook secrets without `--archive` and
+   * `--webhook`, to use them with the cluster's settings.
+   */
   readonly archiveKey?: string | undefined;
   readonly webhookSecrets: readonly string[];
-  /** `--change-settings`: the cluster is to get this node's values of these. */
+  /** The settings named in `--change-settings`, for which the cluster should adopt this node's values. */
   readonly changes: readonly SharedName[];
 }
 
@@ -65,7 +68,10 @@ export const ownSettingsSchema: z.ZodType<OwnSettings> = z.object({
 
 export const mebibyte: number = 1024 * 1024;
 
-/** Throws INVALID_CONFIGURATION if the key of the archive cannot be read. */
+/**
+ * Extracts a node's own values from its configuration. Throws INVALID_CONFIGURATION if the key of the archive cannot be
+ * read.
+ */
 export function ownSettingsOf(configuration: Configuration): OwnSettings {
   const { adminSecrets, archive, webhook, allowedHosts, clientMemoryBytes, service } = configuration;
   const key = readKey(archiveKeyFileOf(configuration));
@@ -74,7 +80,7 @@ export function ownSettingsOf(configuration: Configuration): OwnSettings {
   const values: SharedValues = {
     login: adminSecrets.length === 0 ? undefined : sorted(adminSecrets.map(hashOf)),
     tls: tlsLevelOf(configuration),
-    // Other nodes have another working directory.
+    // Make the path absolute, because other nodes have another working directory.
     archive: archive && {
       place: isAddress(archive.place) ? archive.place : path.resolve(archive.place),
       key: archiveKey,
@@ -100,7 +106,7 @@ export function webhookSecretsOf({ webhook, webhookSecrets }: Configuration): re
 
 type NumberName = "max-clients" | "etcd-quota-mebibytes" | "etcd-history-seconds";
 
-/** The value, or the default. */
+/** Returns the value of a numeric setting, or its default. */
 export function numberOf(values: SharedValues, name: NumberName): number {
   return values[name] ?? (settings[name].default as number);
 }
@@ -115,7 +121,10 @@ function tlsLevelOf({ tls }: Configuration): TlsLevel | undefined {
   return tls.files.isOptional ? "optional" : "required";
 }
 
-/** With a prefix, because HMAC uses the plain SHA-256 of a long key in place of the key (RFC 2104 §2). */
+/**
+ * Hashes a secret with a prefix. A plain SHA-256 would reveal the secret in effect, because HMAC uses that hash in
+ * place of a long key (RFC 2104 §2).
+ */
 function hashOfSecret(secret: Uint8Array): string {
   return createHash("sha256").update("quipu setting ").update(secret).digest("hex");
 }
@@ -124,7 +133,10 @@ function sorted(list: readonly string[]): readonly string[] {
   return [...new Set(list)].toSorted();
 }
 
-/** For people. Every user may read it, so it has no hashes, and not the path of the webhook. Undefined: the setting is absent. */
+/**
+ * Formats a setting for display, or returns undefined if it is absent. Every user may read the text, so it omits hashes
+ * and the path of the webhook.
+ */
 export function textOfValue(values: SharedValues, name: SharedName): string | undefined {
   const { archive, webhook } = values;
   const value = values[name];

@@ -1,4 +1,7 @@
-/** Decides which settings a cluster has after the start of a node, and whether the node can follow them (decision 0076). */
+/**
+ * Decides which settings a cluster has after a node has started, and whether that node can comply with them (decision
+ * 0076).
+ */
 import { z } from "zod";
 import { type SharedName, sharedNames } from "../config/shared-names.ts";
 import {
@@ -11,14 +14,20 @@ import {
 } from "./shared-values.ts";
 
 export interface StoredSettings {
-  /** Grows with each change. */
+  /** A number that grows with each change. */
   readonly version: number;
-  /** Whose they are: the id of a cluster, or `service`. Null: of a server to which no other node can come. */
+  /**
+   * The owner of the settings: the id of a cluster, or `service` for external-log nodes. Null for a single server that
+   * no node can join.
+   */
   readonly owner: string | null;
-  /** An operator has changed them, so the cluster is not being created any more. */
+  /** True if an operator has changed the settings, which means that the bootstrap is over. */
   readonly wasChanged: boolean;
   readonly values: SharedValues;
-  /** What was on before a restore, or before a single server was started without it. No operator has said yet that it is to be off. */
+  /**
+   * The settings that were on before a restore, or before a single server was started without them, and that no
+   * operator has confirmed as off.
+   */
   readonly dropped: SharedValues;
 }
 
@@ -32,18 +41,24 @@ export const storedSettingsSchema: z.ZodType<StoredSettings> = z.object({
 
 export const noSettings: StoredSettings = { version: 0, owner: null, wasChanged: false, values: {}, dropped: {} };
 
-/** A new cluster does not inherit these. It may be a copy for a trial, which must not write to the archive or the webhook of the original. */
+/**
+ * The settings that a new cluster does not inherit. It may be a test copy, which must not write to the archive or the
+ * webhook of the original.
+ */
 const notInherited: readonly SharedName[] = ["tls", "archive", "webhook"];
 
 export interface StartingNode {
   readonly own: OwnSettings;
-  /** As in {@link StoredSettings}. */
+  /** The owner that this node belongs to, as in {@link StoredSettings}. */
   readonly owner: string | null;
-  /** It is at its first start, as one of several that create the cluster. Which of them comes first must not matter. */
+  /**
+   * True at the first start of a node that bootstraps a cluster with others. The order in which these nodes start must
+   * not matter.
+   */
   readonly isInitialMember: boolean;
 }
 
-/** Returns `stored` itself if nothing changes. */
+/** Merges the settings of a starting node into the stored ones. Returns `stored` itself if nothing changes. */
 export function settingsAfterStart(
   stored: StoredSettings,
   { own, owner, isInitialMember }: StartingNode,
@@ -53,7 +68,7 @@ export function settingsAfterStart(
     if (own.changes.includes(name)) return own.values;
     if (isOurs)
       return isInitialMember && !stored.wasChanged && stored.values[name] === undefined ? own.values : stored.values;
-    // To leave out a flag never ends the need to log in.
+    // Omitting a flag never turns off the login requirement.
     const isInherited = name === "login" || (owner !== null && !notInherited.includes(name));
     return isInherited && own.values[name] === undefined ? stored.values : own.values;
   };
@@ -72,7 +87,7 @@ function valuesFrom(sourceOf: (name: SharedName) => SharedValues): SharedValues 
   return Object.fromEntries(entries.filter(([, value]) => value !== undefined));
 }
 
-/** Schema and nodes write the fields in the same order. */
+/** Compares two values as JSON. This works because the schema and the nodes write fields in the same order. */
 export function areEqual(left: unknown, right: unknown): boolean {
   return JSON.stringify(left) === JSON.stringify(right);
 }
@@ -85,7 +100,10 @@ const tlsFlags: Readonly<Record<TlsLevel, string>> = {
 
 const rankOf = (level: TlsLevel | undefined): number => (level === undefined ? -1 : tlsLevels.indexOf(level));
 
-/** Says which secret the node lacks for this setting of its cluster. Undefined: none. */
+/**
+ * Describes the secret or TLS flag that the node lacks for one setting of its cluster. Returns undefined if it lacks
+ * nothing.
+ */
 export function lackOf(values: SharedValues, own: OwnSettings, name: SharedName): string | undefined {
   const { login, tls, archive, webhook } = values;
   const lack = (wanted: readonly string[], held: readonly string[], what: string, flag: string): string | undefined => {
@@ -109,7 +127,7 @@ export function lackOf(values: SharedValues, own: OwnSettings, name: SharedName)
   return undefined;
 }
 
-/** Why the node may not start with these settings. Undefined: it may. */
+/** Returns the reason why the node may not start with these settings, or undefined if it may. */
 export function refusalOf(values: SharedValues, own: OwnSettings): string | undefined {
   const lacking = sharedNames.filter((name) => lackOf(values, own, name) !== undefined);
   if (lacking.length === 0) return undefined;
@@ -120,11 +138,11 @@ export function refusalOf(values: SharedValues, own: OwnSettings): string | unde
 
 export interface SettingWarning {
   readonly name: SharedName;
-  /** For people: what is wrong, and what to do. */
+  /** A message for the operator that says what is wrong and what to do. */
   readonly text: string;
 }
 
-/** Where a running node and the settings of its cluster disagree. */
+/** Returns a warning for each disagreement between a running node and its cluster's settings. */
 export function warningsOf({ values, dropped }: StoredSettings, own: OwnSettings): readonly SettingWarning[] {
   return sharedNames.flatMap((name) => {
     const change = `--change-settings ${name}`;
@@ -142,7 +160,7 @@ export function warningsOf({ values, dropped }: StoredSettings, own: OwnSettings
   });
 }
 
-/** The node was given something else than the cluster has. */
+/** True if the node was started with a different value from the cluster's. */
 function isContradicted(values: SharedValues, own: OwnSettings, name: SharedName): boolean {
   if (own.values[name] !== undefined) return !areEqual(own.values[name], values[name]);
   if (name === "archive") return own.archiveKey !== undefined && own.archiveKey !== values.archive?.key;

@@ -1,26 +1,26 @@
-/** Tells a cluster that another one has taken over from it, as soon as one of its nodes answers. */
+/** Tells the former primary cluster that its standby was promoted, as soon as one of its nodes answers. */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { askCluster, type ClientEnvironment } from "../api/endpoint.ts";
 
-/** Shorter than a node needs to start. */
+/** The pause between attempts. It is shorter than a node needs to start. */
 const pauseMs = 500;
 
 export interface NoticeOptions {
-  /** Id of the cluster that was replaced. */
+  /** The id of the former primary cluster. */
   readonly cluster: string;
-  /** Id of the replica that has replaced it. */
+  /** The id of the standby that was promoted. */
   readonly by: string | undefined;
-  /** HTTP addresses of its nodes. */
+  /** The HTTP addresses of the former primary cluster's nodes. */
   readonly endpoints: readonly string[];
   readonly environment: ClientEnvironment;
   readonly clock: Pick<Clock, "setTimer">;
   readonly log: Log;
-  /** It knows, and accepts no changes any more. */
+  /** Called when the former primary cluster has confirmed that it no longer accepts changes. */
   readonly onTold: () => void;
 }
 
-/** Rejects if no node of the cluster has confirmed it. */
+/** Sends the notice to all nodes. Rejects if none of them confirms it. */
 async function retire({
   cluster,
   by,
@@ -35,7 +35,7 @@ async function retire({
   }
 }
 
-/** Tries until it is told. Returns what ends the attempts. */
+/** Repeats the notice until a node confirms it. Returns a function that stops the attempts. */
 export function keepTelling(options: NoticeOptions): () => void {
   const { clock, log, onTold, cluster } = options;
   let isOver = false;

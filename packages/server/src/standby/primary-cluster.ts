@@ -1,24 +1,30 @@
-/** The cluster that a replica follows, as a takeover sees it: whether it is lost, and how it is stopped without a loss (decision 0048). */
+/**
+ * The primary cluster as a standby sees it during a promotion: checks whether that cluster is lost, and otherwise stops
+ * it without losing changes (decision 0048).
+ */
 import { type Clock, QuipuError } from "@quipu/core";
 import { askCluster, type ClientEnvironment, fetchStatus } from "../api/endpoint.ts";
 import type { RemoteSource } from "../backup/remote-source.ts";
 
-/** How long the cluster may take to answer, also with an election. */
+/** The time that the primary cluster may take to answer, including an election. */
 const answerMsMax = 5_000;
 const retryMs = 250;
-/** Longer than the follower waits between two requests. */
+/**
+ * The time without new changes after which the primary cluster counts as silent. It is longer than the follower's pause
+ * between two requests.
+ */
 const silenceMs = 1_500;
-/** For each of the three steps of a move. The command that asks for it waits 30 seconds. */
+/** The timeout of each of the three steps of a planned switchover. The command that requests it waits 30 seconds. */
 const stepMsMax = 6_000;
 
-/** What a takeover needs of a `StandbyFollower`. */
+/** The part of a `StandbyFollower` that a promotion needs. */
 interface Follower {
   readonly shards: readonly { readonly changedMs: number }[];
   finish(): Promise<void>;
 }
 
 export interface PrimaryClusterOptions {
-  /** Its HTTP address, for messages. */
+  /** The HTTP address of the primary cluster, for messages. */
   readonly name: string;
   readonly source: Pick<RemoteSource, "cluster" | "nodes">;
   readonly environment: ClientEnvironment;
@@ -33,8 +39,9 @@ export class PrimaryCluster {
   }
 
   /**
-   * True: the follower has everything that the cluster had when this was called. False: the cluster is lost. Rejects with CONFLICT if it is neither:
-   * it refuses the token, or changes are still coming.
+   * Resolves to true if the primary cluster serves, and the follower has all changes that it had at the time of the
+   * call. Resolves to false if the cluster is lost. Rejects with CONFLICT if neither holds: the cluster refuses the
+   * token, or changes are still arriving.
    */
   async serves(follower: Follower): Promise<boolean> {
     const { name, clock } = this.#options;
@@ -48,7 +55,8 @@ export class PrimaryCluster {
       }
       await this.#pause(retryMs);
     }
-    // The cluster may be well, and the follower too far behind to catch up in that time. Records without commands are the follower's own doing.
+    // The cluster may be healthy, with the follower too far behind to catch up in that time. Records without commands
+    // do not count, since the follower causes them itself.
     const lastChanges = (): string => follower.shards.map(({ changedMs }) => changedMs).join();
     const before = lastChanges();
     await this.#pause(silenceMs);
@@ -58,15 +66,16 @@ export class PrimaryCluster {
     throw new QuipuError("CONFLICT", `changes are still coming from ${name}. ${next}`);
   }
 
-  /** Whether any node answers, also without a quorum. */
+  /** True if any node of the primary cluster answers, even without a quorum. */
   async answers(): Promise<boolean> {
     const failure = await this.#within(answerMsMax, this.#options.source.cluster());
     return failure === undefined || isRefusal(failure);
   }
 
   /**
-   * Resolves when no node of the cluster acknowledges changes any more, and the follower has stored all of them. Each node has to confirm it:
-   * one that is cut off could still complete a change later. `cluster`: its id. `by`: id of this replica. Rejects with CONFLICT.
+   * Makes the primary cluster stop acknowledging changes, and resolves when the follower has stored all of them. Every
+   * node has to confirm, because one that is cut off could still complete a change later. `cluster` is the id of the
+   * primary cluster, and `by` that of this standby. Rejects with CONFLICT.
    */
   async retire(follower: Follower, cluster: string, by: string): Promise<void> {
     const { name, source, environment } = this.#options;
@@ -82,7 +91,7 @@ export class PrimaryCluster {
     const retire = (address: string): Promise<unknown> =>
       askCluster(address, { type: "retire", cluster, by }, environment);
     const [first] = nodes.values();
-    // One node writes the notice. Otherwise all would try it at the same time.
+    // Let one node write the notice first. Otherwise all of them would try at the same time.
     const refusal = first === undefined ? undefined : await this.#within(stepMsMax, retire(first));
     if (refusal instanceof QuipuError && refusal.code === "CONFLICT") {
       throw new QuipuError(
@@ -102,7 +111,10 @@ export class PrimaryCluster {
     );
   }
 
-  /** Undefined: all nodes have done it. Otherwise, the first one that has not, and why. */
+  /**
+   * Sends a request to every node. Resolves to the first failure with the name of its node, or to undefined if all
+   * succeed.
+   */
   async #atEach(
     nodes: ReadonlyMap<string, string | undefined>,
     ms: number,
@@ -122,7 +134,7 @@ export class PrimaryCluster {
     return new Promise((resolve) => void this.#options.clock.setTimer(ms, resolve));
   }
 
-  /** Undefined: it is done. Otherwise, why it is not. */
+  /** Waits for `action` with a timeout. Resolves to undefined on success, and to the error otherwise. */
   async #within(ms: number, action: Promise<unknown>): Promise<Error | undefined> {
     let cancel = (): void => undefined;
     const late = new Promise<Error>((resolve) => {
@@ -142,7 +154,7 @@ function isRefusal(error: Error): boolean {
   return error instanceof QuipuError && (error.code === "UNAUTHENTICATED" || error.code === "NOT_PERMITTED");
 }
 
-/** Without the advice for users of the command line. */
+/** Returns the message of an error without its advice for command-line users. */
 export function reasonOf({ message }: Error): string {
   return message.split(";")[0] ?? message;
 }

@@ -1,6 +1,6 @@
 /**
- * A cluster from which another one has taken over accepts no changes any more (decision 0048). The other one says so; then it is in the replicated
- * state, so that each node knows it, also after a start.
+ * Makes a primary cluster refuse changes after its standby was promoted (decision 0048). The standby sends a notice,
+ * which is stored in the replicated state, so that every node knows of it, even after a restart.
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { Closers } from "@quipu/platform/process/closers";
@@ -11,11 +11,14 @@ import { SystemEntry } from "../common/system-entry.ts";
 import type { NodeRuntime } from "../core/node-runtime.ts";
 
 interface Successor {
-  /** The cluster that was replaced. A restored copy of its state has another id, and is not meant. */
+  /**
+   * The id of the cluster that was replaced. A restored copy of its state has another id, so the notice does not apply
+   * to it.
+   */
   readonly cluster: string;
-  /** When the other one took over. Null: this one accepts changes again. */
+  /** The time of the promotion. Null if this cluster accepts changes again. */
   readonly sinceMs: number | null;
-  /** Id of the replica that took over. Only one may. */
+  /** The id of the standby that was promoted. Only one standby may be promoted. */
   readonly by?: string | undefined;
 }
 
@@ -24,11 +27,11 @@ const entry = new SystemEntry<Successor>(
   z.object({ cluster: z.string(), sinceMs: z.number().nullable(), by: z.string().optional() }),
 );
 
-/** How often each node looks whether there is a successor. */
+/** The interval at which each node checks for a notice. */
 const lookMs = 100;
-/** Within this time, all nodes that can commit something know it. */
+/** The time within which every node that can commit learns of the notice. */
 const knownToAllMs = 1_000;
-/** So long a node waits for the changes that it had accepted before. */
+/** The longest time that a node waits for the changes that it had already accepted. */
 const drainMsMax = 4_000;
 
 export class PromotionWatch {
@@ -43,17 +46,17 @@ export class PromotionWatch {
     this.#gate = gate;
   }
 
-  /** When another cluster took over, by the wall clock. Undefined: none has. */
+  /** The wall-clock time at which the standby was promoted. Undefined if none was. */
   get sinceMs(): number | undefined {
     return this.#sinceMs;
   }
 
-  /** Clients have changed nothing after this moment. Infinity: they still can. */
+  /** The time after which clients have changed nothing. Infinity while they still can. */
   get lastChangeMs(): number {
     return (this.#sinceMs ?? Infinity) + knownToAllMs;
   }
 
-  /** Begins when the node serves, before its ports are open. */
+  /** Starts the periodic check. Call it when the node serves, before its ports accept commands. */
   follow(closers: Closers): void {
     const look = (): void => {
       cancel = this.#clock.setTimer(lookMs, look);
@@ -73,7 +76,7 @@ export class PromotionWatch {
     this.#gate.replaced = this.#sinceMs === undefined ? undefined : replaced(this.#sinceMs);
   }
 
-  /** What concerns the successor. Undefined: the request is for the core. */
+  /** Executes a request that concerns a promotion. Returns undefined for other requests, which go to the runtime. */
   operate(request: ClusterRequest): Promise<ClusterAnswer> | undefined {
     if (request.type === "retire") return this.#retire(request.cluster, request.by);
     if (request.type === "promoteStandby" && this.#gate.replaced !== undefined) return this.#resume(request.force);
@@ -100,7 +103,7 @@ export class PromotionWatch {
     return { text: "this cluster accepts no changes any more, because another one has taken over" };
   }
 
-  /** Rejects with OVERLOADED and `text` if it takes too long. */
+  /** Waits until `holds` is true. Rejects with OVERLOADED and `text` after {@link drainMsMax}. */
   async #until(holds: () => boolean, text: string): Promise<void> {
     const deadlineMs = this.#clock.monotonicMs() + drainMsMax;
     for (this.#look(); !holds(); this.#look()) {

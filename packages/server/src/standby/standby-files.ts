@@ -1,10 +1,11 @@
 /**
- * What a standby cluster has on its disk: a backup of the other cluster, and the logs since, like an archive. It can take over from that alone.
+ * The files of a standby: a backup of the primary cluster and the logs since then, in the format of an archive. They
+ * alone are enough for a promotion.
  *
  *     standby/backups, standby/parts, standby/log   see backup/
- *     standby/id                                    tells it from other replicas of the same cluster
- *     standby/taking-over                           this cluster takes over, or was interrupted when it did
- *     took-over                                     it has taken over, and is a cluster of its own since
+ *     standby/id                                    distinguishes this standby from others of the same cluster
+ *     standby/taking-over                           a promotion is in progress, or was interrupted
+ *     took-over                                     the promotion is complete, and this is an independent cluster
  */
 import path from "node:path";
 import { randomBytes } from "node:crypto";
@@ -34,9 +35,9 @@ const markFile = "taking-over";
 const tookOverFile = "took-over";
 
 interface TookOver {
-  /** Id of the cluster from which this one took over, while that does not know it. */
+  /** The id of the former primary cluster, until it has confirmed the notice of the promotion. Then null. */
   readonly untold: string | null;
-  /** The one that it had as a replica. */
+  /** The id that this cluster had as a standby. */
   readonly id?: string;
 }
 
@@ -47,7 +48,7 @@ export class StandbyFiles {
   readonly #place: { readonly blobs: DirectoryStore; readonly key: undefined };
   readonly #files: BackupFiles;
 
-  /** `data`: the data directory. */
+  /** `data` is the path of the data directory. */
   constructor(data: string) {
     this.data = path.resolve(data);
     this.#root = path.join(this.data, standbyDirectory);
@@ -55,26 +56,30 @@ export class StandbyFiles {
     this.#files = new BackupFiles(this.#place);
   }
 
-  /** Whose the data directory is. `own`: of a cluster that has never followed another one. */
+  /** The kind of node that the data directory belongs to. `own` means a cluster that has never been a standby. */
   get owner(): "none" | "standby" | "tookOver" | "own" {
-    // First: after a power failure the copy may be back, and the cluster may have accepted changes since.
+    // Check this first: after a power failure the deleted copy may reappear, although the cluster has accepted changes
+    // since.
     if (existsSync(path.join(this.data, tookOverFile))) return "tookOver";
     if (existsSync(this.#root)) return "standby";
     return existsSync(path.join(this.data, metadataDirectory)) ? "own" : "none";
   }
 
-  /** What can be restored from here. Undefined: nothing yet. */
+  /** Returns the stored backup, extended by the logs since. Undefined if nothing is stored yet. */
   async stored(): Promise<StoredBackup | undefined> {
     const { clusters, unreadable } = await this.#files.catalog();
     for (const error of unreadable.values()) throw error;
-    // After a crash, the copy before may still be there. It is of the same cluster.
+    // After a crash, the previous copy may still exist. It belongs to the same cluster.
     const id = [...clusters.values()].flat().at(-1)?.id;
     if (id === undefined) return undefined;
     const backup = await this.#files.open(id);
     return (await this.#archive(backup.description.cluster).since(backup, Infinity)).later ?? backup;
   }
 
-  /** Copies the state of the other cluster. What was there before goes when the copy is complete. Returns its size in bytes. */
+  /**
+   * Copies the state of the primary cluster, and removes the previous copy once the new one is complete. Resolves to
+   * the size in bytes.
+   */
   async copy(source: BackupSource): Promise<number> {
     const writer = this.#files.create(version, new Date());
     let copied: BackupDescription;
@@ -86,13 +91,13 @@ export class StandbyFiles {
       await this.#files.remove(writer.id).catch(() => undefined);
       throw error;
     }
-    // From here on the new copy stays, also if this fails: the old one may be gone.
+    // From here on, keep the new copy even after a failure, since the old one may be gone.
     for (const id of await this.#files.ids()) if (id !== writer.id) await this.#files.remove(id);
     await this.#archive(copied.cluster).trim(new Map(copied.shards.map(({ shard, position }) => [shard, position])));
     return writer.byteLength;
   }
 
-  /** Reads everything that a takeover reads. Rejects with BACKUP_CORRUPT. */
+  /** Reads all files that a promotion would read. Rejects with BACKUP_CORRUPT if one is damaged. */
   async verify(): Promise<void> {
     const stored = await this.stored();
     if (stored === undefined) return;
@@ -107,12 +112,12 @@ export class StandbyFiles {
     }
   }
 
-  /** What an operator can do if a file is damaged. */
+  /** Advice for the operator in case a file is damaged. */
   get afterDamage(): string {
     return `If the other cluster is lost, quipu restore --from ${this.#root} --data NEW-DIRECTORY says up to when the files can be used`;
   }
 
-  /** Tells this replica from others of the same cluster. It is made when it is first needed. */
+  /** Returns the id that distinguishes this standby from others of the same cluster. It is created on first use. */
   async id(): Promise<string> {
     const stored = await this.#place.blobs.get(idFile);
     if (stored !== undefined) return Buffer.from(stored).toString();
@@ -121,7 +126,9 @@ export class StandbyFiles {
     return id;
   }
 
-  /** The archive begins at the state of a backup, and not where its own logs end. */
+  /**
+   * Copies a backup's own log into the archive, which must begin at the backup's state and not at the end of its log.
+   */
   async #bridge(id: string, shard: number, position: number, sink: ArchiveSink): Promise<void> {
     const backup = await this.#files.open(id);
     let after = position;
@@ -134,7 +141,7 @@ export class StandbyFiles {
     }
   }
 
-  /** For the logs of this cluster. */
+  /** Returns the sink that stores the logs of the given cluster. */
   sink(cluster: string): ArchiveSink {
     return this.#archive(cluster).sink(1);
   }
@@ -147,7 +154,7 @@ export class StandbyFiles {
     return path.join(this.#root, markFile);
   }
 
-  /** True from {@link beginTakeOver} on, also after a crash. */
+  /** True once {@link beginTakeOver} has been called, even after a crash. */
   get isTakingOver(): boolean {
     return existsSync(this.#mark);
   }
@@ -156,7 +163,7 @@ export class StandbyFiles {
     await this.#place.blobs.put(markFile, new Uint8Array(0));
   }
 
-  /** Removes what an interrupted restore has left beside the copy. */
+  /** Removes the files that an interrupted restore has left beside the standby's copy. */
   clearData(): void {
     for (const name of readdirSync(this.data)) {
       if (name !== standbyDirectory && !volumeEntries.has(name))
@@ -164,7 +171,10 @@ export class StandbyFiles {
     }
   }
 
-  /** The data directory is that of a cluster of its own from now on. */
+  /**
+   * Completes the promotion: marks the data directory as that of an independent cluster, and removes the copy. `from`
+   * is the id of the former primary cluster.
+   */
   async endTakeOver(from: string | null): Promise<void> {
     await this.#writeTookOver({ untold: from, id: await this.id() });
     const old = `${this.#root}.old`;
@@ -178,7 +188,7 @@ export class StandbyFiles {
     return JSON.parse(await readFile(path.join(this.data, tookOverFile), "utf8")) as TookOver;
   }
 
-  /** The cluster from which this one took over knows it. */
+  /** Records that the former primary cluster has confirmed the notice of the promotion. */
   async told(): Promise<void> {
     await this.#writeTookOver({ untold: null });
   }

@@ -1,6 +1,7 @@
 /**
- * The core of a server that follows another cluster (decision 0048), until it takes over. Then it opens the core of a cluster, on what it has
- * stored, and passes everything on. Clients stay connected.
+ * The runtime of a standby, which follows a primary cluster until it is promoted (decision 0048). On promotion it
+ * restores the stored copy, opens an ordinary cluster runtime on it, and delegates everything to that. Clients stay
+ * connected.
  */
 import { StandbyFollower, mayAnswerLater, type StoredBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
@@ -26,17 +27,23 @@ import { PrimaryCluster, reasonOf } from "./primary-cluster.ts";
 import { keepTelling } from "./notice.ts";
 import { StandbyFiles } from "./standby-files.ts";
 
-/** After a failed attempt to copy the state. */
+/** The delay after a failed attempt to copy the state. */
 const retryMs = 1_000;
-/** The state is copied again when the log since then is larger than it, and than this. */
+/** The state is copied again when the log since the last copy is larger than both the state and this limit. */
 const logBytesMin = 64 * 1024 * 1024;
 const lookMs = 10_000;
-/** Numbers that the other cluster has given out last may not be here. */
+/**
+ * The amount by which ONLYUP counters jump ahead on promotion, since the last numbers that the primary cluster issued
+ * may be missing here.
+ */
 const skip = 1_000;
 
 const noLog = { chain: () => ({ version: 1, segments: [] }), tailNow: () => undefined } as const;
 
-/** `endpoints`: HTTP addresses of the other cluster. */
+/**
+ * Opens a standby, or an ordinary node if the standby was already promoted. `endpoints` are HTTP addresses of the
+ * primary cluster.
+ */
 export async function openStandbyRuntime(options: CoreOptions, endpoints: readonly string[]): Promise<NodeRuntime> {
   const { configuration, log } = options;
   const files = new StandbyFiles(configuration.dataDirectory);
@@ -61,7 +68,10 @@ export async function openStandbyRuntime(options: CoreOptions, endpoints: readon
   return runtime;
 }
 
-/** Throws if a server without --standby-of would begin with no counters on the directory of a replica. */
+/**
+ * Throws INVALID_CONFIGURATION if the directory belongs to a standby. A server without --standby-of would start on it
+ * with no counters.
+ */
 export function requireNoStandby(dataDirectory: string): void {
   const files = new StandbyFiles(dataDirectory);
   if (files.owner !== "standby") return;
@@ -72,14 +82,14 @@ export function requireNoStandby(dataDirectory: string): void {
   throw new QuipuError("INVALID_CONFIGURATION", text);
 }
 
-/** For as long as the other cluster does not know that this one has taken over. */
+/** Keeps notifying the former primary cluster of the promotion until it has confirmed the notice. */
 async function tellReplaced(
   { configuration, ports, log, closers }: CoreOptions,
   endpoints: readonly string[],
   files: StandbyFiles,
 ): Promise<void> {
   const { untold: cluster, id: by } = await files.tookOver();
-  // Servers in front of a service are no cluster that could be told.
+  // External-log nodes form no cluster that could be notified.
   if (cluster === null || cluster.startsWith(serviceIdPrefix)) return;
   const onTold = (): void => {
     files.told().catch((error: unknown) => log.warn({ error: String(error) }, "this could not be stored"));
@@ -91,7 +101,7 @@ async function tellReplaced(
   closers.add("the notice to the other cluster", end);
 }
 
-/** Both clusters have the same users. */
+/** Returns the token for requests to the primary cluster. Both clusters have the same users. */
 function environmentOf({ adminSecrets }: Configuration): ClientEnvironment {
   return { QUIPU_TOKEN: process.env["QUIPU_TOKEN"] ?? adminSecrets[0] };
 }
@@ -104,27 +114,31 @@ class StandbyRuntime implements NodeRuntime {
   readonly #source: RemoteSource;
   readonly #first: PrimaryCluster;
   readonly #start: RuntimeStart;
-  /** Released while another part of the process holds the directory. */
+  /** The lock of the data directory. Undefined while another part of the process holds it. */
   #taken: TakenDirectory | undefined;
   #follower: StandbyFollower | undefined;
-  /** The cluster that it follows. */
+  /** The id of the primary cluster. */
   #followed: string | undefined;
-  /** Since this cluster has taken over. */
+  /** The runtime to which this one delegates after the promotion. */
   #successor: NodeRuntime | undefined;
-  /** Of the successor: the ports for clients close before it, as if it had been there from the start. */
+  /**
+   * The resources of the successor. They are closed after the clients' ports, as if it had been there from the start.
+   */
   readonly #closers = new Closers();
   #announced: { readonly endpoints: NodeEndpoints; readonly isReady: boolean } | undefined;
-  /** Why the other cluster cannot be followed at present. */
+  /** The reason why the primary cluster cannot be followed at present, if any. */
   #problem: string | undefined;
-  /** Of the stored state. */
+  /** The size of the stored state. */
   #stateBytes = 0;
-  /** Of the records that the follower has stored, so many are in the stored state too. */
+  /** The follower's `storedBytes` at the last copy. The stored state includes the records up to that point. */
   #copiedAtBytes = 0;
   #renewing: Recurring | undefined;
-  /** While the state is copied because the log of the other cluster begins too late. */
+  /**
+   * Set while the state is being copied again, because the primary cluster has trimmed records that this standby needs.
+   */
   #copyingAgain: Promise<void> | undefined;
   #isClosed = false;
-  /** While a request for a takeover is being answered. */
+  /** True while a promotion request is being handled. */
   #isPromoting = false;
   #isTakingOver = false;
 
@@ -147,7 +161,7 @@ class StandbyRuntime implements NodeRuntime {
     options.closers.add("the standby", () => this.#close());
   }
 
-  /** Goes on in the background. */
+  /** Starts following, or resumes an interrupted promotion, in the background. */
   open(): void {
     const run = this.#files.isTakingOver ? this.#takeOver() : this.#follow();
     run.catch((error: unknown) => this.#fail(error));
@@ -169,7 +183,7 @@ class StandbyRuntime implements NodeRuntime {
     else this.#start.fail(error);
   }
 
-  // Following
+  // Following the primary cluster
 
   async #follow(): Promise<void> {
     const stored = (await this.#files.stored()) ?? (await this.#copy(this.#source));
@@ -201,7 +215,10 @@ class StandbyRuntime implements NodeRuntime {
     log.info({ cluster, endpoints: this.#endpoints }, "this server follows another cluster");
   }
 
-  /** A start would have to replay a log that is longer than the state. If it fails, the old copy and the log since go on to count. */
+  /**
+   * Copies the state again if a restart would have to replay a log that is larger than the state. If that fails, the
+   * old copy and its log stay valid.
+   */
   async #renew(follower: StandbyFollower, cluster: string): Promise<void> {
     if (follower.storedBytes - this.#copiedAtBytes < Math.max(logBytesMin, this.#stateBytes)) return;
     try {
@@ -212,7 +229,10 @@ class StandbyRuntime implements NodeRuntime {
     }
   }
 
-  /** Undefined: the server is stopping, or takes over with what it has. */
+  /**
+   * Copies the state, retrying while the primary cluster is unavailable. Resolves to undefined if the server is
+   * stopping, or is being promoted with the data that it has.
+   */
   async #copy(source: RemoteSource): Promise<StoredBackup | undefined> {
     while (!this.#isClosed && !this.#isTakingOver) {
       try {
@@ -229,7 +249,10 @@ class StandbyRuntime implements NodeRuntime {
     return undefined;
   }
 
-  /** The log of the other cluster begins later than this one has come. Clients go on reading the old state meanwhile. */
+  /**
+   * Copies the state again after the primary cluster has trimmed records that this standby needs. Clients keep reading
+   * the old state meanwhile.
+   */
   async #copyAgain(follower: StandbyFollower, cluster: string, error: unknown): Promise<void> {
     if (!(error instanceof QuipuError) || error.code !== "NOT_FOUND") throw error;
     this.#options.log.warn(
@@ -254,7 +277,7 @@ class StandbyRuntime implements NodeRuntime {
     return new QuipuError("READ_ONLY", text);
   }
 
-  // Taking over
+  // Promotion
 
   async operate(request: ClusterRequest): Promise<ClusterAnswer> {
     if (this.#successor !== undefined) return await this.#successor.operate(request);
@@ -290,13 +313,16 @@ class StandbyRuntime implements NodeRuntime {
     return { text: `This cluster takes over. It has ${what}. quipu status says when it accepts changes.` };
   }
 
-  /** A takeover reads the files, and not the memory. If it failed later, no cluster would accept changes. */
+  /**
+   * Verifies the stored files, since a promotion reads them and not the memory. If it failed later, neither cluster
+   * would accept changes.
+   */
   async #verifyFiles(): Promise<void> {
     try {
       await this.#files.verify();
     } catch (error) {
       if (!(error instanceof QuipuError) || error.code !== "BACKUP_CORRUPT") throw error;
-      // A renewal may also have removed a file while it was read.
+      // Force a new copy. The cause may also be that a renewal removed a file while it was being read.
       this.#copiedAtBytes = -Infinity;
       const next =
         "If the other cluster answers, this server copies its state again: run the command again in a minute";
@@ -304,7 +330,10 @@ class StandbyRuntime implements NodeRuntime {
     }
   }
 
-  /** While the state is copied again, the follower gets nothing, although the other cluster may be well. */
+  /**
+   * Refuses the promotion during a new copy of the state: the follower then gets no changes, although the primary
+   * cluster may be healthy.
+   */
   async #requireFollowing(follower: StandbyFollower): Promise<void> {
     const hasAllItCanGet = this.#copyingAgain === undefined || !(await this.#first.answers());
     if (hasAllItCanGet && follower === this.#follower) return;
@@ -313,7 +342,10 @@ class StandbyRuntime implements NodeRuntime {
     throw new QuipuError("CONFLICT", text);
   }
 
-  /** The other cluster serves. Resolves when it accepts no changes any more, and this one has all of them. */
+  /**
+   * Switches over from a primary cluster that still serves. Resolves when it no longer accepts changes, and this
+   * standby has all of them.
+   */
   async #moveHere(follower: StandbyFollower, force: boolean): Promise<void> {
     const cluster = this.#followed;
     if (force && cluster !== undefined) return await this.#first.retire(follower, cluster, await this.#files.id());
@@ -324,7 +356,10 @@ class StandbyRuntime implements NodeRuntime {
     throw new QuipuError("CONFLICT", `${this.#endpoints[0]} still serves. ${next}`);
   }
 
-  /** From then on, this cluster takes over, also after a crash. If it rejects, the server follows the other cluster again, or stops. */
+  /**
+   * Commits to the promotion, which from then on continues even after a crash. If this rejects, the server follows the
+   * primary cluster again, or stops.
+   */
   async #stopFollowing(follower: StandbyFollower): Promise<void> {
     this.#isTakingOver = true;
     try {
@@ -348,7 +383,7 @@ class StandbyRuntime implements NodeRuntime {
   async #takeOver(): Promise<void> {
     const { log } = this.#options;
     log.warn({}, "this cluster takes over from the one that it followed");
-    // Reads go on until the new state serves.
+    // The follower keeps answering reads until the new state serves.
     const backup = await this.#files.stored();
     if (backup === undefined) throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `${this.dataDirectory} has no state`);
     await this.#taken?.release();
@@ -369,7 +404,7 @@ class StandbyRuntime implements NodeRuntime {
     await tellReplaced(options, this.#endpoints, this.#files);
   }
 
-  // NodeRuntime
+  // Implementation of NodeRuntime
 
   get handler(): RequestHandler {
     return this.#start.handler;
@@ -431,7 +466,7 @@ class StandbyRuntime implements NodeRuntime {
     return this.#successor?.backup;
   }
 
-  /** The cluster that it follows sends its warnings itself. */
+  /** A standby leads nothing before its promotion, so that only the primary cluster sends warnings. */
   leads(shard: number): boolean {
     return this.#successor?.leads(shard) === true;
   }

@@ -1,29 +1,32 @@
 /**
- * Summarizes the health of a node in one sentence, and tells whether it accepts changes. `quipu status` and `/readyz` use it.
- * It needs only the node's status, so every program with that status gets the same result.
+ * Summarizes the health of a node in one sentence, and tells whether it accepts changes. `quipu status` and `/readyz`
+ * use it. It needs only the node's status, so every program with that status gets the same result.
  */
 import type { ErrorCode } from "@quipu/core";
 import type { ClusterNodeStatus, ClusterStatus, StandbyStatus, NodeStatus } from "./node-status.ts";
 
 export interface NodeHealth {
-  /** False: the node refuses or delays some changes. */
+  /** False if the node refuses or delays some changes. */
   readonly acceptsChanges: boolean;
-  /** For people: the problem and what to do, or that there is none. */
+  /** A message for the operator: the problem and what to do, or that there is none. */
   readonly sentence: string;
-  /** Why the node accepts no requests; undefined while it is ready. */
+  /** The reason why the node accepts no requests. Undefined while it is ready. */
   readonly code?: ErrorCode;
 }
 
-/** A new cluster needs some seconds for its first backup, and a store may be away for a moment. */
+/**
+ * The archive lag above which there is a warning. A new cluster needs some seconds for its first backup, and a store
+ * may be briefly unavailable.
+ */
 const archiveLagMsMax = 60_000;
 
-/** True if the cluster is to have an archive, but its last changes could not be restored from it. */
+/** True if the cluster should have an archive, but its recent changes could not be restored from it. */
 export function isArchiveBehind({ archive, settings, follows, replacedAt, ready }: NodeStatus): boolean {
   if (!ready || follows !== undefined || replacedAt !== undefined) return false;
   return archive === undefined ? settings?.values["archive"] !== undefined : archive.lagMs > archiveLagMsMax;
 }
 
-/** What is wrong although clients notice nothing, in whole sentences. */
+/** Returns a sentence for each problem that clients do not notice. */
 export function warningsOfStatus(status: NodeStatus): readonly string[] {
   const { settings, cluster } = status;
   const others = (cluster?.nodes ?? []).filter(
@@ -38,7 +41,7 @@ export function warningsOfStatus(status: NodeStatus): readonly string[] {
   ];
 }
 
-/** A new cluster that has no backup yet is making one. */
+/** True if the archive has a problem. A missing first backup does not count, since a new cluster is still making it. */
 function hasArchiveProblem({ archive }: NodeStatus): boolean {
   if (archive === undefined || archive.problem === null) return false;
   return archive.readAgoMs === null || archive.restorableUntilMs !== null;
@@ -61,12 +64,12 @@ export function healthOf(status: NodeStatus): NodeHealth {
   return { ...health, sentence: [health.sentence, ...warnings].join(" ") };
 }
 
-/** `isWell`: there are no warnings, so it may say "healthy". */
+/** Returns the health without warnings. `isWell` is true if there are none, so that the sentence may say "healthy". */
 function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
   const { cluster, ready, overloaded, notice } = status;
   const lost = cluster === null ? undefined : majorityLost(cluster, isKeptByNodes(status));
   if (status.stopping === true) return refusing("SHUTTING_DOWN", "The server is stopping and accepts no new requests.");
-  // The others do not talk to it any more. They need no help.
+  // A removed node cannot reach the others, but that does not mean that they have a problem.
   if (!ready && cluster?.removal !== undefined) return refusing("NOT_READY", removedText(cluster.removal));
   if (lost !== undefined) return ready ? { acceptsChanges: false, sentence: lost } : refusing("NOQUORUM", lost);
   const stopped = stoppedHealth(status);
@@ -92,9 +95,9 @@ function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
 }
 
 /**
- * Returns the only node whose disk has all acknowledged changes, or undefined if more than one disk has them. This happens
- * while a single server grows into a cluster: the new nodes cannot read the log of the engine `local`, and are ready only after
- * they have copied the state.
+ * Returns the only node whose disk has all acknowledged changes, or undefined if more than one disk has them. This
+ * happens while a single server grows into a cluster: the new nodes cannot read the log of the engine `local`, and are
+ * ready only after they have copied the state.
  */
 function onlyCopyOf({ shards }: NodeStatus, { name, nodes }: ClusterStatus): string | undefined {
   if (nodes.length === 1) return undefined;
@@ -106,7 +109,9 @@ function onlyCopyOf({ shards }: NodeStatus, { name, nodes }: ClusterStatus): str
   return isOnOneDisk ? (ready[0]?.name ?? name) : undefined;
 }
 
-/** Undefined: no replica has stopped on a record. Describes one of them, this node's own first. */
+/**
+ * Describes one replica that has stopped at a record, preferring this node's own. Returns undefined if there is none.
+ */
 function stoppedHealth({ stoppedReplicas: all = [], shards, cluster }: NodeStatus): NodeHealth | undefined {
   const [first] = all;
   if (first === undefined) return undefined;
@@ -218,7 +223,7 @@ function healthOfCluster(cluster: ClusterStatus, isKeptHere: boolean, isWell: bo
   };
 }
 
-/** Two voters cannot choose between them if they lose each other. */
+/** Returns advice if there are fewer than three voters: two cannot elect a leader when they lose contact. */
 function thirdNodeAdvice({ nodes, planning }: ClusterStatus, voters: readonly ClusterNodeStatus[]): string {
   if (nodes.length === 1 || voters.length >= 3) return "";
   const followers = nodes.filter((node) => !voters.includes(node));
@@ -237,7 +242,7 @@ function thirdNodeAdvice({ nodes, planning }: ClusterStatus, voters: readonly Cl
   return ` ${copies}; add a third node to survive a failure.`;
 }
 
-/** Returns undefined if this node has a direct link to every other node. */
+/** Describes the nodes that are reachable only through a relay. Returns undefined if there are none. */
 function relayOf({ name, nodes }: ClusterStatus): string | undefined {
   const far = nodes.filter(({ through }) => through !== null);
   const [first] = far;
@@ -245,7 +250,7 @@ function relayOf({ name, nodes }: ClusterStatus): string | undefined {
   return `The cluster accepts changes, but ${name} reaches ${names(far)} only through ${first.through}. Repair the network between them.`;
 }
 
-/** A cluster may have thousands of shards, so the text names only some. */
+/** The maximum number of shards that a text names. A cluster may have thousands. */
 const namedMax = 5;
 
 function shardNames(shards: readonly number[]): string {
@@ -261,7 +266,7 @@ function names(nodes: readonly ClusterNodeStatus[]): string {
 const is = (many: readonly unknown[]): string => (many.length === 1 ? "is" : "are");
 const have = (many: readonly unknown[]): string => (many.length === 1 ? "has" : "have");
 
-/** For people; null: it serves. */
+/** Returns a readable description of what the node is waiting for, or null if it serves. */
 export function waitingForOf({ waitingFor, cluster }: Pick<NodeStatus, "waitingFor" | "cluster">): string | null {
   return waitingFor ?? cluster?.waitingFor ?? null;
 }

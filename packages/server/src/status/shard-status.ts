@@ -1,22 +1,25 @@
-/** The part of a node's status that describes one shard. */
+/** Builds the part of a node's status that describes one shard. */
 import type { VirtualLog } from "@quipu/log";
 import type { Checkpointer, Replica } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { ChainLink, ShardStatus } from "./node-status.ts";
 
 export interface ShardParts {
-  /** Default: shard 0, the only one. */
+  /** The number of the shard. The default is 0. */
   readonly shard?: number;
   readonly machine: CounterMachine;
   readonly log: Pick<VirtualLog, "chain" | "tailNow" | "engineSwitches">;
   /** Undefined while the shard restarts, for instance while it fetches its state. */
   readonly replica: Replica | undefined;
   readonly checkpointer: Checkpointer | undefined;
-  /** Absent: applying has never thrown. */
+  /** The failures of applying records. By default, there were none. */
   readonly failures?: Pick<ShardStatus, "isStopped" | "applyFailures">;
 }
 
-/** `isHashed`: with the hash of the state, for which everything that has changed since the last hash is hashed now. */
+/**
+ * Returns the status of a shard. With `isHashed` it includes the hash of the state, for which all changes since the
+ * last hash are hashed now.
+ */
 export function shardStatus(
   { shard = 0, machine, log, replica, checkpointer, failures }: ShardParts,
   isHashed: boolean,
@@ -64,8 +67,8 @@ export function chainOf(log: Pick<VirtualLog, "chain">): readonly ChainLink[] {
 }
 
 /**
- * Describes what a node is waiting for if the service that stores its log is unreachable. `problem` contains the endpoint and
- * the cause.
+ * Describes what a node is waiting for if the service that stores its log is unreachable. `problem` contains the
+ * endpoint and the cause.
  */
 export function awayText(problem: string): string {
   return `the service that stores the log: ${problem}`;

@@ -1,6 +1,6 @@
 /**
- * A door that carries out only what its user may do. All requests pass it, whatever protocol they come from: single commands, those in
- * transactions and batches, under idempotency keys, and searches for keys.
+ * A request handler that executes only what its user may do. Requests of every protocol pass through it: single
+ * commands, commands in transactions and batches or with idempotency keys, and searches for keys.
  */
 import { lsn, QuipuError } from "@quipu/core";
 import type { AddRequest, Caller, RequestHandler, HandlerRequest } from "@quipu/shard";
@@ -19,14 +19,14 @@ import { RuleGuardHandler, withOperations } from "./rule-guard-handler.ts";
 
 const none = new Uint8Array(0);
 
-/** Nothing is checked for admins, because nothing is forbidden. */
+/** Wraps a handler with the checks for a user. Nothing is checked for admins, because nothing is forbidden to them. */
 export function authorizingHandler(handler: RequestHandler, user: User): RequestHandler {
   const owned = ownerHandler(handler, user);
   if (user.isAdmin) return owned;
   return user.reachesAllKeys ? new RuleGuardHandler(owned) : new AuthorizingHandler(owned, user);
 }
 
-/** Why the user may not run the operation. Undefined: it may. */
+/** Returns the error if the user may not run the operation, and undefined otherwise. */
 export function refusalOfOperation(user: User, operation: Operation): QuipuError | undefined {
   if (user.reachesAllKeys || mayRun(user, operation)) return undefined;
   return new QuipuError("NOT_PERMITTED", refusalText(user, forbiddenKeyOf(user, operation)));
@@ -50,7 +50,10 @@ class AuthorizingHandler extends RuleGuardHandler {
     caller.flush();
   }
 
-  /** Undefined: reads on the machine itself would not be checked. `machines` are for statistics and the time, which all users may see. */
+  /**
+   * Always undefined, because direct reads on the state machine would not be checked. `machines` stays available for
+   * statistics and the time, which all users may see.
+   */
   override readableNow(): undefined {
     return undefined;
   }
@@ -59,7 +62,11 @@ class AuthorizingHandler extends RuleGuardHandler {
     return undefined;
   }
 
-  /** The door of a single shard takes one position. Who asks it directly sees its machine, and gives just that. */
+  /**
+   * Adapts a request for the inner handler. Hold operations get the user's writable prefixes. For a single shard,
+   * `readAfter` gets one position: callers normally convert it when they see the handler's machine, which this wrapper
+   * hides.
+   */
   #toHandler(request: HandlerRequest): HandlerRequest {
     if (request.type === "write" && operationsOf(request.command).some(isOnHold)) {
       const { writable } = this.#user;
@@ -101,7 +108,7 @@ class AuthorizingHandler extends RuleGuardHandler {
     return `user ${name} may only list keys that begin with a prefix of its own (${prefixes}); search for such a prefix`;
   }
 
-  /** The first key of an operation that the user may not read or change. */
+  /** Returns the first key of a request that the user may not read or change. */
   #forbiddenKey(request: HandlerRequest): ForbiddenKey | undefined {
     if (request.type === "localReply") return undefined;
     if (request.type === "add" || request.type === "onceAdd") {
@@ -117,13 +124,16 @@ class AuthorizingHandler extends RuleGuardHandler {
     return keys[0] ?? (tested === undefined ? undefined : { need: "read", key: tested });
   }
 
-  /** Who may change a hash may change its fields. */
+  /** True if the user may add to this key. The right to change a hash includes its fields. */
   #mayAdd({ database, bytes, start, end }: Omit<AddRequest, "type">): boolean {
     if (database < firstFieldDatabase) return this.#user.mayWrite(bytes, start, end);
     return this.#user.mayWrite(clientKeyOf(database, bytes, start, end));
   }
 
-  /** Conditions and watches of a transaction tell something about their keys. Returns the first that the user may not read. */
+  /**
+   * Returns the first key in a transaction's conditions and watches that the user may not read, since they reveal
+   * something about their keys.
+   */
   #forbiddenTest(command: Command): Uint8Array | undefined {
     if (command.type === "once") return this.#forbiddenTest(command.command);
     if (command.type !== "transaction") return undefined;
@@ -143,7 +153,7 @@ function mayRun(user: User, operation: Operation): boolean {
   if (operation.type === "knownScripts") return true;
   if (!isReading) return user.mayWrite(none);
   if (operation.type === "listRules") return user.mayRead(operation.prefix);
-  // With a counter, the list shows no amounts of others.
+  // With a counter, the list shows no amounts of other counters.
   if (operation.type === "holdsList") return user.mayRead(operation.counter ?? none);
   return user.mayRead("pattern" in operation ? literalStart(operation.pattern) : none);
 }
@@ -168,7 +178,10 @@ function refusalText({ name }: User, forbidden: ForbiddenKey | undefined): strin
   return `user ${name} may not ${what}`;
 }
 
-/** These commands do not name the counters that they change, so the state machine checks those (holds/writable.ts). */
+/**
+ * True for commands on a hold. They do not name the counters that they change, so the state machine checks those
+ * (holds/writable.ts).
+ */
 function isOnHold(operation: Operation): operation is HoldOperation {
   const { type } = operation;
   return type === "settle" || type === "release" || type === "extend";
@@ -177,8 +190,8 @@ function isOnHold(operation: Operation): operation is HoldOperation {
 type HoldOperation = Extract<Operation, { readonly type: "settle" | "release" | "extend" }>;
 
 /**
- * The shards keep the text, for which they have limited room. So this is only for users who may change something. Keys are checked when a script
- * runs; this one names none.
+ * True if the operation stores a script's text without naming keys that could be checked. The shards have limited room
+ * for scripts, so only users who may change some key may do this.
  */
 function bringsScript(operation: Operation): boolean {
   if (operation.type === "loadScript") return operation.script !== null;
@@ -187,13 +200,13 @@ function bringsScript(operation: Operation): boolean {
 
 const shownBytesMax = 100;
 
-/** A key for an error message: escaped, and cut if it is long. */
+/** Formats a key for an error message: escaped, and shortened if it is long. */
 export function keyText(key: Uint8Array): string {
   const text = JSON.stringify(new TextDecoder().decode(key.subarray(0, shownBytesMax))).slice(1, -1);
   return key.length > shownBytesMax ? `${text}…` : text;
 }
 
-/** What every key that matches the glob begins with. A backslash takes the next byte literally. */
+/** Returns the prefix of all keys that match a glob pattern. A backslash escapes the next byte. */
 function literalStart(pattern: Uint8Array | null): Uint8Array {
   const bytes: number[] = [];
   for (let at = 0; pattern !== null && at < pattern.length; at++) {

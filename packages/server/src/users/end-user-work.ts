@@ -8,7 +8,10 @@ import type { RulesPort } from "../rules/finish-rules.ts";
 import { catchUp, searchAllShards } from "./usage.ts";
 import type { ListedUser, Users } from "./users.ts";
 
-/** Batches in progress get SESSION_EXPIRED, and the SDK goes on in a new session. Rejects if a shard does not answer. */
+/**
+ * Ends all sessions of a user. Batches in progress get SESSION_EXPIRED, and the SDK continues in a new session. Rejects
+ * if a shard does not answer.
+ */
 export async function endSessionsOf(port: RulesPort, users: Users, name: string): Promise<void> {
   // In this order, so that the nodes refuse every session that some shard refuses.
   await dropSessionsOf(port, name);
@@ -21,7 +24,10 @@ export async function dropSessionsOf({ replica }: RulesPort, name: string): Prom
   if (outcome.type === "error") throw errorOf(outcome);
 }
 
-/** Holds have no owner but their prefix. Throws INVALID_ARGUMENT if that does not tell the holds of `user` from those of other users. */
+/**
+ * Throws INVALID_ARGUMENT unless the user's prefixes distinguish its holds from those of other users. Holds are
+ * attributed to users only by prefix.
+ */
 export function requireOwnPrefixes(user: ListedUser, all: readonly ListedUser[]): void {
   const advice =
     "so Quipu cannot tell whose holds these are. Nothing was ended; list them with Q.HOLDS, and release them with Q.RELEASE";
@@ -36,7 +42,7 @@ export function requireOwnPrefixes(user: ListedUser, all: readonly ListedUser[])
   }
 }
 
-/** Releases that are in progress at the same time. */
+/** The number of releases in flight at a time. */
 const releasesMax = 200;
 
 /** Releases the holds that are open now, and whose ids and counters the user may write. Resolves to their number. */
@@ -48,7 +54,7 @@ export async function releaseHoldsOf(port: RulesPort, { write }: ListedUser): Pr
   for (;;) {
     const found = (await searchAllShards(port, search)).flatMap(({ holds }) => holds);
     if (found.length === 0) return released;
-    // The last round released none, and it was not because they had ended by themselves.
+    // The last round released nothing, and the holds are still open, so give up.
     if (refusal !== undefined) throw refusal;
     const before = released;
     for (let from = 0; from < found.length; from += releasesMax) {

@@ -1,6 +1,6 @@
 /**
- * Notes in the list of users who has reached a limit, and who has room again (decision 0077). All nodes then mark the commands of these
- * users, and the state machine refuses those that would take more.
+ * Records in the list of users which of them have reached a limit, and which have room again (decision 0077). All nodes
+ * then mark the commands of users at a limit, and the state machine refuses those that would take more.
  */
 import type { Log } from "@quipu/platform/process/log";
 import { defaultLimits, type StateResource } from "@quipu/state";
@@ -10,20 +10,23 @@ import type { ListedUser, Users } from "./users.ts";
 
 export interface LimitControllerOptions extends RulesPort {
   readonly users: Users;
-  /** True on the node that does this work. It does no harm if several do. */
+  /** True on the node that does this work. It is harmless if several do. */
   readonly isInCharge: () => boolean;
   readonly log: Pick<Log, "info" | "warn">;
-  /** Those of the state machines. Default: the usual ones. */
+  /** The limits of the state machines. The default is `defaultLimits`. */
   readonly limits?: PoolLimits;
 }
 
 const lookMs = 500;
-/** After a look at all entries, it rests this many times as long as that took. */
+/** The pause after a scan of all entries, as a multiple of the scan's duration. */
 const restFactor = 10;
-/** It does not rest on if a shard has less than this part of the room that it had then. */
+/** The pause ends early if the fullest shard has less than this share of the room that it had at the last scan. */
 const urgentRoom = 0.75;
 
-/** Each group is checked by itself: a user can take all locks or sessions in less time than one look at millions of keys needs. */
+/**
+ * The groups of resources that are checked independently: a user can take all locks or sessions faster than millions of
+ * keys are scanned.
+ */
 const groups: readonly (readonly StateResource[])[] = [
   ["keys", "bytes"],
   ["holds"],
@@ -62,7 +65,10 @@ class LimitCheck {
   readonly #resources: readonly StateResource[];
   #isWorking = false;
   #isFailing = false;
-  /** The last look at all entries: the limits and rights then, the room, and the end of the rest in monotonic ms. */
+  /**
+   * The last scan of all entries: the users' limits and rights at that time, the room that was left, and the end of the
+   * pause in monotonic ms.
+   */
   #last: { readonly terms: string; readonly room: readonly number[]; readonly restUntilMs: number } | undefined;
 
   constructor(options: LimitControllerOptions, resources: readonly StateResource[]) {
@@ -71,7 +77,7 @@ class LimitCheck {
     this.#resources = resources;
   }
 
-  /** Does nothing while the last look goes on. */
+  /** Starts a check, unless the last one is still running. */
   start(list: readonly ListedUser[]): void {
     if (this.#isWorking) return;
     this.#isWorking = true;
@@ -100,7 +106,7 @@ class LimitCheck {
     const noted = (index: number): string => resources.filter((each) => list[index]?.exhausted.includes(each)).join();
     const changed = measured.filter(({ exhausted }, index) => exhausted.join() !== noted(index));
     if (changed.length > 0) await users.setExhausted(resources, changed);
-    // The resources that have an owner cost nothing to measure.
+    // Pause only after a scan. Resources that have an owner cost nothing to measure.
     const restUntilMs = endMs + restFactor * (endMs - beganMs);
     this.#last = isNeeded && room.length > 0 ? { terms: termsOf(list), room, restUntilMs } : undefined;
     for (const { name: user, exhausted, usage } of changed) {

@@ -1,9 +1,12 @@
-/** A door that gives its callers the name of a user, for the log (decision 0047). For callers that make one request, as over HTTP. */
+/**
+ * A request handler that sets the user's name on each caller, so that it is recorded in the log (decision 0047). It is
+ * for callers that make only one request, as over HTTP.
+ */
 import type { Caller, RequestHandler, HandlerRequest } from "@quipu/shard";
 import { DelegatingHandler } from "../common/delegating-handler.ts";
 import type { User } from "./rights.ts";
 
-/** The door itself if the server has no users. */
+/** Wraps a handler for a user. If the server has no users, it returns the handler itself. */
 export function namingHandler(handler: RequestHandler, { sender }: User): RequestHandler {
   return sender === undefined ? handler : new NamingHandler(handler, sender);
 }

@@ -1,11 +1,14 @@
-/** A door that makes idempotency keys, sessions and loaded scripts those of its user, so that no other user can reach them (decision 0077). */
+/**
+ * A request handler that scopes idempotency keys, sessions and loaded scripts to its user, so that no other user can
+ * reach them (decision 0077).
+ */
 import type { Caller, RequestHandler, HandlerRequest } from "@quipu/shard";
 import { type Operation, operationsOf, ownedId } from "@quipu/state";
 import { DelegatingHandler } from "../common/delegating-handler.ts";
 import type { User } from "./rights.ts";
 import { withOperations } from "./rule-guard-handler.ts";
 
-/** The door itself for the user admin, and on a server without users. */
+/** Wraps a handler for a user. For the user admin, and on a server without users, it returns the handler itself. */
 export function ownerHandler(handler: RequestHandler, { owner }: User): RequestHandler {
   return owner === undefined ? handler : new OwnerHandler(handler, owner);
 }

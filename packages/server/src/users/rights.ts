@@ -1,4 +1,4 @@
-/** What a user may do: read and write the keys with certain prefixes, and administer. */
+/** The rights of a user: to read and write keys with certain prefixes, and to administer the cluster. */
 import { encodeUtf8 } from "@quipu/protocol";
 import { resourceBits, senderOf, type StateResource } from "@quipu/state";
 import type { UserLimits } from "../common/user-limits.ts";
@@ -6,36 +6,39 @@ import type { UserLimits } from "../common/user-limits.ts";
 export const adminName = "admin";
 
 export interface Rights {
-  /** Key prefixes. The empty one stands for all keys. */
+  /** The prefixes of the keys that the user may read. The empty prefix stands for all keys. */
   readonly read: readonly string[];
-  /** Of keys that the user may change, and read. */
+  /** The prefixes of the keys that the user may change and read. */
   readonly write: readonly string[];
-  /** Everything: all keys, the settings of the server, the nodes of the cluster, other users. */
+  /** True if the user may access everything: all keys, the server's settings, the cluster's nodes, and other users. */
   readonly isAdmin: boolean;
 }
 
 export interface Limited {
-  /** Those that an admin has set. */
+  /** The limits that an admin has set. */
   readonly limits: UserLimits;
-  /** Resources of the state of which the user may take no more at present. */
+  /** The resources of the state of which the user may take no more at present. */
   readonly exhausted: readonly StateResource[];
 }
 
-/** A user as connections know it. */
+/** An authenticated user, as a connection holds it. */
 export class User {
   readonly name: string;
   readonly rights: Rights;
-  /** SHA-256 of the token that the client has sent, in hexadecimal digits. Undefined: the server requires none. */
+  /** The SHA-256 of the token that the client has sent, in hexadecimal. Undefined if the server requires no token. */
   readonly tokenHash: string | undefined;
   readonly limits: UserLimits;
-  /** How the log names the user beside its changes, with what it has exhausted. Undefined: the server has no users. */
+  /**
+   * The text that identifies the user in log records, including its exhausted resources. Undefined if the server has no
+   * users.
+   */
   readonly sender: string | undefined;
   /**
-   * Whose idempotency keys and sessions it uses. Undefined for the user admin and on a server without users, so that these survive when
-   * the login is switched on.
+   * The name to which the user's idempotency keys and sessions are scoped. Undefined for the user admin and on a server
+   * without users, so that keys and sessions survive when the login is switched on.
    */
   readonly owner: string | undefined;
-  /** Sessions that were issued up to this log time are refused. 0: no admin has ended any. */
+  /** Sessions that were issued up to this log time are refused. 0 if none were ended. */
   readonly sessionsEndedAtMs: number;
   readonly #read: readonly Uint8Array[];
   readonly #write: readonly Uint8Array[];
@@ -61,7 +64,7 @@ export class User {
     return this.rights.isAdmin;
   }
 
-  /** Prefixes of the keys that the user may read. */
+  /** The prefixes of the keys that the user may read. */
   get readable(): readonly string[] {
     return [...this.rights.read, ...this.rights.write];
   }
@@ -71,17 +74,19 @@ export class User {
     return this.isAdmin || this.rights.write.includes("");
   }
 
-  /** False: the user may change no key at all. */
+  /** True if the user may change at least some keys. */
   get isWriter(): boolean {
     return this.isAdmin || this.#write.length > 0;
   }
 
-  /** Prefixes of the keys that the user may change, if that is not all. */
+  /** The prefixes of the keys that the user may change. Only meaningful unless {@link reachesAllKeys}. */
   get writable(): readonly Uint8Array[] {
     return this.#write;
   }
 
-  /** Keys with this prefix: a whole key, or the beginning of a pattern. */
+  /**
+   * True if the user may read all keys that begin with these bytes, which are a whole key or the start of a pattern.
+   */
   mayRead(bytes: Uint8Array, start = 0, end: number = bytes.length): boolean {
     return this.isAdmin || beginsWithOne(this.#read, bytes, start, end);
   }
@@ -92,7 +97,7 @@ export class User {
 }
 
 function beginsWithOne(prefixes: readonly Uint8Array[], bytes: Uint8Array, start: number, end: number): boolean {
-  // No closure: every command of a user comes here.
+  // Avoid a closure, since every command of a user passes through here.
   for (const prefix of prefixes) if (beginsWith(bytes, start, end, prefix)) return true;
   return false;
 }
@@ -116,5 +121,5 @@ export function haveSameLimits(left: User, right: User): boolean {
 
 export const allRights: Rights = { read: [""], write: [""], isAdmin: true };
 
-/** Everyone, if the server requires no token. */
+/** The user of all clients on a server that requires no token. */
 export const everyone: User = new User("default", allRights, undefined);

@@ -1,6 +1,7 @@
 /**
- * A door for users that are no admins: they cannot lift the rules that admins have set. Their `Q.BOUND` may only narrow what
- * the rule of a counter allows, inside transactions, batches and idempotent requests, too. The state machine checks it, because rules change.
+ * A request handler that keeps users other than admins from lifting the rules. Their `Q.BOUND` may only narrow what a
+ * counter's rule allows, even inside transactions, batches and idempotent requests. The state machine does the check,
+ * because rules can change.
  */
 import type { Caller, HandlerRequest } from "@quipu/shard";
 import { type Command, isStep, type OnceCommand, type Operation, operationsOf } from "@quipu/state";
@@ -12,13 +13,13 @@ export class RuleGuardHandler extends DelegatingHandler {
   }
 }
 
-/** The same request, whose bounds may not go past the rules. */
+/** Marks all `bound` operations of a request, so that they may not exceed the rules. */
 function withinRules(request: HandlerRequest): HandlerRequest {
   if (request.type !== "write" || !operationsOf(request.command).some(({ type }) => type === "bound")) return request;
   return withOperations(request, (each) => (each.type === "bound" ? { ...each, withinRule: true } : each));
 }
 
-/** The same request with other operations, wherever they are in its command. */
+/** Returns the request with `change` applied to each operation, wherever it is nested in the command. */
 export function withOperations(request: WriteRequest, change: (operation: Operation) => Operation): WriteRequest {
   const changed = (command: Command): Command => {
     if (command.type === "once") {

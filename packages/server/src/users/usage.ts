@@ -1,4 +1,7 @@
-/** Measures what users have of the replicated state, and finds who has reached a limit (decision 0077). */
+/**
+ * Measures how much of the replicated state each user has, and finds the users that have reached a limit (decision
+ * 0077).
+ */
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
 import { machinesOf, searchElsewhere, type SearchResult, type ShardSearch, summariesOf } from "@quipu/shard";
@@ -17,18 +20,24 @@ import type { ListedUser } from "./users.ts";
 
 export interface MeasuredUser {
   readonly name: string;
-  /** In the whole cluster, for the resources that were measured. */
+  /** The user's usage in the whole cluster, for the resources that were measured. */
   readonly usage: Readonly<Partial<Record<StateResource, number>>>;
-  /** Resources of which it may take no more, and which the state machine refuses only if the commands say so. */
+  /**
+   * The resources of which the user may take no more. The state machine refuses these only if the user's commands are
+   * marked.
+   */
   readonly exhausted: readonly StateResource[];
-  /** Resources that some shard refuses by itself, because the user has its whole share. */
+  /** The resources that some shard refuses on its own, because the user has used up its share. */
   readonly usedUpShares: readonly StateResource[];
 }
 
 type ByPrefix = "keys" | "bytes" | "holds" | "locks";
 export type PoolLimits = Pick<MachineLimits, "keysMax" | "storedBytesMax" | "holdsMax" | "lockPlacesMax">;
 
-/** These have no owner, so only a look at all entries tells who has them. The state machine keeps users within their share of the others. */
+/**
+ * The resources that have no owner, so that only a scan of all entries can attribute them. For the other resources, the
+ * state machine keeps users within their share.
+ */
 const pools: Readonly<Record<ByPrefix, { total: keyof MachineStatistics; max: keyof PoolLimits }>> = {
   keys: { total: "takenKeys", max: "keysMax" },
   bytes: { total: "takenBytes", max: "storedBytesMax" },
@@ -38,13 +47,16 @@ const pools: Readonly<Record<ByPrefix, { total: keyof MachineStatistics; max: ke
 
 const isByPrefix = (resource: StateResource): resource is ByPrefix => resource in pools;
 
-/** Every shard has an entry for each of these. */
+/** The resources that have an entry on every shard, and so are not summed. */
 const onEveryShard: readonly StateResource[] = ["sessions", "scripts"];
 
-/** Who may change all keys can delete those of the others anyway, so a share would protect nobody. */
+/**
+ * True if a user is limited to a share. One who may change all keys could delete the others' keys anyway, so a share
+ * would protect nobody.
+ */
 const hasShare = ({ isAdmin, write }: ListedUser): boolean => !isAdmin && !write.includes("");
 
-/** In all shards, wherever their replicas are. Rejects if one does not answer. */
+/** Searches all shards, wherever their replicas are. Rejects if one does not answer. */
 export async function searchAllShards(port: RulesPort, search: ShardSearch): Promise<readonly SearchResult[]> {
   const results = [...(await searchElsewhere(port.replica, search))];
   for (const machine of machinesOf(port.replica)) results.push(await searchHere(port, machine, search));
@@ -52,12 +64,18 @@ export async function searchAllShards(port: RulesPort, search: ShardSearch): Pro
   throw new QuipuError("OVERLOADED", "a shard was moved or split while it was searched; retry");
 }
 
-/** Resolves when the replicas of this node have all that was acknowledged before. Rejects if a shard does not answer. */
+/**
+ * Resolves when this node's replicas have every change that was acknowledged before the call. Rejects if a shard does
+ * not answer.
+ */
 export async function catchUp({ replica }: RulesPort): Promise<void> {
   await readNow(replica, { type: "databaseSize", database: 0 });
 }
 
-/** Keys, bytes, holds and locks need a look at all entries; the other resources take no time. Rejects if a shard does not answer. */
+/**
+ * Measures the usage of users. Keys, bytes, holds and locks need a scan of all entries; the other resources take no
+ * time. Rejects if a shard does not answer.
+ */
 export async function measureUsers(
   port: RulesPort,
   users: readonly ListedUser[],
@@ -95,7 +113,7 @@ export async function measureUsers(
   });
 }
 
-/** False if the limits and the figures of the shards show that no user has exhausted the resource. */
+/** False if the limits and the shards' totals prove that no user has exhausted the resource. */
 export function mayBeExhausted(
   port: RulesPort,
   users: readonly ListedUser[],
@@ -110,7 +128,7 @@ export function mayBeExhausted(
   return someHaveShares && totals.some((each) => !isWithinShare(each, each, limits[pools[resource].max]));
 }
 
-/** For each of these resources that has no owner, how much the fullest shard has left. */
+/** Returns the room left on the fullest shard, for each of these resources that has no owner. */
 export function roomLeft(port: RulesPort, limits: PoolLimits, resources: readonly StateResource[]): readonly number[] {
   return resources
     .filter(isByPrefix)

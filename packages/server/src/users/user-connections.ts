@@ -1,9 +1,9 @@
-/** Counts the connections of each user to this node, over all ports, so that no user takes all places (decision 0077). */
+/** Counts each user's connections to this node, over all ports, so that no user can take them all (decision 0077). */
 import { isWithinShare, OwnerUsage } from "@quipu/state";
 import type { User } from "./rights.ts";
 
 export interface CountedConnection {
-  /** Closes it at once. */
+  /** Closes the connection at once. */
   destroy(): unknown;
 }
 
@@ -15,19 +15,19 @@ export class UserConnections {
     return this.#owned.countOf(name);
   }
 
-  /** True if the connection may become one of the user. `clientsMax`: of the node. */
+  /** True if the connection may be assigned to the user. `clientsMax` is the node's limit. */
   hasRoom(connection: CountedConnection, { owner, limits }: User, clientsMax: number): boolean {
     if (owner === undefined || this.#owners.get(connection) === owner) return true;
     return this.hasRoomFor(owner, limits.connections, clientsMax);
   }
 
-  /** True if the user may have one more connection. `limit`: the one that an admin has set. */
+  /** True if the user may have one more connection. `limit` is the one that an admin has set, if any. */
   hasRoomFor(owner: string, limit: number | undefined, clientsMax: number): boolean {
     const own = this.#owned.countOf(owner);
     return own < (limit ?? Infinity) && isWithinShare(own, this.#owners.size, clientsMax);
   }
 
-  /** `user` undefined: the connection is closed, or not logged in any more. */
+  /** Assigns a connection to a user. `user` is undefined if the connection is closed, or no longer logged in. */
   assign(connection: CountedConnection, user: User | undefined): void {
     this.#owned.add(this.#owners.get(connection), -1, 0);
     this.#owned.add(user?.owner, 1, 0);

@@ -1,8 +1,9 @@
 /**
- * Who may connect. The admin's token is in a file or variable of each node, so that there is a first user; the settings of the cluster have its hash. All others are a document of
- * the replicated state, so a change reaches every node with the log.
+ * The users that may connect. The admin's token is in a file or variable on each node, so that there is a first user;
+ * the cluster's settings have its hash. All other users are in one entry of the replicated state, so a change reaches
+ * every node through the log.
  *
- * Tokens have 256 random bits, so their SHA-256 without salt is safe to store: no dictionary has them.
+ * Tokens have 256 random bits, so their unsalted SHA-256 is safe to store: no dictionary contains them.
  */
 import { createHash, randomBytes, timingSafeEqual } from "node:crypto";
 import { type Clock, QuipuError } from "@quipu/core";
@@ -16,17 +17,20 @@ import { UserConnections } from "./user-connections.ts";
 
 export interface ListedUser extends Rights, Limited {
   readonly name: string;
-  /** How many tokens are valid. */
+  /** The number of valid tokens. */
   readonly tokens: number;
 }
 
-/** The log line about a wrong token. It never has the name that the client sent, which may be a token in the wrong place. */
+/**
+ * The log message for a failed login. It never includes the name that the client sent, which may be a token in the
+ * wrong field.
+ */
 export const failedLoginWarning = "refused a login: the user or the token is wrong";
 
-/** What Redis clients send if they only have a password. */
+/** The user name that Redis clients send if they only have a password. */
 const unnamed = "default";
 
-/** A user may have two while one replaces the other. */
+/** The maximum number of tokens of a user: two, while one replaces the other. */
 const tokensMax = 2;
 const usersMax = 1_000;
 export const prefixesMax = 100;
@@ -39,7 +43,7 @@ const storedUser = z.object({
   read: z.array(z.string()),
   write: z.array(z.string()),
   isAdmin: z.boolean(),
-  /** SHA-256 in hexadecimal digits, the newest last. */
+  /** The SHA-256 of each token in hexadecimal, with the newest last. */
   tokenHashes: z.array(z.string()),
   limits: userLimitsSchema,
   exhausted: z.array(z.enum(stateResources)).readonly(),
@@ -49,7 +53,7 @@ const storedUser = z.object({
 });
 type StoredUser = z.infer<typeof storedUser>;
 
-/** What decides whether a user can log in, and what it may do. */
+/** The data that decides whether a user can log in, and what it may do. */
 export interface UserAccess extends Rights {
   readonly name: string;
   readonly tokenHashes: readonly string[];
@@ -59,49 +63,55 @@ export interface UserAccess extends Rights {
 
 const entry = new SystemEntry<readonly StoredUser[]>("users", z.array(storedUser));
 
-/** The users in a state of the first shard. */
+/** Returns the users in a state of the first shard. */
 export function usersIn(machine: CounterMachine): readonly UserAccess[] {
   return entry.knownTo(machine) ?? [];
 }
 
-/** How often the replica's document is looked at. With the replication, changes take effect well within a second. */
+/** The interval between checks for changed users. Including replication, a change takes effect well within a second. */
 const lookMs = 200;
-/** The log times of two nodes differ by less. */
+/** An upper bound on the difference between the log times of two nodes. */
 const timesDifferMs = 1_000;
 
 export class Users {
   readonly #ownHashes: readonly string[];
   #adminHashes: readonly string[];
   readonly #listeners = new Set<() => void>();
-  /** Undefined: not known yet, because the state is not loaded. */
+  /** The stored users. Undefined until the state is loaded. */
   #stored: readonly StoredUser[] | undefined;
   #storedText = "";
-  /** By the hashes of their tokens. Each HTTP request asks for one, and after a change each connection. */
+  /** The users by token hash. Every HTTP request needs a lookup, and so does every connection after a change. */
   #byHash: ReadonlyMap<string, StoredUser> = new Map();
   #handler: RequestHandler | undefined;
-  /** Attempts with a wrong name or token, since the start. */
+  /** The number of logins with a wrong name or token since the start. */
   loginsRefused = 0;
-  /** Grows whenever a user changes. */
+  /** A number that grows whenever a user changes. */
   changes = 0;
   readonly connections: UserConnections = new UserConnections();
 
-  /** `adminSecrets`: the tokens of the user admin. None: everyone may connect, and do everything. */
+  /** `adminSecrets` are the tokens of the user admin. If there are none, everyone may connect and do everything. */
   constructor(adminSecrets: readonly string[]) {
     this.#adminHashes = this.#ownHashes = adminSecrets.map(hashOf);
   }
 
-  /** The tokens of admin that the cluster has stored replace those of this node, also for open connections. Undefined: it has none. */
+  /**
+   * Replaces this node's admin tokens with those that the cluster has stored, even for open connections. `hashes` is
+   * undefined if the cluster has none.
+   */
   useAdminHashes(hashes: readonly string[] | undefined): void {
     this.#adminHashes = hashes ?? this.#ownHashes;
     for (const listener of this.#listeners) listener();
   }
 
-  /** Clients have to send a token. */
+  /** True if clients have to send a token. */
   get areRequired(): boolean {
     return this.#adminHashes.length > 0;
   }
 
-  /** Reads the users from the state behind `handler`, which is loaded, again and again. Returns what ends it. */
+  /**
+   * Periodically reads the users from the state behind `handler`, which must be loaded. Returns a function that stops
+   * this.
+   */
   follow(handler: RequestHandler, clock: Pick<Clock, "setTimer">): () => void {
     this.#handler = handler;
     const look = (): void => {
@@ -121,7 +131,8 @@ export class Users {
     const present = new Map(stored.map((user) => [user.name, user]));
     for (const { name, disconnects, isAdmin } of this.#stored ?? []) {
       const now = present.get(name);
-      // What only admins may ask for, such as a backup, can take long, and is checked only when it begins.
+      // Disconnect a former admin: an admin's request, such as a backup, can take long, and is checked only when it
+      // begins.
       const isDemoted = isAdmin && now?.isAdmin !== true;
       if (isDemoted || (now?.disconnects ?? 0) > disconnects) this.connections.closeAllOf(name);
     }
@@ -132,15 +143,18 @@ export class Users {
     for (const listener of this.#listeners) listener();
   }
 
-  /** Calls `listener` after each change: users of open connections have to be {@link renewed}. Returns what ends it. */
+  /**
+   * Calls `listener` after each change, so that open connections can refresh their user with {@link renewed}. Returns a
+   * function that removes the listener.
+   */
   onChange(listener: () => void): () => void {
     this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);
   }
 
   /**
-   * Undefined: there is no such user with this token. The time taken tells nothing about the valid tokens. `name` may be missing, or
-   * `default`: then the token alone tells the user.
+   * Returns the user with this name and token, or undefined. If `name` is missing or `default`, the token alone
+   * identifies the user. The time taken reveals nothing about valid tokens.
    */
   find(name: string | undefined, token: string): User | undefined {
     if (!this.areRequired) return name === undefined || name === unnamed ? everyone : undefined;
@@ -154,13 +168,13 @@ export class Users {
     return hasHash(this.#adminHashes, hashOf(token));
   }
 
-  /** The user as it is now. Undefined: it was removed, or its token was replaced. */
+  /** Returns the current version of a user. Undefined if it was removed, or its token was replaced. */
   renewed(user: User): User | undefined {
     if (!this.areRequired) return everyone;
     return user.tokenHash === undefined ? undefined : this.#withHash(user.name, user.tokenHash);
   }
 
-  /** False: users other than the admin are not known yet. */
+  /** False until the users other than the admin have been loaded. */
   get areKnown(): boolean {
     return this.#stored !== undefined;
   }
@@ -172,14 +186,14 @@ export class Users {
     }));
   }
 
-  /** Throws NOT_FOUND. */
+  /** Returns a user by name. Throws NOT_FOUND if there is none. */
   get(name: string): ListedUser {
     const user = this.list().find((each) => each.name === name);
     if (user === undefined) throw noUser(name);
     return user;
   }
 
-  /** Adds a user, or changes the rights of one. Resolves to the token of a new one. */
+  /** Adds a user, or changes the rights of an existing one. Resolves to the token if the user is new. */
   async put(name: string, rights: Rights): Promise<string | undefined> {
     if (name === adminName || name === unnamed) {
       throw new QuipuError("INVALID_ARGUMENT", `the name ${name} is reserved; choose another one`);
@@ -201,7 +215,7 @@ export class Users {
         limits: {},
         exhausted: [],
         disconnects: 0,
-        // A removed user may have had this name.
+        // A removed user may have had this name, and its sessions must not carry over.
         sessionsEndedAtMs: this.#afterAllSessionsMs(),
       };
       const next = { ...kept, read: [...rights.read], write: [...rights.write], isAdmin: rights.isAdmin };
@@ -210,7 +224,10 @@ export class Users {
     return isNew ? token : undefined;
   }
 
-  /** A further token for a user. The one before stays valid until the next call, so that clients can be changed one by one. */
+  /**
+   * Creates a new token for a user. The previous one stays valid until the next call, so that clients can be updated
+   * one by one.
+   */
   async renew(name: string): Promise<string> {
     const token = newToken();
     await this.#changeOne(name, ({ tokenHashes }) => ({
@@ -226,7 +243,7 @@ export class Users {
     }));
   }
 
-  /** Notes which of `resources` these users have exhausted. Those that were removed meanwhile are left out. */
+  /** Records which of `resources` these users have exhausted. Users that were removed meanwhile are skipped. */
   async setExhausted(
     resources: readonly StateResource[],
     changes: readonly Pick<ListedUser, "name" | "exhausted">[],
@@ -239,19 +256,22 @@ export class Users {
     await this.#change((users) => users.map((user) => ({ ...user, exhausted: exhaustedOf(user) })));
   }
 
-  /** All nodes close the connections of the user within a second. That ends its readers of events, and its waits for locks. */
+  /**
+   * Makes all nodes close the user's connections within a second. That also ends its event readers and its waits for
+   * locks.
+   */
   async disconnect(name: string): Promise<void> {
     await this.#changeOne(name, ({ disconnects }) => ({ disconnects: disconnects + 1 }));
   }
 
-  /** Within a second, all nodes refuse the sessions of the user that were issued until now. */
+  /** Makes all nodes refuse, within a second, the user's sessions that were issued until now. */
   async endSessions(name: string): Promise<void> {
     await this.#changeOne(name, ({ sessionsEndedAtMs }) => ({
       sessionsEndedAtMs: Math.max(sessionsEndedAtMs + 1, this.#afterAllSessionsMs()),
     }));
   }
 
-  /** A log time that no node has reached. */
+  /** Returns a log time that no node has reached yet. */
   #afterAllSessionsMs(): number {
     return (this.#handler === undefined ? 0 : presentMsOf(this.#handler)) + timesDifferMs;
   }
@@ -267,7 +287,7 @@ export class Users {
     await this.#change((users) => users.filter((user) => user.name !== name), name);
   }
 
-  /** `name`: of a user that has to exist. */
+  /** Changes the stored users. If `name` is given, that user must exist. */
   async #change(change: (users: readonly StoredUser[]) => readonly StoredUser[], name?: string): Promise<void> {
     if (!this.areRequired) {
       const hint = "start the nodes with --admin-secret-file (or QUIPU_ADMIN_SECRET)";
@@ -289,11 +309,14 @@ export class Users {
       },
       [],
     );
-    // Whoever asked this node finds the change in effect here.
+    // Apply the change here at once, so that the client that requested it sees its effect.
     this.#look();
   }
 
-  /** The time of a search by hash tells nothing about a token, because nobody can choose a token for a hash. */
+  /**
+   * Looks up a user by token hash. The time taken reveals nothing about a token, because nobody can choose a token for
+   * a given hash.
+   */
   #withHash(name: string | undefined, hash: string): User | undefined {
     const stored = this.#byHash.get(hash);
     if (stored !== undefined && (name === undefined || name === stored.name))
@@ -319,12 +342,12 @@ function newToken(): string {
   return randomBytes(tokenBytes).toString("hex");
 }
 
-/** SHA-256 in hexadecimal digits. */
+/** Returns the SHA-256 of a token in hexadecimal. */
 export function hashOf(token: string): string {
   return createHash("sha256").update(token).digest("hex");
 }
 
-/** Compares with all of them, so that the time taken tells nothing. Hashes have the same length. */
+/** True if `hashes` contains `hash`. It compares with all of them in constant time; all hashes have the same length. */
 function hasHash(hashes: readonly string[], hash: string): boolean {
   const bytes = Buffer.from(hash);
   return hashes.reduce((isAny, each) => timingSafeEqual(bytes, Buffer.from(each)) || isAny, false);

@@ -1,17 +1,18 @@
 /**
- * Decides which of several servers sends the warnings, if they share a log in a service and so have no leader (decision 0053): the one that holds a
- * lock in the replicated state. A server asks for it only while it has something to send, so otherwise nothing is written.
+ * Chooses the external-log node that sends warnings, since these nodes have no leader (decision 0053). The sender is
+ * the node that holds a lock in the replicated state. A node asks for the lock only while it has something to send, so
+ * an idle node writes nothing.
  */
 import type { Clock } from "@quipu/core";
 import type { RequestHandler } from "@quipu/shard";
 import { type Operation, type OutcomeValue, systemDatabase } from "@quipu/state";
 import { submit } from "../common/promise-caller.ts";
 
-/** If the server that sends fails, another one goes on after this time. */
+/** The lease of the lock. If the sender fails, another node continues after this time. */
 const leaseMs = 30_000;
-/** How often the server renews its lease, and the others ask whether it is free. */
+/** The interval at which the sender renews its lease, and the others try to take the lock. */
 const askEveryMs = 10_000;
-/** Clients cannot see it. */
+/** The name of the lock. It is in the system database, so clients cannot see it. */
 const lock = { database: systemDatabase, key: new TextEncoder().encode("webhook") };
 
 export class SendingTurn {
@@ -27,7 +28,7 @@ export class SendingTurn {
     this.#clock = clock;
   }
 
-  /** Whether this server may send now. Call it again and again while there is something to send. */
+  /** True if this node may send now. Call it repeatedly while there is something to send. */
   isOurs(): boolean {
     const nowMs = this.#clock.monotonicMs();
     const isOurs = nowMs < this.#untilMs;
@@ -48,11 +49,11 @@ export class SendingTurn {
     this.#isAsking = false;
     if (outcome?.type !== "integer") return;
     if (request.type === "lock") this.#token = Number(outcome.value);
-    // Counted from before the request, so it ends here first.
+    // Count the lease from before the request, so that it ends here before it ends in the state.
     this.#untilMs = nowMs + leaseMs;
   }
 
-  /** Undefined: it is not known. Then the lease ends by itself. */
+  /** Submits a request, and resolves to undefined if it fails. Any lease then expires by itself. */
   async #outcomeOf(request: Operation): Promise<OutcomeValue | undefined> {
     try {
       return (await submit(this.#handler, request)).outcome;

@@ -1,20 +1,20 @@
-/** Which warnings of a shard are to be sent next, and up to where all are delivered (decision 0053). */
+/** Chooses the warnings of a shard to send next, and tracks the point up to which all are delivered (decision 0053). */
 import type { CounterMachine, Warning } from "@quipu/state";
 
-/** Longer than a weekend. After that, nobody needs the warning any more. */
+/** The age at which a warning is given up. It is longer than a weekend. */
 const ageMsMax: number = 3 * 86_400_000;
 const firstPauseMs = 1_000;
-/** A warning that was refused because the receiver was ill comes so soon after that is over. */
+/** The longest pause between two attempts, so that a warning arrives soon after the receiver has recovered. */
 const pauseMsMax = 60_000;
 
-/** What this node has done with a warning. */
+/** This node's attempts to deliver one warning. */
 interface Attempts {
-  /** Its name: creating it takes longer than everything else here. */
+  /** The name of the warning's counter. It is cached because building it takes longer than everything else here. */
   readonly counter: string;
-  /** It was delivered, or is too old for that. */
+  /** True if the warning was delivered, or is too old to be. */
   isDone: boolean;
   failures: number;
-  /** When it may be sent again. */
+  /** The earliest time of the next attempt. */
   nextMs: number;
 }
 
@@ -37,8 +37,9 @@ export interface Taken extends LedShard {
 }
 
 /**
- * The next warnings of several shards, up to `count`. {@link ShardDelivery.ended} has to follow each. Those that have failed least come first: so
- * warnings that the receiver refuses do not delay others, also if only one is sent at a time.
+ * Takes up to `count` warnings of several shards to send next. {@link ShardDelivery.ended} must be called for each.
+ * Those with the fewest failures come first, so that warnings that the receiver refuses do not delay others, even if
+ * only one is sent at a time.
  */
 export function takeNext(shards: readonly LedShard[], nowMs: number, count: number): readonly Taken[] {
   const ready = shards.flatMap((led) =>
@@ -51,18 +52,24 @@ export function takeNext(shards: readonly LedShard[], nowMs: number, count: numb
 }
 
 export class ShardDelivery {
-  /** As long as the state has the warning. */
+  /** The attempts for each warning, kept for as long as the state has the warning. */
   readonly #attempts = new WeakMap<Warning, Attempts>();
-  /** Counters with a warning on its way: the next one has to wait, because a counter's warnings come in order. */
+  /**
+   * The counters with a warning in flight. Their next warning has to wait, because a counter's warnings are delivered
+   * in order.
+   */
   readonly #busy = new Set<string>();
   givenUp = 0;
 
-  /** One warning of each counter, the oldest first. It looks no further after `count` that have never failed. */
+  /**
+   * Returns the warnings that may be sent now: at most one for each counter, oldest first. It stops after `count` that
+   * have never failed.
+   */
   ready({ warnings, logTimeMs }: WarnedMachine, nowMs: number, count: number): readonly Ready[] {
     const found: Ready[] = [];
     const passed = new Set<string>();
     let fresh = 0;
-    // All of them: one refused counter may have thousands.
+    // Scan all waiting warnings, since one refused counter may have thousands ahead of the others.
     for (const warning of warnings.after(warnings.deliveredUpTo)) {
       if (fresh === count) break;
       const attempts = this.#attemptsOf(warning);
@@ -105,7 +112,7 @@ export class ShardDelivery {
     attempts.failures++;
   }
 
-  /** The last warning before which all are done. Undefined: the state says so already. */
+  /** Returns the last warning up to which all are done. Undefined if the state already records that point. */
   confirmable({ warnings }: WarnedMachine): Warning | undefined {
     const waiting = warnings.after(warnings.deliveredUpTo);
     const open = waiting.findIndex((warning) => this.#attempts.get(warning)?.isDone !== true);

@@ -1,9 +1,12 @@
-/** A warning as the webhook gets it, signed as Standard Webhooks 1.0.0 says (https://www.standardwebhooks.com). */
+/**
+ * Builds the webhook message for a warning, signed according to Standard Webhooks 1.0.0
+ * (https://www.standardwebhooks.com).
+ */
 import { createHash, createHmac } from "node:crypto";
 import { warnedName, type Warning } from "@quipu/state";
 
 export interface WebhookMessage {
-  /** The same in each attempt, whichever node makes it. */
+  /** The message's id. It is the same in every attempt, whichever node makes it. */
   readonly id: string;
   readonly body: string;
 }
@@ -24,20 +27,23 @@ export function messageOf(shard: number, warning: Warning): WebhookMessage {
   return { id: idOf(warning), body };
 }
 
-/** Without the number of the shard, which changes when the counter moves to a new one. */
+/** Derives the id of a message. It omits the shard's number, which changes when a split moves the counter. */
 function idOf({ database, key, position, atMs }: Warning): string {
   const name = `${database} ${position.lsn} ${position.index} ${atMs} `;
   return `warning_${createHash("sha256").update(name).update(key).digest("hex").slice(0, 32)}`;
 }
 
-/** Names that are no text come as Base64, too. */
+/** Returns the JSON fields for a name. A name that is not UTF-8 is also given in Base64. */
 function textOf(name: "key" | "field", bytes: Uint8Array): Readonly<Record<string, string>> {
   const text = new TextDecoder().decode(bytes);
   const isText = Buffer.compare(Buffer.from(text), bytes) === 0;
   return isText ? { [name]: text } : { [name]: text, [`${name}Base64`]: Buffer.from(bytes).toString("base64") };
 }
 
-/** `wallMs`: of this attempt. Receivers refuse old ones, so that nobody can repeat what he has overheard. */
+/**
+ * Returns the signed headers. `wallMs` is the time of this attempt; receivers refuse old messages, which prevents
+ * replay attacks.
+ */
 export function headersOf(
   { id, body }: WebhookMessage,
   wallMs: number,

@@ -1,11 +1,11 @@
-/** The secrets with which warnings are signed, as Standard Webhooks writes them: `whsec_` and 24 to 64 bytes in Base64. */
+/** Parses the secrets that sign warnings, in the format of Standard Webhooks: `whsec_` and 24 to 64 bytes in Base64. */
 const prefix = "whsec_";
 const secretBytesMin = 24;
 const secretBytesMax = 64;
 
 /**
- * One secret, or several with blanks between them: while a secret is replaced, receivers accept a signature with either. A string says what is
- * wrong.
+ * Parses one secret, or several separated by white space: while a secret is being replaced, receivers accept a
+ * signature with either. Returns an error text if they are invalid.
  */
 export function parseWebhookSecrets(text: string): readonly Uint8Array[] | string {
   const words = text.split(/\s+/).filter((word) => word !== "");

@@ -1,9 +1,9 @@
 /**
- * Sends the warnings of rules to a URL (decision 0053). The node that leads a shard does it for that shard; of servers in front of a service, one
- * does it for all.
+ * Sends the warnings of rules to a URL (decision 0053). The leader of a shard sends that shard's warnings; among
+ * external-log nodes, one sends them all.
  *
- * The replicated state has the warnings, and up to where they are delivered. So the next leader goes on there; it repeats what was delivered but not
- * noted yet, with the same ids.
+ * The replicated state holds the warnings, and the position up to which they are delivered. So a new leader continues
+ * from there. It resends, with the same ids, any warnings that were delivered but not yet recorded as such.
  */
 import type { Clock } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
@@ -17,36 +17,39 @@ export interface WebhookSettings {
 }
 
 export interface WebhookOptions extends WebhookSettings {
-  /** The shards that this node leads, by their numbers. */
+  /** Returns the shards that this node leads, by number. */
   readonly led: () => ReadonlyMap<number, WarnedMachine>;
-  /** Rejects if the operation is not applied. */
+  /** Submits an operation. Rejects if it is not applied. */
   readonly submit: (operation: Operation) => Promise<void>;
-  /** Asked while there is something to send. Undefined: this node sends the warnings of all shards in `led`. */
+  /**
+   * True if this node may send; it is called only while there is something to send. If undefined, this node sends the
+   * warnings of all shards in `led`.
+   */
   readonly isOurTurn?: (() => boolean) | undefined;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs" | "wallMs">;
   readonly log: Log;
 }
 
-/** How long a warning waits at most before it is sent. */
+/** The interval between checks for new warnings. */
 const lookMs = 200;
-/** At a time, to a receiver that answers. */
+/** The maximum number of requests in flight to a receiver that answers. */
 const requestsMax = 16;
-/** As receivers of webhooks expect it: 15 to 30 seconds. */
+/** The timeout of a request. Receivers of webhooks expect 15 to 30 seconds. */
 const answerMsMax = 15_000;
 const firstPauseMs = 500;
-/** How often a receiver that is away is tried. */
+/** The longest pause between two attempts to reach a receiver that is down. */
 const pauseMsMax = 10_000;
 
 export class Webhook {
   readonly #options: WebhookOptions;
   readonly #deliveries = new Map<number, ShardDelivery>();
-  /** Of shards whose position is being written to the log. */
+  /** The shards whose delivered position is being written to the log. */
   readonly #confirming = new Set<number>();
-  /** One for each request in progress. */
+  /** The abort controllers of the requests in flight. */
   readonly #requests = new Set<AbortController>();
   #isClosed = false;
   #cancelLook: () => void;
-  /** Since the last delivery. */
+  /** The number of failures since the last delivery. */
   #failures = 0;
   #pausedUntilMs = 0;
   delivered = 0;
@@ -58,21 +61,21 @@ export class Webhook {
     this.#cancelLook = options.clock.setTimer(lookMs, () => this.#tick());
   }
 
-  /** Warnings that are not delivered yet, of shards that this node leads. */
+  /** The number of undelivered warnings on the shards that this node leads. */
   get waiting(): number {
     let count = 0;
     for (const { warnings } of this.#options.led().values()) count += warnings.after(warnings.deliveredUpTo).length;
     return count;
   }
 
-  /** Warnings that were too old. */
+  /** The number of warnings that were dropped because they were too old. */
   get givenUp(): number {
     return [...this.#deliveries.values()].reduce((sum, { givenUp }) => sum + givenUp, this.#givenUp);
   }
 
   /**
-   * What is on its way is given up, and the next leader sends it again. This does not wait for the log, which may have no majority: what is not noted
-   * there comes again with the same id.
+   * Aborts the requests in flight; the next leader sends them again. It does not wait for the log, which may have no
+   * majority: a delivery that is not recorded there is repeated with the same id.
    */
   close(): void {
     this.#cancelLook();
@@ -125,11 +128,11 @@ export class Webhook {
     this.#look();
   }
 
-  /** Resolves to what went wrong. */
+  /** Sends one warning. Resolves to a description of the failure, or to undefined on success. */
   async #send(shard: number, warning: Warning): Promise<string | undefined> {
     const { url, secrets, clock } = this.#options;
     const message = messageOf(shard, warning);
-    // Not AbortSignal.any with AbortSignal.timeout: Node.js 20 collects such a timeout as garbage.
+    // Avoid AbortSignal.any with AbortSignal.timeout: Node.js 20 garbage-collects such a timeout.
     const request = new AbortController();
     const cancelTimer = clock.setTimer(answerMsMax, () => request.abort(`no answer within ${answerMsMax / 1000} s`));
     this.#requests.add(request);
@@ -138,7 +141,7 @@ export class Webhook {
         method: "POST",
         headers: headersOf(message, clock.wallMs(), secrets),
         body: message.body,
-        // The URL is to be corrected in the settings: a redirection could lead the warning anywhere.
+        // A redirect could send the warning anywhere, so the URL must be corrected in the settings instead.
         redirect: "manual",
         signal: request.signal,
       });
@@ -171,12 +174,12 @@ export class Webhook {
     this.#pausedUntilMs = nowMs + Math.min(pauseMsMax, firstPauseMs * 2 ** (this.#failures - 1));
   }
 
-  /** The rest of the URL may be secret. */
+  /** The host of the URL, for the log. The rest of the URL may be secret. */
   get #host(): string {
     return new URL(this.#options.url).host;
   }
 
-  /** Notes in the log of the shard up to where all is delivered. */
+  /** Records in the shard's log the position up to which all warnings are delivered. */
   #confirm({ shard, delivery, machine }: LedShard): void {
     if (this.#confirming.has(shard)) return;
     const last = delivery.confirmable(machine);
@@ -185,7 +188,7 @@ export class Webhook {
     this.#confirming.add(shard);
     this.#options
       .submit({ type: "deliverWarnings", database, key, upTo: last.position })
-      // The next look tries again.
+      // The next check tries again.
       .catch(() => undefined)
       .finally(() => this.#confirming.delete(shard));
   }

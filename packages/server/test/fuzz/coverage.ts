@@ -71,7 +71,7 @@ export class Coverage {
       this.count("scripts in transactions over shards");
   }
 
-  /** What should have happened, and has not. */
+  /** The cases that should have occurred, but have not. */
   get missing(): readonly string[] {
     const commands = allCommands.filter(({ name }) => !(name in alwaysRefused)).map(({ name }) => `command ${name}`);
     return [...commands, ...nestings, ...events].filter((what) => !this.counts.has(what));

@@ -1,6 +1,7 @@
 /**
- * All known differences from Redis, and between one shard and several. The generated test accepts only these, and docs/differences.md is
- * made from them (`npm run fuzz -- --write-page`). A row matches as little as possible, so that it hides no other fault.
+ * All known differences from Redis, and between one shard and several. The generated test accepts only these, and
+ * docs/differences.md is made from them (`npm run fuzz -- --write-page`). A row matches as little as possible, so that
+ * it hides no other fault.
  */
 import { defaultLimits, fieldNameBytes } from "@quipu/state";
 import type { Difference } from "./comparison.ts";
@@ -18,7 +19,7 @@ import {
 } from "./request.ts";
 import { session } from "./values.ts";
 
-/** What a row can know besides the request and the replies. */
+/** The information that a row can use besides the request and the replies. */
 export interface Context {
   /** On the node with several shards. */
   shardOf(this: void, key: string): number;
@@ -35,7 +36,9 @@ export interface KnownDifference {
   readonly subject: string;
   /** Markdown. */
   readonly text: string;
-  /** Shows the difference on an empty cluster with four shards. A test runs it, so a row cannot outlive its difference. */
+  /**
+   * Shows the difference on an empty cluster with four shards. A test runs it, so a row cannot outlive its difference.
+   */
   readonly example?: readonly Request[];
   /** Absent: the generated test does not come across this difference. */
   matches?(this: void, difference: Difference, context: Context): boolean;

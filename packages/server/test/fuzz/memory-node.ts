@@ -1,4 +1,7 @@
-/** A real node with its RESP ports, in this process: on a disk in memory, and with a clock that moves only when it is told to. */
+/**
+ * A real node with its RESP ports, in this process: on a disk in memory, and with a clock that moves only when it is
+ * told to.
+ */
 import { Duplex } from "node:stream";
 import { ClusterHandler, ClusterNode, type ClusterNodeSettings, requestSplit, watchedShards } from "@quipu/cluster";
 import { type Clock, SeededRandom } from "@quipu/core";
@@ -24,7 +27,7 @@ interface Timer {
   readonly callback: () => void;
 }
 
-/** The clock of one life of a node. */
+/** The clock of one incarnation of a node. */
 class SteppedClock implements Clock {
   nowMs: number;
   readonly timers = new Set<Timer>();
@@ -79,8 +82,8 @@ class MemorySocket extends Duplex {
 }
 
 /**
- * While a request waits, short timers run early and time stands still. So nodes that need different pauses, such as those between
- * attempts of a transaction, still give the same expiry times.
+ * While a request waits, short timers run early and time stands still. So nodes that need different pauses, such as
+ * those between attempts of a transaction, still give the same expiry times.
  */
 const shortTimerMs = 20;
 const shortTimersMax = 50;
@@ -113,7 +116,7 @@ export interface MemoryNodeOptions {
   readonly failpoint: CounterFailpoint | undefined;
 }
 
-/** What a node has between a start and a crash. */
+/** The parts of a node that last from a start to a crash. */
 interface Incarnation {
   readonly node: ClusterNode;
   readonly clusterHandler: ClusterHandler;
@@ -231,7 +234,9 @@ export class MemoryNode {
     await this.#finish(this.#up.node.checkpoint(), "a checkpoint");
   }
 
-  /** Gives the key's slot, and the higher ones of its shard, to a new shard. False: it is the first slot of its shard. */
+  /**
+   * Gives the key's slot, and the higher ones of its shard, to a new shard. False: it is the first slot of its shard.
+   */
   async split(key: string): Promise<boolean> {
     const { node } = this.#up;
     const { map } = node.shards;
@@ -247,8 +252,8 @@ export class MemoryNode {
   }
 
   /**
-   * Sends the commands in one piece, and returns their replies. A visitor gets all replies up to the end of its connection.
-   * `waitMs`: how long the commands may wait on purpose; undefined is returned if they wait longer.
+   * Sends the commands in one piece, and returns their replies. A visitor gets all replies up to the end of its
+   * connection. `waitMs`: how long the commands may wait on purpose; undefined is returned if they wait longer.
    */
   async send(client: SendStep["client"], lines: readonly Words[], waitMs = 0): Promise<readonly Reply[] | undefined> {
     const { plain, cluster, admin, sockets } = this.#up;

@@ -1,4 +1,4 @@
-/** A connection to a real Redis, which can also show its keys and take over those of a node. */
+/** A connection to a real Redis, which can also list its keys and copy those of a node. */
 import { once } from "node:events";
 import { connect, type Socket } from "node:net";
 import { startRedis } from "@quipu/processes";

@@ -1,4 +1,7 @@
-/** Replies of RESP2 and RESP3 as trees that keep the type of each part, so that two servers can be compared byte for byte. */
+/**
+ * Replies of RESP2 and RESP3 as trees that keep the type of each part, so that two servers can be compared byte for
+ * byte.
+ */
 import { abridged, bytesOf, type Words } from "./request.ts";
 
 export interface Reply {

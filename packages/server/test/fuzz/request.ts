@@ -48,7 +48,10 @@ export type Step =
       readonly type: "send";
       /** Sent in one piece, as a pipeline. */
       readonly requests: readonly Request[];
-      /** `admin`, `shop` and `full-shop` (the same user, at its limits for keys, holds and locks) keep their connections. The two others are admins on a connection that ends with the step. */
+      /**
+       * `admin`, `shop` and `full-shop` (the same user, at its limits for keys, holds and locks) keep their
+       * connections. The two others are admins on a connection that ends with the step.
+       */
       readonly client: "admin" | "shop" | "full-shop" | "visitor" | "cluster-visitor";
     }
   | { readonly type: "sleep"; readonly ms: number }

@@ -43,7 +43,7 @@ export interface FailedRun {
   readonly failure: Failure;
   /** Number of steps that had begun. */
   readonly steps: number;
-  /** What the node with several shards got, as lines for redis-cli. */
+  /** The commands that the node with several shards received, as lines for redis-cli. */
   readonly transcript: readonly string[];
 }
 
@@ -56,7 +56,10 @@ const waitMsMax = 65_000;
 /** A read waits so long for the position of `Q.READMODE session`, and then has to be answered. */
 const positionWaitMs = 5_000;
 
-/** A coordinator stores replies within this time, and their retention begins then. So the clock does not jump before that. */
+/**
+ * A coordinator stores replies within this time, and their retention begins then. So the clock does not jump before
+ * that.
+ */
 const tidyingMs = 300;
 
 const asksToWait = (request: Request): boolean =>
@@ -96,7 +99,7 @@ function hasChangedNothing(answered: Answered): boolean {
   return isError(reply) || isRead || around.some((outer) => headOf(outer).endsWith("_ro"));
 }
 
-/** Of Quipu's own errors only the code is stored, not details such as how much a counter has left. */
+/** For Quipu's own errors only the code is stored, not details such as how much a counter has left. */
 function withoutDetails(reply: Reply): Reply {
   const isOwn = isError(reply) && !reply.text.startsWith("ERR");
   return {
@@ -165,7 +168,8 @@ class CheckedNode {
       const reply = replies[(end += own.length) - 1] as Reply;
       const isRepeated = this.#checkRepetition(client, request, own, reply);
       const parts = innermost(request, reply);
-      // A known difference: only some shards refuse a batch that has the number of another one. The reply must admit that.
+      // A known difference: only some shards refuse a batch that has the number of another one. The reply must admit
+      // that.
       const isHalfRefused =
         node.machines.length > 1 && headOf(request) === "q.batch" && /^INDOUBT.*IDEMPOTENCY_MISMATCH/.test(reply.text);
       mustBeUnchanged &&= isRepeated || (!isHalfRefused && parts.every(hasChangedNothing));
@@ -360,7 +364,9 @@ class Run {
       throw new Failure("shards", "the keys differ", [`one shard: ${key[1]}`, `several:   ${key[0]}`]);
   }
 
-  /** Brings both nodes to the same time, at least `ms` later, at which all holds over shards that are due have ended. */
+  /**
+   * Brings both nodes to the same time, at least `ms` later, at which all holds over shards that are due have ended.
+   */
   async #sleep(ms: number): Promise<void> {
     const nodes = this.#both.map(({ node }) => node);
     const isEnding = (): boolean =>
@@ -373,8 +379,8 @@ class Run {
   }
 
   /**
-   * A hold may expire while a request waits, and its amounts come back on other shards a moment later. So if there are holds, the rest of
-   * the pipeline is sent after that moment.
+   * A hold may expire while a request waits, and its amounts come back on other shards a moment later. So if there are
+   * holds, the rest of the pipeline is sent after that moment.
    */
   async #sendInPieces(step: SendStep): Promise<void> {
     const { requests, client } = step;

@@ -1,4 +1,7 @@
-/** Values for the arguments of commands, by the names that they have in the command table: mostly usual ones, sometimes odd ones. */
+/**
+ * Values for the arguments of commands, by the names that they have in the command table: mostly usual ones, sometimes
+ * odd ones.
+ */
 import type { Random } from "@quipu/core";
 import { defaultLimits } from "@quipu/state";
 import type { CommandArgument } from "../../src/resp/base/command-syntax.ts";

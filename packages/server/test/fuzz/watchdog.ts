@@ -1,4 +1,7 @@
-/** Ends the process if a request never returns to the event loop, and prints where it is. Only another thread can notice that. */
+/**
+ * Ends the process if a request never returns to the event loop, and prints where it is. Only another thread can notice
+ * that.
+ */
 import { Worker } from "node:worker_threads";
 
 /** Far more than any request takes, also on a busy machine. */

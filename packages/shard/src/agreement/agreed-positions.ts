@@ -1,11 +1,12 @@
 /**
- * Decides at which positions replicas hash their state, so that the hashes can be compared. The decision depends only on the
- * log, so all replicas choose the same positions, wherever they started to read.
+ * Decides at which positions replicas hash their state, so that the hashes can be compared. The decision depends only
+ * on the log, so all replicas choose the same positions, wherever they started to read.
  *
- * The log contains log time. The record that moves log time into a new second is such a position: one per second under load,
- * and every record of a nearly idle log. In addition, every so many positions are hashed: a replica with a wrong log time
- * would otherwise never hash where the others do. If a log becomes idle, the idle rule covers the records after the last such
- * position (comparison.ts): all replicas that have applied everything hash at the end of the log.
+ * The log contains log time. The record that moves log time into a new second is such a position: one per second under
+ * load, and every record of a nearly idle log. In addition, the state is hashed at fixed intervals of LSNs: a replica
+ * with a wrong log time would otherwise never hash where the others do. If a log becomes idle, the idle rule covers the
+ * records after the last such position (comparison.ts): all replicas that have applied everything hash at the end of
+ * the log.
  */
 import type { Lsn } from "@quipu/core";
 

@@ -1,4 +1,7 @@
-/** What the replicas of a shard agree on besides the log: that their states are equal, and a feature level. */
+/**
+ * Checks that the replicas of a shard have equal states, and raises the feature level when all of them support a higher
+ * one.
+ */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import type { CounterMachine } from "@quipu/state";
 import type { WriterIdentity } from "../replica/replica-options.ts";
@@ -24,18 +27,21 @@ export interface AgreementStatus {
 export interface AgreementOptions extends Pick<ComparisonOptions, "shard" | "clock" | "configuration" | "onReport"> {
   readonly link: Pick<SnapshotLink, "member" | "near" | "send" | "handle">;
   /**
-   * Called when a majority has another state. `mayFetch` is false if the state was already fetched from another replica, and
-   * differs again.
+   * Called when a majority has another state. `mayFetch` is false if the state was already fetched from another
+   * replica, and differs again.
    */
   readonly onDiverged: (source: MemberId, mayFetch: boolean) => void;
   readonly raise: (level: number) => void;
 }
 
-/** After a fetched state was equal at this many positions (about a minute under load), an earlier divergence is forgotten. */
+/**
+ * After a fetched state was equal at this many positions (about a minute under load), an earlier divergence is
+ * forgotten.
+ */
 const agreementsToForgive = 60;
 /**
- * Nodes take turns in raising the level, so that usually only the first one writes a record. The first one does so as soon as
- * possible, because a new cluster refuses transactions over several shards until then.
+ * Nodes take turns to raise the level, in a cycle of this length, so that usually only the first one writes a record.
+ * The first one does so as soon as possible, because a new cluster refuses transactions over several shards until then.
  */
 const turns = 5;
 
@@ -79,7 +85,7 @@ export class Agreement {
     this.#comparison.begin(machine, identity.incarnation);
   }
 
-  /** Called when the replica serves, so it can write. */
+  /** Called when the replica starts serving, so that it can write records. */
   served(): void {
     this.#raiseInTurn();
   }

@@ -1,10 +1,10 @@
 /**
  * Compares the states of the replicas of a shard. Once a second (less often if nothing changes), each replica sends the
- * others its state hashes at agreed positions and the feature level that it understands. Reports when a majority has another
- * state than this replica.
+ * others its state hashes at agreed positions and the feature level that it understands. Reports when a majority has
+ * another state than this replica.
  *
- * Cost: one state hash per second, which takes about 0.1 µs for each entry that changed since the last one. If that would be
- * a noticeable pause, one hash in eight seconds. Nothing for a log that only one node stores.
+ * Cost: one state hash per second, which takes about 0.1 µs for each entry that changed since the last one. If that
+ * would be a noticeable pause, one hash in eight seconds. Nothing for a log that only one node stores.
  */
 import type { Configuration, MemberId } from "@quipu/consensus";
 import type { Clock, Lsn } from "@quipu/core";
@@ -16,8 +16,8 @@ import { type Difference, RecentHashes, type Verdict } from "./recent-hashes.ts"
 /** A difference, for logs and metrics. */
 export interface DivergenceReport extends Difference {
   /**
-   * Whose state differs. `ours`: a majority has another state. `another's`: a majority has ours. `undecided`: there is no
-   * majority for either.
+   * The replica that differs. `ours`: a majority has another state. `another's`: a majority has our state. `undecided`:
+   * there is no majority for either.
    */
   readonly whose: "ours" | "another's" | "undecided";
   readonly members: readonly MemberId[];
@@ -43,9 +43,9 @@ export interface ComparisonOptions {
 }
 
 const roundMs = 1_000;
-/** After this many rounds without a change, all reachable replicas have the hashes... */
+/** After this many rounds without a change, all reachable replicas have the hashes, and the shard counts as idle. */
 const eagerRounds = 10;
-/** ...and they are repeated only at this interval, because hundreds of shards may be idle. */
+/** The interval at which an idle shard repeats its hashes. It is long because hundreds of shards may be idle. */
 const idleRoundMs = 30_000;
 /** Each hash is sent in this many messages, because messages can get lost. */
 const hashesPerMessage = 8;
@@ -82,7 +82,9 @@ export class StateComparison {
     this.#options = options;
   }
 
-  /** Called when a replica with this state starts to apply the log. Ignores all hashes of earlier replicas of this node. */
+  /**
+   * Called when a replica with this state starts to apply the log. Ignores all hashes of earlier replicas of this node.
+   */
   begin(machine: CounterMachine, incarnation: number): void {
     this.end();
     this.#recentHashes.begin();
@@ -140,8 +142,8 @@ export class StateComparison {
   }
 
   /**
-   * Skip the hash while the loaded state is still being hashed: it would take too long. Other replicas compare these
-   * positions. While the state is divided after a split, it changes without a record.
+   * Hashes the state. Skipped while the loaded state is still being hashed, which would take too long (other replicas
+   * compare these positions), and while a split is being carried out, because the state then changes without a record.
    */
   #take({ machine }: Life): void {
     if (machine.hasBacklog || machine.isDividing) return;
@@ -195,7 +197,8 @@ export class StateComparison {
     const verdict = this.#recentHashes.judge(configuration, this.#options.link.member);
     this.#verdict = verdict;
     if (verdict.type === "diverged") {
-      // Send this hash to the others, so that they can report the difference too. This replica sends nothing after it ends.
+      // Send this hash to the others, so that they can report the difference too. This replica sends nothing after it
+      // ends.
       this.#send(this.#life, [{ position: verdict.position, hash: verdict.own }]);
       this.#report("ours", verdict, verdict.holders);
       this.#options.onDiverged(verdict);

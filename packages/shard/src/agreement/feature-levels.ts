@@ -9,8 +9,8 @@ export class FeatureLevels {
   readonly #supported: Map<MemberId, number> = new Map();
 
   /**
-   * Records that `member` understands records up to `level`. The last value counts, because a node may return to an older
-   * version.
+   * Records that `member` understands records up to `level`. The last value counts, because a node may return to an
+   * older version.
    */
   supports(member: MemberId, level: number): void {
     this.#supported.delete(member);

@@ -14,8 +14,8 @@ export type Verdict =
   /** There is nothing to compare yet. */
   | { readonly type: "unknown" }
   /**
-   * A majority has our state at the newest position that can be judged. `differing`: members whose last hash differs from
-   * ours.
+   * A majority has our state at the newest position that can be judged. `differing`: members whose last hash differs
+   * from ours.
    */
   | { readonly type: "agreed"; readonly position: number; readonly differing: readonly MemberId[] }
   /** A majority, `holders`, has another state. */
@@ -48,8 +48,8 @@ export class RecentHashes {
   }
 
   /**
-   * Adds hashes of another member. Ignores late messages of an earlier incarnation. Returns true for the first message of an
-   * incarnation.
+   * Adds hashes of another member. Ignores late messages of an earlier incarnation. Returns true for the first message
+   * of an incarnation.
    */
   addOther(member: MemberId, incarnation: number, hashes: readonly StateHash[]): boolean {
     let known = this.#others.get(member);
@@ -75,7 +75,8 @@ export class RecentHashes {
   }
 
   /**
-   * Judges positions from the newest one back to the first at which a majority agrees. That one settles all older positions.
+   * Judges positions from the newest one back to the first at which a majority agrees. That one settles all older
+   * positions.
    */
   judge(configuration: Configuration, self: MemberId): Verdict {
     let undecided: Verdict | undefined;
@@ -98,8 +99,8 @@ export class RecentHashes {
   }
 
   /**
-   * Members whose newest hash differs from ours at a position where a majority has ours. This position may be older than the
-   * newest agreement: a slow replica that differs ends there and sends no later hashes.
+   * Members whose newest hash differs from ours at a position where a majority has ours. This position may be older
+   * than the newest agreement: a slow replica that differs ends there and sends no later hashes.
    */
   #differing(configuration: Configuration, self: MemberId): readonly MemberId[] {
     const differing: MemberId[] = [];

@@ -1,12 +1,12 @@
 /**
- * Checkpoints: what changed since the last one goes to the state store in one atomic batch together with the
- * position it stands for, and the log below that position is trimmed.
+ * Writes checkpoints. The changes since the last checkpoint go to the state store in one atomic batch, together with
+ * their log position. Then the log is trimmed up to that position.
  *
- * The set of changed entries is frozen in one step; the batch is filled in short slices between which the replica
- * works on (later changes of a frozen entry copy it first). A hot counter is written once per checkpoint.
+ * The set of changed entries is frozen in one step. The batch is filled in short slices, between which the replica
+ * keeps working (a later change of a frozen entry copies it first). A hot counter is written once per checkpoint.
  *
- * A full disk ends no process here: the checkpoint is given up, its entries count as changed still, the log stays as it
- * is, and the next one comes an interval later. Any other failure of the store or the log is fatal.
+ * A full disk does not end the process here: the checkpoint is given up, its entries stay dirty, the log is not
+ * trimmed, and the next checkpoint comes an interval later. Any other failure of the store or the log is fatal.
  */
 import {
   type Clock,
@@ -30,22 +30,28 @@ export interface CheckpointerOptions {
   readonly log: Pick<VirtualLog, "trim">;
   readonly clock: Clock;
   readonly onFatal: (error: unknown) => void;
-  /** True while the store's files are not where the next start looks for them: no checkpoint begins by itself. */
+  /**
+   * Returns true while the store's files are not where the next start would look for them. No checkpoint starts
+   * automatically then.
+   */
   readonly isStoreMissing?: () => boolean;
-  /** True while nothing newer than what the store has may be written: after a split, until the other half is in the store. */
+  /** Returns true while no newer state may be written: after a split, until the split child is in the store. */
   readonly isHeld?: () => boolean;
-  /** A checkpoint met a full disk; the next one tries again. */
+  /**
+   * Called when a checkpoint is given up because the disk is full or the data directory is lost. The next one tries
+   * again.
+   */
   readonly onGivenUp?: (error: QuipuError) => void;
   readonly settings?: Partial<CheckpointSettings>;
-  /** Where the state in the store stands. Absent: where the machine stands now. */
+  /** The position of the state in the store. Default: the machine's applied position. */
   readonly storedUpTo?: Lsn;
-  /** The log is not trimmed above this for now, though the store has what stands there. */
+  /** Returns the highest position to which the log may be trimmed at present, even if the checkpoint is further. */
   readonly trimLimit?: () => number;
-  /** Of a log that is kept on several nodes: how it goes on above the state is written beside it. */
+  /** For a replicated log: the log start (log-start.ts), which is written beside each state. */
   readonly logStart?: {
     readonly member: number;
     readonly at: (position: Lsn) => Uint8Array | undefined;
-    /** What the store has now. */
+    /** The log start that is in the store at present. */
     readonly stored: Uint8Array | undefined;
   };
   /** Tests only. */
@@ -53,16 +59,18 @@ export interface CheckpointerOptions {
 }
 
 export interface CheckpointSettings {
-  /** Pause between two checkpoints while anything changes: bounds the log that a restart replays. */
+  /** The pause between two checkpoints while the state changes. It bounds the log that a restart replays. */
   readonly intervalMs: number;
   /**
-   * Changed entries that start one at once, so that a batch stays small: LevelDB grows it by doubling, and copying the
-   * 10 MB of some 200,000 entries in one go is a pause of 6 to 10 ms (measured).
+   * The number of dirty entries that starts a checkpoint at once. It keeps batches small: LevelDB grows a batch by
+   * doubling, and copying the 10 MB of some 200,000 entries is a pause of 6 to 10 ms (measured).
    */
   readonly dirtyEntriesSoon: number;
-  /** Longest a slice may hold the event loop, in CPU time of ours. */
+  /** The longest time for which one slice of a checkpoint may block the event loop. */
   readonly sliceMs: number;
-  /** The same while more changes than {@link CheckpointSettings.dirtyEntriesSoon} pile up behind the checkpoint. */
+  /**
+   * Replaces `sliceMs` while the newly dirty entries are at least half of {@link CheckpointSettings.dirtyEntriesSoon}.
+   */
   readonly hurriedSliceMs: number;
   /** Pause between slices: the share of the loop that a checkpoint takes is slice / (slice + pause). */
   readonly pauseMs: number;
@@ -76,33 +84,36 @@ export const defaultCheckpointSettings: CheckpointSettings = {
   pauseMs: 2,
 };
 
-/** What the state store holds: the state at one position. */
+/** A readable view of the state in the store, at one position. */
 export interface ViewedState {
   readonly position: Lsn;
-  /** Of the machine at that position. */
+  /** The state hash at that position. */
   readonly stateHash: string;
-  /** How the log goes on above it; undefined where the log did not say. */
+  /** The data that the log needs to continue after that position. Undefined if the log provided none. */
   readonly logStart: Uint8Array | undefined;
-  /** The store as of then; later checkpoints are not seen. The caller closes it. */
+  /** A view of the store at that position, unaffected by later checkpoints. The caller closes it. */
   readonly view: KeyValueView;
 }
 
-/** The same, to be read once. */
+/** Like {@link ViewedState}, but read once from start to end. */
 export interface StoredState extends Omit<ViewedState, "view"> {
-  /** Everything in the store as of then, in key order. To be read, or to be returned. */
+  /** All entries of the state, in key order. The caller must read to the end, or call `return()`. */
   readonly pages: AsyncIterableIterator<Page>;
 }
 
-/** What keeps a checkpoint from being written may pass, and nothing is lost: the log still has it all. */
+/** Error codes after which a checkpoint is tried again later. The cause may pass, and the log still has all changes. */
 const forLater: ReadonlySet<string> = new Set(["DISK_FULL", "DATA_DIRECTORY_LOST"]);
-/** Entries put between two looks at the clock: about a tenth of a millisecond. */
+/** The number of entries put into the batch between two checks of the clock: about a tenth of a millisecond. */
 const entriesPerLook = 64;
-/** How often the need for an early checkpoint is looked at; and where nothing has changed, as in most of hundreds of shards. */
+/**
+ * The interval between checks for a due checkpoint. A shard without changes uses {@link idleLookIntervalMs}, because
+ * there may be hundreds of them.
+ */
 const lookIntervalMs = 250;
-/** How often a checkpoint that somebody waits for looks whether it may go on. */
+/** The interval at which a checkpoint that waits for a split checks if it may continue. */
 const heldPauseMs = 10;
 const idleLookIntervalMs = 1_000;
-/** Loaded entries hashed per look: about a millisecond. */
+/** The number of entries hashed in one slice: about a millisecond. */
 const backlogEntriesPerLook = 10_000;
 
 export class Checkpointer {
@@ -128,12 +139,12 @@ export class Checkpointer {
   #isAbandoned = false;
   #checkpointedUpTo: Lsn;
   #trimmedUpTo: Lsn;
-  /** The last batch failed: the store takes no other before it was reopened. */
+  /** True if the last batch failed. The store must be reopened before it accepts another. */
   #storeFailed = false;
   #timesReopened = 0;
   #longestSliceMs = 0;
   #checkpoints = 0;
-  /** By the wall clock. */
+  /** The wall-clock time at which the last checkpoint ended. */
   #checkpointedAtMs: number | undefined;
   #hasEndedTrims = false;
   #endTrims = (): void => undefined;
@@ -169,7 +180,7 @@ export class Checkpointer {
     readonly checkpoints: number;
     readonly checkpointedUpTo: number;
     readonly longestSliceMs: number;
-    /** When the last one ended, by the wall clock; undefined: there was none in this life. */
+    /** The wall-clock time at which the last checkpoint ended. Undefined if this checkpointer has written none. */
     readonly checkpointedAtMs: number | undefined;
   } {
     return {
@@ -189,15 +200,19 @@ export class Checkpointer {
     });
   }
 
-  /** A checkpoint of the state as of now (or the one in progress, and then another). Durable when it resolves. */
+  /**
+   * Writes a checkpoint of the present state, after any checkpoint in progress. It is durable when the promise
+   * resolves.
+   */
   async checkpoint(): Promise<void> {
     while (this.#running !== undefined) await this.#running;
     await this.#run();
   }
 
   /**
-   * As {@link Checkpointer.checkpoint}, at an orderly stop. It is left out while the other half of a split is not in the store,
-   * because that shard stops too. Unless `isAlone`, the log is not trimmed any more, since that may take an answer of other nodes.
+   * Like {@link Checkpointer.checkpoint}, for an orderly stop. Skipped while a split child is not in the store, because
+   * that shard is stopping too. Unless `isAlone`, the log is no longer trimmed, because a trim may wait for other
+   * nodes.
    */
   async lastCheckpoint(isAlone = false): Promise<void> {
     if (!isAlone) this.#endTrims();
@@ -205,20 +220,20 @@ export class Checkpointer {
   }
 
   /**
-   * A checkpoint of the state as of now, opened for reading: how snapshots are made without a second copy of the state,
-   * and without holding up the machine. `pageLength`: see {@link KeyValueView.entries}.
+   * Writes a checkpoint of the present state and opens it for reading. Snapshots are made this way, without a second
+   * copy of the state and without blocking the machine. For `pageLength`, see {@link KeyValueView.entries}.
    */
   async openState(pageLength?: () => number): Promise<StoredState> {
     const { view, ...state } = await this.viewState();
     return { ...state, pages: pagesOf(view, pageLength) };
   }
 
-  /** As {@link Checkpointer.openState}, for who reads parts of it again. */
+  /** Like {@link Checkpointer.openState}, for a caller that reads parts of the state more than once. */
   async viewState(): Promise<ViewedState> {
     try {
       return await this.#viewState();
     } catch (error) {
-      // A disk that fails concerns the node, not only who reads the state.
+      // A disk failure is fatal for the node, not only for this reader.
       if (!(error instanceof QuipuError) && !this.#isRetired) this.#onFatal(error);
       throw error;
     }
@@ -230,7 +245,7 @@ export class Checkpointer {
     return await this.#exclusively(async () => {
       const isStored = this.#machine.appliedLsn === this.#checkpointedUpTo && !this.#lacksLogStart;
       const stateHash = isStored ? this.#machine.stateHash() : await this.#writeChanges();
-      // Before another checkpoint can begin.
+      // Take the view before another checkpoint can begin.
       const view = this.#store.view();
       const logStart = this.#storedLogStart;
       const timesReopened = this.#timesReopened;
@@ -240,28 +255,31 @@ export class Checkpointer {
   }
 
   /**
-   * A state at the end of a sealed segment is stored without a log start if the next segment is not open yet. If no record comes after it,
-   * no later checkpoint adds it.
+   * A state at the end of a sealed segment is stored without a log start if the next segment is not open yet. If no
+   * record comes after it, no later checkpoint adds it.
    */
   get #lacksLogStart(): boolean {
     return this.#storedLogStart === undefined && this.#logStart?.at(this.#checkpointedUpTo) !== undefined;
   }
 
-  /** Waits for a checkpoint in progress; begins none. */
+  /** Stops periodic checkpoints, and waits for the one in progress. */
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#cancelTimer?.();
     await this.#running;
   }
 
-  /** As {@link Checkpointer.stop}, for good: nothing of this machine goes to the store after this resolves. */
+  /**
+   * Like {@link Checkpointer.stop}, but also refuses explicit checkpoints. After it resolves, nothing of this machine
+   * is written to the store.
+   */
   async retire(): Promise<void> {
     this.#isRetired = true;
     await this.stop();
     while (this.#running !== undefined) await this.#running;
   }
 
-  /** Stops at once if the state is wrong; the unfinished checkpoint does not become durable. */
+  /** Stops at once, because the state is wrong. An unfinished checkpoint does not become durable. */
   abandon(): void {
     this.#isAbandoned = true;
     this.#isRetired = true;
@@ -307,12 +325,13 @@ export class Checkpointer {
     if (position <= this.#trimmedUpTo || this.#hasEndedTrims) return;
     try {
       const trim = this.#log.trim(position);
-      // Seen here, unless the last checkpoint does not wait for it any more.
+      // The race below reports a failure, unless the last checkpoint has stopped waiting for the trim.
       trim.catch(() => undefined);
       await Promise.race([trim, this.#trimsEnded]);
       if (!this.#hasEndedTrims) this.#trimmedUpTo = position;
     } catch (error) {
-      // What keeps the log, or its chain, is out of reach, or refuses this node: the next checkpoint trims as well.
+      // If the storage of the log or of its chain is unreachable or refuses this node, the next checkpoint trims
+      // instead.
       if (!isTemporary(error) && !isForOperator(error)) throw error;
     }
   }
@@ -345,12 +364,12 @@ export class Checkpointer {
         throw new QuipuError("STATE_DIVERGED", "this state is not to be stored");
       }
       if (this.#failpoint === "trim-before-store-sync") await this.#log.trim(frozen.position);
-      // Synced before the log is cut: the store is then the only place that holds what was cut.
+      // Sync before the log is trimmed: afterwards, only the store has the trimmed changes.
       await batch.write({ sync: true });
       written = true;
     } finally {
       this.#storeFailed = !written;
-      // What a failed write may have lost counts as changed still.
+      // If the write failed, the entries stay dirty.
       frozen.release(written);
     }
     this.#checkpointedUpTo = frozen.position;
@@ -361,7 +380,10 @@ export class Checkpointer {
     return stateHash;
   }
 
-  /** In slices, what has changed so far, and what was loaded: the hash of the whole state is then no pause. */
+  /**
+   * Hashes the loaded entries and the changes so far in slices, so that hashing the whole state causes no pause
+   * afterwards.
+   */
   async #hashChanges(): Promise<void> {
     for (; this.#machine.hasBacklog; await this.#pause()) this.#machine.workOffBacklog(backlogEntriesPerLook);
     for (let left = this.#machine.hashPendingCount; left > backlogEntriesPerLook; left -= backlogEntriesPerLook) {
@@ -370,7 +392,7 @@ export class Checkpointer {
     }
   }
 
-  /** Tests only: a batch whose position and record ids become durable before the entries that they stand for. */
+  /** Tests only: a batch whose position and record ids become durable before its entries. */
   #tornBatch(): KeyValueBatch {
     const [entries, position] = [this.#store.batch(), this.#store.batch()];
     const of = (key: Uint8Array): KeyValueBatch =>
@@ -404,7 +426,10 @@ export class Checkpointer {
     }
   }
 
-  /** More is changing than a leisurely checkpoint keeps up with: the next one would be larger still. */
+  /**
+   * True if entries change faster than a checkpoint at the normal pace writes them, so that the next one would be even
+   * larger.
+   */
   get #isPressed(): boolean {
     return this.#machine.dirtyCount * 2 >= this.#settings.dirtyEntriesSoon;
   }
@@ -422,12 +447,15 @@ function retired(): QuipuError {
 }
 
 function nothing(): void {
-  // The state is not looked at; a failure is seen by whoever asked for the checkpoint.
+  // Ignore the result. The caller that asked for the checkpoint sees any failure.
 }
 
 type Page = readonly (readonly [Uint8Array, Uint8Array])[];
 
-/** A full disk may have the store opened anew while it is read: the reading is over then, and nothing is broken. */
+/**
+ * Wraps a view so that it fails with OVERLOADED if the store was reopened after a full disk. That ends the read, but is
+ * not damage.
+ */
 function usableView(view: KeyValueView, isReopened: () => boolean): KeyValueView {
   async function* entries(from: Uint8Array, to: Uint8Array, pageLength?: () => number): AsyncIterable<Page> {
     try {
@@ -440,7 +468,9 @@ function usableView(view: KeyValueView, isReopened: () => boolean): KeyValueView
   return { entries, close: () => view.close() };
 }
 
-/** All of the state. Closes the view at the end, also where a reader leaves before it has begun. */
+/**
+ * Iterates over the whole state. Closes the view at the end, also if the reader calls `return()` before the first page.
+ */
 function pagesOf(view: KeyValueView, pageLength: (() => number) | undefined): AsyncIterableIterator<Page> {
   const pages = view.entries(...stateRange, pageLength)[Symbol.asyncIterator]();
   const close = async (): Promise<IteratorResult<Page>> => {

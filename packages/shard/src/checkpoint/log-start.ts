@@ -1,9 +1,10 @@
 /**
- * The log start: data that the log needs to continue after the state in the store, in the log's own format. It is written in
- * one batch with each state. So a node can serve its store as a snapshot without a quorum, and before it has replayed the
- * log. And at a start, the node can tell the log which position is certainly committed.
+ * The log start: data that the log needs to continue after the state in the store, in the log's own format. It is
+ * written in one batch with each state. So a node can serve its store as a snapshot without a quorum, and before it has
+ * replayed the log. And at a start, the node can tell the log which position is certainly committed.
  *
- * Layout: u32 little-endian, the member whose log wrote it; u8, 1 if the state is a checkpoint of this member; then the data.
+ * Layout: u32 little-endian, the member whose log wrote it; u8, 1 if the state is a checkpoint of this member; then the
+ * data.
  */
 import type { ChangeSink } from "@quipu/state";
 import { type KeyValueStore, QuipuError } from "@quipu/core";
@@ -16,12 +17,18 @@ const headBytes = 5;
 export interface StoredLogStart {
   /** Member whose log wrote it. If a node loses its log, it gets a new member id and a new log, but keeps the store. */
   readonly member: number;
-  /** The state is a checkpoint of this member. False: it came from elsewhere, and the member's log may differ below it. */
+  /**
+   * True if the state is a checkpoint of this member. If false, it came from elsewhere, and the member's log may differ
+   * below it.
+   */
   readonly isOwn: boolean;
   readonly bytes: Uint8Array;
 }
 
-/** `bytes`: undefined if the log has none for this state. */
+/**
+ * Adds the log start to a batch. Deletes the stored one if `bytes` is undefined, which means that the log has none for
+ * this state.
+ */
 export function putLogStart(
   batch: ChangeSink,
   member: number,

@@ -1,9 +1,9 @@
 /**
  * Replaces the state in the store by a received snapshot, in many small batches.
  *
- * One synced batch decides: it says that the chunks beside the state are the new state, and has the position, the hash and the log
- * start of that state. From then on, the replacement is completed, if necessary after a crash, by the next start. So the store
- * always has the old state or the new one.
+ * One synced batch decides: it says that the chunks beside the state are the new state, and has the position, the hash
+ * and the log start of that state. From then on, the replacement is completed, if necessary after a crash, by the next
+ * start. So the store always has the old state or the new one.
  *
  * Key: 0xff "replacement". Value: u32 little-endian, the number of chunks.
  */
@@ -16,7 +16,9 @@ import { readChunks, removeChunks } from "./stored-chunks.ts";
 const replacementKey: Uint8Array = Uint8Array.of(0xff, ...new TextEncoder().encode("replacement"));
 const valueBytes = 4;
 
-/** A batch is written when it has this size: some milliseconds, and nothing compared to a state. */
+/**
+ * A batch is written when it reaches this size, which takes a few milliseconds and little memory compared with a state.
+ */
 const batchBytes = 1024 * 1024;
 
 export interface Replacement {
@@ -27,7 +29,7 @@ export interface Replacement {
 }
 
 export interface ReplacementOptions {
-  /** Asked after each chunk. True: the rest is left to the next start. */
+  /** Called after each chunk. If it returns true, the rest is left to the next start. */
   readonly isStopped?: (() => boolean) | undefined;
   /** For tests only. */
   readonly isUnsynced?: boolean;
@@ -35,7 +37,10 @@ export interface ReplacementOptions {
   readonly isUnchecked?: boolean;
 }
 
-/** Can be repeated after a full disk, as long as the chunks are there. Resolves to false if it was stopped before the end. */
+/**
+ * Replaces the state by the stored chunks. Can be repeated after a full disk, as long as the chunks exist. Resolves to
+ * false if it was stopped before the end.
+ */
 export async function replaceState(
   store: KeyValueStore,
   { chunks, member, logStart }: Replacement,
@@ -54,8 +59,8 @@ export async function replaceState(
 }
 
 /**
- * Completes a replacement that was interrupted, and removes the chunks of a snapshot that was never used. Resolves to false if it
- * was stopped before the end.
+ * Completes a replacement that was interrupted, and removes the chunks of a snapshot that was never used. Resolves to
+ * false if it was stopped before the end.
  */
 export async function settleReplacement(store: KeyValueStore, isStopped?: () => boolean): Promise<boolean> {
   const value = await store.get(replacementKey);
@@ -69,8 +74,8 @@ export async function settleReplacement(store: KeyValueStore, isStopped?: () => 
 }
 
 /**
- * Before other chunks take the place of those that a replacement needs. It could not be completed, because they are damaged, so
- * the store has a part of a state.
+ * Gives up a replacement that could not be completed because its chunks are damaged, and marks the partial state as
+ * rejected. Call it before new chunks overwrite the old ones.
  */
 export async function abandonReplacement(store: Pick<KeyValueStore, "get" | "batch">): Promise<void> {
   if ((await store.get(replacementKey)) === undefined) return;
@@ -81,7 +86,8 @@ export async function abandonReplacement(store: Pick<KeyValueStore, "get" | "bat
 }
 
 async function complete(store: KeyValueStore, chunks: number, options: ReplacementOptions): Promise<boolean> {
-  // Each batch, not only the last: LevelDB begins a new log file now and then, and a sync covers only the present one.
+  // Sync each batch, not only the last: LevelDB starts a new log file from time to time, and a sync covers only the
+  // current one.
   const sync = options.isUnsynced !== true;
   const reader = new SnapshotReader(readChunks(store, chunks), options.isUnchecked);
   await reader.head();
@@ -140,7 +146,7 @@ class Changes {
     await this.#batch.abandon();
   }
 
-  /** Returns 0 if the next old entry has this key. */
+  /** Deletes the old entries below `key`. Returns 0 if the next old entry has this key. */
   async #deleteBelow(key: Uint8Array): Promise<number> {
     for (;;) {
       if (this.#at === this.#page.length && this.#hasMore) {

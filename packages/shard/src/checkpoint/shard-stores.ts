@@ -1,14 +1,17 @@
 /**
- * One state store for all shards of a node. Each has the keys below its own prefix; shard 0 has those without one, so that a
- * node of one shard needs no prefix.
+ * Shares one state store among all shards of a node. Each shard has its own key prefix, except shard 0, so that a node
+ * with one shard needs no prefix.
  *
- * What concerns the whole store is done once, not by each shard: it is opened anew after a full disk, and what was in progress
- * then meets a DISK_FULL, which everybody tries again after. Where LevelDB cannot read its own files, the state of all
- * shards goes aside with them, and the others are told.
+ * Operations on the whole store are done once, not by each shard. After a full disk the store is reopened, and
+ * operations in progress fail with DISK_FULL, which all callers retry. If LevelDB cannot read its own files, they are
+ * set aside with the state of all shards, and the other shards are notified.
  */
 import { type KeyValueBatch, type KeyValueStore, type KeyValueView, QuipuError } from "@quipu/core";
 
-/** Above everything that shard 0 has: its state begins with ASCII letters, what stands beside it with 0xff and one. */
+/**
+ * The start of every prefix. It sorts after all keys of shard 0: its state keys begin with an ASCII letter, and its
+ * other keys with 0xff and a letter.
+ */
 const prefixStart: readonly number[] = [0xff, 0xff];
 const prefixBytes = 4;
 
@@ -18,20 +21,26 @@ type Page = readonly (readonly [Uint8Array, Uint8Array])[];
 
 export class ShardStores {
   readonly #store: KeyValueStore;
-  /** Counts how often the store was opened anew: batches and readers from before are of no use. */
+  /** The number of times that the store was reopened. Batches and readers from an earlier opening are invalid. */
   #opening = 0;
-  /** The opening in which a batch failed, so that the store takes no more. */
+  /** The opening in which a batch failed. The store accepts no more batches in that opening. */
   #failedOpening = -1;
-  /** While it is opened anew. */
+  /** Set while the store is being reopened. */
   #reopening: Promise<void> | undefined;
-  /** The store is made anew for the sake of one shard, and the state of the others goes as well. */
+  /**
+   * Called when the store is replaced by an empty one on behalf of shard `exceptOf`. All other shards lose their state
+   * too.
+   */
   onLost: (exceptOf: number) => void = () => undefined;
 
   constructor(store: KeyValueStore) {
     this.#store = store;
   }
 
-  /** The part of one shard. Closing it does nothing: the store belongs to whoever gave it. */
+  /**
+   * Returns the part of the store that belongs to one shard. Closing it does nothing: the owner of the whole store
+   * closes that.
+   */
   of(shard: number): KeyValueStore {
     const prefix = shard === 0 ? firstKey : prefixOf(shard);
     const inside = (key: Uint8Array): Uint8Array => (shard === 0 ? key : join(prefix, key));
@@ -41,7 +50,7 @@ export class ShardStores {
       entries: (from, to) => this.#entries(inside(from), inside(to), prefix.length),
       view: () => this.#view(inside, prefix.length),
       reopen: async () => {
-        // Another shard may have seen to it already.
+        // Another shard may have reopened the store already.
         if (this.#takesNoMore) await this.#anew(() => this.#store.reopen?.());
       },
       renew: () => this.#renew(shard, prefix, prefixOf(shard === 0 ? 0 : shard + 1)),
@@ -80,7 +89,7 @@ export class ShardStores {
     };
   }
 
-  /** A view of a store that is being opened anew, or was since, is of no use. */
+  /** Returns a view. It fails with DISK_FULL if the store is being reopened, or is reopened later. */
   #view(inside: (key: Uint8Array) => Uint8Array, prefixLength: number): KeyValueView {
     const opening = this.#opening;
     const view = this.#reopening === undefined ? this.#store.view() : undefined;
@@ -124,7 +133,7 @@ export class ShardStores {
     }
   }
 
-  /** Who comes meanwhile has what the first one brings. */
+  /** Reopens the store with `action`. Concurrent callers share the result of the first. */
   #anew(action: () => Promise<void> | undefined): Promise<void> {
     this.#reopening ??= this.#openAnew(action);
     return this.#reopening;
@@ -142,21 +151,27 @@ export class ShardStores {
     }
   }
 
-  /** The state that is to come replaces what is there, for which that has to be read; only where it cannot be, all goes. */
+  /**
+   * Prepares for a new state of one shard. Replacing the old state requires reading it; only if that fails with
+   * STORE_CORRUPT is the whole store renewed.
+   */
   async #renew(shard: number, from: Uint8Array, to: Uint8Array): Promise<void> {
     const pages = this.#entries(from, to, 0)[Symbol.asyncIterator]();
     try {
       while ((await pages.next()).done !== true);
     } catch (error) {
       if (!(error instanceof QuipuError) || error.code !== "STORE_CORRUPT") throw error;
-      // Before anything more of them goes to the new store: it would be a part of a state.
+      // Notify the other shards before they write to the new store, where their changes would form a partial state.
       this.onLost(shard);
       await this.#anew(() => this.#store.renew?.());
     }
   }
 }
 
-/** Below 2^16 shards; of 0 it is where those of the others begin. */
+/**
+ * Returns the key prefix of a shard below 2^16. For shard 0, which has none, the result is the lower bound of the other
+ * shards' keys.
+ */
 function prefixOf(shard: number): Uint8Array {
   return Uint8Array.of(...prefixStart, shard >>> 8, shard & 0xff);
 }

@@ -1,12 +1,10 @@
 /**
- * The format of a state snapshot: one stream with all entries of a machine in key order. Equal states at equal positions give
- * equal bytes on every node, so a transfer can continue with another node.
+ * The format of a state snapshot: one stream with all entries of a machine in key order. Equal states at equal
+ * positions give equal bytes on every node, so a transfer can continue with another node.
  *
- * Little-endian: "QSS1", u32 format, f64 position, 8 bytes state hash;
- * then for each entry varint key length, key, varint value length, value;
- * then a key length of 0 (no key is empty) and f64 number of entries.
- * A CRC-32 of the whole stream is sent separately. Sessions, idempotency entries, writers, log time and expiry are entries
- * too.
+ * Little-endian: "QSS1", u32 format, f64 position, 8 bytes state hash; then for each entry varint key length, key,
+ * varint value length, value; then a key length of 0 (no key is empty) and f64 number of entries. A CRC-32 of the whole
+ * stream is sent separately. Sessions, idempotency entries, writers, log time and expiry are entries too.
  */
 import { ByteReader, ByteWriter, DecodeError, lsn, type Lsn, QuipuError } from "@quipu/core";
 
@@ -29,7 +27,9 @@ export function isSameSnapshot(left: SnapshotIdentity, right: SnapshotIdentity):
 
 /** A snapshot that can be read in any order. */
 export interface SnapshotBytes extends SnapshotIdentity {
-  /** Returns `length` bytes from `offset` on; fewer only at the end. Rejects if the state store cannot be read any more. */
+  /**
+   * Returns `length` bytes from `offset` on; fewer only at the end. Rejects if the state store cannot be read any more.
+   */
   read(offset: number, length: number): Promise<Uint8Array>;
   /** Must be called when the snapshot is no longer needed. */
   close(): Promise<void>;
@@ -70,7 +70,7 @@ export class SnapshotReader {
   readonly #chunks: AsyncIterator<Uint8Array>;
   readonly #reader = new ByteReader();
   readonly #isUnchecked: boolean;
-  /** Begins with the first item that was not read. */
+  /** The buffered bytes, starting at the first unread item. */
   #bytes: Uint8Array = new Uint8Array(0);
   #entries = 0;
   #isOver = false;
@@ -81,7 +81,7 @@ export class SnapshotReader {
     this.#isUnchecked = isUnchecked;
   }
 
-  /** Must be called first. */
+  /** Reads the head of the snapshot. Must be called first. */
   async head(): Promise<SnapshotHead> {
     while (this.#bytes.length < headBytes && (await this.#more()));
     return decoding(() => {
@@ -109,7 +109,7 @@ export class SnapshotReader {
     }
   }
 
-  /** All whole entries of the bytes. */
+  /** Decodes all complete entries in the buffered bytes. */
   #decode(): readonly SnapshotEntry[] {
     const entries: SnapshotEntry[] = [];
     const reader = this.#reader;

@@ -1,8 +1,9 @@
 /**
- * Loading a machine from the state store at start. What the store holds beside the state has keys above it.
+ * Loads a machine from the state store at the start, and rejects, removes or copies a stored state. Metadata has keys
+ * above the state.
  *
- * LevelDB reads its tables without comparing their checksums, and leaves out what it cannot read of its log. So each
- * checkpoint has the hash of the whole state beside it, and a state that hashes to something else is not used.
+ * LevelDB reads its tables without comparing their checksums, and skips unreadable parts of its log. So each checkpoint
+ * stores the hash of the whole state, and a state with a different hash is not used.
  */
 import { type Clock, type KeyValueStore, QuipuError } from "@quipu/core";
 import type { CounterMachine } from "@quipu/state";
@@ -21,25 +22,25 @@ import { chunkRange } from "./stored-chunks.ts";
 /** Entries hashed at once: about a millisecond. */
 const entriesPerSlice = 10_000;
 
-/** Durable when it resolves. The state goes when another is put in its place. */
+/** Marks the stored state as unusable; durable when it resolves. The entries stay until another state replaces them. */
 export async function rejectState(store: KeyValueStore): Promise<void> {
   const batch = store.batch();
   batch.put(rejectedKey, new Uint8Array(0));
   await batch.write({ sync: true });
 }
 
-/** Whether {@link removeState} was interrupted, or the state was rejected. */
+/** True if the state was rejected, or {@link removeState} was interrupted. */
 export async function isStateRejected(store: KeyValueStore): Promise<boolean> {
   return (await store.get(rejectedKey)) !== undefined;
 }
 
-/** Whether the store holds a state, damaged or not. Chunks of a snapshot that was not complete are none. */
+/** True if the store holds a state, damaged or not. The chunks of an incomplete snapshot do not count. */
 export async function isStateStored(store: KeyValueStore): Promise<boolean> {
   const [firstChunk, afterLastChunk] = chunkRange;
   return (await hasEntry(store, firstKey, firstChunk)) || (await hasEntry(store, afterLastChunk, afterLastBeside));
 }
 
-/** Whether the store holds a state, or a part of one, or of a snapshot. */
+/** True if the store holds anything: a state, a part of one, or chunks of a snapshot. */
 export function hasState(store: KeyValueStore): Promise<boolean> {
   return hasEntry(store, firstKey, afterLastBeside);
 }
@@ -50,8 +51,8 @@ async function hasEntry(store: KeyValueStore, from: Uint8Array, to: Uint8Array):
 }
 
 /**
- * Deletes the state and what stands beside it, in slices. Resolves to false if it was stopped before the end. The rest then counts as
- * rejected, also after a crash, and the same call deletes it.
+ * Deletes the state and its metadata, in slices. Resolves to false if it was stopped before the end. The rest then
+ * counts as rejected, also after a crash, and another call deletes it.
  */
 export async function removeState(store: KeyValueStore, isStopped: () => boolean): Promise<boolean> {
   await rejectState(store);
@@ -88,23 +89,23 @@ export async function copyState(from: KeyValueStore, to: KeyValueStore): Promise
   await batch.write({ sync: true });
 }
 
-/** Whether a state that is not the one that was written would be noticed. */
+/** True if the store has a hash against which its state can be checked. */
 export async function hasStateHash(store: KeyValueStore): Promise<boolean> {
   return (await store.get(hashKey)) !== undefined;
 }
 
-/** Of a long load: who watches it, and who ends it. */
+/** Callbacks to watch and stop a long load. */
 export interface LoadOptions {
   /** Called after each page, with the number of entries so far. */
   readonly onProgress?: (entries: number) => void;
-  /** Asked after each page. True: the load is given up, and the machine is of no use. */
+  /** Called for each page. If it returns true, the load is given up, and the machine must not be used. */
   readonly isStopped?: () => boolean;
 }
 
 /**
- * Fills a new machine with the last checkpoint; leaves it empty where there is none. The event loop turns between two pages:
- * millions of entries take long, and others are served meanwhile. Resolves with false where the load was given up. Rejects
- * with STORE_CORRUPT where the store does not hold what was written to it.
+ * Fills a new machine with the last checkpoint, or leaves it empty if there is none. Yields to the event loop between
+ * pages, because millions of entries take long. Resolves to false if the load was stopped. Rejects with STORE_CORRUPT
+ * if the state was rejected, or the store does not hold what was written to it.
  */
 export async function loadMachine(
   store: KeyValueStore,

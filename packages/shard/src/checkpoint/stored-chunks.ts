@@ -1,13 +1,13 @@
 /**
  * The chunks of a snapshot that is being received. They are in the state store, beside the state, which stays as it is.
  *
- * Keys: 0xff "chunk", u32 big-endian number of the chunk. Only one snapshot is there at a time. After a crash, its chunks are
- * worthless, unless a replacement of the state needs them (replacement.ts).
+ * Keys: 0xff "chunk", u32 big-endian number of the chunk. Only one snapshot is there at a time. After a crash, its
+ * chunks are worthless, unless a replacement of the state needs them (replacement.ts).
  */
 import { type KeyValueStore, QuipuError } from "@quipu/core";
 
 const prefix: Uint8Array = Uint8Array.of(0xff, ...new TextEncoder().encode("chunk"));
-/** From, and below which key the chunks are. */
+/** The key range of the chunks: `from` inclusive, `to` exclusive. */
 export const chunkRange: readonly [from: Uint8Array, to: Uint8Array] = [
   prefix,
   Uint8Array.of(...prefix, 0xff, 0xff, 0xff, 0xff),
@@ -34,7 +34,7 @@ export async function removeChunks(store: ChunkStore): Promise<void> {
   }
 }
 
-/** Durable when it resolves. `first`: number of the first chunk. */
+/** Writes chunks, numbered from `first`. They are durable when the promise resolves. */
 export async function writeChunks(store: ChunkStore, first: number, chunks: readonly Uint8Array[]): Promise<void> {
   const batch = store.batch();
   for (const [index, chunk] of chunks.entries()) batch.put(keyOf(first + index), chunk);

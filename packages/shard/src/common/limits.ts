@@ -1,39 +1,61 @@
-/** Every bound of the replica (promise P9), each with its reason. */
+/** The limits of a replica, each with its reason. They keep its queues and memory bounded. */
 
-/** After so many steps of records or reads, some ten milliseconds, timers and other nodes have their turn. */
+/**
+ * After this many steps of records or reads (some ten milliseconds), the replica yields to timers and messages of other
+ * nodes.
+ */
 export const stepsPerTurn = 200_000;
 
 export interface ReplicaLimits {
-  /** A record larger than this is closed at once. Large enough to fold well, small enough for one 1 MiB engine entry. */
+  /**
+   * A record larger than this is closed at once. Large enough to fold well, small enough for one 1 MiB engine entry.
+   */
   readonly recordBytesTarget: number;
   /**
-   * A command that takes more in the log is refused alone: in a record it would take its neighbours down with it.
-   * All records in flight, each as large as this and the target together, fit one frame of the write-ahead log (8 MiB).
+   * The maximum encoded size of a command. A larger one is refused on its own, because it would make its whole record
+   * fail. All records in flight, each of this size plus `recordBytesTarget`, fit in one frame of the write-ahead log (8
+   * MiB).
    */
   readonly commandBytesMax: number;
-  /** Commands waiting or in flight, in bytes, before the replica refuses: a second or two of a fast disk's work. */
+  /**
+   * The maximum size of the commands that wait or are in flight; beyond it, the replica refuses. A second or two of a
+   * fast disk's work.
+   */
   readonly queuedBytesMax: number;
-  /** Callers waiting, before the replica refuses: bounds the memory of the items themselves. */
+  /**
+   * The maximum number of waiting requests; beyond it, the replica refuses. Bounds the memory of the items themselves.
+   */
   readonly queuedItemsMax: number;
-  /** Records appended and not yet applied. More would only move the waiting from our queue into the engine's. */
+  /**
+   * The maximum number of records appended and not yet applied. More would only move the waiting from our queue into
+   * the engine's.
+   */
   readonly recordsInFlightMax: number;
-  /** Changed entries not yet in the state store, before writes are refused while a checkpoint catches up. */
+  /**
+   * The maximum number of changed entries that are not yet in the state store. Beyond it, writes are refused until a
+   * checkpoint catches up.
+   */
   readonly dirtyEntriesMax: number;
   /**
-   * Behind a record, how long the next one waits at most for those who were answered and ask again, if others wait already: else
-   * two halves of a closed loop take turns, each in a record of its own. By the engine that keeps the log; absent: never.
+   * By engine: the longest time that the next record waits for the clients that were just answered to send again, if
+   * other commands are waiting already. Without this wait, two halves of a closed loop of clients alternate, each in
+   * its own record. Engines that are not listed never wait.
    */
   readonly gatherMsMax: Readonly<Record<string, number>>;
-  /** Wait before a failed append is tried again; doubled with every failure, up to the next. */
+  /** The first delay before a failed append is retried. It doubles with every failure, up to `retryDelayMsMax`. */
   readonly retryDelayMs: number;
   /** Longest wait before a failed append is tried again: a leader may be back at any time. */
   readonly retryDelayMsMax: number;
   /**
-   * A caller whose command has not been applied after this long is told INDOUBT (or, if it never was on its way, NOQUORUM
-   * or OVERLOADED); a read NOQUORUM or OVERLOADED. Longer than any election, shorter than the patience of clients.
+   * The timeout of a request. A command that is not applied by then fails with INDOUBT, or with NOQUORUM or OVERLOADED
+   * if it was never appended. A read fails with NOQUORUM or OVERLOADED. Longer than any election, and shorter than the
+   * timeouts of clients.
    */
   readonly requestDeadlineMs: number;
-  /** After a start: how long a clock that is far ahead of the log has to run evenly before it is believed. 0: it is at once. */
+  /**
+   * The time for which a wall clock that is far ahead of log time must run evenly after a start before it is trusted. 0
+   * trusts it at once.
+   */
   readonly clockProbationMs: number;
 }
 
@@ -48,12 +70,12 @@ export const defaultReplicaLimits: ReplicaLimits = {
   retryDelayMs: 10,
   retryDelayMsMax: 200,
   requestDeadlineMs: 10_000,
-  clockProbationMs: 60_000, // Time servers answer within seconds of a machine's start; what is due waits no longer than that.
+  clockProbationMs: 60_000, // Time servers answer within seconds of boot; expiry waits no longer than this.
 };
 
 /**
- * Where other nodes write the log too. While a record is on its way more commands gather for the next: a record costs every
- * node a sync, messages and a turn, and with one in progress a closed loop of clients sends half as many of them. A node
- * still moves a whole `recordBytesTarget` in each round trip.
+ * The limits for a log that other nodes write too. While one record is in flight, more commands gather for the next.
+ * Each record costs every node a sync, messages and a turn, and with only one in flight, a closed loop of clients sends
+ * half as many records. A node still moves a whole `recordBytesTarget` in each round trip.
  */
 export const sharedReplicaLimits: ReplicaLimits = { ...defaultReplicaLimits, recordsInFlightMax: 1 };

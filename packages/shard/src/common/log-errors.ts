@@ -1,9 +1,15 @@
-/** How log and state can fail to belong together, as errors for people; which errors pass by themselves, and which do not. */
+/**
+ * The errors of a replica, mainly for a log and a state that do not match, and tests that tell temporary errors from
+ * permanent ones.
+ */
 import { type ErrorCode, InvariantViolation, type Lsn, QuipuError } from "@quipu/core";
 import { type ApplyFailure, recordFeatureLevel } from "@quipu/state";
 import type { VirtualLog } from "@quipu/log";
 
-/** The log is cut only below a checkpoint, so it always ends above one. */
+/**
+ * The error for a log that ends before the checkpoint. That is damage, because a log is trimmed only below a
+ * checkpoint.
+ */
 export function logTooShort(tail: Lsn, applied: Lsn): QuipuError {
   const message = `the state stands at position ${applied}, but the log ends before position ${tail}: its end is missing`;
   return new QuipuError("LOG_CORRUPT", message);
@@ -16,14 +22,17 @@ export function logBeginsTooLate(trimmedUpTo: Lsn, applied: Lsn): QuipuError {
   return new QuipuError("LOG_CORRUPT", message);
 }
 
-/** The log was cut under its reader, and nobody else has the state. */
+/** The error for a log that was trimmed beyond its reader, when no other node has the state. */
 export function gapWithoutPeers(trimmedUpTo: Lsn, applied: Lsn, isStarting: boolean): Error {
   return isStarting
     ? logBeginsTooLate(trimmedUpTo, applied)
     : new InvariantViolation(`the log was trimmed to ${trimmedUpTo} under a reader at ${applied + 1}`);
 }
 
-/** Passed over, it would lose what somebody acknowledged; applied as if it were known, replicas would diverge. */
+/**
+ * The error for a record that this version cannot decode. Skipping it would lose acknowledged changes, and guessing its
+ * meaning would make replicas diverge.
+ */
 export function recordNotUnderstood(position: Lsn, record: Uint8Array, levelMax: number): QuipuError {
   const level = recordFeatureLevel(record);
   if (level !== undefined && level > levelMax) {
@@ -37,7 +46,7 @@ export function tooLarge(bytesMax: number): QuipuError {
   return new QuipuError("VALUE_TOO_LARGE", `the command takes more than ${bytesMax} bytes in the log`);
 }
 
-/** Definite. What the log did not do in time; its state tells whether that was for want of a leader. */
+/** The definite error for a timeout of the log: NOQUORUM if the log has no leader, otherwise OVERLOADED. */
 export function notInTime(log: Pick<VirtualLog, "isLeaderless">, text: string): QuipuError {
   if (log.isLeaderless?.() !== true) return new QuipuError("OVERLOADED", text);
   return new QuipuError("NOQUORUM", `${text}: those who keep it have no leader, or cannot be reached`);
@@ -45,12 +54,15 @@ export function notInTime(log: Pick<VirtualLog, "isLeaderless">, text: string): 
 
 const temporaryCodes: readonly ErrorCode[] = ["OVERLOADED", "NOQUORUM", "LOG_APPEND_UNKNOWN"];
 
-/** No quorum, no leader at the moment: the same question may have an answer soon. */
+/** True for errors such as a missing quorum or leader, after which a retry may soon succeed. */
 export function isTemporary(error: unknown): boolean {
   return error instanceof QuipuError && temporaryCodes.includes(error.code);
 }
 
-/** A service refuses the login, or has no space. The node goes on by itself when someone has repaired that. */
+/**
+ * True if an external service refuses the login or has no space. The node continues by itself once an operator has
+ * repaired that.
+ */
 export function isForOperator(error: unknown): boolean {
   return error instanceof QuipuError && (error.code === "INVALID_CONFIGURATION" || error.code === "LOG_FULL");
 }
@@ -59,7 +71,7 @@ export function isDamage(error: unknown): boolean {
   return error instanceof QuipuError && (error.code === "STORE_CORRUPT" || error.code === "LOG_CORRUPT");
 }
 
-/** For something that is repeated anyway: true if the error is a bug or damage, which no repetition repairs. */
+/** True if the error is a bug or damage, which no retry repairs. For tasks that are repeated anyway. */
 export function isBeyondRetry(error: unknown): boolean {
   return !(error instanceof QuipuError) || isDamage(error);
 }
@@ -77,13 +89,16 @@ export function diverged(position: Lsn, isFetched: boolean): QuipuError {
   return new QuipuError("STATE_DIVERGED", isFetched ? `${text}; it is fetched` : `${text}, again`);
 }
 
-/** Definite. For all clients of the shard, so it names no key. */
+/** The definite error of a replica that a bug has stopped. It goes to all clients of the shard, so it names no key. */
 export function replicaStopped({ position }: ApplyFailure): QuipuError {
   const what = `a bug has stopped the replica of this shard at position ${position}`;
   return new QuipuError("REPLICA_STOPPED", `${what} (see quipu status)`);
 }
 
-/** Definite. Right after the start of a cluster, and during an upgrade. */
+/**
+ * The definite error for a command that not all members are known to support: right after a cluster starts, or during
+ * an upgrade.
+ */
 export function unknownToMembers(): QuipuError {
   return new QuipuError(
     "OVERLOADED",

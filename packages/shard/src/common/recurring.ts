@@ -1,12 +1,15 @@
-/** What a node does now and then: one run at a time, and not at the same moment on all nodes. */
+/** Runs a periodic task: one run at a time, with jitter so that nodes do not all run it at the same moment. */
 import type { Clock, Random } from "@quipu/core";
 
 export interface RecurringOptions {
   readonly clock: Pick<Clock, "setTimer">;
   readonly random: Random;
-  /** Between the end of one run and the next, half of it at least. */
+  /**
+   * The maximum time from the end of one run to the start of the next. The actual time is random, and at least half of
+   * this.
+   */
   readonly everyMs: number;
-  /** Never rejects. */
+  /** The task. It must not reject. */
   readonly run: () => Promise<void>;
 }
 
@@ -21,12 +24,12 @@ export class Recurring {
     this.#later();
   }
 
-  /** For a run that takes long. */
+  /** True after {@link Recurring.close}. A long run can check this to end early. */
   get isClosed(): boolean {
     return this.#isClosed;
   }
 
-  /** No run begins any more; resolves when the one in progress is over. */
+  /** Starts no more runs. Resolves when the run in progress has ended. */
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#cancelTimer?.();

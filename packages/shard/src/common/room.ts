@@ -1,4 +1,4 @@
-/** Patience with a full disk: what it refuses is tried again until there is room. */
+/** Retries work that fails with DISK_FULL until there is space. */
 import { type Clock, type KeyValueStore, QuipuError } from "@quipu/core";
 
 export interface RoomOptions {
@@ -17,7 +17,7 @@ export class Room {
     this.#isStopped = isStopped;
   }
 
-  /** Repeats what a full disk refuses, until there is room or the owner has stopped. */
+  /** Runs `action`, and repeats it after DISK_FULL until it succeeds or the owner has stopped. */
   async forWork<Result>(action: () => Promise<Result>): Promise<Result> {
     for (;;) {
       try {
@@ -29,7 +29,7 @@ export class Room {
     }
   }
 
-  /** Has the store take batches again, if it can, and waits. */
+  /** Tries to reopen the store so that it accepts batches again, and then pauses. */
   async make(): Promise<void> {
     await this.#options.store.reopen?.().catch(() => undefined);
     await this.pause();

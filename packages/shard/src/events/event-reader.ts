@@ -1,6 +1,6 @@
 /**
- * One reader of events. What it has not taken yet waits in a queue. If that gets long, each key keeps its last change and its last warning only; if there are too
- * many keys, the reader gets a gap instead.
+ * One reader of events. The events that it has not taken yet wait in a queue. If the queue gets long, only the last
+ * change and the last warning of each key are kept; if there are too many keys, the reader gets a gap instead.
  */
 import type { Lsn, QuipuError } from "@quipu/core";
 import type { SplitCommand } from "@quipu/state";
@@ -16,7 +16,7 @@ import {
   type WarningEvent,
 } from "./event.ts";
 
-/** Without a change: everything of the shard up to there was told. */
+/** A queue item without an event: all events of the shard up to `position` come before it. */
 interface Mark {
   readonly type: "mark";
   readonly shard: number;
@@ -26,11 +26,11 @@ interface Mark {
 type Told = ChangeEvent | WarningEvent;
 type Waiting = Told | Mark;
 
-/** What a reader needs of the node. */
+/** The services that a reader needs from its node. */
 export interface ReaderHost {
-  /** Events that may wait for one reader. */
+  /** The maximum number of events that may wait for one reader. */
   readonly waitingMax: number;
-  /** How far the shard is applied. Undefined: its changes do not come at present. */
+  /** Returns the applied position of the shard, or undefined if this node gets no changes of it at present. */
   appliedOf(shard: number): number | undefined;
   closed(reader: EventReader): void;
   /** The cluster to which the positions belong. */
@@ -41,13 +41,13 @@ export interface ReaderHost {
 
 export class EventReader {
   readonly query: EventQuery;
-  /** Called when there may be something to take, and when the reader is ended. Must not take anything itself. */
+  /** Called when there may be events to take, and when the reader is ended. Must not call `take` itself. */
   onEvents: () => void = () => undefined;
-  /** Why the node tells nothing more. The reader may go on at another one. */
+  /** The reason why this node has ended the reader. The client may resume on another node. */
   endedBecause: QuipuError | undefined;
   readonly #host: ReaderHost;
   #queue: Waiting[] = [];
-  /** By shard: later changes are still to come. Earlier ones are in the queue, or were taken. */
+  /** By shard: the position up to which changes are in the queue or were taken. */
   readonly #seen: Map<number, number>;
   readonly #taken: Map<number, number>;
   /** By shard: changes after this position are being searched. */
@@ -55,7 +55,10 @@ export class EventReader {
   #gap: GapReason | undefined;
   readonly #resumes: boolean;
 
-  /** `after`: undefined to begin now. A reader of one key then gets its present value first. */
+  /**
+   * `after` is the position to resume from, or undefined to begin now. A reader of one key that begins now gets its
+   * present value first.
+   */
   constructor(host: ReaderHost, query: EventQuery, after: ShardPositions | undefined) {
     this.#host = host;
     this.query = query;
@@ -65,8 +68,8 @@ export class EventReader {
   }
 
   /**
-   * The next events, the oldest first: `count`, and those of the same record as the last one, because nobody can go on inside a record.
-   * Empty: there are none, or missed changes are still being searched.
+   * Returns the next `count` events, oldest first, plus the remaining events of the last record, because a reader
+   * cannot resume inside a record. Returns none while missed changes are being searched.
    */
   take(count: number): readonly ReadEvent[] {
     if (this.isSearching) return [];
@@ -84,7 +87,10 @@ export class EventReader {
     return events;
   }
 
-  /** Marks do not count: a reader that gets nothing may take it that there is nothing. */
+  /**
+   * Returns the number of queue items that hold `count` events. Marks do not count, because an empty result must mean
+   * that no event waits.
+   */
   #pageLength(count: number): number {
     let events = 0;
     for (const [at, item] of this.#queue.entries()) {
@@ -95,12 +101,12 @@ export class EventReader {
     return this.#queue.length;
   }
 
-  /** Missed changes are being searched. Until they are found, nothing can be taken. */
+  /** True while missed changes are being searched. Nothing can be taken until they are found. */
   get isSearching(): boolean {
     return this.#catchingUp.size > 0;
   }
 
-  /** Where to go on if nothing more is taken. Moves on also while the keys do not change. */
+  /** The position from which to resume after the events taken so far. It also advances while the keys do not change. */
   get position(): string {
     if (this.#queue.length === 0 && this.#catchingUp.size === 0 && this.#gap === undefined) {
       for (const shard of this.#seen.keys()) this.passed(shard, this.#host.appliedOf(shard) ?? 0);
@@ -109,7 +115,10 @@ export class EventReader {
     return this.#takenText;
   }
 
-  /** The next event is a gap. Until the reader has it, {@link EventReader.position} hides what is missing. */
+  /**
+   * True if the next event is a gap. Until the reader has taken it, {@link EventReader.position} hides that events are
+   * missing.
+   */
   get hasGap(): boolean {
     return this.#gap !== undefined;
   }
@@ -133,11 +142,11 @@ export class EventReader {
     this.onEvents();
   }
 
-  // For the shards
+  // Called by the shards
 
   /**
-   * From now on the shard tells its changes after `applied`. Returns the position after which the reader has missed something, if it has.
-   * `parents`: the shards from which this one was split off, the last one first.
+   * Called when the shard starts to report its changes after `applied`. Returns the position after which the reader has
+   * missed changes, or undefined. `parents` are the shards from which this one was split off, the most recent first.
    */
   begin(shard: number, applied: number, parents: readonly number[]): number | undefined {
     const known = [shard, ...parents].map((each) => this.#catchingUp.get(each) ?? this.#seen.get(each));
@@ -146,26 +155,29 @@ export class EventReader {
     this.#seen.set(shard, Math.max(after, applied));
     if (!this.#taken.has(shard)) this.#taken.set(shard, after);
     if (after >= applied || this.#host.failpoint === "missed-changes-not-told") return undefined;
-    // What came after an earlier beginning is found again.
+    // Drop the queued events after that position: the search finds them again.
     this.#queue = this.#queue.filter((item) => item.shard !== shard || item.position <= after);
     this.#catchingUp.set(shard, after);
     return after;
   }
 
-  /** What {@link EventReader.begin} has asked for, in order. `applied`: as given there. */
+  /**
+   * Delivers the missed events that {@link EventReader.begin} asked for, in order. `applied` is the value that was
+   * passed to `begin`.
+   */
   caughtUp(shard: number, applied: number, found: readonly Told[], gap: GapReason | undefined): void {
     this.#catchingUp.delete(shard);
     const isWanted = ({ type }: Told): boolean => type === "warning" || !this.#skipsChanges;
-    // Who wants no changes misses nothing if removals are unknown.
+    // Unknown removals are no gap for a reader that wants only warnings.
     if (!this.#skipsChanges || gap !== "removals") this.#gap ??= gap;
     this.#queue = [...found.filter(isWanted), { type: "mark", shard, position: applied }, ...this.#queue];
     this.#shorten();
     this.onEvents();
   }
 
-  /** The changes of one record. */
+  /** Queues the changes and warnings of one record. */
   changed(shard: number, position: Lsn, changes: readonly ToldChange[], warnings: readonly WarningEvent[] = []): void {
-    // This node may be behind the one where the reader was before.
+    // This node may be behind the node that the reader used before.
     if (position <= (this.#seen.get(shard) ?? 0)) return;
     this.#seen.set(shard, position);
     if (!this.#skipsChanges)
@@ -176,12 +188,12 @@ export class EventReader {
     this.onEvents();
   }
 
-  /** The shard has told all changes up to there. */
+  /** Notes that the shard has reported all changes up to `applied`. */
   passed(shard: number, applied: number): void {
     if (!this.#catchingUp.has(shard)) this.#seen.set(shard, Math.max(this.#seen.get(shard) ?? 0, applied));
   }
 
-  /** Some slots have left the shard. All changes before are told by the shard itself. */
+  /** Notes that some slots have moved to a split child. The parent reports all changes before the split. */
   split(shard: number, { child, base }: SplitCommand): void {
     const missedAfter = this.#catchingUp.get(shard);
     if (missedAfter !== undefined) return void this.#seen.set(child, missedAfter);
@@ -189,7 +201,7 @@ export class EventReader {
     this.#queue.push({ type: "mark", shard: child, position: base });
   }
 
-  /** Changes are missing. */
+  /** Drops the queue and reports a gap. */
   lose(reason: GapReason): void {
     this.#gap = reason;
     this.#queue = [];
@@ -201,7 +213,7 @@ export class EventReader {
     const { waitingMax } = this.#host;
     if (this.#queue.length <= waitingMax) return;
     this.#queue = withLastChanges(this.#queue);
-    // So that this is not done again for each new event.
+    // Require half of the queue to be free, so that it is not shortened again for each new event.
     if (this.#queue.length > waitingMax / 2) this.lose("changes");
   }
 }

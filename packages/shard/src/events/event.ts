@@ -5,26 +5,29 @@ import type { ShardPositions } from "../requests/caller.ts";
 
 export interface EventQuery {
   readonly database: number;
-  /** The key, or what the keys begin with. */
+  /** The key, or the prefix of the keys. */
   readonly key: Uint8Array;
   readonly isPrefix: boolean;
-  /** Wants no changes. */
+  /** Set if the reader wants only warnings, and no changes. */
   readonly only?: "warnings" | undefined;
-  /** Wants to know what has changed the keys. Costs a second look at each record with such changes. */
+  /**
+   * True if the reader wants to know which operations changed the keys. Costs a second pass over each record with such
+   * changes.
+   */
   readonly tellsOperations?: boolean;
-  /** Who reads. An owner gets only its share of the readers of a node, and no more than its limit. */
+  /** The reading user. An owner gets only its share of the readers of a node, and no more than its limit. */
   readonly user?: { readonly owner: string | undefined; readonly limits: { readonly readers?: number } } | undefined;
 }
 
 export interface ToldChange extends WatchedChange {
-  /** Only if the reader wants it, and has not missed the record. */
+  /** The cause of the change. Set only if the reader asked for it and has not missed the record. */
   readonly changedBy?: ChangedBy;
 }
 
 export interface ChangeEvent extends ToldChange {
   readonly type: "change";
   readonly shard: number;
-  /** The record. */
+  /** The LSN of the record. */
   readonly position: Lsn;
 }
 
@@ -41,8 +44,9 @@ export function warningEvent(shard: number, warning: Warning): WarningEvent {
 }
 
 /**
- * "removals": keys may have been deleted without an event, longer ago than this node remembers. "changes": more keys have changed than can
- * wait for one reader, and events are missing. Either way the reader has to read the present values again.
+ * "removals": keys may have been deleted without an event, longer ago than this node remembers. "changes": more keys
+ * have changed than can wait for one reader, and events are missing. Either way the reader has to read the present
+ * values again.
  */
 export type GapReason = "removals" | "changes";
 
@@ -53,24 +57,27 @@ export interface GapEvent {
 
 export interface ReadEvent {
   readonly event: ChangeEvent | WarningEvent | GapEvent;
-  /** Where to go on after this event. Undefined: the record has more events. */
+  /** The position from which to resume after this event. Undefined if the record has more events. */
   readonly resumeAt: string | undefined;
 }
 
-/** Where a reader has been. */
+/** The position up to which a reader has read. */
 export interface EventPosition {
   readonly shards: ShardPositions;
-  /** The cluster whose logs they are. Undefined: nodes in front of a service have none, and a client may leave it out. */
+  /** The cluster that the positions belong to. Undefined for an external-log node, or if the client left it out. */
   readonly cluster: string | undefined;
 }
 
-/** `shard:position` for each shard, then `@` and the cluster: another cluster has other records at the same positions. */
+/**
+ * Formats a position: `shard:position` for each shard, then `@` and the cluster, because another cluster has other
+ * records at the same positions.
+ */
 export function positionsText(positions: ReadonlyMap<number, number>, cluster: string | undefined): string {
   const text = [...positions].map(([shard, position]) => `${shard}:${position}`).join(",");
   return text === "" || cluster === undefined ? text : `${text}@${cluster}`;
 }
 
-/** Undefined: the text is no position of events. */
+/** Parses the result of {@link positionsText}. Returns undefined if the text is not valid. */
 export function parsePositions(text: string): EventPosition | undefined {
   const [, parts = "", cluster] = /^([^@]*)(?:@([0-9a-f]{1,12}))?$/.exec(text) ?? [];
   const positions = new Map<number, Lsn>();

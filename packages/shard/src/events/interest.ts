@@ -1,6 +1,6 @@
 /**
- * Which readers want the events of a key. The time for a key depends on how many lengths the prefixes have, and not on how many readers
- * there are.
+ * An index from a key to the readers that want its events. The cost of a lookup depends on the number of distinct
+ * prefix lengths, not on the number of readers.
  */
 import type { EventQuery } from "./event.ts";
 import type { EventReader } from "./event-reader.ts";
@@ -10,7 +10,7 @@ type Readers = Map<string, Set<EventReader>>;
 export class Interest {
   readonly #ofKeys: Readers = new Map();
   readonly #ofPrefixes: Readers = new Map();
-  /** Of the names in `#ofPrefixes`. */
+  /** The distinct lengths of the names in `#ofPrefixes`. */
   #lengths: readonly number[] = [];
 
   add(reader: EventReader): void {

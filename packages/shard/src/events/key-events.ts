@@ -1,10 +1,11 @@
 /**
- * Changes of keys for those who watch them (decision 0052). This node derives them from the records that its replicas apply, so nothing of
- * them is replicated, and a reader can go on at any other node with its position.
+ * Reports changes of keys to the clients that watch them (decision 0052). This node derives the events from the records
+ * that its replicas apply. So events are not replicated, and a reader can resume from its position on any other node.
  *
  *   replica → machine → ShardEvents → EventReader → a client that watches a key or a prefix
  *
- * Replicas come and go: this looks for the present ones from time to time. What a reader has missed meanwhile is found as if it had been away.
+ * Replicas come and go, so this class checks periodically which ones exist. The changes that a reader misses in between
+ * are found in the same way as after a reconnect.
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import { keySlot, type ShardMap } from "@quipu/routing";
@@ -17,24 +18,27 @@ import { Interest } from "./interest.ts";
 import { readersMax, waitingMaxOf } from "./limits.ts";
 import { ShardEvents } from "./shard-events.ts";
 
-/** While there are readers. */
+/** The interval between checks for the present replicas, while there are readers. */
 const lookMs = 50;
-/** A replica that copies its state is back after that time, or the readers go to another node. */
+/**
+ * If a shard has no serving replica for this long, its readers are ended and must go to another node. A replica that
+ * copies its state is usually back sooner.
+ */
 const timeoutMs = 5_000;
 
 /** The replicas of a node. */
 export interface WatchedShards {
   readonly map: ShardMap;
-  /** Whose logs they apply. Undefined: nodes in front of a service belong to no cluster. */
+  /** The cluster whose logs the replicas apply. Undefined on an external-log node. */
   readonly cluster?: string | undefined;
-  /** Undefined: the node has no replica of the shard that serves. */
+  /** Returns the shard's machine, or undefined if the node has no serving replica of the shard. */
   machineOf(shard: number): CounterMachine | undefined;
-  /** The keys with the most changes, the busiest first. Absent: nobody counts them. */
+  /** Returns the keys with the most changes, the busiest first. Absent if changes are not counted. */
   busiestKeys?(countMax: number): readonly BusyKey[];
 }
 
 export interface KeyEventsOptions {
-  /** Undefined while the node does not serve. */
+  /** Returns the node's replicas, or undefined while the node does not serve. */
   readonly shards: () => WatchedShards | undefined;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly failpoint?: EventFailpoint | undefined;
@@ -44,13 +48,13 @@ export class KeyEvents implements ReaderHost {
   readonly #options: KeyEventsOptions;
   readonly #readers = new Set<EventReader>();
   readonly #interest = new Interest();
-  /** By shard, while there are readers. */
+  /** The event source of each shard. Empty while there are no readers. */
   readonly #shards = new Map<number, ShardEvents>();
-  /** By shard: since when this node has no replica that serves. */
+  /** By shard: the time since which this node has had no serving replica. */
   readonly #missingSinceMs = new Map<number, number>();
   readonly #owned = new OwnerUsage();
   #cancelLook: (() => void) | undefined;
-  /** Of the present readers. */
+  /** The cluster to which the positions of the present readers belong. */
   #cluster: string | undefined;
 
   constructor(options: KeyEventsOptions) {
@@ -58,8 +62,8 @@ export class KeyEvents implements ReaderHost {
   }
 
   /**
-   * `after`: the position of an earlier reader of the same keys. In another cluster it means nothing, so the reader begins anew: with the present value of
-   * a key, or with a gap. Throws OVERLOADED, NOT_READY.
+   * Opens a reader. `after` is the position of an earlier reader of the same keys. If it is from another cluster, the
+   * reader starts over: with the present value of its key, or with a gap for a prefix. Throws OVERLOADED or NOT_READY.
    */
   open(query: EventQuery, after?: EventPosition): EventReader {
     const shards = this.#options.shards();
@@ -100,7 +104,7 @@ export class KeyEvents implements ReaderHost {
     for (const reader of this.#readers) reader.end(why);
   }
 
-  /** True if the user may open one more reader. `limit`: the one that an admin has set. */
+  /** True if the user may open one more reader. `limit` is the user's own limit, if an admin has set one. */
   hasRoomFor(owner: string | undefined, limit: number = Infinity): boolean {
     const own = this.#owned.countOf(owner);
     return own < limit && isWithinShare(own, this.#readers.size, readersMax);
@@ -159,14 +163,17 @@ export class KeyEvents implements ReaderHost {
     });
   }
 
-  /** A server that followed another cluster has taken over: its log goes on at other positions. */
+  /**
+   * Ends all readers if the cluster has changed. That happens when a standby is promoted: its log continues at other
+   * positions.
+   */
   #endOfOtherCluster({ cluster }: WatchedShards): void {
     if (cluster === this.#cluster) return;
     this.close(new QuipuError("NOT_READY", "this node belongs to another cluster now; ask it again"));
     this.#cluster = cluster;
   }
 
-  /** Readers go on with the present machine of each shard. */
+  /** Attaches the readers to the present machine of each shard. */
   #refresh(shards: WatchedShards): void {
     for (const shard of shards.map.shards) {
       const machine = shards.machineOf(shard);
@@ -209,7 +216,7 @@ function isNeeded(map: ShardMap, shard: number, { key, isPrefix }: EventQuery): 
   return isPrefix || map.shardOf(keySlot(key)) === shard;
 }
 
-/** The shards from which this one was split off, the last one first. */
+/** Returns the shards from which this one was split off, the most recent first. */
 function parentsOf(map: ShardMap, shard: number): readonly number[] {
   const parents: number[] = [];
   for (let split = splitInto(map, shard); split !== undefined; split = splitInto(map, split.shard)) {

@@ -1,4 +1,6 @@
-/** Tells readers what the replica of one shard changes, and what they have missed before. */
+/**
+ * Reports to readers the changes that the replica of one shard applies, and the earlier changes that they have missed.
+ */
 import type { Clock } from "@quipu/core";
 import {
   ChangeSearch,
@@ -12,12 +14,12 @@ import { type ChangeEvent, warningEvent, type WarningEvent } from "./event.ts";
 import type { EventReader } from "./event-reader.ts";
 import type { Interest } from "./interest.ts";
 
-/** Between two slices of a search, for everything else that the node does. */
+/** The pause between two slices of a search, in which the node does other work. */
 const pauseMs = 1;
-/** While the state is divided after a split. */
+/** The pause before a search is tried again while a split is being carried out. */
 const dividingPauseMs = 50;
 
-/** A reader of a prefix that has missed something: changes after `after`, up to `upTo`. */
+/** A reader of a prefix that has missed the changes after `after`, up to `upTo`. */
 interface Absent {
   readonly reader: EventReader;
   readonly after: number;
@@ -37,7 +39,7 @@ export class ShardEvents implements KeyWatcher {
   readonly machine: CounterMachine;
   readonly #options: ShardEventsOptions;
   readonly #shard: number;
-  /** For the next search: one serves all that came since the last one began. */
+  /** The readers that wait for the next search. One search serves all that arrived since the last one began. */
   #waiting: Absent[] = [];
   #cancelSearch: (() => void) | undefined;
 
@@ -54,7 +56,7 @@ export class ShardEvents implements KeyWatcher {
     for (const reader of this.#options.readers) reader.passed(this.#shard, this.machine.appliedLsn);
   }
 
-  /** See {@link EventReader.begin}. */
+  /** Attaches a reader, and finds the changes that it has missed. For `parents`, see {@link EventReader.begin}. */
   join(reader: EventReader, parents: readonly number[]): void {
     const upTo = this.machine.appliedLsn;
     const after = reader.begin(this.#shard, upTo, parents);
@@ -68,7 +70,7 @@ export class ShardEvents implements KeyWatcher {
     const change = this.machine.lastChangeOf(reader.query);
     const hasChanged = after === 0 || change.position.lsn > after;
     const told = hasChanged ? [this.#eventOf(change)] : [];
-    // Who begins now wants no old warnings.
+    // A reader that begins now gets no old warnings.
     const missed = after === 0 ? [] : this.#warningsFor(reader, after, upTo);
     reader.caughtUp(this.#shard, upTo, inOrder([...told, ...missed]), undefined);
   }
@@ -77,7 +79,10 @@ export class ShardEvents implements KeyWatcher {
     return { type: "change", shard: this.#shard, position: position.lsn, database, key, value };
   }
 
-  /** Of the last ones, which are part of the state. */
+  /**
+   * Returns the warnings that a reader has missed, as far as the state still has them: it keeps only the most recent
+   * ones.
+   */
   #warningsFor(reader: EventReader, after: number, upTo: number): readonly WarningEvent[] {
     return this.machine.warnings
       .afterRecord(after)
@@ -121,20 +126,20 @@ export class ShardEvents implements KeyWatcher {
     if (split !== undefined) for (const reader of readers) reader.split(this.#shard, split);
   }
 
-  /** The record has changed more keys than it tells. */
+  /** Handles a record that has changed more keys than it reports. */
   #tellPart(reader: EventReader, position: WatchedRecord["position"]): void {
     if (reader.query.isPrefix) return reader.lose("changes");
     const change = this.machine.lastChangeOf(reader.query);
     if (change.position.lsn === position) reader.changed(this.#shard, position, [change]);
   }
 
-  // Readers that were away
+  // Readers that have missed changes
 
   #searchAfter(delayMs: number): void {
     this.#cancelSearch ??= this.#options.clock.setTimer(delayMs, () => {
       this.#cancelSearch = undefined;
       if (this.#waiting.length === 0) return;
-      // Keys leave the machine while it is divided.
+      // Keys leave the machine during a split.
       if (this.machine.isDividing) this.#searchAfter(dividingPauseMs);
       else this.#search(new Map(this.#waiting.splice(0).map((absent) => [absent.reader, absent])));
     });
@@ -181,12 +186,12 @@ export class ShardEvents implements KeyWatcher {
   }
 }
 
-/** Of one record, changes come before warnings, as they are given. */
+/** Sorts events by position. The sort is stable, so within a record, changes stay before warnings. */
 function inOrder(events: readonly (ChangeEvent | WarningEvent)[]): readonly (ChangeEvent | WarningEvent)[] {
   return events.toSorted((left, right) => left.position - right.position);
 }
 
-/** Later changes are told as they come. */
+/** Collects a change if it is in the missed range. Later changes are reported as they are applied. */
 function note(absent: Absent | undefined, change: FoundChange): void {
   if (absent === undefined) return;
   const { lsn } = change.position;

@@ -1,8 +1,9 @@
 /**
- * The host's side: a node with a replica of a shard works for nodes without one (guests). It appends their records unchanged, and returns the
- * outcomes when its own replica has applied them; it submits their reads to its own door.
+ * The forwarding service: a node with a replica of a shard serves nodes without one (forwarding nodes). It appends
+ * their records unchanged, and returns the outcomes when its own replica has applied them. It submits their reads to
+ * its own request handler.
  *
- * It handles each request at most once, so that what it has refused can never appear in the log later.
+ * It handles each request at most once, so that a record that it has refused can never appear in the log later.
  */
 import type { MemberId } from "@quipu/consensus";
 import { ByteReader, type Clock, DecodeError, type Int64, type Lsn, QuipuError, type Random } from "@quipu/core";
@@ -18,20 +19,20 @@ import type { SnapshotLink } from "../snapshot/settings.ts";
 import { KnownForwarders } from "./known-forwarders.ts";
 import { decodeRequest, encodeAnswer, type ForwardedRequest, type ForwardedAnswer } from "./requests.ts";
 
-/** What a host needs of its shard. */
+/** The parts of a shard that its forwarding service needs. */
 export interface ForwardingServiceOptions {
   readonly shard: number;
   readonly link: SnapshotLink;
   readonly log: Pick<VirtualLog, "append" | "isLeaderless">;
   readonly clock: Clock;
   readonly random: Random;
-  /** Who leads the log of a shard, as far as this node knows. */
+  /** Returns the leader of a shard's log, as far as this node knows. */
   readonly leaderOf?: (shard: number) => MemberId | undefined;
   readonly host?: Partial<ForwardingLimits>;
   readonly forwardingFailpoint?: ForwardingFailpoint;
 }
 
-/** Who is to be answered. */
+/** The address of a reply: the forwarding node and the number of its request. */
 interface Asker {
   readonly forwarder: MemberId;
   readonly request: number;
@@ -44,14 +45,14 @@ export class ForwardingService implements RememberedListener {
   readonly #limits: ForwardingLimits;
   readonly #forwarders: KnownForwarders;
   readonly #reader = new ByteReader();
-  /** Records on their way to the log, by their ids. */
+  /** Records that are being appended, by record id. */
   readonly #appending = new Map<string, Asker>();
   #appendingBytes = 0;
-  /** Commands whose outcomes guests wait for, by place. */
+  /** The requests that wait for the outcome of a command, by the command's position. */
   readonly #awaited = new Map<string, (Asker & { readonly index: number })[]>();
   #reads = 0;
 
-  /** `remembered`: of the replica that serves; undefined: none does. */
+  /** `remembered` returns the remembered records of the serving replica, or undefined if no replica serves. */
   constructor(
     options: ForwardingServiceOptions,
     handler: ReplicaHandler,
@@ -65,7 +66,7 @@ export class ForwardingService implements RememberedListener {
     options.link.handle("shardRequest", (from, message) => this.#onRequest(from, message));
   }
 
-  /** The replica has stopped: guests turn to other hosts at once. */
+  /** Called when the replica has stopped. Tells the forwarding nodes to switch to another service at once. */
   stopped(): void {
     const error = new QuipuError("LOG_APPEND_UNKNOWN", "the replica of the host has stopped");
     for (const asker of this.#appending.values()) this.#answer(asker, { type: "refused", error, isElsewhere: true });
@@ -138,11 +139,11 @@ export class ForwardingService implements RememberedListener {
     if (machine.currentIncarnation(id.node, true) > id.incarnation) return this.#answer(asker, { type: "replaced" });
     const lastNumber = machine.lastNumber(id.node, id.incarnation, true);
     if (lastNumber >= id.number) return this.#answer(asker, { type: "forgotten" });
-    // A replica that has not applied the split yet would append it in vain.
+    // The record is from before a split, so appending it would be useless.
     if (id.epoch < machine.epoch) return this.#answer(asker, { type: "split", lastNumber });
     const name = nameOf(id);
     const isAppending = this.#appending.has(name);
-    // The guest has repeated it, because a reply took too long.
+    // The forwarding node has repeated the record, because the reply took too long.
     if (isAppending) return void this.#appending.set(name, asker);
     if (overloaded || this.#appendingBytes > this.#limits.appendingBytesMax) return this.#refuse(asker, busy());
     this.#appending.set(name, asker);
@@ -189,7 +190,7 @@ export class ForwardingService implements RememberedListener {
   resumed(place: string, results: Uint8Array): void {
     const askers = this.#awaited.get(place) ?? [];
     this.#awaited.delete(place);
-    // The guest asks again for the others.
+    // The forwarding node asks again for its other commands.
     for (const { index, ...asker } of askers) this.#answer(asker, { type: "waited", ended: [{ index, results }] });
   }
 
@@ -261,7 +262,7 @@ export class ForwardingService implements RememberedListener {
   }
 }
 
-/** The outcomes of several requests, when all are there. */
+/** A caller that collects the outcomes of several requests, and calls `done` when it has all of them. */
 class GatheredOutcomes implements Caller {
   readonly #outcomes: (OutcomeValue | QuipuError)[];
   readonly #done: (outcomes: readonly (OutcomeValue | QuipuError)[]) => void;

@@ -1,19 +1,22 @@
 /**
- * Lets a host handle each request of a guest at most once, although the network may repeat and reorder messages: a refusal is final only if no
- * copy of the request can be accepted later. A ticket belongs to one process of the host, so that a new process accepts no request to an earlier one.
+ * Lets a forwarding service handle each request at most once, although the network may repeat and reorder messages: a
+ * refusal is final only if no copy of the request can be accepted later. A ticket is valid for one process of the
+ * service's node, so that a new process accepts no request meant for an earlier one.
  */
 import type { MemberId } from "@quipu/consensus";
 import type { Random } from "@quipu/core";
 import { randomIdEnd } from "@quipu/protocol";
 
-/** Requests may overtake each other by so many. One that is later than that is taken for a repetition. */
+/**
+ * The number of requests that may overtake one request. A request that arrives even later is treated as a duplicate.
+ */
 const windowMax = 4096;
 
 interface KnownForwarder {
   readonly ticket: number;
-  /** The request with which the guest asked for the ticket. */
+  /** The number of the request with which the forwarding node asked for the ticket. */
   readonly openedBy: number;
-  /** No request below this number is accepted. */
+  /** Requests up to this number are treated as duplicates. */
   floor: number;
   /** Requests above the floor that were handled. */
   readonly handled: Set<number>;
@@ -22,7 +25,7 @@ interface KnownForwarder {
 export class KnownForwarders {
   readonly #max: number;
   #lastTicket: number;
-  /** The one that was heard from last is at the end. */
+  /** The forwarding nodes, in the order of their last request. */
   readonly #forwarders = new Map<MemberId, KnownForwarder>();
 
   constructor(random: Random, max: number) {
@@ -39,7 +42,7 @@ export class KnownForwarders {
     return this.#lastTicket;
   }
 
-  /** "unknown": this process has not given the ticket, or has forgotten it. */
+  /** Checks and records a request. Returns "unknown" if this process has not issued the ticket, or has forgotten it. */
   admit(member: MemberId, ticket: number, request: number): "new" | "repeated" | "unknown" {
     const forwarder = this.#forwarders.get(member);
     if (forwarder === undefined || forwarder.ticket !== ticket) return "unknown";

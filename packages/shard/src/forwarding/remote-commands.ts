@@ -1,5 +1,6 @@
 /**
- * Stands where the state machine of a replica would: gives the Applier what a host has returned for a record, command by command.
+ * Stands in for the state machine in a remote shard: gives the Applier, command by command, the results that a
+ * forwarding service has returned for a record.
  */
 import { ByteReader, DecodeError, invariant, InvariantViolation, type Lsn, lsn } from "@quipu/core";
 import {
@@ -22,7 +23,10 @@ export class RemoteCommands implements AppliedCommands {
   #waiting: LinePlace[] = [];
   readonly #resumed: { readonly place: LinePlace; readonly results: Uint8Array | undefined }[] = [];
 
-  /** Returns how many results there are, of which record. Throws DecodeError if the host sent anything else. */
+  /**
+   * Validates encoded results. Returns their number and the position of their record. Throws DecodeError if they are
+   * malformed.
+   */
   check(results: Uint8Array): { readonly position: Lsn; readonly count: number } {
     this.#reader.reset(results);
     const position = lsn(this.#reader.varint());
@@ -32,7 +36,7 @@ export class RemoteCommands implements AppliedCommands {
     return { position, count };
   }
 
-  /** Takes results that were checked. Returns the position of their record. */
+  /** Starts to read results that passed {@link RemoteCommands.check}. Returns the position of their record. */
   begin(results: Uint8Array): Lsn {
     this.#reader.reset(results);
     this.#position = lsn(this.#reader.varint());
@@ -61,14 +65,17 @@ export class RemoteCommands implements AppliedCommands {
     return this.#result.outcome;
   }
 
-  /** Since the last call. */
+  /** Returns the commands that have begun to wait since the last call. */
   takeWaiting(): readonly LinePlace[] {
     const waiting = this.#waiting;
     if (waiting.length > 0) this.#waiting = [];
     return waiting;
   }
 
-  /** A command that has waited has its result; undefined: no host remembers it. Delivered by the Applier's `endRecord`. */
+  /**
+   * Queues the result of a command that has waited, for the Applier's `endRecord` to deliver. `results` is undefined if
+   * no replica remembers it.
+   */
   resume(place: LinePlace, results: Uint8Array | undefined): void {
     this.#resumed.push({ place, results });
   }

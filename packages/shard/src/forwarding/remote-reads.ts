@@ -1,9 +1,10 @@
 /**
- * A guest's reads that are not logged: linearizable ones are sent to the host together, those for a position each for itself. A read may be
- * repeated at another host. The linearizable reads of a caller are answered in the order in which they came.
+ * Forwards the reads of a remote shard that do not go through the log. Linearizable reads are sent in groups, and reads
+ * after a position one by one. A read may be repeated at another forwarding service. The linearizable reads of a caller
+ * are answered in the order in which they came.
  *
- * A read that has to wait for a prepared transaction would delay all that were sent with it. So the host refuses it, and it is sent again with
- * only the later reads of its own caller.
+ * A read that has to wait for a prepared transaction would delay its whole group. So the service refuses it, and it is
+ * sent again with only the later reads of its own caller.
  */
 import { ByteReader, ByteWriter, type Clock, type Lsn, lsn, QuipuError } from "@quipu/core";
 import { type OutcomeValue, readCommand, type ReadOperation, writeOperation } from "@quipu/state";
@@ -15,24 +16,27 @@ import type { ServiceLink } from "./service-link.ts";
 interface WaitingRead {
   readonly caller: Caller;
   readonly tag: number;
-  /** A copy: the caller uses its buffer again. */
+  /** A copy of the operation, because the caller reuses its buffer. */
   readonly operation: ReadOperation;
 }
 
 interface Group {
   readonly after: Lsn | undefined;
-  /** The host lets the reads wait for prepared transactions. */
+  /** True if the service may let the reads wait for prepared transactions. */
   readonly waits: boolean;
-  /** Under which the reads were sent. */
+  /** The epoch under which the reads were sent. */
   readonly epoch: number;
   readonly reads: readonly WaitingRead[];
   readonly untilMs: number;
-  /** "returned": the shard was split since, so they find their way anew. */
+  /**
+   * The outcomes, once known. "returned" if the shard was split in the meantime, so that the reads must be routed
+   * again.
+   */
   outcomes: readonly (OutcomeValue | QuipuError)[] | "returned" | undefined;
   position: Lsn;
 }
 
-/** Longer than a host waits for a position, or for a transaction. */
+/** The reply timeout for reads that may wait. Longer than a service waits for a position or a transaction. */
 const waitingReplyMsMax = 6_000;
 /** Pause before a read is repeated. */
 const repeatMs = 20;
@@ -45,7 +49,7 @@ export interface RemoteReadsOptions {
   readonly limits: RemoteShardLimits;
   readonly deadlineMs: number;
   readonly late: (text: string) => QuipuError;
-  /** The last record that the outcomes which come next have seen. */
+  /** Called before outcomes are delivered, with the position of the last record that they reflect. */
   readonly onPosition: (position: Lsn) => void;
 }
 
@@ -56,7 +60,7 @@ export class RemoteReads {
   #waiting: WaitingRead[] = [];
   /** Linearizable reads that were sent, in order. */
   readonly #sent: Group[] = [];
-  /** Callers with reads that wait for a transaction at the host, and their reads that are sent after those. */
+  /** By caller whose reads wait for a transaction at the service: its reads that are still to be sent, in order. */
   readonly #behind = new Map<Caller, WaitingRead[]>();
   #isSendScheduled = false;
   #count = 0;
@@ -67,12 +71,12 @@ export class RemoteReads {
     this.#options = options;
   }
 
-  /** Reads since the start. */
+  /** The number of reads answered since the start. */
   get answered(): number {
     return this.#answered;
   }
 
-  /** `after` undefined: linearizable. */
+  /** Queues a read. It is linearizable if `after` is undefined. */
   add(caller: Caller, tag: number, operation: ReadOperation, after: Lsn | undefined): void {
     const { readsMax } = this.#options.limits;
     if (this.#count >= readsMax || this.#closedBecause !== undefined) {
@@ -145,7 +149,7 @@ export class RemoteReads {
         group.outcomes = answer.outcomes;
       } catch (error) {
         const isOver = clock.monotonicMs() >= group.untilMs || this.#closedBecause !== undefined;
-        // Definite in any case: a read changes nothing.
+        // The error is always definite, because a read changes nothing.
         const definite = error instanceof QuipuError && error.outcome === "definite" ? error : undefined;
         const why = this.#closedBecause ?? definite ?? late("no host has answered the read");
         if (isOver || definite !== undefined) group.outcomes = operations.map(() => why);
@@ -160,7 +164,7 @@ export class RemoteReads {
     this.#send();
   }
 
-  /** Takes out the reads that have to be sent again. */
+  /** Returns the group without the reads that have to be sent again. */
   #withoutReserved(group: Group): Group {
     const { reads, outcomes } = group;
     if (typeof outcomes !== "object" || (this.#behind.size === 0 && !outcomes.some(isReserved))) return group;
@@ -177,7 +181,10 @@ export class RemoteReads {
     return { ...group, reads: reads.filter(answered), outcomes: outcomes.filter(answered) };
   }
 
-  /** `epoch`: under which the keys of the first reads were on this shard. */
+  /**
+   * Sends the delayed reads of one caller, and lets them wait. `epoch` is the one under which the first of them were
+   * routed to this shard.
+   */
   async #askAlone(caller: Caller, epoch: number): Promise<void> {
     const reads = this.#behind.get(caller) ?? [];
     while (reads.length > 0) {

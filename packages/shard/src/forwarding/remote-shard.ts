@@ -1,11 +1,13 @@
 /**
- * The door of a shard of which this node has no replica ("remoteShard", decision 0040). It builds records of its callers' commands as a replica does,
- * under its own writer identity, and a node with a replica (its host) appends them and returns the outcomes:
+ * The request handler for a shard of which this node has no replica (decision 0040). Like a replica, it builds records
+ * from its callers' commands, under its own writer identity. The forwarding service of a node with a replica appends
+ * them and returns the outcomes:
  *
- *   caller → batcher → proposer → host-link ──► host → log → its replica
- *   caller ◄ applier ◄ remote-commands ◄────── outcomes of the whole record
+ *   caller → batcher → proposer → service-link ──► service → log → its replica
+ *   caller ◄ applier ◄ remote-commands ◄────────── outcomes of the whole record
  *
- * If the host fails, the proposer sends all records without an outcome to the next host, in order. Record ids make the repetition safe.
+ * If the service fails, the proposer sends all records without an outcome to the next service, in order. Record ids
+ * make the repetition safe.
  */
 import type { MemberId } from "@quipu/consensus";
 import { type Clock, DecodeError, invariant, type Lsn, lsn, QuipuError, type Random } from "@quipu/core";
@@ -45,17 +47,26 @@ export interface RemoteShardOptions {
   readonly link: SnapshotLink;
   readonly clock: Clock;
   readonly random: Random;
-  /** Under which its records are written: new for each guest, and durable. Asked for when the first command comes. */
+  /**
+   * Returns the identity under which records are written: durable, and new for each remote shard. Called when the first
+   * command arrives.
+   */
   readonly identity: () => Promise<WriterIdentity>;
   /** Nodes with a replica of the shard. */
   readonly hosts: () => readonly MemberId[];
-  /** Under which this node's clients send their commands to the shard. */
+  /** Returns the epoch under which this node's clients send their commands to the shard. */
   readonly epoch: () => number;
-  /** The shard was split, so the host has refused these, which were sent under `epoch`. Without any: the owner is to call {@link RemoteShard.changeOver}. */
+  /**
+   * Called with requests that were sent under `epoch` and refused because the shard was split. If the list is empty,
+   * the owner must call {@link RemoteShard.changeOver}.
+   */
   readonly onSentBack: (epoch: number, takenBack: readonly TakenBack[]) => void;
-  /** Another writer of this node has begun, so the records of this one are void. The guest has stopped; the owner opens a new one. */
+  /**
+   * Called when a later writer of this node has begun, so that the records of this one are void. The remote shard has
+   * stopped, and the owner opens a new one.
+   */
   readonly onReplaced: () => void;
-  /** Stamps the records. Undefined while this node starts. */
+  /** Returns the clock for the timestamps of records, or undefined while this node starts. */
   readonly logClock: () => StampClock | undefined;
   readonly limits?: Partial<ReplicaLimits> | undefined;
   readonly remoteShardLimits?: Partial<RemoteShardLimits> | undefined;
@@ -64,12 +75,12 @@ export interface RemoteShardOptions {
   readonly failpoint?: RemoteShardFailpoint | undefined;
 }
 
-/** Several million counters, on a busy node. */
+/** The timeout of a search: enough for several million counters on a busy node. */
 const searchMsMax = 60_000;
-/** Pause before the guest tries again to get its identity and a clock. */
+/** The pause before the remote shard tries again to get its identity and a clock. */
 const beginRetryMs = 50;
 
-/** A record's results, or what takes their place. `lost`: applied, but no host remembers the outcomes. */
+/** The encoded results of a record, or `lost` if it was applied but no replica remembers the outcomes. */
 type Results = Uint8Array | "lost";
 
 export class RemoteShard implements ShardHandler {
@@ -84,17 +95,20 @@ export class RemoteShard implements ShardHandler {
   readonly #batcher: Batcher;
   readonly #reads: RemoteReads;
   readonly #waiting: WaitingCommands;
-  /** Of records whose turn has not come, by number. */
+  /** The results of records that wait for earlier records, by record number. */
   readonly #results = new Map<number, Results>();
-  /** Hosts that do not remember the outcomes of a record, by its number. */
+  /** By record number: the nodes that do not remember the record's outcomes. */
   readonly #forgottenBy = new Map<number, Set<MemberId>>();
-  /** The host has said that records above this number are void, because the shard was split. */
+  /** The service has reported that records above this number are void, because the shard was split. */
   #voidAbove = Infinity;
   #onChangeOver: ((takenBack: readonly TakenBack[]) => void) | undefined;
   #deliveringLsn: Lsn = lsn(0);
-  /** The last position that a reply to a client of this node has shown. Reads never go back behind it, whichever host answers. */
+  /**
+   * The highest position that a reply to a client of this node has reflected. Reads never see an older state, whichever
+   * service answers.
+   */
   #seen = 0;
-  /** The same of the node's own replica, while it finishes what its clients have asked. */
+  /** Returns the applied position of the node's own replica, while that replica finishes its last requests. */
   #seenHere: () => number = () => 0;
   #hasAskedIdentity = false;
   #lastClock: StampClock = { nowMs: () => 0, clockMs: () => 0, isClockHeard: false };
@@ -162,7 +176,7 @@ export class RemoteShard implements ShardHandler {
     });
   }
 
-  /** Of this node's clients. */
+  /** The number of commands of this node's clients that were answered. */
   get commandsAnswered(): number {
     return this.#batches.finishedItems + this.#reads.answered;
   }
@@ -186,14 +200,14 @@ export class RemoteShard implements ShardHandler {
     const pause = (): Promise<void> => new Promise((resolve) => void clock.setTimer(beginRetryMs, resolve));
     while (!this.#isStopped) {
       try {
-        // Without a clock, the first record of a log would begin its time in the past.
+        // Wait for a clock. Otherwise the first record of a log would start log time in the past.
         if (this.#options.logClock() === undefined) await pause();
         else {
           this.#batcher.proposer.beginAs({ ...(await identity()), isRemote: true });
           return this.#batcher.resume();
         }
       } catch (error) {
-        // A full disk, for example. Callers that have waited for too long hear of it.
+        // For example, the disk is full. Callers that have waited too long get a timeout.
         if (!(error instanceof QuipuError)) throw error;
         await pause();
       }
@@ -209,7 +223,7 @@ export class RemoteShard implements ShardHandler {
     this.#seen = Math.max(this.#seen, position);
   }
 
-  /** Clients of this node have seen the state up to here. */
+  /** The position up to which clients of this node have seen the state. */
   get seen(): number {
     return Math.max(this.#seen, this.#seenHere());
   }
@@ -230,12 +244,12 @@ export class RemoteShard implements ShardHandler {
     return Math.max(this.#host.logTimeMs, this.#logClock.nowMs());
   }
 
-  /** A node that may have a replica of the shard can be reached. */
+  /** True if a node that may have a replica of the shard is reachable. */
   get hasHosts(): boolean {
     return this.#link.candidates.length > 0;
   }
 
-  /** As the host has said last. */
+  /** True if the shard's log had no leader at the last reply of a service, or if none has replied yet. */
   get isLeaderless(): boolean {
     return this.#host.isLeaderless;
   }
@@ -253,14 +267,14 @@ export class RemoteShard implements ShardHandler {
 
   // Splits
 
-  /** As the host has said last. */
+  /** The shard's epoch, according to the last reply of a service. */
   get serviceEpoch(): number {
     return this.#host.epoch;
   }
 
   /**
-   * The shard was split. Calls `finish` when no record of the old epoch is in progress any more, with all commands that were not done. The
-   * clients of this node have another map when that returns.
+   * Called after the shard was split. When no record of the old epoch is in flight any more, calls `finish` with all
+   * commands that were not executed. The clients of this node must use the new map when `finish` returns.
    */
   changeOver(finish: (takenBack: readonly TakenBack[]) => void): void {
     void this.#batcher.hold();
@@ -285,7 +299,10 @@ export class RemoteShard implements ShardHandler {
     return this.#batcher.drain();
   }
 
-  /** The node's own replica is about to go: accepts commands, and sends them once `finished` resolves. */
+  /**
+   * Called when the node's own replica is about to be removed. Accepts commands, and sends them once `finished`
+   * resolves.
+   */
   async followReplica(finished: Promise<void>, appliedLsn: () => Lsn): Promise<void> {
     void this.#batcher.hold();
     this.#seenHere = appliedLsn;
@@ -296,8 +313,8 @@ export class RemoteShard implements ShardHandler {
   }
 
   /**
-   * The node has a replica now. When no record of this guest is in progress, `takeOver` gets the commands that have come meanwhile, and the door
-   * changes. False: it does not take them.
+   * Hands over to the node's new replica. When no record is in flight, calls `takeOver` with the commands that have
+   * arrived meanwhile, and the request handler changes. If `takeOver` returns false, the commands stay here.
    */
   async handOver(takeOver: (batches: readonly Batch[]) => boolean): Promise<void> {
     await this.#batcher.hold();
@@ -306,7 +323,10 @@ export class RemoteShard implements ShardHandler {
     this.#batcher.resume();
   }
 
-  /** What is unanswered fails: INDOUBT where its record may be in the log, else with `reason`, a definite error. */
+  /**
+   * Stops, and fails all unanswered requests: with INDOUBT if their record may be in the log, otherwise with the
+   * definite error `reason`.
+   */
   close(reason: QuipuError = new QuipuError("SHUTTING_DOWN", "the server is stopping")): void {
     if (this.#isStopped) return;
     this.#isStopped = true;
@@ -316,24 +336,27 @@ export class RemoteShard implements ShardHandler {
     this.#reads.close(reason);
     this.#waiting.close();
     this.#link.close(reason);
-    // All callers have their answers.
+    // All callers have been answered, so there is nothing to take back.
     changeOver?.([]);
   }
 
   // Records
 
-  /** What the proposer takes for the log. Resolves when the outcomes are there; those of a record are delivered in the order of numbers. */
+  /**
+   * The `append` that the proposer calls in place of the log's. Resolves when the outcomes have arrived. Outcomes are
+   * delivered in the order of the record numbers.
+   */
   async #append([record]: readonly Uint8Array[]): Promise<Appended> {
     const id = record === undefined ? undefined : readRecordId(record);
     invariant(record !== undefined && id !== undefined, "a remote shard appends one record at a time");
     const { number } = id;
     const isNewest = this.#batcher.proposer.unresolved.at(-1)?.number === number;
     if (this.#options.failpoint === "new-service-gets-newest-record" && !isNewest) return appended(number);
-    // It came while an earlier one was repeated.
+    // The results may have arrived already, while an earlier record was being repeated.
     if (!this.#results.has(number)) {
       const { answer, host } = await this.#link.ask({ type: "record", record });
       if (answer.type === "split") {
-        // It stays unresolved until the clients of this node have the new map.
+        // The record stays unresolved until the clients of this node have the new map.
         this.#voidAbove = answer.lastNumber;
         this.#options.onSentBack(id.epoch, []);
       } else if (!this.#isStopped) this.#results.set(number, this.#resultsOf(number, answer, host));
@@ -367,7 +390,7 @@ export class RemoteShard implements ShardHandler {
     throw unknown("the host does not remember the outcomes");
   }
 
-  /** Answers the callers of all records whose turn it is. */
+  /** Answers the callers of the records whose results have arrived, in order. */
   #applyReady(): void {
     const { proposer } = this.#batcher;
     for (let next = proposer.unresolved[0]; next !== undefined; next = proposer.unresolved[0]) {
@@ -399,7 +422,10 @@ function appended(number: number): Appended {
   return { first: lsn(number), last: lsn(number) };
 }
 
-/** A record that was too large for its log has no commands there. */
+/**
+ * True if `count` results match the commands of the batch. A record that was too large for the log has no commands
+ * there.
+ */
 function hasPlaces(batch: Batch, count: number): boolean {
   let last = -1;
   for (let item = 0; item < batch.itemCount; item++) last = Math.max(last, batch.place(item));

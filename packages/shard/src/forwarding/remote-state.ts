@@ -1,10 +1,10 @@
-/** What the host of a shard has said of it last. */
+/** The state of a shard, as its forwarding service last reported it. */
 import type { Clock } from "@quipu/core";
 import { firstFeatureLevel } from "@quipu/state";
 import { firstEpoch } from "@quipu/routing";
 import type { ShardReport } from "./requests.ts";
 
-/** A host that was overloaded may have recovered after this time. */
+/** A report of overload expires after this time, because the service may have recovered. */
 const overloadMs = 100;
 
 export class RemoteState {
@@ -23,7 +23,7 @@ export class RemoteState {
     this.#logTimeMs = Math.max(this.#logTimeMs, word.logTimeMs);
   }
 
-  /** Covers all answers that this node has received. */
+  /** The highest log time in all replies that this node has received. */
   get logTimeMs(): number {
     return this.#logTimeMs;
   }
@@ -36,7 +36,7 @@ export class RemoteState {
     return this.#word?.epoch ?? firstEpoch;
   }
 
-  /** Also if no host was heard yet: then none can be reached. */
+  /** True if the log has no leader, or if no service has replied yet, which means that none is reachable. */
   get isLeaderless(): boolean {
     return this.#word?.isLeaderless !== false;
   }

@@ -1,4 +1,7 @@
-/** Figures of a shard without a replica on this node: those of its host, asked for again when they are used and old. */
+/**
+ * The statistics of a shard without a replica on this node. They are cached from its forwarding service, and refreshed
+ * when they are used and old.
+ */
 import { type Clock, type Lsn, lsn } from "@quipu/core";
 import type { DatabaseStatistics, MachineStatistics } from "@quipu/state";
 import type { ShardSummary } from "../requests/caller.ts";
@@ -6,7 +9,7 @@ import type { ServiceLink } from "./service-link.ts";
 import type { RemoteState } from "./remote-state.ts";
 import type { ShardFigures } from "./requests.ts";
 
-/** Of a shard of which nothing is known. */
+/** The figures of a shard of which nothing is known yet. */
 export const noFigures: ShardFigures = {
   statistics: {
     keys: 0,

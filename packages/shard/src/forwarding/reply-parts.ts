@@ -1,7 +1,7 @@
-/** Puts replies together that take several messages, such as that to KEYS on a large database. */
+/** Reassembles replies that take several messages, such as the reply to KEYS on a large database. */
 import type { ShardReply } from "@quipu/protocol";
 
-/** Twice the largest outcome of a command: a reply above it comes from a faulty host. */
+/** Twice the largest outcome of a command. A larger reply comes from a faulty node. */
 const replyBytesMax = 128 * 1024 * 1024;
 
 interface Partial {
@@ -14,7 +14,7 @@ interface Partial {
 export class ReplyParts {
   readonly #partial = new Map<number, Partial>();
 
-  /** The whole reply, once its last part has arrived. */
+  /** Adds a part. Returns the whole reply once its last part has arrived, otherwise undefined. */
   add({ request, totalBytes, offset, data }: ShardReply): Uint8Array | undefined {
     if (data.length === totalBytes) return data;
     if (totalBytes > replyBytesMax) return undefined;
@@ -33,7 +33,7 @@ export class ReplyParts {
     return partial.bytes;
   }
 
-  /** Nothing more is expected for this request. */
+  /** Discards the parts of a request whose reply is no longer expected. */
   drop(request: number): void {
     this.#partial.delete(request);
   }

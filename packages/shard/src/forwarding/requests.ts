@@ -1,4 +1,7 @@
-/** Encodes what guests ask their hosts, and the replies. The bodies of `ShardRequest` and `ShardReply` of packages/protocol. */
+/**
+ * Encodes the requests of remote shards to forwarding services, and the replies. These are the bodies of `ShardRequest`
+ * and `ShardReply` of packages/protocol.
+ */
 import type { MemberId } from "@quipu/consensus";
 import { type ByteReader, ByteWriter, DecodeError, type ErrorCode, lsn, type Lsn, QuipuError } from "@quipu/core";
 import {
@@ -17,39 +20,45 @@ import type { SearchResult, ShardSearch } from "../requests/shard-search.ts";
 import { readSearch, readSearchResult, writeSearch, writeSearchResult } from "./search-codec.ts";
 
 export type ForwardedRequest =
-  /** Begins the guest's requests to this host: the reply has its ticket. */
+  /** The first request to a service. The reply has the ticket for all further requests. */
   | { readonly type: "open" }
-  /** To be appended to the log as it is, unless the host knows its outcomes. */
+  /** A record to append unchanged, unless the service knows its outcomes already. */
   | { readonly type: "record"; readonly record: Uint8Array }
-  /** `after` undefined: linearizable. Else the state has to include this position. `epoch`: since when, to the guest, the shard has its slots. */
+  /**
+   * Reads. They are linearizable if `after` is undefined; otherwise the state must include that position. `epoch` is
+   * the shard's epoch as the sender knows it.
+   */
   | {
       readonly type: "reads";
       readonly after: Lsn | undefined;
       readonly epoch: number;
-      /** False: a read whose key is reserved gets CONFLICT at once, so that it does not delay the others. */
+      /** If false, a read of a reserved key gets CONFLICT at once, so that it does not delay the others. */
       readonly waits: boolean;
       readonly operations: readonly ReadOperation[];
     }
-  /** Commands whose outcomes come after that of their records. The reply comes when the first one is known. */
+  /**
+   * Asks for the outcomes of commands that still waited when their records were applied. The reply comes when the first
+   * outcome is known.
+   */
   | { readonly type: "waiting"; readonly places: readonly LinePlace[] }
-  /** Figures of the shard. */
+  /** Asks for the statistics of the shard. */
   | { readonly type: "figures" }
   | { readonly type: "search"; readonly search: ShardSearch };
 
 const requestTags = { open: 1, record: 2, reads: 3, waiting: 4, figures: 5, search: 6 } as const;
 
-/** What a host says of the shard in each reply. */
+/** The state of the shard, which a forwarding service includes in each reply. */
 export interface ShardReport {
-  /** As of the record that it has applied last: includes all outcomes in the reply. */
+  /** Log time after the last applied record, so it covers all outcomes in the reply. */
   readonly logTimeMs: number;
-  /** The last record that it has applied. */
+  /** The position of the last applied record. */
   readonly position: Lsn;
   readonly featureLevel: number;
-  /** Since when the shard has had its slots. */
+  /** The epoch of the shard's present slots. */
   readonly epoch: number;
   readonly isLeaderless: boolean;
   readonly isOverloaded: boolean;
-  /** Leads the log of the shard. */
+  /** The leader of the shard's log, if known. */
   readonly leader: MemberId | undefined;
 }
 
@@ -61,18 +70,24 @@ export interface ShardFigures {
 
 export type ForwardedAnswer =
   | { readonly type: "opened"; readonly ticket: number }
-  /** See results.ts. */
+  /** The record was applied. For the encoding of `results`, see results.ts. */
   | { readonly type: "applied"; readonly results: Uint8Array }
-  /** The record was applied, but this host does not remember its outcomes. */
+  /** The record was applied, but this service does not remember its outcomes. */
   | { readonly type: "forgotten" }
-  /** A later writer of the guest's node has begun, so records of this one are void. */
+  /** A later writer of the sender's node has begun, so the records of this writer are void. */
   | { readonly type: "replaced" }
-  /** The shard was split since the epoch of the request. Records above this number were not applied, and never will be; nor were reads. */
+  /**
+   * The shard was split after the epoch of the request. Records above `lastNumber` were not applied and never will be.
+   * Reads were not executed.
+   */
   | { readonly type: "split"; readonly lastNumber: number }
-  /** `isElsewhere`: another host may accept the same request. */
+  /** The request failed. `isElsewhere` is true if another service may accept it. */
   | { readonly type: "refused"; readonly error: QuipuError; readonly isElsewhere: boolean }
   | { readonly type: "reads"; readonly outcomes: readonly (OutcomeValue | QuipuError)[] }
-  /** By index in the request; only those that are known. `results` undefined: this host does not remember them. */
+  /**
+   * The commands that have ended, by index in the request. `results` is undefined if this service does not remember
+   * them.
+   */
   | {
       readonly type: "waited";
       readonly ended: readonly { readonly index: number; readonly results: Uint8Array | undefined }[];
@@ -117,7 +132,7 @@ export function encodeRequest(request: ForwardedRequest): Uint8Array {
   return writer.copy();
 }
 
-/** Throws DecodeError. Byte strings are views. */
+/** Decodes a request. Throws DecodeError. Byte strings in the result are views of the reader's bytes. */
 export function decodeRequest(reader: ByteReader): ForwardedRequest {
   const tag = reader.u8();
   switch (tag) {
@@ -201,7 +216,7 @@ function writeAnswer(writer: ByteWriter, answer: ForwardedAnswer): void {
 
 const nothing = new Uint8Array(0);
 
-/** Throws DecodeError. The bytes belong to the reply. */
+/** Decodes a reply. Throws DecodeError. Byte strings in the result are views of the reader's bytes. */
 export function decodeAnswer(reader: ByteReader): { readonly word: ShardReport; readonly answer: ForwardedAnswer } {
   const logTimeMs = readTime(reader);
   const position = lsn(reader.varint());
@@ -281,7 +296,7 @@ function readFailure(reader: ByteReader): QuipuError {
   });
 }
 
-/** In this order. */
+/** The fields of the statistics, in their order on the wire. */
 const statisticsFields: readonly (keyof MachineStatistics)[] = [
   "keys",
   "keysWithExpiry",

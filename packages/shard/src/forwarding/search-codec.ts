@@ -1,4 +1,4 @@
-/** Encodes searches in the counters of a shard that other nodes have, and their results. */
+/** Encodes searches in a shard whose replicas are on other nodes, and their results. */
 import { type ByteReader, type ByteWriter, DecodeError, unreachable } from "@quipu/core";
 import {
   type Breach,
@@ -17,7 +17,7 @@ import type { SearchResult, ShardSearch } from "../requests/shard-search.ts";
 
 const examplesMax = 100;
 
-/** More than a list of users can have. */
+/** The maximum length of a list; more than the number of users can be. */
 const itemsMax = 100_000;
 const usageFields = [...stateResources, "usedUpShares"] as const;
 const searchTypes = ["windows", "breaches", "usage", "holds"] as const;
@@ -47,7 +47,7 @@ export function writeSearch(writer: ByteWriter, search: ShardSearch): void {
   }
 }
 
-/** Throws DecodeError. */
+/** Decodes a search. Throws DecodeError. */
 export function readSearch(reader: ByteReader): ShardSearch {
   const type = searchTypes[reader.u8()];
   switch (type) {
@@ -112,7 +112,7 @@ export function writeSearchResult(writer: ByteWriter, { count, examples, usage, 
   });
 }
 
-/** Throws DecodeError. */
+/** Decodes the result of a search. Throws DecodeError. */
 export function readSearchResult(reader: ByteReader): SearchResult {
   const count = reader.varint();
   const examples = Array.from({ length: reader.itemCount(examplesMax, 4) }, (): Breach => ({

@@ -1,8 +1,9 @@
 /**
- * A guest's requests to the node that works for it: chooses the host, finds out when it has failed, and turns to another one.
+ * Sends the requests of a remote shard to a forwarding service: chooses the service, detects when it has failed, and
+ * switches to another one.
  *
- * A request ends in one of three ways: with an answer; with a definite error, if no host can have handled it; or with an unknown one. Records
- * never go to two hosts at the same time, so that they arrive in the log in their order.
+ * A request ends in one of three ways: with an answer; with a definite error, if no service can have handled it; or
+ * with an unknown one. Records never go to two services at the same time, so that they reach the log in order.
  */
 import type { MemberId } from "@quipu/consensus";
 import { ByteReader, type Clock, DecodeError, QuipuError, type Random } from "@quipu/core";
@@ -26,7 +27,7 @@ export interface ServiceLinkOptions {
   /** Nodes with a replica of the shard. */
   readonly hosts: () => readonly MemberId[];
   readonly limits: RemoteShardLimits;
-  /** In each reply. */
+  /** Called with the shard's state in each reply. */
   readonly onWord: (word: ShardReport) => void;
 }
 
@@ -42,7 +43,7 @@ interface Call {
   /** Number of this call of `ask`. */
   readonly order: number;
   readonly body: Uint8Array;
-  /** Records: all that are in progress go to one host. */
+  /** True for records. All records in flight go to the same service. */
   readonly isOrdered: boolean;
   readonly replyMsMax: number;
   readonly resolve: (answered: Answered) => void;
@@ -56,34 +57,34 @@ interface SentCall extends Call {
 
 interface ForwardingService {
   readonly member: MemberId;
-  /** Undefined while it is asked for. */
+  /** Undefined until the service has issued a ticket. */
   ticket: number | undefined;
-  /** When it was asked first, or heard from last. */
+  /** The time of the last message from the service, or of the first request to it. */
   heardMs: number;
-  /** Since when its log has had no leader; undefined: it has one. */
+  /** The time since which the service's log has had no leader. Undefined if it has one. */
   leaderlessSinceMs: number | undefined;
 }
 
-/** How often timeouts are checked. */
+/** The interval at which timeouts are checked. */
 const checkMs = 50;
-/** Requests that wait for a host. The callers have tighter limits of their own. */
+/** The maximum number of requests that wait for a service. The callers have tighter limits of their own. */
 const waitingMax = 1024;
 
 export class ServiceLink {
   readonly #options: ServiceLinkOptions;
   readonly #reader = new ByteReader();
-  /** Not sent yet. */
+  /** Requests that are not sent yet. */
   #waiting: Call[] = [];
   readonly #sent = new Map<number, SentCall>();
   readonly #parts = new ReplyParts();
   #host: ForwardingService | undefined;
-  /** A better host is known: changed when no record is in progress. */
+  /** A better service. The link switches to it when no record is in flight. */
   #wanted: MemberId | undefined;
-  /** Hosts that have failed, until when they are avoided. */
+  /** Nodes whose service has failed, each with the time until which it is avoided. */
   readonly #avoided = new Map<MemberId, number>();
-  /** Since when no host has accepted requests; undefined: one does. */
+  /** The time since which no service has accepted requests. Undefined while one does. */
   #unservedSinceMs: number | undefined;
-  /** When a host was chosen last. */
+  /** The time at which a service was last chosen. */
   #chosenMs = Number.NEGATIVE_INFINITY;
   #lastRequest: number;
   #calls = 0;
@@ -92,17 +93,17 @@ export class ServiceLink {
 
   constructor(options: ServiceLinkOptions) {
     this.#options = options;
-    // Requests of an earlier process of this node have other numbers.
+    // Start at a random number, so that the requests of an earlier process of this node have other numbers.
     this.#lastRequest = options.random.uint32() * 0x10_0000;
     options.link.handle("shardReply", (from, message) => this.#onReply(from, message));
   }
 
-  /** The host that is asked now. */
+  /** The node whose service gets the requests at present. Undefined until it has issued a ticket. */
   get host(): MemberId | undefined {
     return this.#host?.ticket === undefined ? undefined : this.#host.member;
   }
 
-  /** Nodes that can be asked at present. */
+  /** The reachable nodes that have a replica of the shard. */
   get candidates(): readonly MemberId[] {
     const { hosts, link } = this.#options;
     const peers = new Set(link.peers());
@@ -120,7 +121,7 @@ export class ServiceLink {
     });
   }
 
-  /** Asks another host from now on, if there is one: this one cannot help. */
+  /** Avoids the service of `member` for a while, and switches to another one if there is one. */
   avoid(member: MemberId): void {
     this.#avoided.set(member, this.#options.clock.monotonicMs() + this.#options.limits.avoidMs);
     if (this.#host?.member === member) this.#leave("the host has failed");
@@ -136,7 +137,7 @@ export class ServiceLink {
     this.#sent.clear();
   }
 
-  // The host
+  // Choosing a service
 
   #choose(): MemberId | undefined {
     const nowMs = this.#options.clock.monotonicMs();
@@ -151,7 +152,7 @@ export class ServiceLink {
     const nowMs = this.#options.clock.monotonicMs();
     this.#unservedSinceMs ??= nowMs;
     const member = this.#choose();
-    // If all hosts have failed just now, they are asked again a little later.
+    // If all services have just failed, wait a little before asking one again.
     const isAvoided = member !== undefined && (this.#avoided.get(member) ?? 0) > nowMs;
     if (member === undefined || (isAvoided && nowMs - this.#chosenMs < checkMs)) return;
     this.#chosenMs = nowMs;
@@ -160,7 +161,7 @@ export class ServiceLink {
     this.#send(member, 0, encodeRequest({ type: "open" }), ++this.#lastRequest);
   }
 
-  /** Nothing more goes to this host, and what it has is in doubt. */
+  /** Stops using the present service. The requests that it has not answered fail with an unknown outcome. */
   #leave(why: string): void {
     const { member } = this.#host as ForwardingService;
     this.#host = undefined;
@@ -182,7 +183,7 @@ export class ServiceLink {
     if (host?.ticket === undefined) return;
     const isLeaving = this.#wanted !== undefined && this.#wanted !== host.member;
     if (isLeaving && !this.#hasRecords) {
-      // Reads in progress there go on.
+      // Reads in flight at the old service continue.
       this.#host = undefined;
       return this.#open();
     }
@@ -249,14 +250,14 @@ export class ServiceLink {
     if (answer.type !== "refused") return call.resolve({ answer, word, host: call.host });
     const { error, isElsewhere } = answer;
     if (isElsewhere && error.outcome === "definite") {
-      // This host has not handled it, so another one may.
+      // This service has not handled the request, so another one may.
       this.#waiting.push(call);
       this.#waiting.sort((left, right) => left.order - right.order);
     } else call.reject(error);
     if (isElsewhere) this.avoid(call.host);
   }
 
-  /** The leader of the shard saves records a way between two nodes. */
+  /** Prefers the service on the shard's leader, which saves each record a network hop. */
   #prefer(leader: MemberId | undefined): void {
     const { clock, limits } = this.#options;
     const nowMs = clock.monotonicMs();
@@ -282,11 +283,11 @@ export class ServiceLink {
     const { clock, limits } = this.#options;
     const nowMs = clock.monotonicMs();
     const host = this.#host;
-    // An election ends soon; a host that is cut off from the others has no leader for long.
+    // An election ends soon, but a node that is cut off from the others stays without a leader.
     const isCutOff = nowMs - (host?.leaderlessSinceMs ?? nowMs) >= limits.serviceSilentMsMax;
     if (host !== undefined && (isCutOff || this.#isSilent(host, nowMs))) this.avoid(host.member);
     else if (host?.ticket !== undefined && nowMs - host.heardMs >= limits.pingMs) {
-      // Shows whether the host is alive, or only has no outcome yet. No one waits for the reply.
+      // A ping: any reply shows that the service is alive and merely has no outcome yet. Nothing waits for the reply.
       this.#send(host.member, host.ticket, encodeRequest({ type: "figures" }), ++this.#lastRequest);
     }
     for (const [request, call] of this.#sent) {
@@ -307,7 +308,7 @@ export class ServiceLink {
   }
 }
 
-/** Definite: the request was sent to nobody. */
+/** The definite error for a request that was sent to no service. */
 function noHost(): QuipuError {
   return new QuipuError("NOQUORUM", "no node with a replica of this shard can be reached; nothing was changed");
 }

@@ -1,6 +1,7 @@
 /**
- * Commands of a guest that wait behind a transaction: their records have been applied, and their outcomes come later. The guest asks its host for
- * them, and other hosts if that one has failed or forgotten them.
+ * Fetches the outcomes of a remote shard's commands that wait behind a transaction: their records have been applied,
+ * but their outcomes come later. Asks the present forwarding service, and other services if that one has failed or
+ * forgotten them.
  */
 import type { MemberId } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
@@ -9,20 +10,20 @@ import type { ServiceLink } from "./service-link.ts";
 
 interface WaitingCommand {
   readonly place: LinePlace;
-  /** Nobody is owed a reply after this time. */
+  /** The deadline after which the caller no longer waits for the outcome. */
   readonly untilMs: number;
   readonly forgottenBy: Set<MemberId>;
 }
 
 const repeatMs = 20;
-/** In one request. */
+/** The maximum number of commands in one request. */
 const placesMax = 4096;
 
 export interface WaitingCommandsOptions {
   readonly link: ServiceLink;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   readonly deadlineMs: number;
-  /** `results` undefined: no host remembers the outcome. */
+  /** Called with commands that have ended. `results` is undefined if no replica remembers the outcome. */
   readonly onEnded: (ended: readonly { readonly place: LinePlace; readonly results: Uint8Array | undefined }[]) => void;
 }
 
@@ -44,7 +45,7 @@ export class WaitingCommands {
     this.#isClosed = true;
   }
 
-  /** Until all of them have ended. */
+  /** Asks for the outcomes until all commands have ended or timed out. */
   async #ask(commands: readonly WaitingCommand[]): Promise<void> {
     const { link, clock } = this.#options;
     for (let left = commands; left.length > 0;) {
@@ -52,7 +53,7 @@ export class WaitingCommands {
         const { answer, host } = await link.ask({ type: "waiting", places: left.map(({ place }) => place) });
         if (answer.type === "waited") left = this.#end(left, answer.ended, host);
       } catch {
-        // No command has ended within the time of a request, or the host has failed.
+        // No command has ended within the timeout of the request, or the service has failed.
         await new Promise<void>((resolve) => void clock.setTimer(repeatMs, resolve));
       }
       const nowMs = clock.monotonicMs();
@@ -61,7 +62,7 @@ export class WaitingCommands {
     }
   }
 
-  /** Returns those that still wait. */
+  /** Reports the commands that have ended, and returns those that still wait. */
   #end(
     commands: readonly WaitingCommand[],
     answers: readonly { readonly index: number; readonly results: Uint8Array | undefined }[],

@@ -1,4 +1,4 @@
-/** The checkpointer of one life of a shard's replica. */
+/** Creates the checkpointer for one incarnation of a shard's replica. */
 import type { Lsn } from "@quipu/core";
 import type { LogReplication } from "@quipu/log";
 import type { CounterMachine } from "@quipu/state";
@@ -7,11 +7,11 @@ import type { ShardOptions } from "./shard-options.ts";
 
 export interface ShardCheckpointerParts {
   readonly machine: CounterMachine;
-  /** What the store has of this machine. */
+  /** The position up to which the store has the state of this machine. */
   readonly storedUpTo: Lsn;
-  /** Undefined: the log is on one node. */
+  /** Returns undefined if the log is stored on one node only. */
   readonly replication: () => LogReplication | undefined;
-  /** How the log goes on above what the store has. */
+  /** The log start that belongs to the stored state. */
   readonly storedLogStart: Uint8Array | undefined;
   readonly trimLimit: () => number;
   readonly onFatal: (error: unknown) => void;

@@ -1,4 +1,4 @@
-/** One peer hub for several who send states: each hears only what is of its own number. */
+/** Shares one peer hub among the shards of a node: each shard receives only the messages with its own number. */
 import type { MemberId } from "@quipu/consensus";
 import type { PeerMessage } from "@quipu/protocol";
 import type { SnapshotLink, SnapshotMessageType } from "../snapshot/settings.ts";

@@ -1,4 +1,4 @@
-/** What one shard on one node stands on. */
+/** The dependencies and settings of one shard on one node. */
 import type { MemberId } from "@quipu/consensus";
 import type { Clock, KeyValueStore, QuipuError, Random } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
@@ -22,18 +22,21 @@ import type { WriteGate } from "../requests/write-gate.ts";
 import type { WriteTimes } from "../requests/write-times.ts";
 import type { SnapshotLink, SnapshotSettings } from "../snapshot/settings.ts";
 
-/** What the node does when a shard is split (decision 0041). */
+/** The node's hooks for splits of a shard (decision 0041). */
 export interface ShardSplits {
   /**
-   * Of a shard whose state is not in the store: the one that a replica of this node makes when it splits another shard. Undefined: none
-   * does, so another node has it.
+   * For a split child whose state is not in the store yet: resolves to the machine that the parent's replica on this
+   * node creates. Undefined if no replica of this node creates one, so that the state must come from another node.
    */
   readonly born: () => Promise<CounterMachine | undefined>;
-  /** The replica has applied a split. */
+  /** Called when the replica has applied a split. */
   readonly applied: (applied: SplitApplied) => void;
-  /** A replica is about to serve, or to replay the log, with a state of this epoch. Resolves when the node knows the splits up to there. */
+  /**
+   * Called when a replica is about to replay the log, or to serve, with a state of this epoch. Resolves when the node
+   * knows the splits up to that epoch.
+   */
   readonly reached: (epoch: number, isServing: boolean) => Promise<void>;
-  /** The other half of the state is in no store yet, so this half must not go there either. */
+  /** Returns true while the split child is in no store yet. The parent's state must not be stored until then. */
   readonly isHeld: () => boolean;
 }
 
@@ -44,46 +47,51 @@ export interface ShardOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly link: SnapshotLink;
-  /** Who the next replica is to the log: raised, above `above` too, and durable before it resolves. */
+  /**
+   * Returns the writer identity of the next replica. Its incarnation is higher than all earlier ones and than `above`,
+   * and is durable before the promise resolves.
+   */
   readonly nextIdentity: (above?: number) => Promise<WriterIdentity>;
   /**
-   * True as long as the cluster has no other node: then no other node writes to the log, or has to understand what is in it. When that
-   * changes, the owner calls {@link Shard.share}. Absent: there are other nodes.
+   * Returns true while the cluster has no other node, so that no other node writes to the log or has to understand it.
+   * When that changes, the owner calls {@link Shard.share}. If absent, there are other nodes.
    */
   readonly isAlone?: () => boolean;
   readonly machine?: MachineOptions;
-  /** Replicas were found to differ: for logs and metrics. What has to be done about it the shard does by itself. */
+  /** Called for logs and metrics when replicas are found to differ. The shard repairs its state by itself. */
   readonly onDivergence?: (report: DivergenceReport) => void;
   readonly replica?: Partial<ReplicaLimits>;
-  /** Of all shards of the node. */
+  /** The group commit that all shards of the node share. */
   readonly groupCommit?: GroupCommit;
   readonly gate?: WriteGate;
-  /** Of all shards of the node, for metrics. */
+  /** The write latency metrics that all shards of the node share. */
   readonly writeTimes?: WriteTimes;
-  /** Each record that this replica has applied. */
+  /** Called with each record that this replica has applied. */
   readonly onRecord?: (record: Uint8Array) => unknown;
-  /** Of the node's cluster. */
+  /** The wall clocks of the voters of the node's cluster. */
   readonly votersClocks?: VotersClocks;
   readonly checkpoints?: Partial<CheckpointSettings>;
   /** See {@link CheckpointerOptions}. */
   readonly isStoreMissing?: () => boolean;
   readonly onGivenUp?: (error: QuipuError) => void;
-  /** The log is not trimmed above this for now, whatever the nodes have. */
+  /** Returns the highest position to which the log may be trimmed at present, whatever the nodes have stored. */
   readonly trimLimit?: () => number;
   readonly snapshots?: Partial<SnapshotSettings>;
-  /** Who leads the log of a shard, as far as this node knows. */
+  /** Returns the leader of a shard's log, as far as this node knows. */
   readonly leaderOf?: (shard: number) => MemberId | undefined;
-  /** What this node does for nodes without a replica of the shard. */
+  /** The limits of the forwarding service, which serves nodes without a replica of the shard. */
   readonly host?: Partial<ForwardingLimits>;
-  /** In each life: the state is loaded and the log replayed, before anybody is served. */
+  /** Called in each incarnation when the state is loaded and the log replayed, before any client is served. */
   readonly recovered?: (shard: number) => void;
-  /** Absent: the shard is never split, nor made by a split. */
+  /** Absent if the shard is never split, and was not created by a split. */
   readonly splits?: ShardSplits;
-  /** Of the cluster. Absent: there are none. */
+  /** The commands that operators have voided in the cluster. Absent if there are none. */
   readonly voided?: VoidedCommands;
-  /** The machine has thrown, and the replica has stopped: for logs. The shard goes on by itself when it can. */
+  /**
+   * Called for logs when the machine has thrown and the replica has stopped. The shard recovers by itself when it can.
+   */
   readonly onApplyFailure?: (shard: number, failure: ApplyFailure) => void;
-  /** A broken invariant or a failed disk: the owner ends the process. The shard has already stopped. */
+  /** Called for a broken invariant or a failed disk. The shard has already stopped, and the owner ends the process. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
   readonly failpoint?: ShardFailpoint;

@@ -1,4 +1,4 @@
-/** What a shard on one node says about itself. */
+/** The status of a shard on one node. */
 import type { Lsn } from "@quipu/core";
 import type { AgreementStatus } from "../agreement/agreement.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
@@ -9,18 +9,18 @@ export type ShardPhase = "loading" | "replaying" | "serving" | "fetching" | "fai
 
 export interface ShardStatus {
   readonly phase: ShardPhase;
-  /** Of the state in the store, while the phase is "loading". */
+  /** The number of entries loaded from the store so far, while the phase is "loading". */
   readonly entriesLoaded: number;
   readonly appliedLsn: Lsn;
   readonly identity: WriterIdentity | undefined;
-  /** Replicas started so far. */
+  /** The number of replicas started so far. */
   readonly incarnations: number;
   readonly snapshotsInstalled: number;
-  /** Fetched, but they did not decode, or their state did not hash to what they say. */
+  /** The number of fetched snapshots that could not be decoded, or whose state did not match its hash. */
   readonly snapshotsRejected: number;
-  /** State stores of our own that did not decode. */
+  /** The number of times that this node's own stored state was found damaged. */
   readonly storesRejected: number;
-  /** Times that applying a record has thrown. */
+  /** The number of times that applying a record has thrown. */
   readonly applyFailures: number;
   readonly agreement: AgreementStatus;
   readonly fetching: SnapshotFetcherStatistics;

@@ -1,13 +1,14 @@
 /**
- * One shard on one node: machine, replica and checkpointer, in lives. A life ends when this node turns out to lack a part
- * of the log: then the state is fetched from another node and put in place, and a new replica starts above it.
+ * Runs one shard on one node: its machine, replica and checkpointer, in a series of incarnations. An incarnation ends
+ * when this node turns out to lack a part of the log. The state is then fetched from another node and installed, and a
+ * new replica starts after it.
  *
  *   load the store → tell the log what a crash left undone → replica: replay, announce → checkpoints → serving
  *        ▲                                                                                              │
  *        └── install: store, then log ◄── fetch a snapshot ◄── replica and checkpointer stopped ◄────────┘
  *
- * A life also ends if applying a record throws. Then the state is fetched in the same way, from a replica that could
- * apply it. If an operator voids the command first, the next life begins with the store (decision 0064).
+ * An incarnation also ends if applying a record throws. The state is then fetched in the same way, from a replica that
+ * could apply it. If an operator voids the command first, the next incarnation starts from the store (decision 0064).
  */
 import { type MemberId, membersOf } from "@quipu/consensus";
 import { DiskError, type Lsn, lsn, QuipuError } from "@quipu/core";
@@ -46,25 +47,25 @@ export class Shard {
   readonly #chunks: ReceivedChunks;
   readonly #source: SnapshotSource;
   readonly #agreement: Agreement;
-  /** Works for nodes without a replica of this shard. */
+  /** Serves nodes without a replica of this shard. */
   readonly #host: ForwardingService;
   readonly #room: Room;
   #phase: ShardPhase = "loading";
   #entriesLoaded = 0;
-  /** Undefined until it is loaded, or asked for. */
+  /** The present machine. Undefined until it is loaded or first used. */
   #held: CounterMachine | undefined;
   #replica: Replica | undefined;
   #checkpointer: Checkpointer | undefined;
   #identity: WriterIdentity | undefined;
-  /** Set while this node lacks a part of the log: whom to ask, and for what. */
+  /** Set while this node lacks a part of the log: the node to ask for a snapshot, and the lowest useful position. */
   #wanted: { readonly source: MemberId; readonly atLeast: number } | undefined;
-  /** The machine of a snapshot just installed: what is in the store. */
+  /** The machine of a snapshot that was just installed. It equals the state in the store. */
   #installed: CounterMachine | undefined;
-  /** The present state comes from the replica of another shard, so nothing of it is in the store at first. */
+  /** True if the present state comes from the split of another shard, so that none of it is in the store at first. */
   #isBorn = false;
-  /** The state in the store is no good, and does not say so yet. */
+  /** True if the state in the store is wrong, but not yet marked as rejected. */
   #isRejected = false;
-  /** How the log goes on above the state in the store, as far as that is known. */
+  /** The log start that belongs to the stored state, if known. */
   #storedLogStart: Uint8Array | undefined;
   /** The snapshot under construction. */
   #making: { readonly position: Lsn; readonly recordBytesBefore: number } | undefined;
@@ -77,7 +78,7 @@ export class Shard {
   /** Ends the wait for an operator. */
   #stopWaiting: (() => void) | undefined;
   #isStopped = false;
-  /** Ends the life of a serving replica. */
+  /** Ends the incarnation of a serving replica. */
   #endLife: (() => void) | undefined;
   #running: Promise<void> | undefined;
 
@@ -134,7 +135,7 @@ export class Shard {
     return this.#phase === "serving";
   }
 
-  /** Why the last replica has stopped, until another one serves. */
+  /** The failure that stopped the last replica. Cleared when another replica serves. */
   get failure(): ApplyFailure | undefined {
     return this.#failure;
   }
@@ -157,24 +158,27 @@ export class Shard {
     };
   }
 
-  /** Of the present life; undefined before it and between two. */
+  /** The replica and checkpointer of the present incarnation. They may be undefined before it and between two. */
   get parts(): { readonly replica: Replica | undefined; readonly checkpointer: Checkpointer | undefined } {
     return { replica: this.#replica, checkpointer: this.#checkpointer };
   }
 
-  /** Where the state of a replica that serves stands, and the bytes of records that it has applied. */
+  /**
+   * The applied position of the serving replica, and the bytes of records that it has applied. Undefined if no replica
+   * serves.
+   */
   get applied(): { readonly position: Lsn; readonly recordBytes: number } | undefined {
     if (!this.isServing || this.#replica === undefined) return undefined;
     return { position: this.machine.appliedLsn, recordBytes: this.#recordBytesApplied };
   }
 
-  /** Resolves when the replica has answered everything that it was asked, or after a while. */
+  /** Resolves when the replica has answered all its requests, or after a timeout. */
   async drain(): Promise<void> {
     const { clock, isAlone } = this.#options;
     if (this.#replica !== undefined) await drainInTime(this.#replica, clock, isAlone?.());
   }
 
-  /** Resolves when the shard serves for the first time; rejects where it is stopped before, or cannot. */
+  /** Starts the shard. Resolves when it serves for the first time; rejects if it is stopped before that, or fails. */
   start(): Promise<void> {
     this.#replication?.onSnapshotNeeded((source, atLeast) => this.#lacks(source as MemberId, atLeast));
     return new Promise((resolve, reject) => {
@@ -188,18 +192,21 @@ export class Shard {
     });
   }
 
-  /** Answers what is in progress, as far as that can be had, writes a last checkpoint, stops. */
+  /** Stops in an orderly way: answers the requests in progress as far as possible, and writes a last checkpoint. */
   async stop(): Promise<void> {
     if (this.isServing && this.#replica !== undefined) {
       const { isAlone, isStoreMissing } = this.#options;
       await this.drain();
-      // A full disk takes no checkpoint; the next start replays the log instead.
+      // If the disk is full, the checkpoint fails, and the next start replays the log instead.
       if (isStoreMissing?.() !== true) await this.#checkpointer?.lastCheckpoint(isAlone?.()).catch(() => undefined);
     }
     await this.abandon();
   }
 
-  /** Stops at once. What is in the store stays as it is. `reason`: for clients, unless the server is stopping. */
+  /**
+   * Stops at once, and leaves the store as it is. `reason` is the error for clients; the default says that the server
+   * is stopping.
+   */
   async abandon(reason?: QuipuError): Promise<void> {
     this.#isStopped = true;
     this.#source.close();
@@ -212,7 +219,7 @@ export class Shard {
     this.#phase = "stopped";
   }
 
-  /** A checkpoint out of turn; does nothing while no replica serves. */
+  /** Writes a checkpoint now. Does nothing while the shard has no checkpointer. */
   async checkpoint(): Promise<void> {
     await this.#checkpointer?.checkpoint();
   }
@@ -221,28 +228,31 @@ export class Shard {
     return this.#options.log.replication?.();
   }
 
-  /** Other nodes write to the log too, or may at any moment. */
+  /** True if other nodes write to the log too, or may at any moment. */
   get #isShared(): boolean {
     return this.#replication !== undefined && this.#options.isAlone?.() !== true;
   }
 
-  /** The first other node joins the cluster. Must be called before it can write to the log. */
+  /** Called when the first other node joins the cluster, before that node can write to the log. */
   share(): void {
-    // A replica that starts later looks by itself.
+    // A replica that starts later checks this by itself.
     if (this.#phase !== "replaying" && this.#phase !== "serving") return;
     this.#replica?.share();
     this.#agreement.begin(this.machine, this.#identity as WriterIdentity);
     if (this.isServing) this.#agreement.served();
   }
 
-  /** What is lost here can be had from nobody. A node in front of a service has no members, but snapshots there. */
+  /**
+   * True if no other node could restore this replica's state. False on an external-log node: its log has no members,
+   * but its service has snapshots.
+   */
   get #isOnlyCopy(): boolean {
     const own = this.#options.link.member;
     const members = this.#replication === undefined ? [own] : membersOf(this.#replication.configuration());
     return members.length === 1 && members[0] === own;
   }
 
-  // Lives
+  // Incarnations
 
   async #run(serving: () => void): Promise<void> {
     while (!this.#isStopped) {
@@ -252,7 +262,10 @@ export class Shard {
     }
   }
 
-  /** From the store to the end of a replica. Returns where it was stopped or lacks a part of the log. */
+  /**
+   * Runs one incarnation, from loading the store to the end of its replica. Returns when the shard is stopped or needs
+   * a snapshot.
+   */
   async #live(serving: () => void): Promise<void> {
     const { recovered, nextIdentity, shard, splits } = this.#options;
     this.#phase = "loading";
@@ -272,7 +285,7 @@ export class Shard {
     this.#replica = replica;
     replica.remembered.listener = this.#host;
     if (this.#isShared) this.#agreement.begin(this.machine, identity);
-    // Snapshots of what is in the store are served from here on: the quorum that this start waits for may need them.
+    // Serve snapshots of the store from here on: the quorum that this start waits for may need them.
     this.#checkpointer = checkpointer;
     const isOver = (): boolean => this.#wanted !== undefined || this.#isStopped;
     await replica.start().catch((error: unknown) => {
@@ -282,7 +295,7 @@ export class Shard {
     if (!isOver()) {
       recovered?.(shard);
       checkpointer.start();
-      // Another half of the state waits for it.
+      // The parent of the split cannot write a checkpoint until this child is stored.
       if (this.#isBorn) checkpointer.checkpoint().catch(() => undefined);
       this.#handler.target = replica;
       this.#phase = "serving";
@@ -297,18 +310,21 @@ export class Shard {
     this.#agreement.end();
     this.#host.stopped();
     this.#checkpointer = undefined;
-    // Else what it still writes could go over the state that comes next.
+    // Otherwise a checkpoint in progress could overwrite the next state.
     await checkpointer.retire();
   }
 
-  /** A state store that does not decode is replaced from another node, where there is one: nothing else was lost. */
+  /**
+   * Loads the state. A damaged store is replaced by a snapshot from another node, if there is one, because nothing else
+   * was lost.
+   */
   async #load(): Promise<void> {
     const { store, clock } = this.#options;
     const born = await this.#options.splits?.born();
     this.#isBorn = born !== undefined;
     if (born !== undefined) return void (this.#held = born);
     try {
-      // Another shard may have the store opened anew while it is read.
+      // Retry if another shard reopens the store during the load.
       const machine = await this.#room.forWork(async () => {
         const loaded = this.#newMachine();
         await loadMachine(store, loaded, clock, {
@@ -317,17 +333,17 @@ export class Shard {
         });
         return loaded;
       });
-      // What was loaded by then is a part of a state.
+      // A stopped load leaves only a part of the state.
       if (this.#isStopped) return;
       const logStart = await loadLogStart(store);
       await this.#room.forWork(() => tellLogStart(logStart, this.#options.link.member, this.#replication));
       this.#held = machine;
       this.#storedLogStart = logStart?.bytes;
     } catch (error) {
-      // The words of the log beside the state are damaged where the log does not know them.
+      // A stored log start that the log cannot decode counts as damage too.
       if (!isDamage(error) || this.#isOnlyCopy) throw error;
       this.#storesRejected += 1;
-      // The snapshot that is to come replaces what is there, which first has to be read: damaged, it could not be.
+      // Installing a snapshot reads the old state first, which fails if its files are damaged.
       if (error instanceof QuipuError && error.code === "STORE_CORRUPT") await store.renew?.();
       this.#held = this.#newMachine();
       this.#lacks(undefined, 0);
@@ -347,7 +363,7 @@ export class Shard {
       storedLogStart: this.#storedLogStart,
       trimLimit: () => this.#trimLimit,
       onFatal: (error) => {
-        // A checkpoint that was in progress meets the broken state.
+        // Ignore the error of a checkpoint that was in progress when applying broke the state.
         if (machine.failure === undefined || error instanceof DiskError) this.#fail(error);
       },
     });
@@ -376,7 +392,7 @@ export class Shard {
       seed: random.uint32(),
       isShared: this.#isShared,
       awaitsFeatureLevel: this.#isShared,
-      // In a cluster the other nodes know whether this disk was set back, and tell before anything is written.
+      // With other nodes this is not needed: they detect a rolled-back disk before anything is written.
       ...(this.#isShared ? {} : { raiseIncarnation: async (above) => (this.#identity = await nextIdentity(above)) }),
       markVoided: voided && ((position, record) => voided.mark(shard, position, record)),
       onApplyFailure: (failure) => this.#applyFailed(failure),
@@ -389,7 +405,7 @@ export class Shard {
     });
   }
 
-  /** A majority has another state than ours: nothing of ours is served or stored from here on. */
+  /** Handles a state that differs from that of a majority. It is neither served nor stored from here on. */
   #diverged(source: MemberId, mayFetch: boolean): void {
     if (this.#isStopped || this.#wanted !== undefined) return;
     const error = diverged(this.machine.appliedLsn, mayFetch);
@@ -403,7 +419,10 @@ export class Shard {
     else void this.#rejectState().then(() => this.#fail(error));
   }
 
-  /** The state is half changed: nothing of it is served or stored from here on. The store still has a good, older one. */
+  /**
+   * Handles an exception during apply. The half-changed state is neither served nor stored from here on. The store
+   * still has a good, older one.
+   */
   #applyFailed(failure: ApplyFailure): void {
     if (this.#isStopped) return;
     const { link, shard, onApplyFailure } = this.#options;
@@ -413,14 +432,14 @@ export class Shard {
     this.#checkpointer?.abandon();
     this.#checkpointer = undefined;
     const atLeast = Math.max(failure.position, this.#replica?.deliveredUpTo ?? 0);
-    // Backups must not read the record before its fate is known.
+    // Backups must not read the record until it is known whether its command is applied or voided.
     this.#replica = undefined;
     this.#wanted = { source: peerAfter(link.peers(), link.member), atLeast };
     this.#endLife?.();
     onApplyFailure?.(shard, failure);
   }
 
-  /** Until the state of another replica is in place, or the command is voided, or the shard is stopped. */
+  /** Waits until the state of another replica is installed, the command is voided, or the shard is stopped. */
   async #getPastFailure(): Promise<void> {
     const { shard, voided } = this.#options;
     const { position, place } = this.#failure as ApplyFailure;
@@ -439,7 +458,10 @@ export class Shard {
     }
   }
 
-  /** What the store had of this shard is gone, for the sake of another one: it is put there anew. */
+  /**
+   * Called when the shared store was renewed on behalf of another shard, so that this shard's stored state is gone.
+   * Fetches the state again.
+   */
   storeLost(): void {
     if (this.#isStopped || this.#wanted !== undefined) return;
     this.#checkpointer?.abandon();
@@ -447,13 +469,16 @@ export class Shard {
     this.#lacks(undefined, 0);
   }
 
-  /** Best effort: on a full disk a restart finds out anew. */
+  /** Marks the stored state as rejected. Best effort: if the disk is full, a restart detects the divergence again. */
   async #rejectState(): Promise<void> {
     await rejectState(this.#options.store).catch(() => undefined);
     this.#isRejected = false;
   }
 
-  /** What stands in memory is no longer to be trusted: nothing of it is served, or written, from here on. */
+  /**
+   * Stops the shard after a fatal error. The state in memory cannot be trusted, so it is neither served nor stored from
+   * here on.
+   */
   #fail(error: unknown): void {
     if (this.#phase === "stopped") return;
     this.#phase = "stopped";
@@ -468,21 +493,24 @@ export class Shard {
 
   // Snapshots
 
-  /** The log cannot give us what comes above our state. `source` undefined: the replica's own reader found out. */
+  /**
+   * Called when the log cannot deliver the records after our state. `source` is the node to fetch from, or undefined if
+   * this node found the gap itself.
+   */
   #lacks(source: MemberId | undefined, atLeast: number): void {
     if (this.#isStopped || this.#wanted !== undefined) return;
     // The position in the store is not known yet; the caller will report this again.
     if (source !== undefined && this.#phase === "loading") return;
     const { link } = this.#options;
     const { appliedLsn } = this.machine;
-    // Said of an earlier state of things: the log goes on above ours.
+    // The report is out of date: the log continues after our state.
     if (source !== undefined && appliedLsn >= atLeast && this.#replication?.startAt(appliedLsn) !== undefined) return;
     this.#wanted = { source: source ?? peerAfter(link.peers(), link.member), atLeast };
     this.#replica?.close(notYet());
     this.#endLife?.();
   }
 
-  /** Until a snapshot is in place, or the shard is stopped. */
+  /** Fetches snapshots until one is installed, or the shard is stopped. */
   async #catchUp(): Promise<void> {
     this.#phase = "fetching";
     if (this.#isRejected) await this.#rejectState();
@@ -492,7 +520,7 @@ export class Shard {
   async #fetchAndInstall(isNeedless: () => boolean): Promise<void> {
     const isOver = (): boolean => this.#isStopped || isNeedless();
     for (let wanted = this.#wanted; wanted !== undefined && !isOver(); wanted = this.#wanted) {
-      // Never back: what this node has said that it has, it has.
+      // Never go back behind a position that this node has reported.
       const atLeast = Math.max(wanted.atLeast, this.machine.appliedLsn, this.#replica?.deliveredUpTo ?? 0);
       try {
         await this.#install(await this.#fetcher.fetch(wanted.source, atLeast));
@@ -528,7 +556,10 @@ export class Shard {
     this.#storedLogStart = fetched.logStart;
   }
 
-  /** Of `atLeast` or later; undefined: not at present. Never rejects. */
+  /**
+   * Makes a snapshot at position `atLeast` or later. Resolves to undefined if that is not possible at present. Never
+   * rejects.
+   */
   async makeSnapshot(atLeast: number): Promise<OfferedSnapshot | undefined> {
     const checkpointer = this.#checkpointer;
     if (checkpointer === undefined || this.#replication === undefined) return undefined;
@@ -540,8 +571,8 @@ export class Shard {
     try {
       return await makeSnapshot({ checkpointer, settings: this.#settings, onPosition });
     } catch (error) {
-      // Too large, or a full disk: whoever asks turns to another node. What is fatal the checkpointer meets by itself.
-      // In a life that is over meanwhile the store may have been closed under the reader.
+      // If the snapshot is too large or the disk is full, the requester asks another node. The checkpointer reports its
+      // fatal errors itself. If the incarnation has ended meanwhile, the store may have been closed during the read.
       if (!(error instanceof QuipuError) && checkpointer === this.#checkpointer) this.#fail(error);
       return undefined;
     } finally {

@@ -1,6 +1,6 @@
 /**
- * Applies a record of our own and answers its callers, item by item: outcomes of logged commands, reads at their
- * places between them, and the callers' own replies. The hot loop of the whole server.
+ * Applies a record of this node and answers its callers, item by item: the outcomes of logged commands, the reads
+ * between them, and local replies. This is the hot loop of the whole server.
  */
 import { invariant, type Lsn, QuipuError } from "@quipu/core";
 import { ApplyFailure, commandHasOutcome, commandWaits, commandWasRun, type RunOutcome } from "@quipu/state";
@@ -14,7 +14,7 @@ import type { HeldReads } from "./held-reads.ts";
 import { OwedReplies, type Reply, replyOfRead, replyOfRun, tell } from "./owed-replies.ts";
 import type { RememberedRecords } from "./remembered-records.ts";
 
-/** Where a batch stands while it is answered. */
+/** The progress of answering a batch. */
 interface Progress {
   item: number;
   applied: number;
@@ -24,17 +24,17 @@ interface Progress {
 
 export class Applier {
   readonly #machine: AppliedCommands;
-  /** Of guests; undefined at a guest itself. */
+  /** The remembered outcomes of forwarded records. Undefined in a remote shard. */
   readonly #remembered: RememberedRecords | undefined;
   /** Results of runs with several callers, by command index; only the present record's are valid. */
   readonly #runs: (RunResult | undefined)[] = [];
   /** Callers whose commands wait behind a transaction over shards. */
   readonly owed: OwedReplies;
-  /** The batch whose callers get their answers now. */
+  /** The batch whose callers are being answered. */
   answering: Batch | undefined;
   readonly #nowMs: () => number;
   readonly #times: WriteTimes | undefined;
-  /** The present record is one whose replies are timed. */
+  /** True if the replies of the present record are timed. */
   #isTimed = false;
   #replyMs = 0;
 
@@ -52,7 +52,10 @@ export class Applier {
     this.owed = new OwedReplies(machine, nowMs, heldReads);
   }
 
-  /** `beginRecord` said "apply", for the record at `position`. Applies every command and answers every item, in order. */
+  /**
+   * Applies every command of the record at `position` and answers every item, in order. Call it after `beginRecord` has
+   * returned "apply".
+   */
   applyAndAnswer(batch: Batch, position: Lsn): void {
     const { itemCount } = batch;
     this.#isTimed = this.#times?.committed(batch, itemCount) === true;
@@ -65,7 +68,7 @@ export class Applier {
     this.#times?.answered(this.#nowMs() - batch.committedMs - this.#replyMs, this.#replyMs, itemCount);
   }
 
-  /** Replies to this caller end here, for now. */
+  /** Ends a series of replies to one caller. */
   #flush(caller: Caller): void {
     if (!this.#isTimed) return caller.flush();
     const startMs = this.#nowMs();
@@ -98,16 +101,18 @@ export class Applier {
     this.failAll(batch, new QuipuError("INDOUBT", `${stopped.message}; the change may have been made`), stopped, from);
   }
 
-  /** As {@link Applier.applyAndAnswer}, of a record whose callers are elsewhere, or were told that nobody knows. */
+  /**
+   * Like {@link Applier.applyAndAnswer}, for a record whose callers are on another node, or have already got INDOUBT.
+   */
   applyUnanswered(): void {
     while (this.#machine.remainingCommands > 0) this.#machine.applyNext();
     this.endRecord();
   }
 
-  /** Behind the last command of any record: whoever waited may have an outcome now. */
+  /** Called after the last command of every record. Answers the waiting commands and reads that now have an outcome. */
   endRecord(): void {
     const machine = this.#machine;
-    // Before the commands that have waited: they may be later ones of the same callers.
+    // Release reads before the commands that have waited, because those may be later commands of the same callers.
     if (!this.owed.isEmpty) this.owed.releaseReads();
     const remembered = this.#remembered?.awaitsCommands === true ? this.#remembered : undefined;
     if (!this.owed.isEmpty || remembered !== undefined) {
@@ -119,7 +124,7 @@ export class Applier {
     machine.endRecord();
   }
 
-  /** While nobody waits. Ends behind the first command or read that has to. */
+  /** The fast path, while no caller is owed a reply. Returns after the first command or read that has to wait. */
   #answerDirectly(batch: Batch, position: Lsn, progress: Progress): void {
     const machine = this.#machine;
     let applied = 0;
@@ -164,7 +169,7 @@ export class Applier {
     Object.assign(progress, { item, applied, readsAnswered, failuresAnswered });
   }
 
-  /** The same, where some callers are owed replies already: theirs wait behind those. */
+  /** The slow path, while some callers are owed replies. Their new replies wait behind the earlier ones. */
   #answerBehindOthers(batch: Batch, position: Lsn, progress: Progress): void {
     const machine = this.#machine;
     let last: Caller | undefined;
@@ -202,23 +207,26 @@ export class Applier {
     this.owed.wait({ lsn, command: place }, caller, tag, !batch.isStep(place));
   }
 
-  /** A read whose position is reached. It may still have to wait for a transaction, or for its caller's earlier replies. */
+  /**
+   * Answers a read whose position is reached. It may still have to wait for a transaction, or for its caller's earlier
+   * replies.
+   */
   read(caller: Caller, tag: number, request: ReadRequest): void {
     if (!this.owed.takesRead(caller, tag, request)) tell(caller, tag, replyOfRead(this.#machine, request.operation));
   }
 
-  /** Behind what the caller is owed already. */
+  /** Fails a request, after the replies that its caller is owed already. */
   fail(caller: Caller, tag: number, error: QuipuError): void {
     this.#reply(caller, tag, { type: "failure", error }, true);
   }
 
-  /** `isInOrder`: behind what the caller is owed already. */
+  /** Sends a reply. If `isInOrder`, it waits behind the replies that the caller is owed already. */
   #reply(caller: Caller, tag: number, reply: Reply, isInOrder: boolean): void {
     if (isInOrder && this.owed.owes(caller)) this.owed.put(caller, tag, reply);
     else tell(caller, tag, reply);
   }
 
-  /** A batch with nothing to log: reads, rides and refusals, at the present state. */
+  /** Answers a batch with nothing to log, from the present state: it has only reads, local replies and refusals. */
   answerWithoutRecord(batch: Batch): void {
     let readsAnswered = 0;
     let failuresAnswered = 0;
@@ -230,9 +238,9 @@ export class Applier {
   }
 
   /**
-   * The record is not in the log, or this is unknown: every item fails, except the callers' own replies. Reads and refused commands
-   * changed nothing in any case, so they get a definite error: reads `ofReads`, refused commands their reason.
-   * Items before `from` have their answers.
+   * Fails every item from `from` on, except local replies, because the record is not in the log or its outcome is
+   * unknown. Writes get `error`. Reads and refused commands changed nothing, so they get a definite error: reads get
+   * `ofReads`, and refused commands their own reason.
    */
   failAll(batch: Batch, error: QuipuError, ofReads: QuipuError, from: number = 0): void {
     let failuresAnswered = 0;
@@ -263,7 +271,7 @@ export class Applier {
   }
 }
 
-/** Every item from `from` on, in order, with a flush after the last of each series of one caller. */
+/** Calls `answer` for every item from `from` on, in order, and flushes after each series of items of one caller. */
 function forEachItem(batch: Batch, from: number, answer: (caller: Caller, tag: number, place: number) => void): void {
   const { itemCount } = batch;
   for (let item = from; item < itemCount; item++) {
@@ -273,7 +281,7 @@ function forEachItem(batch: Batch, from: number, answer: (caller: Caller, tag: n
   }
 }
 
-/** The first, or only, caller of a run. */
+/** Answers the first, or only, caller of a run. */
 function answerFirst(caller: Caller, tag: number, run: RunOutcome): void {
   if (run.admitted > 0) caller.deliverInteger(tag, run.first);
   else caller.deliver(tag, refusal(run));

@@ -1,15 +1,18 @@
 /**
- * The batches of a replica that are not on their way yet: the open one, which takes what callers submit now, those that
- * were full and wait for room in flight, and spare ones. Counts what waits, so that the replica can refuse in time.
+ * The batches of a replica that are not appended yet: the open one, which takes new requests, the full ones that wait
+ * for room in flight, and spare ones. Counts the waiting items and bytes, so that the replica can refuse in time.
  */
 import { invariant } from "@quipu/core";
 import type { ReplicaLimits } from "../common/limits.ts";
 import { Batch, type LogSharing } from "./batch.ts";
 
-/** Batches kept for reuse: those in flight, one open, a few that were full. */
+/** The maximum number of batches kept for reuse: enough for those in flight, the open one, and a few full ones. */
 const spareBatchesMax = 8;
 
-/** Requests in a record that may take all their steps: those of as many clients as a busy server has. */
+/**
+ * The maximum cost of a record, in requests that may use their whole budget of steps: about the number of clients of a
+ * busy server.
+ */
 const recordCostMax = 64;
 /** A record is applied without a pause, so it should take about this many steps. */
 const recordStepsTarget = 500_000;
@@ -21,10 +24,10 @@ export class BatchQueue {
   readonly #queuedBytesMax: number;
   readonly #queuedItemsMax: number;
   #open: Batch;
-  /** Closed because they were full. Oldest first. */
+  /** The closed batches that wait for their turn, oldest first. */
   readonly #full: Batch[] = [];
   readonly #spare: Batch[] = [];
-  /** Nothing more may come into the open batch. */
+  /** True if the open batch must be closed after the present item. */
   isOpenFull = false;
   /** A batch with this cost is full. */
   #costMax = recordCostMax;
@@ -32,7 +35,7 @@ export class BatchQueue {
   #queuedItems = 0;
   #finishedItems = 0;
 
-  /** `seed`: of the hash tables of batches. */
+  /** `seed` is the seed for the hash tables of the batches. */
   constructor(limits: ReplicaLimits, seed: number, sharing: LogSharing) {
     this.#seed = seed;
     this.#sharing = sharing;
@@ -42,27 +45,27 @@ export class BatchQueue {
     this.#open = new Batch(seed, sharing);
   }
 
-  /** Takes what callers submit now; each item is announced with {@link BatchQueue.pushed}. */
+  /** The batch that takes new requests. Call {@link BatchQueue.pushed} after adding each item. */
   get open(): Batch {
     return this.#open;
   }
 
-  /** Nothing waits here; batches that were taken may be in progress. */
+  /** True if no batch waits here. Batches that were taken may still be in flight. */
   get isEmpty(): boolean {
     return this.#open.isEmpty && this.#full.length === 0;
   }
 
-  /** Bytes of full batches. */
+  /** The size of the full batches, in bytes. */
   get queuedBytes(): number {
     return this.#queuedBytes;
   }
 
-  /** Items pushed and not yet finished, those of batches in progress included. */
+  /** The number of items pushed and not yet finished, including those of batches in flight. */
   get queuedItems(): number {
     return this.#queuedItems;
   }
 
-  /** Since the start. */
+  /** The number of items finished since the start. */
   get finishedItems(): number {
     return this.#finishedItems;
   }
@@ -75,7 +78,10 @@ export class BatchQueue {
     return this.#queuedBytes > this.#queuedBytesMax;
   }
 
-  /** An item was pushed onto the open batch. True if that filled it, so that another is open now. */
+  /**
+   * Counts an item that was pushed onto the open batch. Returns true if that filled the batch, so that a new one is
+   * open.
+   */
   pushed(): boolean {
     this.#queuedItems += 1;
     const batch = this.#open;
@@ -87,14 +93,17 @@ export class BatchQueue {
     return true;
   }
 
-  /** A batch of this cost has taken so many steps. Later ones are cut so that they take about as long as they should. */
+  /**
+   * Reports that a batch of this cost took `steps` steps. Adjusts the cost limit so that later batches take about
+   * {@link recordStepsTarget}.
+   */
   noteSteps(cost: number, steps: number): void {
     if (cost < 1) return;
     const fitting = (cost * recordStepsTarget) / Math.max(1, steps);
     this.#costMax = Math.max(1, Math.min(fitting, 2 * this.#costMax, recordCostMax));
   }
 
-  /** What comes next gets a record of its own. */
+  /** Closes the open batch, so that the next item starts a new record. */
   closeOpen(): void {
     if (this.#open.isEmpty) return;
     this.#queuedBytes += this.#open.byteLength;
@@ -108,7 +117,7 @@ export class BatchQueue {
     return batch.isEmpty ? undefined : batch;
   }
 
-  /** Removes the batch that {@link BatchQueue.next} gave. */
+  /** Removes and returns the batch that {@link BatchQueue.next} returned. */
   take(): Batch {
     const full = this.#full.shift();
     if (full !== undefined) {
@@ -121,45 +130,51 @@ export class BatchQueue {
     return batch;
   }
 
-  /** All that wait, to be refused. Taken first: callers that submit again when they are refused come behind, and keep nothing going. */
+  /**
+   * Removes and returns all waiting batches, so that they can be refused. They are taken all at once, so that callers
+   * that resubmit when refused cannot keep the loop going.
+   */
   takeAll(): readonly Batch[] {
     const waiting: Batch[] = [];
     while (this.next() !== undefined) waiting.push(this.take());
     return waiting;
   }
 
-  /** All that wait, in order: another queue answers them. */
+  /** Removes and returns all waiting batches, in order, for another queue to answer. */
   handOver(): readonly Batch[] {
     const waiting = this.takeAll();
     for (const batch of waiting) this.#queuedItems -= batch.itemCount;
     return waiting;
   }
 
-  /** A batch of another queue; it comes before the open one. */
+  /** Adds a batch of another queue, before the open one. */
   adopt(batch: Batch): void {
     this.#queuedItems += batch.itemCount;
     this.#queuedBytes += batch.byteLength;
     this.#full.push(batch);
   }
 
-  /** An empty batch: for a record without commands, too. */
+  /** Returns an empty batch. Also used for records without commands. */
   spare(): Batch {
     return this.#spare.pop() ?? new Batch(this.#seed, this.#sharing);
   }
 
-  /** Its items no longer count as waiting. Before they are answered: what they set off may look at the limits. */
+  /**
+   * Stops counting the batch's items as waiting. Call it before answering them, because an answer may trigger code that
+   * checks the limits.
+   */
   finished(batch: Batch): void {
     this.#queuedItems -= batch.itemCount;
     this.#finishedItems += batch.itemCount;
   }
 
-  /** Its callers were answered, but its record is still in progress. */
+  /** Finishes a batch whose callers were answered while its record is still in flight. */
   giveUp(batch: Batch): void {
     this.finished(batch);
     batch.giveUp();
   }
 
-  /** All its items are answered: it may be used again. */
+  /** Keeps a batch for reuse, after all its items are answered. */
   recycle(batch: Batch): void {
     batch.reset();
     if (this.#spare.length < spareBatchesMax) this.#spare.push(batch);

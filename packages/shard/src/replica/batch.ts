@@ -1,37 +1,42 @@
 /**
- * One batch: the commands of this node's callers that will become one record, and who waits for what.
+ * One batch: the commands of this node's callers that will become one record, and the caller that waits for each item.
  *
- * Kept as parallel arrays, not objects: a batch holds thousands of items and is filled and drained in one turn each.
+ * Items are kept in parallel arrays, not as objects, because a batch holds thousands of them and is filled in one turn
+ * and drained in one turn.
  */
 import type { QuipuError } from "@quipu/core";
 import { type Command, costOf, isStep, type ReadOperation, RecordBuilder } from "@quipu/state";
 import { tooLarge } from "../common/log-errors.ts";
 import type { Caller, OnceAddRequest, ReadRequest } from "../requests/caller.ts";
 
-/** `places[i]` when item i is not a command of the record. */
+/** The place of an item that is a local reply. Negative places mark items that are not commands of the record. */
 export const placeLocalReply = -1;
 export const placeRead = -2;
 export const placeFailure = -3;
 
-/** Whether other nodes write to the log too. Changes once from false to true, when the first other node joins the cluster. */
+/**
+ * Tells if other nodes write to the log too. `isShared` changes once from false to true, when the first other node
+ * joins the cluster.
+ */
 export interface LogSharing {
   readonly isShared: boolean;
 }
 
-/** Items that a new batch has room for. */
+/** The initial capacity of a batch, in items. */
 const firstItems = 256;
 
 export class Batch {
   readonly builder: RecordBuilder;
-  // By item; only the first #itemCount are valid. Kept through reset: emptied arrays would have to grow anew each time.
+  // The caller of each item; only the first #itemCount are valid. The arrays keep their size on reset, so that they
+  // need not grow again.
   #callers: (Caller | undefined)[] = new Array<Caller | undefined>(firstItems).fill(undefined);
   #tags: Int32Array = new Int32Array(firstItems);
   #places: Int32Array = new Int32Array(firstItems);
   #itemCount = 0;
-  /** For the items at `placeRead` and `placeFailure`, in item order. */
+  /** The requests of the items at `placeRead`, in item order. `failures` does the same for `placeFailure`. */
   readonly reads: ReadRequest[] = [];
   readonly failures: QuipuError[] = [];
-  /** Places of steps of transactions: their answers have no order. */
+  /** The places of transaction steps, whose replies need not be in order. */
   readonly #steps = new Set<number>();
   /** Places of reads that are logged, because this node has no replica: they change nothing. */
   readonly #loggedReads = new Set<number>();
@@ -39,17 +44,20 @@ export class Batch {
   record: Uint8Array = new Uint8Array(0);
   /** The record's number under this incarnation; 0 while the batch is open or logs nothing. */
   number = 0;
-  /** True once an append was tried whose outcome was not surely "not in the log". */
+  /** True once an append may have put the record into the log. */
   maybeInLog = false;
-  /** Set if the record is too large for this log, as after a switch to a service. Callers get this error, unless the record was written before. */
+  /**
+   * Set if the record is too large for this log, for example after a switch to an external service. Callers get this
+   * error, unless the record was written before.
+   */
   tooLarge: QuipuError | undefined;
   /** Monotonic time at which its record was appended first. */
   submittedMs = 0;
   /** Monotonic time at which the log delivered its record. */
   committedMs = 0;
-  /** Monotonic time at which its first item came. */
+  /** Monotonic time at which its first item arrived. */
   openedMs = 0;
-  /** Its callers were told that nobody knows; the record itself is repeated until it is applied. */
+  /** True if its callers have got INDOUBT. The record itself is repeated until it is applied. */
   isGivenUp = false;
 
   /** The sum of {@link costOf} of its commands and reads. */
@@ -57,7 +65,7 @@ export class Batch {
 
   #readBytes = 0;
 
-  /** What the batch holds, in bytes: its commands, and the keys of its reads. */
+  /** The size of the batch in bytes: its commands, and the keys of its reads. */
   get byteLength(): number {
     return this.builder.byteLength + this.#readBytes;
   }
@@ -82,7 +90,7 @@ export class Batch {
     return this.#callers[item] as Caller;
   }
 
-  /** The caller's own word, a 32-bit integer. */
+  /** Returns the tag that the caller gave the item, a 32-bit integer. */
   tag(item: number): number {
     return this.#tags[item] as number;
   }
@@ -93,8 +101,8 @@ export class Batch {
   }
 
   /**
-   * True if there is anything to log. If other nodes write too, what is applied here may be behind what they have acknowledged. Then
-   * reads need a position in the log as well: that of an empty record.
+   * True if there is anything to log. If other nodes write too, what is applied here may be behind what they have
+   * acknowledged. Then reads need a position in the log as well: that of an empty record.
    */
   get logs(): boolean {
     return this.builder.commandCount > 0 || (this.#sharing.isShared && this.reads.length > 0);
@@ -117,7 +125,7 @@ export class Batch {
     this.#places = places;
   }
 
-  /** `forgetsRefusals`: all members know such a record. */
+  /** Adds an addition with an idempotency key. */
   pushOnceAdd(caller: Caller, tag: number, request: OnceAddRequest): void {
     const { id, retentionMs, bornAtMs, add } = request;
     const { database, bytes, start, end, delta } = add;
@@ -139,7 +147,10 @@ export class Batch {
     this.push(caller, tag, place);
   }
 
-  /** Any command; one whose encoding takes more than `bytesMax` is refused at its place. */
+  /**
+   * Adds any command. One whose encoding takes more than `bytesMax` is refused, in order with the caller's other
+   * replies.
+   */
   pushCommand(caller: Caller, tag: number, command: Command, bytesMax: number): void {
     const place = this.builder.command(command, bytesMax, caller.user);
     if (place < 0) return this.pushFailure(caller, tag, tooLarge(bytesMax));
@@ -152,7 +163,7 @@ export class Batch {
     return this.#steps.has(place);
   }
 
-  /** A read that is evaluated where the record is applied. */
+  /** Adds a read as a command of the record, so that the node that applies the record evaluates it. */
   pushLoggedRead(caller: Caller, tag: number, operation: ReadOperation, bytesMax: number): void {
     const place = this.builder.commandCount;
     this.pushCommand(caller, tag, operation, bytesMax);
@@ -173,19 +184,19 @@ export class Batch {
     this.push(caller, tag, placeRead);
   }
 
-  /** Refused, but in its place behind the caller's unfinished commands. */
+  /** Adds a refusal, which is delivered in order after the caller's unfinished commands. */
   pushFailure(caller: Caller, tag: number, error: QuipuError): void {
     this.failures.push(error);
     this.push(caller, tag, placeFailure);
   }
 
-  /** All callers were answered before the record was applied. */
+  /** Drops the items, because all callers were answered before the record was applied. */
   giveUp(): void {
     this.isGivenUp = true;
     this.#forgetItems();
   }
 
-  /** Back to an open, empty batch. */
+  /** Makes the batch open and empty again. */
   reset(): void {
     this.builder.reset();
     this.#forgetItems();

@@ -1,7 +1,8 @@
 /**
- * Takes the commands of this node's callers into batches and has each batch written as a record. Answers callers that have waited too long.
+ * Collects the commands of this node's callers in batches, and writes each batch as a record. Fails requests that have
+ * waited too long.
  *
- * A replica and a guest both use it. They differ in where the records go, and in where their outcomes come from.
+ * Both a replica and a remote shard use it. They differ in where the records go, and where the outcomes come from.
  */
 import { type Clock, InternalError, QuipuError } from "@quipu/core";
 import type { ReplicaLimits } from "../common/limits.ts";
@@ -37,16 +38,16 @@ export interface BatcherOptions {
   readonly knownLevel: Pick<KnownLevel, "knows">;
   readonly groupCommit?: GroupCommit | undefined;
   readonly failpoint?: ReplicaFailpoint | undefined;
-  /** Stamps the batch and gives it to the proposer, which has room. */
+  /** Timestamps the batch and passes it to the proposer. Called only when the proposer has room. */
   readonly write: (batch: Batch) => void;
-  /** This node has no state to read from: reads in order are commands of the record. */
+  /** True if this node has no state to read from, so that ordered reads become commands of the record. */
   readonly logsReads?: boolean;
   readonly gate?: WriteGate | undefined;
-  /** Another reason to refuse commands. Checked once per batch, not per command. */
+  /** Returns true if commands must be refused for a reason of the owner's. Checked once per batch, not per command. */
   readonly isBehind: () => boolean;
-  /** The definite error for callers whose command was not written in time. */
+  /** Creates the definite error for callers whose command was not written in time. */
   readonly late: (text: string) => QuipuError;
-  /** A record was refused, and its callers know. */
+  /** Called after a record was refused and its callers were told. */
   readonly onRefused?: () => void;
 }
 
@@ -58,12 +59,12 @@ export class Batcher implements Admitted {
   readonly #batches: BatchQueue;
   readonly #applier: Applier;
   readonly #gate: WriteGate | undefined;
-  /** The slower reasons to refuse, checked once per batch and not per command. */
+  /** True if commands are refused. Caches the slower checks, which run once per batch and not per command. */
   #refusing = false;
   #isCloseScheduled = false;
   #cancelWatch: (() => void) | undefined;
   #waiters: { readonly isDone: () => boolean; readonly resolve: () => void }[] = [];
-  /** Reasons to write no records now. */
+  /** The number of active holds. No records are written while there are any. */
   #holds = 0;
   #stoppedBecause: QuipuError | undefined;
 
@@ -93,7 +94,7 @@ export class Batcher implements Admitted {
     return this.#refusing || this.#batches.hasTooManyItems;
   }
 
-  /** At its place behind the caller's unfinished commands. */
+  /** Accepts a request. It is answered in order, after the caller's unfinished commands. */
   submit(caller: Caller, tag: number, request: OrderedRequest | LocalReplyRequest): void {
     if (request.type === "localReply") this.#batches.open.push(caller, tag, placeLocalReply);
     else if (this.#gate?.refusal !== undefined && this.#isOutside(caller, tag, request)) return;
@@ -102,7 +103,7 @@ export class Batcher implements Admitted {
     this.#submitted();
   }
 
-  /** True: the caller is told why this node accepts no changes. */
+  /** Refuses the request and returns true if the write gate does not admit it. */
   #isOutside(caller: Caller, tag: number, request: OrderedRequest): boolean {
     const refusal = this.#gate?.refusalOf(request);
     if (refusal === undefined) return false;
@@ -111,7 +112,7 @@ export class Batcher implements Admitted {
     return true;
   }
 
-  /** Into the open batch. A request that cannot be encoded fails alone. */
+  /** Adds a request to the open batch. A request that cannot be encoded fails alone. */
   #take(caller: Caller, tag: number, request: OrderedRequest): void {
     try {
       this.#encode(caller, tag, request);
@@ -144,7 +145,7 @@ export class Batcher implements Admitted {
     }
   }
 
-  /** A split has a record of its own. */
+  /** Puts a command into a record of its own, as a split requires. */
   #takeAlone(caller: Caller, tag: number, { command }: WriteRequest): void {
     this.#batches.closeOpen();
     this.#batches.open.pushCommand(caller, tag, command, this.#limits.commandBytesMax);
@@ -181,12 +182,12 @@ export class Batcher implements Admitted {
       const batch = this.#batches.next();
       if (batch === undefined) return;
       if (this.#stoppedBecause !== undefined) {
-        // Submitted after the end: refused, but still answered, and still in order.
+        // Requests submitted after the stop are refused, in order.
         this.#refuse(this.#batches.take(), this.#stoppedBecause);
         continue;
       }
       if (this.#holds > 0 || (batch.logs && !this.proposer.hasRoom)) return;
-      // A batch that logs nothing still waits behind those in flight: its callers' replies have an order.
+      // A batch that logs nothing still waits behind those in flight, to keep its callers' replies in order.
       if (!batch.logs && this.proposer.inFlight > 0) return;
       this.#batches.take();
       if (batch.logs) this.#options.write(batch);
@@ -202,7 +203,7 @@ export class Batcher implements Admitted {
       this.#options.isBehind();
   }
 
-  /** The batch's items count as answered; `answer` does that. */
+  /** Counts the batch's items as finished, calls `answer` to reply to them, and recycles the batch. */
   finish(batch: Batch, answer: () => void): void {
     this.#batches.finished(batch);
     this.#checkLimits();
@@ -211,14 +212,14 @@ export class Batcher implements Admitted {
     this.checkDrained();
   }
 
-  /** `ofReads`: definite, as a read changes nothing. */
+  /** Fails all items of a batch. Reads get `ofReads`, which must be definite, because a read changes nothing. */
   #refuse(batch: Batch, error: QuipuError, ofReads: QuipuError = error): void {
     this.finish(batch, () => this.#applier.failAll(batch, error, ofReads));
   }
 
   // Splits
 
-  /** The shard was split. Returns everything that is on its way, in order. */
+  /** Called after the shard was split. Removes and returns all unanswered requests, in order. */
   takeBack(epoch: number): readonly TakenBack[] {
     const { node, incarnation } = this.proposer.identity;
     const taken = [...this.#applier.owed.takeBack()];
@@ -238,7 +239,7 @@ export class Batcher implements Admitted {
 
   // Life cycle
 
-  /** No record is in progress, and no command waits for one. */
+  /** True if no record is in flight, and no command waits for one. */
   get isIdle(): boolean {
     return this.proposer.inFlight === 0 && this.#batches.isEmpty;
   }
@@ -248,12 +249,12 @@ export class Batcher implements Admitted {
     return !this.#applier.owed.isEmpty || (oldest !== undefined && oldest.openedMs <= ms);
   }
 
-  /** No caller is owed a reply. */
+  /** True if no caller is owed a reply. */
   get #isDrained(): boolean {
     return this.isIdle && this.#applier.owed.isEmpty;
   }
 
-  /** After an answer that did not come through {@link Batcher.finish}. */
+  /** Resolves the waiters that are done. Call it after any answer that did not go through {@link Batcher.finish}. */
   checkDrained(): void {
     if (this.#waiters.length === 0) return;
     const done = this.#waiters.filter(({ isDone }) => isDone());
@@ -261,7 +262,7 @@ export class Batcher implements Admitted {
     for (const { resolve } of done) resolve();
   }
 
-  /** Resolves when a reply or a record was the last one in progress. */
+  /** Resolves when `isDone` returns true. It is checked each time a record or an owed reply has ended. */
   #when(isDone: () => boolean): Promise<void> {
     return new Promise((resolve) => void this.#waiters.push({ isDone, resolve }));
   }
@@ -271,24 +272,24 @@ export class Batcher implements Admitted {
     return this.#when(() => this.#isDrained);
   }
 
-  /** Resolves once everything submitted so far is answered. Doors have stopped submitting by then. */
+  /** Resolves once everything submitted so far is answered. The servers must have stopped submitting. */
   async drain(): Promise<void> {
     this.closeBatches();
     if (!this.#isDrained && this.#stoppedBecause === undefined) await this.whenDrained();
   }
 
   /**
-   * Resolves once everything submitted so far is in the log and applied. Commands may still wait there for transactions: later ones on their
-   * keys wait behind them.
+   * Resolves once everything submitted so far is in the log and applied. Commands may still wait there for
+   * transactions: later ones on their keys wait behind them.
    */
   async flush(): Promise<void> {
     this.closeBatches();
     if (!this.isIdle && this.#stoppedBecause === undefined) await this.#when(() => this.isIdle);
   }
 
-  // Another door takes over, or has to finish first
+  // Handing over between a replica and a remote shard
 
-  /** Accepts commands, but writes none until {@link Batcher.resume}. Resolves when no record is in progress. */
+  /** Keeps accepting commands, but writes none until {@link Batcher.resume}. Resolves when no record is in flight. */
   async hold(): Promise<void> {
     this.#holds += 1;
     if (this.proposer.inFlight > 0) await this.#when(() => this.proposer.inFlight === 0);
@@ -299,12 +300,14 @@ export class Batcher implements Admitted {
     this.closeLater();
   }
 
-  /** Commands that were held, in order. Another batcher answers them. */
+  /** Removes and returns the held batches, in order, for another batcher to answer. */
   handOver(): readonly Batch[] {
     return this.#batches.handOver();
   }
 
-  /** What another batcher has handed over. Comes before everything that is submitted from now on. */
+  /**
+   * Takes the batches that another batcher has handed over. They come before everything that is submitted from now on.
+   */
   adopt(batches: readonly Batch[]): void {
     for (const batch of batches) this.#batches.adopt(batch);
     this.#checkLimits();
@@ -312,7 +315,10 @@ export class Batcher implements Admitted {
     this.closeLater();
   }
 
-  /** What is unanswered fails: INDOUBT where its record may be in the log, else with `error`, which is definite. */
+  /**
+   * Stops, and fails all unanswered requests: with INDOUBT if their record may be in the log, otherwise with the
+   * definite `error`.
+   */
   stop(error: QuipuError): void {
     this.#stoppedBecause = error;
     this.#refusing = true;
@@ -327,11 +333,14 @@ export class Batcher implements Admitted {
 
   // Deadlines
 
-  /** Callers are not kept waiting by a log that makes no progress (promises P7, P9). */
+  /**
+   * Starts the timer that fails late requests, so that callers get an answer in bounded time even if the log makes no
+   * progress.
+   */
   #watchDeadlines(): void {
     if (this.#cancelWatch !== undefined || this.#stoppedBecause !== undefined) return;
     this.#gate?.admitted.add(this);
-    // Checked now and then only: an exact timer for each batch would cost more than it is worth.
+    // Check only periodically: an exact timer for each batch would cost more than it is worth.
     this.#cancelWatch = this.#clock.setTimer(this.#limits.requestDeadlineMs / 4, () => {
       this.#cancelWatch = undefined;
       this.#giveUpLate();
@@ -340,7 +349,10 @@ export class Batcher implements Admitted {
     });
   }
 
-  /** Oldest first, so that each caller's replies keep their order. The records go on: a number left out voids the rest. */
+  /**
+   * Fails the requests that are past their deadline, oldest first, so that each caller's replies keep their order.
+   * Their records are still appended, because a missing number would void all later records.
+   */
   #giveUpLate(): void {
     const openedBeforeMs = this.#clock.monotonicMs() - this.#limits.requestDeadlineMs;
     const text = `the log made no progress within ${this.#limits.requestDeadlineMs} ms`;

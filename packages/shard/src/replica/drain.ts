@@ -1,13 +1,16 @@
-/** The end of a replica's service: it answers what is in progress before it is closed. */
+/** Lets a replica answer its requests in progress before it is closed. */
 import type { Clock } from "@quipu/core";
 import type { Replica } from "./replica.ts";
 
-/** Without a quorum, an orderly stop would wait for ever. */
+/** The timeout of a drain. Without a quorum, an orderly stop would wait for ever. */
 const drainMsMax = 5_000;
-/** No other node has what a node that is alone would leave unwritten. This is longer than a full queue takes on a slow disk. */
+/**
+ * The timeout on a single-node cluster, where no other node has the unwritten commands. Longer than a full queue takes
+ * on a slow disk.
+ */
 const drainAloneMsMax = 15_000;
 
-/** Resolves when everything that was submitted is answered, or took too long. */
+/** Resolves when everything that was submitted is answered, or after the timeout. */
 export async function drainInTime(
   replica: Pick<Replica, "drain">,
   clock: Pick<Clock, "setTimer">,

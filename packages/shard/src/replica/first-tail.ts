@@ -1,4 +1,4 @@
-/** Where the log ends when a replica starts: everything below is replayed before anybody is served. */
+/** Finds the tail of the log when a replica starts. All records below it are replayed before any client is served. */
 import type { Clock, Lsn } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { isTemporary } from "../common/log-errors.ts";
@@ -6,7 +6,10 @@ import { isTemporary } from "../common/log-errors.ts";
 /** Wait before a log without a quorum is asked again. */
 const tailRetryMs = 100;
 
-/** A log without a quorum is waited for. Rejects with what `throwIfStopped` throws once the replica is stopped. */
+/**
+ * Returns the tail, and retries while the log has no quorum. Once the replica is stopped, rejects with the error of
+ * `throwIfStopped`.
+ */
 export async function firstTail(
   log: Pick<VirtualLog, "tail">,
   clock: Pick<Clock, "setTimer">,

@@ -1,6 +1,6 @@
 /**
- * Encodes what the commands of one record have answered. A replica writes it when it applies a guest's record; the guest reads it as its
- * Applier would read a state machine. Folded additions stay folded.
+ * Encodes the results of the commands of one record. A replica writes them when it applies a forwarded record, and the
+ * remote shard's Applier reads them in place of a state machine. Folded additions stay folded.
  */
 import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
 import {
@@ -16,7 +16,10 @@ import {
 } from "@quipu/state";
 import { refusal } from "../requests/run-result.ts";
 
-/** What comes from the state machine, or from its host: commands one after another, and then those that have waited. */
+/**
+ * The source of results for an Applier, either the state machine or a forwarding service: first the commands in order,
+ * then those that have waited.
+ */
 export type AppliedCommands = Pick<
   CounterMachine,
   "remainingCommands" | "applyNext" | "run" | "outcome" | "resumeNext" | "endRecord" | "read" | "lineBefore"
@@ -50,17 +53,20 @@ export function writeResumed(writer: ByteWriter, resumed: Resumed): void {
   else writeResult(writer, resumed.outcome);
 }
 
-/** The bytes of a command that has waited, and was not done because the shard was split; undefined: it was done. */
+/**
+ * Returns the bytes of a waiting command that was not executed because the shard was split. Undefined if it was
+ * executed.
+ */
 export function returnedCommand(results: Uint8Array): Uint8Array | undefined {
   return results[0] === tags.returned ? results.subarray(1) : undefined;
 }
 
-/** The result of one command; reused. */
+/** The decoded result of one command. The object is reused. */
 export class Result {
   readonly run: RunOutcome = new RunOutcome();
   outcome: OutcomeValue = { type: "nil" };
 
-  /** Throws DecodeError. */
+  /** Decodes the next result, and returns its kind. Throws DecodeError. */
   read(reader: ByteReader): 0 | 1 | 2 {
     const tag = reader.u8();
     switch (tag) {

@@ -1,30 +1,36 @@
-/** Every bound of guests and hosts (promise P9), each with its reason. */
+/** The limits of remote shards and forwarding services, each with its reason. They keep queues and memory bounded. */
 import { defaultReplicaLimits, type ReplicaLimits } from "../common/limits.ts";
 
 /**
- * Records that a guest has written and that have no outcome yet. A record with the number n says that the guest has the outcomes of all up to
- * n - forwarderRecordsMax, so that replicas forget them.
+ * The maximum number of records of a remote shard that have no outcome yet. A record with the number n implies that its
+ * writer has the outcomes of all records up to n - forwarderRecordsMax, so replicas forget those.
  */
 export const forwarderRecordsMax = 4;
 
 /**
- * Two at a time: one is on its way to the host while the other is in the log. More would make smaller records, and each record costs every
- * replica a sync.
+ * The limits of a remote shard. It has two records in flight: one travels to the service while the other is in the log.
+ * More would make smaller records, and each record costs every replica a sync.
  */
 export const forwarderReplicaLimits: ReplicaLimits = { ...defaultReplicaLimits, recordsInFlightMax: 2 };
 
 export interface ForwardingLimits {
-  /** Outcomes of guests' records that a replica remembers for one shard, in bytes: those of a few hundred records. */
+  /**
+   * The maximum size of the outcomes of forwarded records that a replica remembers for one shard: those of a few
+   * hundred records.
+   */
   readonly rememberedBytesMax: number;
-  /** The same, by number. */
+  /** The maximum number of forwarded records whose outcomes a replica remembers. */
   readonly rememberedMax: number;
-  /** The same, by log time: far longer than callers wait for a reply. */
+  /** The log time for which a replica remembers outcomes: far longer than callers wait for a reply. */
   readonly rememberedMsMax: number;
-  /** Guests that a host knows. The one that has been silent for the longest time has to introduce itself again. */
+  /**
+   * The maximum number of forwarding nodes that a service knows. Beyond it, the one that has been silent longest must
+   * ask for a new ticket.
+   */
   readonly forwardersMax: number;
-  /** Bytes of guests' records that a host is appending; above it, guests get OVERLOADED. */
+  /** The maximum size of the forwarded records that a service is appending. Beyond it, requests get OVERLOADED. */
   readonly appendingBytesMax: number;
-  /** Reads of guests in progress at a host; above it, guests get OVERLOADED. */
+  /** The maximum number of forwarded reads in progress at a service. Beyond it, requests get OVERLOADED. */
   readonly readsMax: number;
 }
 
@@ -40,27 +46,27 @@ export const defaultForwardingLimits: ForwardingLimits = {
 };
 
 export interface RemoteShardLimits {
-  /** A host that has sent nothing for this long, though it was asked, is replaced by another. */
+  /** A service that owes a reply and has sent nothing for this long is replaced by another. */
   readonly serviceSilentMsMax: number;
-  /** A host that has to reply and has sent nothing for this long gets a short question. */
+  /** A service that owes a reply and has sent nothing for this long gets a ping. */
   readonly pingMs: number;
-  /** A request whose reply is lost is repeated after this time, if the host still sends others. */
+  /** A request whose reply is lost is repeated after this time, if the service still answers others. */
   readonly replyMsMax: number;
-  /** Requests are refused if no host has accepted them for this long. */
+  /** Requests are refused if no service has accepted them for this long. */
   readonly unservedMsMax: number;
-  /** Age of the shard's figures from which they are asked for again, when they are used. */
+  /** The age at which the cached figures of the shard are refreshed on their next use. */
   readonly figuresMsMax: number;
-  /** A host that failed is not chosen again for this time, if there is another. */
+  /** A service that failed is not chosen again for this time, if there is another. */
   readonly avoidMs: number;
-  /** Reads in one request, and requests for reads in progress. */
+  /** The maximum number of reads in one request. `readRequestsMax` limits the number of such requests in flight. */
   readonly readsOfRequestMax: number;
   readonly readRequestsMax: number;
-  /** Reads that wait; above it, clients get OVERLOADED. */
+  /** The maximum number of unanswered reads. Beyond it, clients get OVERLOADED. */
   readonly readsMax: number;
 }
 
 export const defaultRemoteShardLimits: RemoteShardLimits = {
-  // A host answers within milliseconds; a garbage collection or a slow disk does not take that long.
+  // A service answers within milliseconds; a garbage collection or a slow disk does not take this long.
   serviceSilentMsMax: 1_000,
   pingMs: 250,
   replyMsMax: 2_000,

@@ -1,13 +1,19 @@
 /**
- * Group commit over the shards of a node: while enough records are in progress, those submitted next wait for one another for a
- * few turns of the event loop, and leave in the same packets and the same syncs. Every node is woken less often for as many
- * records. What PostgreSQL calls commit_siblings and commit_delay, the latter in turns: those of an idle process take microseconds.
+ * Group commit over the shards of a node. While enough records are in flight, new records wait for each other for a few
+ * turns of the event loop, and then share packets and syncs. So every node is woken less often for the same number of
+ * records. This corresponds to commit_siblings and commit_delay of PostgreSQL, with the delay counted in turns, which
+ * take microseconds in an idle process.
  */
 import type { Clock } from "@quipu/core";
 
-/** Records in progress on this node. With fewer there is next to nobody to wait for. */
+/**
+ * The number of records in flight on this node from which new ones wait. With fewer, there is hardly anything to wait
+ * for.
+ */
 const siblingsMin = 4;
-/** With three it is worth half as much, with twelve no more (docs/benchmarks.md, "Shards"). */
+/**
+ * The delay in turns. Three turns give half of the gain, and twelve no more than six (docs/benchmarks.md, "Shards").
+ */
 const delayTurns = 6;
 
 export class GroupCommit {
@@ -19,7 +25,7 @@ export class GroupCommit {
     this.#clock = clock;
   }
 
-  /** So many more records are in progress; negative: fewer. */
+  /** Adds `change`, which may be negative, to the number of records in flight. */
   count(change: number): void {
     this.#inProgress += change;
   }
@@ -35,7 +41,7 @@ export class GroupCommit {
       if (turns > 2) return this.#wait(turns - 1);
       const waiting = this.#waiting;
       this.#waiting = [];
-      // Each by the clock, for which one that throws keeps no other from being called.
+      // Schedule each callback separately, so that one that throws does not stop the others.
       for (const submit of waiting) this.#clock.endOfTurn(submit);
     });
   }

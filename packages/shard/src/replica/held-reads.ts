@@ -1,12 +1,15 @@
 /**
- * Linearizable reads that wait for prepared transactions (decision 0065). Another shard may already show its part of such a transaction, so the
- * read must not miss the part on this one. A read waits only for the transactions that were prepared when it came, and delays nobody else.
+ * Linearizable reads that wait for prepared transactions (decision 0065). Another shard may already show its part of
+ * such a transaction, so the read must not miss the part on this one. A read waits only for the transactions that were
+ * prepared when it arrived, and delays no other caller.
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { CounterMachine, ReadOperation } from "@quipu/state";
 import type { Caller } from "../requests/caller.ts";
 
-/** As long as a write waits. If a coordinator dies, its transactions end earlier. */
+/**
+ * The longest wait of a read, the same as that of a write. The transactions of a dead coordinator end sooner than this.
+ */
 export const heldReadMsMax = 5_000;
 
 interface HeldRead {
@@ -42,7 +45,10 @@ export class HeldReads {
     return this.#machine.hasPreparedChange(operation);
   }
 
-  /** Calls `end` when the transactions that are prepared now have finished, or with CONFLICT after {@link heldReadMsMax}. */
+  /**
+   * Calls `end` when the transactions that are prepared now have finished, or with CONFLICT after
+   * {@link heldReadMsMax}.
+   */
   hold(caller: Caller, operation: ReadOperation, end: HeldRead["end"]): void {
     const { preparedCount, finishedCount } = this.#machine;
     const held = this.#byCaller.get(caller) ?? { reads: [], finishedCount };

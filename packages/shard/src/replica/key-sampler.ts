@@ -1,22 +1,22 @@
 /**
- * Which counters of a node's shards get the most changes, by samples, for people who look at the node. Like {@link SlotSampler}, it reads the
- * keys of one record in so many milliseconds.
+ * Estimates which counters of a node's shards change most often, for operators. Like {@link SlotSampler}, it samples
+ * the keys of one record per interval.
  */
 import type { Clock } from "@quipu/core";
 import { eachKeyIn, type KeyName } from "@quipu/state";
 
 const sampleIntervalMs = 50;
-/** Of a record; the first ones say as much as the others. */
+/** The maximum number of operations sampled from one record. The first ones are as representative as the rest. */
 const operationsMax = 64;
-/** What was seen counts half after this time. */
+/** The weight of a sample halves in this time. */
 const halfLifeMs = 30_000;
-/** Above that, the quieter half is forgotten. */
+/** The maximum number of tracked keys. Beyond it, the less busy half is forgotten. */
 const keysMax = 1_024;
-/** Weights grow instead of shrinking; above this, all start again. */
+/** New samples get growing weights, so that old ones need not be decayed. Above this weight, sampling starts over. */
 const weightMax = 2 ** 40;
 
 export interface BusyKey extends KeyName {
-  /** Of all changes of counters that this node sees, 0 to 1. */
+  /** The key's share of all counter changes that this node sees, 0 to 1. */
   readonly share: number;
 }
 
@@ -30,7 +30,7 @@ export class KeySampler {
   readonly #keys = new Map<string, Sampled>();
   #total = 0;
   #sampledMs = Number.NEGATIVE_INFINITY;
-  /** When a sample weighs 1. */
+  /** The time at which a sample has weight 1. */
   #originMs: number;
 
   constructor(clock: Pick<Clock, "monotonicMs">) {
@@ -38,7 +38,7 @@ export class KeySampler {
     this.#originMs = clock.monotonicMs();
   }
 
-  /** A replica of this node has applied the record. */
+  /** Called with each record that a replica of this node has applied. */
   applied(record: Uint8Array): void {
     const nowMs = this.#clock.monotonicMs();
     if (nowMs - this.#sampledMs < sampleIntervalMs) return;
@@ -61,7 +61,7 @@ export class KeySampler {
     if (this.#keys.size > keysMax) this.#forgetQuiet();
   }
 
-  /** The busiest first. */
+  /** Returns up to `countMax` keys, the busiest first. */
   busiest(countMax: number): readonly BusyKey[] {
     return [...this.#keys.values()]
       .toSorted(heaviestFirst)

@@ -1,13 +1,16 @@
-/** Which feature level all members of a cluster are known to understand (decision 0012). */
+/** Tracks the feature level that all members of a cluster are known to support (decision 0012). */
 import { invariant } from "@quipu/core";
 import { type Command, type CounterMachine, featureLevelOf } from "@quipu/state";
 
 export class KnownLevel {
   readonly #machine: CounterMachine;
-  /** Records say that their readers have to know this one, where it is above the level in force. */
+  /** The level that new records require of their readers, if it is above the level in force. */
   #raised: number;
 
-  /** `awaits`: there are other members, and what they may not know is not written before {@link KnownLevel.raise} says so. */
+  /**
+   * `awaits` is true if there are other members. Commands that they may not support are then not written before
+   * {@link KnownLevel.raise} allows it.
+   */
   constructor(machine: CounterMachine, awaits: boolean) {
     this.#machine = machine;
     this.#raised = awaits ? 0 : machine.featureLevelMax;
@@ -23,7 +26,7 @@ export class KnownLevel {
     this.#raised = level;
   }
 
-  /** False: some members may not understand the command. */
+  /** True if all members are known to support the command. */
   knows(command: Command): boolean {
     return this.level >= this.#machine.featureLevelMax || featureLevelOf(command) <= this.level;
   }

@@ -1,61 +1,85 @@
 /**
- * The time that goes into records: the monotonic clock plus an offset. A wall clock that is set while we run moves that offset
- * slowly, in both directions, so that a clock that is wrong for a moment makes nothing expire (decision 0025).
+ * The clock for the timestamps of records: the monotonic clock plus an offset. If the wall clock is set while the
+ * process runs, the offset follows it slowly, in both directions, so that a clock that is wrong for a moment makes
+ * nothing expire (decision 0025).
  *
- * After a start nothing tells how long the process was off but the wall clock, which may be right or wrong. Where it is far ahead of
- * the log, stamps go on from where the log stood, and the wall clock is believed once it has run evenly beside the monotonic one for a
- * minute. The same holds if it is set within the first minute, as by a time server. Meanwhile records also say what it shows
- * (`clockMs`), and what is to live for a while counts from there: so nothing of it ends early when log time is put right.
+ * After a start, only the wall clock tells how long the process was down, and it may be wrong. If it is far ahead of
+ * log time, timestamps continue from log time, and the wall clock is trusted only after it has run evenly beside the
+ * monotonic clock for a minute. The same holds if it is set within the first minute, for example by a time server.
+ * Meanwhile, records also carry the wall-clock time (`clockMs`), and lifetimes count from that. So nothing expires
+ * early when log time is corrected.
  *
- * Where several nodes write one log, log time is the highest stamp of any of them. So a node compares its own time with that of the
- * cluster, which is the log time that it saw last plus what has passed since on its monotonic clock; where the two differ by more than
- * half a second, it stamps with the cluster's. What a record took to arrive has passed too: else a log that stands still for a moment,
- * as in an election, would leave the time of the whole cluster behind for good. A node that has just started makes no claim, and the others tell it the time (ticker.ts).
- * Its own clock is believed only if it is near the median of all that it has heard of; until log time is right, lifetimes given through
- * a node whose clock is not believed count from that median.
+ * If several nodes write one log, log time is the highest timestamp of any of them. So a node compares its own time
+ * with the cluster's time, which is the last log time that it saw plus the time since then on its monotonic clock. If
+ * the two differ by more than half a second, it uses the cluster's time. The time that a record took to arrive is
+ * counted too. Otherwise a log that stalls for a moment, as in an election, would set the whole cluster's time back for
+ * good. A node that has just started does not advance log time, and the others tell it the time (ticker.ts). Its own
+ * clock is trusted only if it is near the median of all clocks that it has heard. Until log time is correct, lifetimes
+ * set through a node with an untrusted clock count from that median.
  *
- * Later, where nodes tell each other what their clocks show (controllers/wall-clocks.ts), none follows its own clock: the time of the cluster
- * approaches the median of the voters' clocks, on all nodes alike.
+ * Later, if the nodes exchange their wall-clock times (controllers/wall-clocks.ts), no node follows its own clock: the
+ * cluster's time approaches the median of the voters' clocks, in the same way on all nodes.
  */
 import type { Clock } from "@quipu/core";
 import type { ReplicaFailpoint } from "../common/failpoint.ts";
 
-/** A wall clock that was set is approached by running this much faster or slower: an hour takes ten, a wrong minute six seconds. */
+/**
+ * Log time approaches a wall clock that was set by running faster or slower by one part in this many. Correcting an
+ * hour takes ten hours, and a clock that is wrong for a minute shifts log time by six seconds.
+ */
 const slewDivisor = 10;
 
-/** Clocks kept by NTP differ by less; one that differs by more does not count. */
+/** The largest difference at which two clocks agree. Clocks kept by NTP differ by less. */
 const disagreementMsMax = 500;
 
-/** Between two records the cluster's time may have run slower for so long: a log that stood still for longer says nothing about it. */
+/**
+ * The longest interval between two records during which the cluster's time is assumed to have run slower. A longer
+ * stall of the log is no evidence of that.
+ */
 const slowerMsMax = 2500;
 
-/** Since the last record seen, monotonic clocks of two nodes may drift apart by one part in this many. */
+/** The monotonic clocks of two nodes may drift apart by one part in this many of the time since the last record. */
 const driftDivisor = 1000;
 
-/** Beside the monotonic clock a wall clock runs evenly if it gains or loses less than one part in this many, as NTP may make it. */
+/**
+ * A wall clock runs evenly if it gains or loses less than one part in this many against the monotonic clock, as NTP may
+ * make it do.
+ */
 const evenDivisor = 10;
 
-/** A clock that is ahead of the log by less is believed at once: by so much things may end early if it is wrong. */
+/**
+ * At the start, a wall clock that is ahead of log time by no more than this is trusted at once. If it is wrong, keys
+ * may expire this much too early.
+ */
 const aheadAtStartMsMax = 60_000;
 
-/** Half of the shortest retention of idempotency keys, which a smaller step does not disturb; and how long it must last. */
+/**
+ * The smallest backward step of the wall clock that records report: half of the shortest retention of idempotency keys,
+ * which a smaller step does not disturb. The step must last for `setBackForMs`.
+ */
 const setBackMsMin = 300_000;
 const setBackForMs = 10_000;
 
-/** 2020-01-01: a clock that shows less was not set since the machine was switched on. */
+/** 2020-01-01. A clock that shows an earlier time has not been set since the machine was switched on. */
 const earliestMs = 1_577_836_800_000;
 
-/** What `quipu status` tells of a clock that log time does not go with. */
+/** Describes a wall clock that is ahead of log time, for `quipu status`. */
 export interface ClockDoubt {
-  /** The wall clock is so much ahead of log time. */
+  /** The time by which the wall clock is ahead of log time. */
   readonly aheadMs: number;
-  /** It is believed then, if it runs evenly; null: it is not, and log time approaches it slowly or follows the other nodes. */
+  /**
+   * The time until the wall clock is trusted, if it keeps running evenly. Null if it will not be trusted at once: log
+   * time then approaches it slowly, or follows the other nodes.
+   */
   readonly believedInMs: number | null;
 }
 
-/** The wall clocks of those who vote in the cluster. All times are less this node's monotonic clock. */
+/** The wall clocks of the cluster's voters. All times are offsets from this node's monotonic clock. */
 export interface VotersClocks {
-  /** Where the clocks of most voters want log time to be, which stands at `presentMs`. `ownMs`: what our wall clock shows. */
+  /**
+   * Returns the target of log time according to most voters' clocks. `presentMs` is the present log time, and `ownMs`
+   * this node's wall clock.
+   */
   medianOffsetMs(presentMs: number, ownMs: number): number;
 }
 
@@ -65,7 +89,7 @@ export interface LogClockOptions {
   readonly failpoint?: ReplicaFailpoint;
 }
 
-/** What the stamp of a record takes. */
+/** The part of {@link LogClock} that is needed to timestamp a record. */
 export type StampClock = Pick<LogClock, "nowMs" | "clockMs" | "isClockHeard">;
 
 export class LogClock {
@@ -74,29 +98,43 @@ export class LogClock {
   readonly #floorMs: number;
   readonly #probationMs: number;
   readonly #isGullible: boolean;
-  /** Our time less the monotonic clock. */
+  /** This node's time, as an offset from the monotonic clock. */
   #offsetMs: number;
-  /** The wall clock less the monotonic one, when we looked last, and since when it has run evenly. */
+  /**
+   * The wall clock at the last check, as an offset from the monotonic clock. It has run evenly since `#evenSinceMs`.
+   */
   #wallOffsetMs: number;
   #evenSinceMs: number;
   #lastMonotonicMs: number;
   #asleepMs: number;
-  /** Since the start the wall clock has gone together with our time for a while: from then on no jump of it is believed. */
+  /**
+   * True once the wall clock has agreed with this node's time for a while after the start. From then on, no jump of it
+   * is trusted.
+   */
   #hasSettled = false;
-  /** Until then: what the other nodes' clocks show, less our monotonic clock; and whether most of them say that ours is wrong. */
+  /**
+   * The clocks of the other nodes, as offsets from our monotonic clock. Used until `#hasSettled`. `#isOutvoted` is true
+   * if their median says that our clock is wrong.
+   */
   readonly #others = new Map<number, number>();
   #isOutvoted = false;
-  /** The median of all clocks that can be right, less our monotonic clock. */
+  /** The median of all plausible clocks, as an offset from our monotonic clock. */
   #medianOffsetMs = 0;
-  /** Log time as last observed, when that was, and the cluster's time less our monotonic clock; undefined where nobody else writes. */
+  /**
+   * The last observed log time, the time of that observation, and the cluster's time as an offset from our monotonic
+   * clock. Undefined until another node writes.
+   */
   #cluster: { logTimeMs: number; seenMs: number; offsetMs: number } | undefined;
-  /** No stamp is below one given before, though the base of the stamps may change; until the cluster is first heard of. */
+  /**
+   * The last timestamp. No later one is below it, even if the offset changes, except when the cluster's time is first
+   * observed.
+   */
   #lastStampMs = 0;
 
   /**
-   * `floorMs`: log time as it stands, 0 in a new log; stamps begin above it, so that time goes on after a restart. `probationMs`: how long
-   * a clock that is far ahead of it has to run evenly before it is believed. `voters`: absent where no other node is heard.
-   * `isGullible`: the failpoint "wall-clock-believed".
+   * `floorMs` is the present log time, or 0 in a new log; timestamps start from it, so that time continues after a
+   * restart. `probationMs` is the time for which a clock far ahead of it must run evenly before it is trusted. `voters`
+   * is absent if the clocks of other nodes are not known. `isGullible` is the failpoint "wall-clock-believed".
    */
   constructor(clock: Clock, floorMs: number, probationMs: number, voters?: VotersClocks, isGullible: boolean = false) {
     this.#clock = clock;
@@ -114,37 +152,39 @@ export class LogClock {
     this.#offsetMs = (isBelieved ? Math.max(wallMs, floorMs) : floorMs) - monotonicMs;
   }
 
-  /** Of a replica with these options. */
+  /** Creates the clock of a replica with these options. */
   static of(options: LogClockOptions, floorMs: number, probationMs: number): LogClock {
     const { clock, votersClocks, failpoint } = options;
     return new LogClock(clock, floorMs, probationMs, votersClocks, failpoint === "wall-clock-believed");
   }
 
   /**
-   * A record has just come that brought log time to `logTimeMs`. `stampedMs`: when it was stamped, by our monotonic clock; of a record
-   * of another node we know only that it was not later than now. Only for a log that others write too.
+   * Reports that a record has just brought log time to `logTimeMs`. Only for a log that other nodes write too.
+   * `stampedMs` is the monotonic time at which this node timestamped the record; for a record of another node it is
+   * unknown, but not later than now.
    */
   observe(logTimeMs: number, stampedMs?: number): void {
-    // Only where time went on somebody has said what it is: a log that was idle may stand where it stood long ago.
+    // Only a record that advances log time tells the present time: an idle log may still be at a time long past.
     if (logTimeMs <= (this.#cluster?.logTimeMs ?? this.#floorMs)) return;
     const seenMs = this.#clock.monotonicMs();
     const offsetMs = logTimeMs - (stampedMs ?? seenMs);
     if (this.#cluster === undefined) {
       this.#cluster = { logTimeMs, seenMs, offsetMs };
-      // What we took for the time until now is worth nothing where the cluster knows better.
+      // Discard our earlier timestamps, because the cluster's time is more reliable.
       this.#lastStampMs = 0;
       return;
     }
-    // A record that was long on its way says little: time went on meanwhile. It may only run slower, as where clocks are set back.
+    // A record may have been delayed, so it does not set the cluster's time back. That time may only run slower, as it
+    // does when clocks were set back.
     const slowerMs = Math.min(seenMs - this.#cluster.seenMs, slowerMsMax) / slewDivisor;
     this.#cluster.offsetMs = stampedMs === undefined ? Math.max(offsetMs, this.#cluster.offsetMs - slowerMs) : offsetMs;
     this.#cluster.logTimeMs = logTimeMs;
     this.#cluster.seenMs = seenMs;
   }
 
-  /** A record of another node has told what time it is there. */
+  /** Reports the time that a record of another node shows. */
   heard(node: number, shownMs: number): void {
-    // Time does not go back: a clock that shows less than the log is wrong.
+    // Time does not go back, so a clock that is behind log time is wrong.
     if (this.#hasSettled || shownMs < (this.#cluster?.logTimeMs ?? this.#floorMs)) return;
     this.#others.set(node, shownMs - this.#clock.monotonicMs());
     this.#compare();
@@ -156,25 +196,28 @@ export class LogClock {
     const isBehindLog = this.#wallOffsetMs + this.#clock.monotonicMs() < (this.#cluster?.logTimeMs ?? this.#floorMs);
     if (!isBehindLog) offsets.push(this.#wallOffsetMs);
     offsets.sort((left, right) => left - right);
-    // Of two that differ the earlier one counts.
+    // With an even number of clocks, the earlier of the two middle ones counts.
     this.#medianOffsetMs = offsets[(offsets.length - 1) >>> 1] as number;
     this.#isOutvoted = Math.abs(this.#wallOffsetMs - this.#medianOffsetMs) > aheadAtStartMsMax;
   }
 
   /**
-   * Until now no other node has written to the log, so the time of the cluster is our own. Otherwise, the first record of another node, which
-   * may only repeat the last log time, would set the time back by as long as the log was idle.
+   * Called when other nodes begin to write to the log. Sets the cluster's time to our own. Otherwise the first record
+   * of another node, which may only repeat the last log time, would set the time back by as long as the log was idle.
    */
   share(logTimeMs: number): void {
     this.#cluster ??= { logTimeMs, seenMs: this.#clock.monotonicMs(), offsetMs: this.#offsetMs };
   }
 
-  /** Somebody has stamped a record since we began. */
+  /** True if the cluster's time has been observed since the start. */
   get knowsCluster(): boolean {
     return this.#cluster !== undefined;
   }
 
-  /** Milliseconds since the Unix epoch, whole, never decreasing but where the cluster is first heard of. */
+  /**
+   * Returns the timestamp for a record, in whole milliseconds since the Unix epoch. It never decreases, except when the
+   * cluster's time is first observed.
+   */
   nowMs(): number {
     const monotonicMs = this.#clock.monotonicMs();
     const elapsedMs = monotonicMs - this.#lastMonotonicMs;
@@ -185,7 +228,10 @@ export class LogClock {
     return this.#lastStampMs;
   }
 
-  /** What the wall clock shows, or where it is outvoted the others, as long as log time may still be put right by that; else 0. */
+  /**
+   * Returns the wall-clock time that a record should carry while log time may still be corrected to it, otherwise 0. If
+   * our clock is outvoted, it is the median of the clocks.
+   */
   clockMs(): number {
     if (this.#hasSettled) return this.#clockIfSetBack();
     const shownMs = this.#isOutvoted ? this.#medianOffsetMs : this.#wallOffsetMs;
@@ -195,7 +241,10 @@ export class LogClock {
     return Math.max(0, Math.floor(shownMs + this.#clock.monotonicMs()));
   }
 
-  /** A clock that was set far back, and stays there, may have been wrong at the start. Records then say so (decision 0075). */
+  /**
+   * Returns the wall-clock time if the clock was set far back and has stayed there, otherwise 0. It may have been wrong
+   * at the start, so records report it (decision 0075).
+   */
   #clockIfSetBack(): number {
     if ((this.#cluster?.offsetMs ?? this.#offsetMs) - this.#wallOffsetMs <= setBackMsMin) return 0;
     const monotonicMs = this.#clock.monotonicMs();
@@ -203,18 +252,18 @@ export class LogClock {
     return staysThere ? Math.max(0, Math.floor(this.#wallOffsetMs + monotonicMs)) : 0;
   }
 
-  /** {@link LogClock.clockMs} tells what others show: no word of this node's own. */
+  /** True if {@link LogClock.clockMs} only repeats the clocks of other nodes, and is not this node's own reading. */
   get isClockHeard(): boolean {
     return !this.#hasSettled && this.#isOutvoted;
   }
 
-  /** The wall clock less log time; negative: it is behind. */
+  /** The wall clock minus log time. Negative if the wall clock is behind. */
   get aheadMs(): number {
     const nowMs = this.nowMs();
     return Math.floor(this.#wallOffsetMs + this.#clock.monotonicMs() - nowMs);
   }
 
-  /** Undefined: the wall clock and log time go together, or log time is ahead. */
+  /** Describes a wall clock that is ahead of log time. Undefined if the two agree, or log time is ahead. */
   get doubt(): ClockDoubt | undefined {
     const { aheadMs } = this;
     if (aheadMs <= disagreementMsMax) return undefined;
@@ -222,7 +271,7 @@ export class LogClock {
     return { aheadMs, believedInMs: this.#hasSettled || this.#isOutvoted ? null : leftMs };
   }
 
-  /** Our own time, where the cluster agrees with it; never below log time. */
+  /** Returns our own time if the cluster's time agrees with it, otherwise the cluster's. Never below log time. */
   #agreed(ownMs: number, monotonicMs: number): number {
     const clusterMs = this.#clusterMs(monotonicMs);
     return Math.max(this.#agrees(ownMs, monotonicMs) ? ownMs : clusterMs, this.#cluster?.logTimeMs ?? 0);
@@ -238,7 +287,7 @@ export class LogClock {
     return Math.abs(timeMs - this.#clusterMs(monotonicMs)) <= disagreementMsMax + driftMsMax;
   }
 
-  /** Once a second or less often. */
+  /** Moves the offset towards the wall clock. Called at most once a second. */
   #follow(monotonicMs: number, elapsedMs: number): void {
     const wallMs = this.#clock.wallMs();
     const gainedMs = wallMs - monotonicMs - this.#wallOffsetMs;
@@ -260,14 +309,14 @@ export class LogClock {
     else if (!this.#hasSettled) {
       if (isProven && !this.#isOutvoted) this.#putRight(wallMs, monotonicMs);
     } else {
-      // Of a clock that was just set we do not know since when it has shown that.
+      // If the clock was just set, count only the time since that was noticed.
       this.#offsetMs += Math.min(aheadMs, this.#sleptMs() + Math.min(elapsedMs, evenMs) / slewDivisor);
     }
   }
 
   /**
-   * All nodes adjust the time of the cluster by the same amount, so their clocks stay together whichever node writes.
-   * `elapsedMs`: how much of the time that has passed counts.
+   * Moves the time towards the median of the voters' clocks. All nodes adjust it by the same amount, so they stay
+   * together whichever node writes. `elapsedMs` is the part of the elapsed time that counts.
    */
   #followVoters(voters: VotersClocks, monotonicMs: number, elapsedMs: number): void {
     if (this.#cluster !== undefined && !this.#agrees(this.#offsetMs + monotonicMs, monotonicMs)) {
@@ -287,7 +336,10 @@ export class LogClock {
     this.#cluster = { logTimeMs: Math.floor(wallMs), seenMs: monotonicMs, offsetMs: this.#wallOffsetMs };
   }
 
-  /** While a machine sleeps its monotonic clock may stand still. Such time has passed, whatever the wall clock shows. */
+  /**
+   * Returns the time for which the machine was suspended since the last call. The monotonic clock may stop during a
+   * suspend, but that time has passed, whatever the wall clock shows.
+   */
   #sleptMs(): number {
     const asleepMs = this.#clock.asleepMs?.() ?? 0;
     const sleptMs = asleepMs - this.#asleepMs;

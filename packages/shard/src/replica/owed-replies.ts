@@ -1,10 +1,11 @@
 /**
- * Callers whose commands or reads wait behind a transaction over shards. What such a caller asked for later is answered behind it, so that its
- * replies keep their order; but steps of transactions do not wait for other replies.
+ * The replies owed to callers whose commands or reads wait behind a transaction over several shards. The later requests
+ * of such a caller are answered after the waiting one, so that its replies keep their order. Only transaction steps do
+ * not wait for other replies.
  *
- * A read behind a command that waits is made once that command, and all others that stand in line for its keys, were done: its
- * caller has to see them. Where it names several keys it is made behind the last of them. Any read may also wait for
- * prepared transactions (`held-reads.ts`).
+ * A read behind a waiting command is evaluated when that command and all others in the wait queues of the read's keys
+ * are done, because its caller has to see them. A read of several keys waits for the last of those commands. Any read
+ * may also wait for prepared transactions (`held-reads.ts`).
  */
 import { type Int64, InternalError, invariant, type QuipuError } from "@quipu/core";
 import { commandOf, type LinePlace, type OutcomeValue, type ReadOperation, type Resumed } from "@quipu/state";
@@ -14,19 +15,19 @@ import type { AppliedCommands } from "./forwarded-results.ts";
 import { type HeldReads, reservedError } from "./held-reads.ts";
 import type { TakenBack } from "./taken-back.ts";
 
-/** What a caller gets at its place; undefined while it is not known. */
+/** The reply to one request of a caller. */
 export type Reply =
   | { readonly type: "outcome"; readonly outcome: OutcomeValue }
   | { readonly type: "integer"; readonly value: Int64 }
   | { readonly type: "failure"; readonly error: QuipuError }
   | { readonly type: "localReply" }
-  /** The command is sent again, and its reply comes from there. */
+  /** No reply from here: the command is sent again, and answered by its new shard. */
   | { readonly type: "none" };
 
 interface Owed {
   readonly caller: Caller;
   readonly tag: number;
-  /** Log may have it: INDOUBT if it is given up. Else it changes nothing. */
+  /** True for a command that is in the log, which gets INDOUBT if it is given up. Other requests change nothing. */
   readonly isWrite: boolean;
   readonly isInOrder: boolean;
   readonly sinceMs: number;
@@ -36,19 +37,19 @@ interface Owed {
 interface WaitingRead {
   readonly owed: Owed;
   readonly request: ReadRequest;
-  /** Commands that it stands behind, and 1 more while it waits for prepared transactions. */
+  /** The number of commands that the read waits behind, plus 1 while it waits for prepared transactions. */
   ahead: number;
 }
 
 export class OwedReplies {
   readonly #machine: AppliedCommands;
   readonly #nowMs: () => number;
-  /** Per caller, in the order of its requests; the first has no reply yet. */
+  /** The owed replies of each caller, in the order of its requests. The first one is not known yet. */
   readonly #queues = new Map<Caller, Owed[]>();
-  /** By place in the log: who waits for that command; folded adds have one each, in order. */
+  /** The callers that wait for a command, by its position. Folded additions have one entry each, in order. */
   readonly #commands = new Map<string, Owed[]>();
   readonly #reads = new Map<string, WaitingRead[]>();
-  /** Undefined at a guest, which has no state to read. */
+  /** Undefined in a remote shard, which has no state to read. */
   readonly #heldReads: HeldReads | undefined;
   /** Reads that wait for prepared transactions, the oldest first. */
   readonly #held = new Set<WaitingRead>();
@@ -66,7 +67,7 @@ export class OwedReplies {
     return this.#size === 0;
   }
 
-  /** Replies that are owed. */
+  /** The number of replies that are owed. */
   get size(): number {
     return this.#size;
   }
@@ -75,18 +76,21 @@ export class OwedReplies {
     return this.#queues.has(caller);
   }
 
-  /** The command at `place` waits. */
+  /** Records that a caller waits for the command at `place`. */
   wait(place: LinePlace, caller: Caller, tag: number, isInOrder: boolean): void {
     const owed = this.#owe(caller, tag, { isWrite: true, isInOrder });
     append(this.#commands, placeText(place), owed);
   }
 
-  /** Behind what the caller waits for. */
+  /** Queues a known reply behind the replies that the caller waits for. */
   put(caller: Caller, tag: number, reply: Reply): void {
     this.#owe(caller, tag, { isWrite: false, isInOrder: true }).reply = reply;
   }
 
-  /** False: nothing delays the reply to this read, so the caller of this method gives it. */
+  /**
+   * Takes a read that has to wait, and answers it later. Returns false if nothing delays the read; the Applier then
+   * answers it at once.
+   */
   takesRead(caller: Caller, tag: number, request: ReadRequest): boolean {
     const { type, operation, ifReserved } = request;
     const isReserved = ifReserved !== "ignore" && this.#heldReads?.mustWait(operation) === true;
@@ -111,14 +115,14 @@ export class OwedReplies {
     return true;
   }
 
-  /** Makes the reads whose transactions have finished: those of one caller, or all. */
+  /** Evaluates the reads whose transactions have finished: those of one caller, or of all. */
   releaseReads(caller?: Caller): void {
     if (this.#held.size === 0) return;
     if (caller === undefined) this.#heldReads?.releaseAll();
     else this.#heldReads?.release(caller);
   }
 
-  /** One of the things for which the read waits is over. */
+  /** Notes that one of the things that the read waits for has ended. Evaluates the read after the last one. */
   #advance(read: WaitingRead): void {
     read.ahead -= 1;
     // If it was given up meanwhile, it has a reply already.
@@ -132,7 +136,10 @@ export class OwedReplies {
     return owed;
   }
 
-  /** What a split has returned. Reads that waited for no command come first: commands on their keys are later ones. */
+  /**
+   * Removes and returns the requests that a split has sent back. Reads that waited for no command come first, because
+   * any commands on their keys are later ones.
+   */
   takeBack(): readonly TakenBack[] {
     const reads = [...this.#held].filter(({ owed }) => owed.reply === undefined);
     this.#forgetHeld();
@@ -159,7 +166,7 @@ export class OwedReplies {
     for (const owed of gone) this.#deliver(owed);
   }
 
-  /** A command that waited was done just now, and nothing behind it yet. */
+  /** Called right after a waiting command was executed, and before any command behind it. */
   resumed(resumed: Resumed): void {
     const text = placeText(resumed);
     if (resumed.type === "returned") return this.#returned(text, resumed.bytes);
@@ -176,7 +183,10 @@ export class OwedReplies {
     for (const owed of [...callers, ...reads.map((read) => read.owed)]) this.#deliver(owed);
   }
 
-  /** Everything that is owed since `sinceMs` or longer: `ofWrites` where the log has the command, and may still bring it. */
+  /**
+   * Fails everything that has been owed since `sinceMs` or longer. Commands that are in the log, and may still be
+   * executed, get `ofWrites`; reads get `ofReads`.
+   */
   giveUp(sinceMs: number, ofWrites: QuipuError, ofReads: QuipuError): void {
     const late = (owed: Owed): boolean => owed.reply === undefined && owed.sinceMs <= sinceMs;
     if (sinceMs === Infinity) this.#forgetHeld();
@@ -191,7 +201,7 @@ export class OwedReplies {
     for (const owed of given) this.#deliver(owed);
   }
 
-  /** What the caller may have now, in order. */
+  /** Delivers the caller's replies that are ready, in order. */
   #deliver(owed: Owed): void {
     const { caller } = owed;
     if (!owed.isInOrder) {
@@ -228,7 +238,7 @@ export function replyOfRead(machine: Pick<AppliedCommands, "read">, operation: R
   }
 }
 
-/** What the caller number `ordinal` of a run gets, from 0. */
+/** Returns the reply for caller number `ordinal` of a run, counted from 0. */
 export function replyOfRun({ first, delta, admitted, rejection }: RunResult, ordinal: number): Reply {
   if (ordinal >= admitted) return { type: "outcome", outcome: rejection };
   return { type: "integer", value: valueAt(first, delta, ordinal) };

@@ -1,9 +1,9 @@
 /**
- * Numbers this node's records, keeps a bounded number of appends in flight and repeats what the log may have
+ * Numbers this node's records, keeps a bounded number of appends in flight, and repeats those that the log may have
  * lost: go-back-N over record ids.
  *
- * A record is resolved when it comes back in log order and is applied, not when its append resolves. The state
- * machine accepts only last + 1 of an incarnation, so repeating a record is always safe; skipping one never is.
+ * A record is resolved when it comes back in log order and is applied, not when its append resolves. The state machine
+ * accepts only the next number of an incarnation, so repeating a record is always safe, and skipping one never is.
  */
 import { type Clock, invariant, InvariantViolation, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
@@ -15,19 +15,28 @@ import type { Batch } from "./batch.ts";
 import type { LogClock } from "./log-clock.ts";
 import type { ReplicaOptions, WriterIdentity } from "./replica-options.ts";
 
-/** Where records go. */
+/** The part of a log that the proposer needs. */
 export type ProposerLog = Pick<VirtualLog, "append" | "chain">;
 
 export interface ProposerHooks {
-  /** Surely not in the log, now or later: the callers may be told so. */
+  /**
+   * Called for a record that is certainly not in the log and never will be, so that its callers can get a definite
+   * error.
+   */
   refused(batch: Batch, error: QuipuError): void;
-  /** Room for another record. `outage`: the log has had no leader for long, so what waits would wait in vain. */
+  /**
+   * Called when there is room for another record. `outage` is set if the log has long had no leader, so that waiting
+   * commands would wait in vain.
+   */
   ready(outage?: QuipuError): void;
-  /** So many more records are unresolved; negative: fewer. */
+  /** Called when the number of unresolved records changes by `change`, which may be negative. */
   inFlight(change: number): void;
 }
 
-/** Share of a record's usual duration to wait for more commands. Timers are exact to a millisecond, so below 4 ms there is no wait. */
+/**
+ * Share of a record's usual duration to wait for more commands. Timers are exact to a millisecond, so below 4 ms there
+ * is no wait.
+ */
 const gatherRatio = 0.25;
 
 export class Proposer {
@@ -36,7 +45,7 @@ export class Proposer {
   /** Never changes once a record was submitted. */
   #identity: WriterIdentity;
   readonly #limits: ReplicaLimits;
-  /** Lower once other nodes write to the log too. */
+  /** The maximum number of unresolved records. It is lowered once other nodes write to the log too. */
   recordsInFlightMax: number;
   readonly #hooks: ProposerHooks;
   readonly #failpoint: ReplicaFailpoint | undefined;
@@ -45,15 +54,18 @@ export class Proposer {
   #nextNumber = 1;
   /** Appends whose promise has not settled. */
   #appending = 0;
-  /** Set by a failed append: nothing new is appended until all have settled and the rest was repeated. */
+  /**
+   * Set by a failed append. Nothing new is appended until all appends have settled and the unresolved records were
+   * repeated.
+   */
   #failure: QuipuError | undefined;
   #retryTimer: (() => void) | undefined;
   /** Repetitions since a record was last resolved. */
   #repetitions = 0;
   #closed = false;
-  /** How long a record takes from its first append until it is applied, smoothed. */
+  /** The moving average of the time from a record's first append until it is applied. */
   #recordMs = 0;
-  /** Ends the wait for those who ask again. */
+  /** Cancels the timer of {@link Proposer.gather}. Set while that wait lasts. */
   #gathering: (() => void) | undefined;
 
   constructor(
@@ -74,8 +86,8 @@ export class Proposer {
   }
 
   /**
-   * Once the log is replayed, before the first record: on a disk that was set back this life may have the incarnation of an earlier
-   * one, and its records would be taken for repetitions.
+   * Raises the incarnation if the log already has it or a higher one. That can happen after the disk was rolled back,
+   * and new records would then be treated as duplicates. Call it after the replay and before the first record.
    */
   async outrankEarlierLives(machine: CounterMachine, raise: ReplicaOptions["raiseIncarnation"]): Promise<void> {
     const { node, incarnation } = this.#identity;
@@ -85,7 +97,7 @@ export class Proposer {
     this.#identity = await raise(used);
   }
 
-  /** Before the first record. */
+  /** Sets the writer identity. Allowed only before the first record. */
   beginAs(identity: WriterIdentity): void {
     invariant(!this.#hasBegun, "the identity of a writer changes before its first record only");
     this.#identity = identity;
@@ -95,20 +107,20 @@ export class Proposer {
     return this.#identity.node;
   }
 
-  /** Behind each record. */
+  /** Throws if another process writes as this node with a higher incarnation. Called after each record. */
   checkAlone(machine: CounterMachine): void {
     const { node, incarnation } = this.#identity;
     const used = machine.currentIncarnation(node);
     if (used > incarnation && this.#hasBegun) throw notAlone(node, used, incarnation);
   }
 
-  /** The number of a record that this life has written; undefined: another one has. */
+  /** Returns the number of a record that this incarnation has written, or undefined for a record of another writer. */
   ownNumber({ node, incarnation, number, isRemote }: RecordId): number | undefined {
     const isOwn = this.#hasBegun && node === this.#identity.node && incarnation === this.#identity.incarnation;
     return isOwn && isRemote !== true ? number : undefined;
   }
 
-  /** While the log is replayed nothing in it can be its own. */
+  /** True after the first record was submitted. During the replay, no record can be from this incarnation. */
   get #hasBegun(): boolean {
     return this.#nextNumber > 1;
   }
@@ -121,7 +133,7 @@ export class Proposer {
     return this.#unresolved.length;
   }
 
-  /** Oldest first. Changed by any call. */
+  /** The unresolved batches, oldest first. Any other call may change the array. */
   get unresolved(): readonly Batch[] {
     return this.#unresolved;
   }
@@ -149,7 +161,7 @@ export class Proposer {
     this.#append(batch);
   }
 
-  /** The batch whose record is `number`, which must be the oldest unresolved one; it counts as resolved from here. */
+  /** Resolves and returns the batch of record `number`, which must be the oldest unresolved one. */
   resolve(number: number): Batch {
     const batch = this.#unresolved.shift();
     invariant(
@@ -163,7 +175,10 @@ export class Proposer {
     return batch;
   }
 
-  /** A record is about to be answered, and others wait: theirs goes a little later, with those who ask again at once. */
+  /**
+   * Delays the next record a little, so that it can include the callers that are about to be answered and send again at
+   * once. Called when other commands are waiting already.
+   */
   gather(): void {
     const { engine = "" } = this.#log.chain().segments.at(-1) ?? {};
     const waitMs = Math.min(this.#limits.gatherMsMax[engine] ?? 0, Math.floor(this.#recordMs * gatherRatio));
@@ -175,7 +190,8 @@ export class Proposer {
   }
 
   /**
-   * The shard was split, so these records are void, wherever they are. The next one gets the number of the first of them.
+   * Removes and returns the unresolved batches after a split, which has voided their records. The next record reuses
+   * the number of the first one.
    */
   takeBack(): readonly Batch[] {
     this.#retryTimer?.();
@@ -186,7 +202,10 @@ export class Proposer {
     return this.#takeAll();
   }
 
-  /** Takes nothing more. Returns what is unresolved, oldest first: each may be in the log, or appear in it. */
+  /**
+   * Accepts no more records. Returns the unresolved batches, oldest first. Each may be in the log, or appear in it
+   * later.
+   */
   close(): readonly Batch[] {
     this.#closed = true;
     this.#retryTimer?.();
@@ -211,18 +230,18 @@ export class Proposer {
   #settled(batch: Batch, number: number, error: QuipuError | undefined): void {
     this.#appending -= 1;
     if (this.#closed) return;
-    // Deliveries come before promises, so it is normally applied by now, and the batch may be in use again for another
-    // record. Where an engine is late the record stays unresolved until it is read.
+    // The log delivers a record before its append resolves, so normally the record is applied by now, and the batch may
+    // already be reused for another record. If an engine delivers late, the record stays unresolved until it is read.
     if (batch.number === number && error?.outcome !== "definite") batch.maybeInLog = true;
     if (batch.number === number && error?.code === "VALUE_TOO_LARGE") batch.tooLarge = error;
     if (error !== undefined) this.#failure ??= error;
     if (this.#failure !== undefined && this.#appending === 0) this.#recover(this.#failure);
   }
 
-  /** All appends have settled and at least one failed. */
+  /** Refuses or repeats the unresolved records. Called when all appends have settled and at least one has failed. */
   #recover(failure: QuipuError): void {
-    // Only all together: one that may be in the log must be filled, and so must every number before it; and a refusal
-    // behind it would overtake its replies, which callers get in the order of submission.
+    // Refuse either all records or none. If one may be in the log, it and every number before it must be filled. And a
+    // refusal of a later one would overtake its replies, which callers must get in the order of submission.
     if (this.#unresolved.every((batch) => !batch.maybeInLog)) {
       const refused = this.#takeAll();
       this.#nextNumber = refused[0]?.number ?? this.#nextNumber;
@@ -231,7 +250,8 @@ export class Proposer {
       this.#hooks.ready(failure.code === "NOQUORUM" ? failure : undefined);
       return;
     }
-    // Repeated as it is, it would be refused for ever, and so would be all behind it. Was it in the log before, this is a repeat.
+    // A record that is too large would be refused for ever, and block all later ones, so repeat it without its
+    // commands. If the original is in the log, this one is a duplicate.
     for (const batch of this.#unresolved)
       if (batch.tooLarge !== undefined) batch.record = withoutCommands(batch.record);
     const { retryDelayMs, retryDelayMsMax } = this.#limits;
@@ -240,7 +260,7 @@ export class Proposer {
     this.#retryTimer = this.#clock.setTimer(delayMs, () => this.#repeat());
   }
 
-  /** Tests only: a repeat that its log cannot recognise as one. */
+  /** Tests only: gives the records new numbers, so that the state machine cannot recognise them as duplicates. */
   #renumber(): void {
     for (const batch of this.#unresolved) {
       batch.number = this.#nextNumber++;
@@ -249,7 +269,7 @@ export class Proposer {
     }
   }
 
-  /** Go-back-N: every unresolved record again, in order, under the same numbers. */
+  /** Go-back-N: appends every unresolved record again, in order, under the same numbers. */
   #repeat(): void {
     this.#retryTimer = undefined;
     this.#failure = undefined;

@@ -1,6 +1,6 @@
 /**
- * Reads that have to wait: linearizable ones for a tail begun after they came (one tail serves all that wait),
- * `session` ones for a position.
+ * Holds the reads that wait for the log. A linearizable read waits for a tail request that began after it arrived; one
+ * request serves all waiting reads. A `session` read waits for a given position.
  */
 import { type Clock, type Lsn, lsn, QuipuError } from "@quipu/core";
 import type { CounterMachine, ReadOperation } from "@quipu/state";
@@ -12,7 +12,7 @@ interface WaitingRead {
   readonly caller: Caller;
   readonly tag: number;
   readonly request: ReadRequest;
-  /** Of a `session` read: the position that it waits for. */
+  /** The position that a `session` read waits for. */
   readonly after?: Lsn;
 }
 
@@ -20,9 +20,9 @@ interface ReadGroup {
   /** Answered once every position below this is applied; Infinity while the tail is in progress. */
   readUpTo: number;
   readonly reads: readonly WaitingRead[];
-  /** Until when it is waited for. */
+  /** The monotonic time at which the reads fail. */
   readonly deadlineMs: number;
-  /** What its callers are told after that. */
+  /** The error message for reads that miss the deadline. */
   readonly lateText: string;
 }
 
@@ -30,16 +30,16 @@ interface ReadGroup {
 export interface ReadApplier {
   read(caller: Caller, tag: number, request: ReadRequest): void;
   fail(caller: Caller, tag: number, error: QuipuError): void;
-  /** Replies that it has not given yet. */
+  /** The replies that the applier still owes. */
   readonly owed: { readonly size: number };
 }
 
-/** Reads waiting at once; beyond it the newcomer is refused. */
+/** The maximum number of waiting reads. Further ones are refused. */
 const waitingReadsMax = 100_000;
 
 /**
- * How long a `session` read waits for a position that somebody gave: it may be none of this log's, and what waits for
- * ever would take the places of all others.
+ * The longest time that a `session` read waits for its position. The client may give a position that this log never
+ * reaches, and such reads must not fill the queue.
  */
 const positionWaitMsMax = 5_000;
 
@@ -49,7 +49,7 @@ export class ReadQueue {
   readonly #machine: ReadMachine;
   readonly #clock: Pick<Clock, "monotonicMs" | "setTimer">;
   #cancelDeadline: (() => void) | undefined;
-  /** When the timer of the deadlines fires. */
+  /** The monotonic time at which the deadline timer fires. */
   #watchedUntilMs = Infinity;
   readonly #applier: ReadApplier;
   readonly #tail: () => Promise<{ readonly tail: Lsn }>;
@@ -59,22 +59,22 @@ export class ReadQueue {
   #groups: ReadGroup[] = [];
   #count = 0;
   #answered = 0;
-  /** The reads that the tail in progress is for. */
+  /** The reads that wait for the tail request in flight. */
   #tailInProgress: ReadGroup | undefined;
   /** First position not yet delivered to us. */
   #nextPosition: number;
   #milestones: { readonly tail: Lsn; readonly callback: () => void }[] = [];
   #closedBecause: QuipuError | undefined;
-  /** The state is being divided, so nothing can be read from it. */
+  /** True while a split is being carried out, so that the state cannot be read. */
   #isHeld = false;
-  /** Reads have taken many steps, so the next ones are made in a later turn. */
+  /** True while reads are paused until a later turn, because they have taken many steps. */
   #isPausing = false;
-  /** Reads that name no later position wait for this one. */
+  /** Returns the lowest position that a `session` read must see, even if it names an earlier one. */
   #seenElsewhere: () => number = () => 0;
 
   /**
-   * `deadlineMs`: how long a linearizable read waits for its tail, and then for the log to get there. `late`: the error of those who
-   * have waited for too long.
+   * `deadlineMs` is the time for which a linearizable read waits for the tail, and then for the log to be applied up to
+   * it. `late` creates the error for reads that have waited too long.
    */
   constructor(
     applier: ReadApplier,
@@ -93,24 +93,27 @@ export class ReadQueue {
     this.#machine = machine;
   }
 
-  /** Reads since the start. */
+  /** The number of reads answered since the start. */
   get answered(): number {
     return this.#answered;
   }
 
-  /** A linearizable read. */
+  /** Queues a linearizable read. */
   add(caller: Caller, tag: number, { operation, ifReserved }: ReadRequest): void {
     if (!this.#admit(caller, tag)) return;
     this.#waiting.push({ caller, tag, request: { type: "read", operation, ifReserved } });
     this.#startTail();
   }
 
-  /** Clients of this node had their replies from other nodes so far, up to this position: they do not go back behind it. */
+  /**
+   * Makes `session` reads wait for the position up to which other nodes have answered this node's clients, so that the
+   * clients never see an older state.
+   */
   follow(seenElsewhere: () => number): void {
     this.#seenElsewhere = seenElsewhere;
   }
 
-  /** A read that waits until `after` is applied, for a while. */
+  /** Queues a read that waits until `after` is applied, for at most {@link positionWaitMsMax}. */
   addAfter(caller: Caller, tag: number, after: Lsn, operation: ReadOperation): void {
     const position = lsn(Math.max(after, this.#seenElsewhere()));
     if (!this.#admit(caller, tag)) return;
@@ -124,7 +127,7 @@ export class ReadQueue {
     this.#watch(deadlineMs);
   }
 
-  /** Positions below `nextPosition` are applied: answers whatever waited for them. */
+  /** Reports that the positions below `nextPosition` are applied, and answers the reads that waited for them. */
   advance(nextPosition: number): void {
     this.#nextPosition = nextPosition;
     if (this.#milestones.length > 0) this.#passMilestones();
@@ -153,7 +156,7 @@ export class ReadQueue {
     this.#isHeld = true;
   }
 
-  /** As {@link ReadQueue.advance}. */
+  /** Ends a hold, and then works like {@link ReadQueue.advance}. */
   resume(nextPosition: number): void {
     this.#isHeld = false;
     this.advance(nextPosition);
@@ -165,7 +168,7 @@ export class ReadQueue {
     else this.#milestones.push({ tail, callback });
   }
 
-  /** The shard was split, so the reads have to find their way anew. */
+  /** Removes and returns all reads after a split, so that they can be routed again. */
   takeBack(): readonly TakenBack[] {
     const reads = [...this.#groups.flatMap((group) => group.reads), ...this.#waiting];
     this.#groups = [];
@@ -179,7 +182,7 @@ export class ReadQueue {
     }));
   }
 
-  /** Whoever waits is told `error`, and so is whoever comes later. */
+  /** Fails all waiting reads, and all later ones, with `error`. */
   close(error: QuipuError): void {
     this.#closedBecause = error;
     this.#tailInProgress = undefined;
@@ -189,7 +192,7 @@ export class ReadQueue {
     this.#waiting = [];
   }
 
-  /** One timer, for the earliest deadline. What waits already is not looked at: there may be very much of it. */
+  /** Keeps one timer, for the earliest deadline. Does not scan the waiting reads, because there may be very many. */
   #watch(deadlineMs: number): void {
     if (deadlineMs >= this.#watchedUntilMs) return;
     this.#cancelDeadline?.();
@@ -207,7 +210,7 @@ export class ReadQueue {
     this.#groups = this.#groups.filter((group) => group.deadlineMs > nowMs);
     for (const group of late) {
       this.#fail(group.reads, this.#late(group.lateText));
-      // A tail that does not come must not hold up the reads that came after it began.
+      // A tail request that gets no answer must not delay the reads that arrived after it began.
       if (group === this.#tailInProgress) this.#tailInProgress = undefined;
     }
     this.#startTail();
@@ -232,7 +235,7 @@ export class ReadQueue {
 
   #startTail(): void {
     if (this.#tailInProgress !== undefined || this.#waiting.length === 0 || this.#closedBecause !== undefined) return;
-    // Only the reads that wait now are served by this tail: it began after they came.
+    // This tail request serves only the reads that wait now, because it must begin after they arrived.
     const group: ReadGroup = {
       readUpTo: Infinity,
       reads: this.#waiting,
@@ -245,7 +248,7 @@ export class ReadQueue {
     this.#watch(group.deadlineMs);
     this.#tail().then(
       ({ tail }) => {
-        if (group !== this.#tailInProgress) return; // Too late: its reads were told so.
+        if (group !== this.#tailInProgress) return; // Too late: its reads have already failed.
         this.#tailInProgress = undefined;
         group.readUpTo = tail;
         this.advance(this.#nextPosition);
@@ -261,12 +264,12 @@ export class ReadQueue {
     );
   }
 
-  /** Definite, whatever the log says: a read changes nothing. */
+  /** Returns the error for a failed tail request. It is always definite, because a read changes nothing. */
   #tailFailure(error: unknown): QuipuError {
     return error instanceof QuipuError && error.outcome === "definite" ? error : this.#late("the log did not answer");
   }
 
-  /** Returns the reads that are left when the machine has spent `pauseAtSteps`. */
+  /** Answers reads until the machine has spent `pauseAtSteps`. Returns the remaining ones. */
   #answer(reads: readonly WaitingRead[], pauseAtSteps: number): readonly WaitingRead[] {
     let at = 0;
     while (at < reads.length && this.#machine.spentSteps < pauseAtSteps) {
@@ -274,7 +277,7 @@ export class ReadQueue {
       this.#count -= 1;
       this.#answered += 1;
       this.#applier.read(caller, tag, request);
-      // A write to a socket costs more than many reads.
+      // Flush once per series of a caller: a write to a socket costs more than many reads.
       if (reads[at]?.caller !== caller || this.#machine.spentSteps >= pauseAtSteps) caller.flush();
     }
     return reads.slice(at);

@@ -1,6 +1,7 @@
 /**
- * What a replica remembers of records that guests have written: the outcomes of their commands. Every replica of the shard does this, so a
- * guest whose host dies gets them from another one. The memory is not a part of the state, and a replica that has replayed its log has it again.
+ * Remembers the outcomes of the records that forwarding nodes have written. Every replica of the shard does this, so a
+ * node whose forwarding service dies gets the outcomes from another one. They are not part of the state; a replica
+ * rebuilds them when it replays its log.
  */
 import { ByteWriter, type Lsn } from "@quipu/core";
 import {
@@ -14,10 +15,10 @@ import {
 import { writeResult, writeResumed, writeRun, writeWaits } from "./forwarded-results.ts";
 import { forwarderRecordsMax, type ForwardingLimits } from "./forwarding-limits.ts";
 
-/** Hears of what guests wait for. */
+/** Is notified of the outcomes that forwarding nodes wait for. */
 export interface RememberedListener {
   applied(id: RecordId, results: Uint8Array): void;
-  /** The record is in the log, but one before it is missing there, so it was not applied. */
+  /** Called for a record that is in the log but was not applied, because an earlier one is missing. */
   voided(id: RecordId): void;
   resumed(place: string, results: Uint8Array): void;
 }
@@ -33,10 +34,10 @@ export class RememberedRecords {
   readonly #limits: ForwardingLimits;
   readonly #isNumberIgnored: boolean;
   readonly #writer = new ByteWriter(1024);
-  /** By record id, and by place those of commands that have waited. The oldest first. */
+  /** The outcomes, oldest first: of records by their id, and of commands that have waited by their position. */
   readonly #remembered = new Map<string, Remembered>();
   #bytes = 0;
-  /** Commands of guests that wait behind a transaction. */
+  /** The positions of the forwarded commands that wait behind a transaction. */
   readonly #waiting = new Set<string>();
 
   /** `isNumberIgnored`: the failpoint "forwarded-outcomes-without-number". */
@@ -46,12 +47,15 @@ export class RememberedRecords {
     this.#isNumberIgnored = isNumberIgnored;
   }
 
-  /** Whether {@link RememberedRecords.resumed} wants to hear of commands that have waited. */
+  /** True if forwarded commands wait, so that {@link RememberedRecords.resumed} must be called. */
   get awaitsCommands(): boolean {
     return this.#waiting.size > 0;
   }
 
-  /** The machine has begun the record. Applies all its commands; the caller ends the record. */
+  /**
+   * Applies all commands of a record that the machine has begun, and remembers their outcomes. The caller ends the
+   * record.
+   */
   apply(id: RecordId, position: Lsn): void {
     const machine = this.#machine;
     const writer = this.#writer;
@@ -73,7 +77,7 @@ export class RememberedRecords {
     this.listener?.applied(id, results);
   }
 
-  /** The record was not applied: a duplicate, or void. */
+  /** Called for a record that was not applied because it is a duplicate or void. */
   passed(id: RecordId, verdict: "duplicate" | "void"): void {
     if (verdict === "void") this.listener?.voided(id);
   }
@@ -102,7 +106,7 @@ export class RememberedRecords {
     return this.#isNumberIgnored ? `record ${node}/${incarnation}` : `record ${node}/${incarnation}/${number}`;
   }
 
-  /** A command of any writer that has waited now has its outcome. */
+  /** Called when a waiting command of any writer has its outcome. */
   resumed(resumed: Resumed): void {
     const place = placeText(resumed);
     if (!this.#waiting.delete(place)) return;
@@ -114,12 +118,12 @@ export class RememberedRecords {
     this.listener?.resumed(place, results);
   }
 
-  /** The outcomes of an applied record; undefined: not applied, or forgotten. */
+  /** Returns the outcomes of a record, or undefined if it was not applied or is forgotten. */
   of(id: RecordId): Uint8Array | undefined {
     return this.#remembered.get(this.#nameOf(id))?.results;
   }
 
-  /** The outcome of a command that has waited. "waits": it still does. Undefined: forgotten. */
+  /** Returns the outcome of a command that had to wait: "waits" if it still does, or undefined if it is forgotten. */
   ofWaiting(place: string): Uint8Array | "waits" | undefined {
     return this.#waiting.has(place) ? "waits" : this.#remembered.get(place)?.results;
   }

@@ -1,4 +1,4 @@
-/** What a replica stands on, and whom it tells. */
+/** The dependencies, callbacks and statistics of a replica. */
 import type { Clock, Lsn } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ApplyFailure, CounterMachine } from "@quipu/state";
@@ -14,63 +14,75 @@ import type { SplitApplied } from "./taken-back.ts";
 export interface WriterIdentity {
   /** This node, unique in the cluster for ever. */
   readonly node: number;
-  /** Raised and made durable at each start, so that numbers begin at 1 again without meeting old ones. */
+  /**
+   * Raised and made durable at each start, so that record numbers can begin at 1 again without colliding with old ones.
+   */
   readonly incarnation: number;
-  /** The node has no replica of the shard. */
+  /** True if the node has no replica of the shard. */
   readonly isRemote?: boolean;
 }
 
 export interface ReplicaOptions {
   readonly log: VirtualLog;
-  /** Loaded from the state store, or new. The replica is its only writer from here on. */
+  /** The state machine, loaded from the state store or new. The replica is its only writer from here on. */
   readonly machine: CounterMachine;
   readonly clock: Clock;
   readonly identity: WriterIdentity;
   /**
-   * The log knows a later life of this node than `identity`: its disk was set back to an earlier state, and the log is elsewhere.
-   * Resolves to an identity above that incarnation, durable. Absent: a broken invariant.
+   * Resolves to a durable identity with an incarnation higher than `above`. Called if the log already has the
+   * incarnation of `identity` or a later one, because the node's disk was rolled back and the log is stored elsewhere.
+   * If absent, that case is a broken invariant.
    */
   readonly raiseIncarnation?: (above: number) => Promise<WriterIdentity>;
   readonly limits?: Partial<ReplicaLimits>;
-  /** What it remembers for nodes without a replica. */
+  /** The limits on the outcomes that the replica remembers for nodes without a replica. */
   readonly forwardingLimits?: Partial<ForwardingLimits> | undefined;
   readonly forwardingFailpoint?: ForwardingFailpoint | undefined;
-  /** Of the hash tables of open batches, unknown to clients. Influences speed only. */
+  /** The seed for the hash tables of open batches, unknown to clients. Affects only speed. */
   readonly seed?: number;
-  /** Of all shards of the node: says when records leave. Absent: at the end of each turn. */
+  /**
+   * Decides when records are appended, for all shards of the node. If absent, they are appended at the end of each
+   * turn.
+   */
   readonly groupCommit?: GroupCommit;
-  /** Of the node. Absent: always open. */
+  /** The node's write gate. If absent, writes are always admitted. */
   readonly gate?: WriteGate | undefined;
-  /** Of all shards of the node, for metrics. Absent: writes are not timed. */
+  /** The write latency metrics that all shards of the node share. If absent, writes are not timed. */
   readonly writeTimes?: WriteTimes | undefined;
-  /** Other nodes append to this log too: stamps heed their clocks, and one tick for all of them is enough. */
+  /**
+   * True if other nodes append to this log too. Timestamps then take their clocks into account, and only one node needs
+   * to write each tick.
+   */
   readonly isShared?: boolean;
-  /** What the other nodes' wall clocks show. Absent: none is heard, and log time follows this node's own. */
+  /** The wall clocks of the other nodes. If absent, log time follows this node's own clock. */
   readonly votersClocks?: VotersClocks | undefined;
   /**
-   * Commands that older versions do not know are refused until {@link Replica.raiseFeatureLevel} says that all members know
-   * them. Absent: nobody else reads the log, and the first record raises it.
+   * If true, commands that older versions do not support are refused until {@link Replica.raiseFeatureLevel} says that
+   * all members support them. If absent, no other node reads the log, and the first record raises the level.
    */
   readonly awaitsFeatureLevel?: boolean;
   /**
-   * The log was trimmed past what this replica has applied; it has stopped, and the owner fetches a state snapshot.
-   * Absent: a broken invariant, because nobody else has the state.
+   * Called if the log was trimmed past the applied position. The replica has stopped, and the owner fetches a state
+   * snapshot. If absent, a gap is a broken invariant, because no other node has the state.
    */
   readonly onGap?: (trimmedUpTo: Lsn) => void;
   /**
-   * The shard was split. The owner sends again what was on its way, and opens the new shard. Absent: callers get an error that tells them to
-   * retry.
+   * Called when the shard was split. The owner resends the requests that were in flight, and opens the new shard. If
+   * absent, callers get an error that tells them to retry.
    */
   readonly onSplit?: ((applied: SplitApplied) => void) | undefined;
-  /** Behind each record, whether it changed anything or not. */
+  /** Called after each record, whether or not it changed anything. */
   readonly onApplied?: (position: Lsn) => void;
-  /** Each record that was applied. */
+  /** Called with each record that was applied. */
   readonly onRecord?: ((record: Uint8Array) => unknown) | undefined;
   /** Adds the marks of voided commands to a record from the log. */
   readonly markVoided?: ((position: Lsn, record: Uint8Array) => Uint8Array) | undefined;
-  /** The machine has thrown. The replica has stopped, and its state must not be stored. Absent: that is fatal. */
+  /**
+   * Called if the machine has thrown. The replica has stopped, and its state must not be stored. If absent, such a
+   * failure is fatal.
+   */
   readonly onApplyFailure?: (failure: ApplyFailure) => void;
-  /** A broken invariant or a lost log: the owner ends the process. The replica has already stopped. */
+  /** Called for a broken invariant or a lost log. The replica has already stopped, and the owner ends the process. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
   readonly failpoint?: ReplicaFailpoint;
@@ -79,12 +91,12 @@ export interface ReplicaOptions {
 export interface ReplicaStatistics {
   readonly queuedBytes: number;
   readonly queuedItems: number;
-  /** Given by callers of this node, and answered. */
+  /** The number of commands of this node's callers that were answered. */
   readonly commandsAnswered: number;
   readonly recordsApplied: number;
   readonly recordBytesApplied: number;
-  /** Undefined: the wall clock and log time go together. */
+  /** Set if the wall clock is ahead of log time. */
   readonly clockDoubt: ClockDoubt | undefined;
-  /** The wall clock less log time; negative: it is behind. */
+  /** The wall clock minus log time. Negative if the wall clock is behind. */
   readonly clockOffsetMs: number;
 }

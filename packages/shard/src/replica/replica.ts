@@ -1,9 +1,9 @@
 /**
- * The replica: gathers commands into batches, appends them as records, sees every record come back in log order,
- * applies it and answers its own callers.
+ * The replica: collects commands in batches, appends them as records, receives every record in log order, applies it,
+ * and answers its own callers.
  *
- * Synchronous between two callbacks: a call adds to the open batch; the end of the turn, or a finished record,
- * closes it; a delivery applies and answers. No await stands between a check and its use.
+ * The code is synchronous between two callbacks: a call adds to the open batch; the end of the turn, or a finished
+ * record, closes it; a delivery applies and answers. There is no await between a check and its use.
  */
 import { type Clock, invariant, type Lsn, lsn, QuipuError } from "@quipu/core";
 import type { LogDelivery, Subscription, VirtualLog } from "@quipu/log";
@@ -30,7 +30,7 @@ import { refusedTickDelayMs, Ticker } from "./ticker.ts";
 
 export class Replica implements ReplicaHandler {
   readonly machine: CounterMachine;
-  /** Outcomes for nodes without a replica. */
+  /** The outcomes of records that nodes without a replica have forwarded. */
   readonly remembered: RememberedRecords;
   readonly splitPreparer: SplitPreparer;
   readonly #log: VirtualLog;
@@ -39,7 +39,7 @@ export class Replica implements ReplicaHandler {
   #logClock: LogClock;
   readonly #raiseIncarnation: ReplicaOptions["raiseIncarnation"];
   readonly #limits: ReplicaLimits;
-  /** Records in flight once other nodes write to the log too. */
+  /** The maximum number of records in flight once other nodes write to the log too. */
   readonly #inFlightMaxShared: number;
   readonly #onFatal: (error: unknown) => void;
   readonly #onApplyFailure: ReplicaOptions["onApplyFailure"];
@@ -47,7 +47,7 @@ export class Replica implements ReplicaHandler {
   readonly #onGap: ((trimmedUpTo: Lsn) => void) | undefined;
   readonly #onApplied: ((position: Lsn) => void) | undefined;
   readonly #onRecord: ReplicaOptions["onRecord"];
-  /** Of this replica and its batches. */
+  /** One object that this replica and its batches share. */
   readonly #sharing: { isShared: boolean };
   readonly #knownLevel: KnownLevel;
   readonly #applier: Applier;
@@ -63,9 +63,9 @@ export class Replica implements ReplicaHandler {
   /** False while the log is replayed: the first record must be the one that announces this incarnation. */
   #isStarted = false;
   readonly #onSplit: ReplicaOptions["onSplit"];
-  /** While the state is divided after a split, nothing is applied. */
+  /** True while the state is being split. Nothing is applied meanwhile. */
   #isDividing = false;
-  /** Records have taken many steps, so the next ones are applied in a later turn. */
+  /** True while applying is paused until a later turn, because records have taken many steps. */
   #isPausing = false;
   #stoppedBecause: QuipuError | undefined;
   #recordsApplied = 0;
@@ -118,7 +118,7 @@ export class Replica implements ReplicaHandler {
       write: (batch) => this.#submit(batch, this.#logClock.nowMs()),
       isBehind: () => this.machine.dirtyCount > this.#limits.dirtyEntriesMax,
       late: (text) => notInTime(log, text),
-      // It may have been a tick, and nothing else may come that would schedule the next.
+      // The refused record may have been a tick, and nothing else may come to schedule the next one.
       onRefused: () => this.#ticker.schedule(refusedTickDelayMs),
     });
     const tail = (): Promise<{ readonly tail: Lsn }> =>
@@ -141,8 +141,8 @@ export class Replica implements ReplicaHandler {
   }
 
   /**
-   * The first other node joins the cluster. Must be called before it can write to the log: from then on, reads behind commands get a position
-   * in the log, and log time follows the clocks of all.
+   * Called when the first other node joins the cluster, before that node can write to the log. From then on, ordered
+   * reads get a position in the log, and log time follows the clocks of all nodes.
    */
   share(): void {
     if (this.#sharing.isShared) return;
@@ -153,10 +153,10 @@ export class Replica implements ReplicaHandler {
   }
 
   /**
-   * Replays the log above the machine's position, then announces this incarnation with a first, empty record,
-   * which voids whatever an older incarnation may still have in progress. Resolves once that record is applied, or
-   * refused: on a full disk reads go on. A log without a quorum is waited for. Rejects where log and machine do
-   * not belong together, and with what {@link Replica.close} was given if that comes first.
+   * Replays the log after the machine's position, then announces this incarnation with a first, empty record, which
+   * voids any records that an older incarnation still has in flight. Resolves once that record is applied or refused,
+   * so that reads work on a full disk. Waits while the log has no quorum. Rejects if log and machine do not match, or
+   * with the reason given to {@link Replica.close} if that comes first.
    */
   start(): Promise<void> {
     return new Promise<void>((resolve, reject) => {
@@ -176,9 +176,9 @@ export class Replica implements ReplicaHandler {
     this.#throwIfStopped();
     await this.#batcher.proposer.outrankEarlierLives(this.machine, this.#raiseIncarnation);
     this.#throwIfStopped();
-    // Now that log time is known: stamps below it would let it stand still.
+    // Create the clock again now that log time is known: timestamps below it would make log time stand still.
     this.#logClock = this.#newLogClock();
-    // On a shared log it makes no claim about the time: our clock may be the one that is wrong.
+    // On a shared log, the first record does not advance log time, because our clock may be the wrong one.
     this.#submit(this.#batches.spare(), this.#sharing.isShared ? this.machine.logTimeMs : this.#logClock.nowMs());
     await this.#batcher.whenDrained();
     this.#throwIfStopped();
@@ -228,19 +228,25 @@ export class Replica implements ReplicaHandler {
     return this.#logClock.nowMs();
   }
 
-  /** By which this replica stamps its records. Guests of this node use that of the first shard. */
+  /**
+   * The clock with which this replica timestamps its records. The remote shards of this node use the clock of the first
+   * shard.
+   */
   get logClock(): StampClock {
     return this.#logClock;
   }
 
-  /** Every member understands `level`: the next record raises it; where none is in progress, an empty one. */
+  /**
+   * Reports that every member supports `level`. The next record raises the level; if none is in flight, an empty one is
+   * written.
+   */
   raiseFeatureLevel(level: number): void {
     if (!this.#isStarted || this.#stoppedBecause !== undefined) return;
     this.#knownLevel.raise(level);
     this.#tick();
   }
 
-  /** Log time goes on now, even if no client writes. */
+  /** Advances log time now, even if no client writes. */
   moveTime(): void {
     if (this.#isStarted && this.#stoppedBecause === undefined) this.#tick();
   }
@@ -252,7 +258,7 @@ export class Replica implements ReplicaHandler {
     return lsn(this.#nextPosition);
   }
 
-  /** The log takes it for read up to here. While the state is divided after a split, less is applied. */
+  /** The last position that the log has delivered. The applied position may be lower, for example during a split. */
   get deliveredUpTo(): number {
     return this.#deliveredUpTo;
   }
@@ -269,7 +275,7 @@ export class Replica implements ReplicaHandler {
     };
   }
 
-  /** Resolves once everything submitted so far is answered. Doors have stopped submitting by then. */
+  /** Resolves once everything submitted so far is answered. The servers must have stopped submitting. */
   drain(): Promise<void> {
     return this.#batcher.drain();
   }
@@ -279,20 +285,23 @@ export class Replica implements ReplicaHandler {
     return this.#batcher.flush();
   }
 
-  /** Commands that a guest has held: this node has a replica now. */
+  /** Takes the commands that this node's remote shard has held, now that the node has a replica. */
   adopt(batches: readonly Batch[], seenElsewhere: () => number): void {
     this.#reads.follow(seenElsewhere);
     this.#batcher.adopt(batches);
   }
 
-  /** Stops. What is unanswered fails: INDOUBT where its record may be in the log, else with `reason`, a definite error. */
+  /**
+   * Stops, and fails all unanswered requests: with INDOUBT if their record may be in the log, otherwise with the
+   * definite error `reason`.
+   */
   close(reason: QuipuError = new QuipuError("SHUTTING_DOWN", "the server is stopping")): void {
     this.#stop(reason);
   }
 
   // The log
 
-  /** Records that come now are read again later, or never. */
+  /** True if deliveries are ignored: the replica has stopped, or will read them again after a split or a pause. */
   get #isOver(): boolean {
     return this.#stoppedBecause !== undefined || this.#isDividing || this.#isPausing;
   }
@@ -321,7 +330,7 @@ export class Replica implements ReplicaHandler {
       }
       if (this.#sharing.isShared && this.#isStarted) this.#logClock.observe(this.machine.logTimeMs);
       this.#reads.advance(this.#nextPosition);
-      if (this.#sharing.isShared) this.#batcher.closeLater(); // What other shards, and callers who go on, submit in this turn leaves together.
+      if (this.#sharing.isShared) this.#batcher.closeLater(); // Later, so that all submissions of this turn leave together.
       else this.#batcher.closeBatches();
       this.#ticker.schedule();
     } catch (error) {
@@ -329,7 +338,7 @@ export class Replica implements ReplicaHandler {
     }
   }
 
-  /** Stops the replica: a record was applied only in part. */
+  /** Stops the replica after an error that may have left a record partly applied. */
   #failed(error: unknown): void {
     if (error instanceof ApplyFailure && this.#onApplyFailure !== undefined) {
       this.#onApplyFailure(error);
@@ -350,7 +359,7 @@ export class Replica implements ReplicaHandler {
     });
   }
 
-  /** What was delivered meanwhile was passed over. */
+  /** Subscribes to the log again, because deliveries were ignored in the meantime. */
   #readAgain(): void {
     this.#subscription?.close();
     this.#subscription = this.#log.read(lsn(this.#nextPosition), (delivery) => this.#delivered(delivery));
@@ -360,7 +369,7 @@ export class Replica implements ReplicaHandler {
     invariant(position >= this.#nextPosition, `the log went back: ${this.#nextPosition} -> ${position}`);
     this.#deliveringLsn = position;
     const id = readRecordId(record, this.machine.featureLevelMax);
-    // Passing over what somebody acknowledged would lose it: a later version of Quipu has written here.
+    // A later version of Quipu has written this record. Skipping it would lose acknowledged changes.
     if (id === undefined) throw recordNotUnderstood(position, record, this.machine.featureLevelMax);
     const verdict = this.machine.beginRecord(position, record);
     const { proposer } = this.#batcher;
@@ -375,7 +384,7 @@ export class Replica implements ReplicaHandler {
         if (this.#isStarted && id.number === 1 && !id.isRemote) this.#ticker.tellNewcomer();
       } else {
         const batch = proposer.resolve(own);
-        // How long it was on its way is known.
+        // For our own record, the time of its timestamp is known exactly.
         if (this.#sharing.isShared && this.#isStarted) this.#logClock.observe(id.stampMs, batch.submittedMs);
         if (!this.#batches.isEmpty) proposer.gather();
         const { cost } = batch;
@@ -396,7 +405,7 @@ export class Replica implements ReplicaHandler {
     if (this.machine.stateSplit !== undefined) this.#divide();
   }
 
-  /** The record has split the shard. */
+  /** Carries out the split that the last record has ordered. */
   #divide(): void {
     this.#isDividing = true;
     void this.#batcher.hold();

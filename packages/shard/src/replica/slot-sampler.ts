@@ -1,23 +1,23 @@
 /**
- * Which slots of a node's shards get the most changes, by samples: it reads the keys of one record in so many milliseconds, so commands
- * cost nothing more, and a record one look at the clock.
+ * Estimates which slots of a node's shards change most often. It samples the keys of one record per interval, so it
+ * costs nothing per command, and one read of the clock per record.
  */
 import type { Clock } from "@quipu/core";
 import { eachKeyIn, readRecordId } from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 
 const sampleIntervalMs = 20;
-/** Of a record; the first ones say as much as the others. */
+/** The maximum number of operations sampled from one record. The first ones are as representative as the rest. */
 const operationsMax = 64;
-/** What was seen counts half after this time. */
+/** The weight of a sample halves in this time. */
 const halfLifeMs = 30_000;
-/** Of a shard. Above that, the quieter half is forgotten. */
+/** The maximum number of tracked slots per shard. Beyond it, the less busy half is forgotten. */
 const slotsMax = 256;
-/** Weights grow instead of shrinking, so that a sample changes one number only; above this, all start again. */
+/** New samples get growing weights, so that old ones need not be decayed. Above this weight, sampling starts over. */
 const weightMax = 2 ** 40;
-/** A slot that gets less is not worth a mention. */
+/** A slot with a smaller share of its shard's changes is not reported. */
 const shareMin = 0.2;
-/** Fewer samples say nothing. */
+/** The minimum number of samples for a meaningful result. */
 const samplesMin = 20;
 
 interface Sampled {
@@ -30,7 +30,7 @@ interface Sampled {
 export interface BusySlot {
   readonly shard: number;
   readonly slot: number;
-  /** Of the changes of its shard, 0 to 1. */
+  /** The slot's share of the changes of its shard, 0 to 1. */
   readonly share: number;
 }
 
@@ -38,7 +38,7 @@ export class SlotSampler {
   readonly #clock: Pick<Clock, "monotonicMs">;
   readonly #shards: Map<number, Sampled> = new Map();
   #sampledMs = Number.NEGATIVE_INFINITY;
-  /** When a sample weighs 1. */
+  /** The time at which a sample has weight 1. */
   #originMs: number;
 
   constructor(clock: Pick<Clock, "monotonicMs">) {
@@ -46,7 +46,7 @@ export class SlotSampler {
     this.#originMs = clock.monotonicMs();
   }
 
-  /** A replica of this node has applied the record. */
+  /** Called with each record that a replica of this node has applied. */
   applied(shard: number, record: Uint8Array): void {
     const nowMs = this.#clock.monotonicMs();
     if (nowMs - this.#sampledMs < sampleIntervalMs) return;

@@ -1,10 +1,13 @@
-/** Copies the entries that an announced split will move while the replica serves (decision 0041), so that the split is a short pause. */
+/**
+ * Copies the entries that an announced split will move while the replica serves (decision 0041), so that the split is a
+ * short pause.
+ */
 import type { Clock } from "@quipu/core";
 import type { CounterMachine } from "@quipu/state";
 import type { ShardSplit } from "@quipu/routing";
 import { entriesPerTurn } from "./taken-back.ts";
 
-/** Between two slices, for the clients. */
+/** The pause between two slices of the copy, in which clients are served. */
 const pauseMs = 2;
 
 export class SplitPreparer {
@@ -21,7 +24,10 @@ export class SplitPreparer {
     this.#isStopped = isStopped;
   }
 
-  /** Begins to copy, or copies what has changed since. Call it again and again until the split. True: little is left to copy. */
+  /**
+   * Starts the copy, or copies what has changed since. Call it repeatedly until the split. Returns true if little is
+   * left to copy.
+   */
   prepare(split: ShardSplit): boolean {
     if (!this.#isWorking) this.#work(split);
     return this.#readyFor === split.epoch;

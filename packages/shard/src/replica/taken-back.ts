@@ -1,6 +1,6 @@
 /**
- * Commands that were on their way to a shard when it was split (decision 0041). None of them was done, or ever will be. The replica gives
- * them back in their order, and the router sends them again by the new map.
+ * Commands that were in flight to a shard when it was split (decision 0041). None of them was executed there, or ever
+ * will be. The replica returns them in order, and the router resends them according to the new map.
  */
 import type { Clock, Lsn, QuipuError } from "@quipu/core";
 import { commandsOf, type CounterMachine, isRead, isStep, type SplitCommand } from "@quipu/state";
@@ -15,15 +15,18 @@ export interface TakenBack {
   readonly request: HandlerRequest<Lsn> | { readonly type: "refused"; readonly error: QuipuError };
 }
 
-/** A replica has applied a split. */
+/** Describes a split that a replica has applied. */
 export interface SplitApplied {
   readonly split: SplitCommand;
   readonly takenBack: readonly TakenBack[];
-  /** The state of the new shard, when it is divided from that of the old one. Undefined: the replica was stopped before. */
+  /**
+   * Resolves to the state of the split child, once it is separated from the parent's. Undefined if the replica was
+   * stopped before that.
+   */
   readonly child: Promise<CounterMachine | undefined>;
 }
 
-/** `record`: what the batch has written, or would have. */
+/** Rebuilds the requests of a batch. `record` is the record that the batch has written, or would have written. */
 export function requestsOf(batch: Batch, record: Uint8Array): readonly TakenBack[] {
   const commands = commandsOf(record);
   const requests: TakenBack[] = [];
@@ -39,7 +42,7 @@ export function requestsOf(batch: Batch, record: Uint8Array): readonly TakenBack
       const error = batch.failures[failures++];
       if (error !== undefined) requests.push({ caller, tag, request: { type: "refused", error } });
     } else if (command !== undefined) {
-      // A guest has its reads in the record.
+      // A remote shard puts its reads into the record.
       const isReading = "database" in command && isRead(command);
       const request = isReading
         ? ({ type: "readInOrder", operation: command } as const)
@@ -50,12 +53,18 @@ export function requestsOf(batch: Batch, record: Uint8Array): readonly TakenBack
   return requests;
 }
 
-/** Steps of transactions, and another split: their callers know what to do. */
+/**
+ * True for a request that the node itself has made: a transaction step or another split. Its caller handles the split
+ * itself.
+ */
 export function isOfNode(request: TakenBack["request"]): boolean {
   return request.type === "write" && (isStep(request.command) || request.command.type === "split");
 }
 
-/** Tells all of them to retry. */
+/**
+ * Fails all requests with an error that tells their callers to retry. Local replies and earlier refusals are delivered
+ * as they are.
+ */
 export function refuseAll(takenBack: readonly TakenBack[]): void {
   for (const { caller, tag, request } of takenBack) {
     if (request.type === "localReply") caller.localReply(tag);
@@ -67,7 +76,10 @@ export function refuseAll(takenBack: readonly TakenBack[]): void {
 /** Entries moved in one turn of the event loop: about two milliseconds. */
 export const entriesPerTurn = 1_000;
 
-/** Divides the state in slices, so that the other shards of the node go on. */
+/**
+ * Splits the state in slices, so that the other shards of the node keep running. Resolves to the child, or to undefined
+ * if `isOver` ends it early.
+ */
 export async function divideState(
   machine: CounterMachine,
   clock: Pick<Clock, "endOfTurn">,

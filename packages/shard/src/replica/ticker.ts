@@ -1,41 +1,47 @@
 /**
- * Ticks: if something falls due and nothing is appended, an empty record carries the time. What one record
- * could not take of a storm is due still, so that the next tick follows it at once.
+ * Writes ticks: if something is due to expire and no record is being appended, an empty record advances log time. If
+ * more is due than one record can expire, the next tick follows at once.
  */
 import type { Clock } from "@quipu/core";
 import type { CounterMachine } from "@quipu/state";
 
-/** Nodes that share a log take turns: the first one's tick is nearly always there before the next would write. */
+/**
+ * The delay between the turns of nodes that share a log. The first node's tick nearly always arrives before the next
+ * node would write one.
+ */
 const turnMs = 40;
 const turns = 5;
 
-/** A node that has just started leaves ticks to others for so long: until one of them has told it what time it is. */
+/** A node that has just started leaves ticks to the others for this long, or until one of them has told it the time. */
 const hearMs = 500;
 
-/** Wait where other records are in progress, or ticks are left to others; what is delivered meanwhile may make it needless. */
+/**
+ * The delay before the next attempt if other records are in flight, or ticks are left to other nodes. A record that
+ * arrives meanwhile may make the tick unnecessary.
+ */
 const notNowMs = 50;
 
-/** A full disk is not asked again at once. */
+/** The delay after a refused tick, so that a full disk is not tried again at once. */
 export const refusedTickDelayMs = 1_000;
 
-/** Long waits are cut: a clock may be believed meanwhile, and much be due at once. */
+/** The longest wait for a tick. The wall clock may become trusted meanwhile, and make much expire at once. */
 const waitMsMax = 5_000;
 
 export interface TickerOptions {
   readonly clock: Clock;
   readonly machine: CounterMachine;
-  /** Of a node that shares the log with others. */
+  /** Set if the node shares the log with other nodes. */
   readonly shared?: {
-    /** Its number, by which they take turns. */
+    /** The node's number, which decides its turn. */
     readonly turn: number;
-    /** The time of the cluster has been seen. */
+    /** Returns true once the cluster's time has been observed. */
     readonly knowsTime: () => boolean;
   };
-  /** Log time as a record would be stamped now. */
+  /** Returns the timestamp that a record would get now. */
   readonly nowMs: () => number;
   /**
-   * Appends an empty record; false where other records are in progress, which carry the time as well. `claims`: log time goes on with it; else
-   * it only tells what this node's clock shows.
+   * Appends an empty record. Returns false if other records are in flight, which carry the time as well. If `claims` is
+   * true, the record advances log time; otherwise it only reports this node's clock.
    */
   readonly tick: (claims: boolean) => boolean;
 }
@@ -54,7 +60,7 @@ export class Ticker {
     if (options.shared !== undefined) this.share(options.shared);
   }
 
-  /** From now on, other nodes write to the log too. */
+  /** Called when other nodes begin to write to the log too. */
   share(shared: NonNullable<TickerOptions["shared"]>): void {
     this.#shared = shared;
     this.#timeoutMs = (shared.turn % turns) * turnMs;
@@ -67,8 +73,8 @@ export class Ticker {
   }
 
   /**
-   * Another node has started, whose clock may be wrong: somebody says what time it is before it stamps anything. Where all have just
-   * started nobody knows, and each says what its clock shows.
+   * Called when another node has started, whose clock may be wrong. One node tells it the time with a tick, before it
+   * timestamps anything. If all nodes have just started, none knows the time, and each reports its own clock.
    */
   tellNewcomer(): void {
     const { clock, machine, tick } = this.#options;
@@ -89,7 +95,10 @@ export class Ticker {
     this.#cancel?.();
   }
 
-  /** After every change: what is due next may be earlier. Where it is later, the timer finds that out, and not every record pays. */
+  /**
+   * Call this after every change, because the next due time may be earlier. If it is later, the timer finds that out
+   * when it fires, so that not every record pays for a new timer.
+   */
   schedule(delayMinMs: number = 1): void {
     const { clock, machine, nowMs } = this.#options;
     const dueMs = machine.nextDueMs;

@@ -1,21 +1,25 @@
 /**
- * The commands that an operator has voided, because no replica could apply them (decision 0064). They are in a register of
- * the cluster's metadata, or of the service, so they can be stored while their shard is stopped.
+ * The commands that an operator has voided, because no replica could apply them (decision 0064). They are kept in a
+ * register of the cluster's metadata, or of the external service, so that they can be stored while their shard is
+ * stopped.
  *
- * A log never changes. Instead, everybody who reads the log of a shard passes its records through
- * {@link VoidedCommands.mark}. Backups, archives and standby clusters get the marked records, and need no register.
+ * A log never changes. Instead, every reader of a shard's log passes its records through {@link VoidedCommands.mark}.
+ * Backups, archives and standby clusters get the marked records, and need no register.
  */
 import { ByteReader, ByteWriter, lsn, QuipuError } from "@quipu/core";
 import { type LinePlace, withVoided } from "@quipu/state";
 import type { MetadataStore, Subscription } from "@quipu/log";
 
 export const voidedKey = "voided";
-/** The metadata of a cluster are small, and a cluster that needs more has to get a fixed version. */
+/**
+ * The maximum number of voided commands. The metadata must stay small, and a cluster that needs more needs a fixed
+ * version of Quipu.
+ */
 const voidedMax = 1_024;
 
 export interface VoidedCommand {
   readonly shard: number;
-  /** The record at which the replicas stopped. */
+  /** The position of the record at which the replicas stopped. */
   readonly position: number;
   readonly place: LinePlace;
 }
@@ -32,12 +36,12 @@ export class VoidedCommands {
     this.#registers = registers;
   }
 
-  /** As far as this node knows. */
+  /** True if the command is voided, as far as this node knows. */
   has({ shard, position, place }: VoidedCommand): boolean {
     return this.#at(shard, position).some((each) => each.lsn === place.lsn && each.command === place.command);
   }
 
-  /** The record as machines must apply it: the same object, unless it has voided commands. */
+  /** Returns the record as machines must apply it. It is the same object, unless the record has voided commands. */
   mark(shard: number, position: number, record: Uint8Array): Uint8Array {
     if (this.#known.length === 0) return record;
     const places = this.#at(shard, position);
@@ -63,7 +67,10 @@ export class VoidedCommands {
   }
 }
 
-/** Stores the decision. The caller has made sure that no replica has applied the command. Rejects without a quorum. */
+/**
+ * Stores that a command is voided. The caller must have made sure that no replica has applied it. Rejects without a
+ * quorum.
+ */
 export async function storeVoided(metadata: MetadataStore, command: VoidedCommand): Promise<void> {
   const stored = await metadata.get(voidedKey);
   const before = stored === undefined ? [] : decode(stored.value);

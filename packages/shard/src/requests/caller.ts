@@ -1,9 +1,9 @@
 /**
- * The interface between clients' connections ({@link Caller}) and what serves them ({@link RequestHandler}): the replica of the only
- * shard, or the router in front of several.
+ * The interface between a client's connection ({@link Caller}) and the code that serves it ({@link RequestHandler}):
+ * the replica of the only shard, or the router of several.
  *
- * Order: everything one caller submits is answered in the order of submission, so a RESP connection needs no
- * reply queue of its own, provided that it keeps the rules of {@link ReadRequest}.
+ * Order: all requests of one caller are answered in the order of submission. So a RESP connection needs no reply queue
+ * of its own, provided that it keeps the rules of {@link ReadRequest}.
  */
 import { type Int64, invariant, type Lsn, type QuipuError } from "@quipu/core";
 import type { Command, CounterMachine, OutcomeValue, ReadOperation } from "@quipu/state";
@@ -12,54 +12,61 @@ import type { SearchResult, ShardSearch } from "./shard-search.ts";
 import type { RecordTimes } from "./write-times.ts";
 
 /**
- * A connection, an HTTP request, an embedded call. `tag` is the caller's own 32-bit integer: it comes back unchanged. Its
- * methods are called in the middle of a record, so they must catch their own exceptions.
+ * The receiver of replies: a connection, an HTTP request, or an embedded call. `tag` is a 32-bit integer that the
+ * caller chooses for each request, and gets back with the reply. The methods are called in the middle of a record, so
+ * they must catch their own exceptions.
  */
 export interface Caller {
   /**
-   * The name of the user whose requests these are, for the log (decision 0047). A request may be written long after it was submitted, so
-   * the name must not change while one is in progress.
+   * The name of the user whose requests these are, for the log (decision 0047). A request may be written long after it
+   * was submitted, so the name must not change while one is in progress.
    */
   user?: string | undefined;
-  /** What the router keeps about this caller; only the router reads it. */
+  /** The router's state for this caller. Only the router uses it. */
   routing?: object | undefined;
   /**
-   * The shard was split while the request was on its way, so it was not done. `slots`: those that the shard had before. Absent: the
-   * router sends the request again.
+   * Called if the request was not executed because its shard was split while it was in flight. `slots` are the slots
+   * that the shard had before. If absent, the router sends the request again.
    */
   sentBack?(request: HandlerRequest<Lsn>, slots: SlotSet): void;
-  /** The reply to one add. The hot path: no object is made for it. */
+  /** Delivers the reply to one addition. This is the hot path, so no object is allocated. */
   deliverInteger(tag: number, value: Int64): void;
-  /** The reply to anything else, a refused add included. It never changes, so it may be kept. */
+  /** Delivers any other reply, including that to a refused addition. `outcome` never changes, so it may be kept. */
   deliver(tag: number, outcome: OutcomeValue): void;
-  /** The command got no answer from the state machine; `error.outcome` tells whether it may have been applied. */
+  /**
+   * Reports that the request got no answer from the state machine. `error.outcome` tells whether it may have been
+   * applied.
+   */
   fail(tag: number, error: QuipuError): void;
   /**
-   * The request that is just being submitted is not allowed, so no handler gets it. Callers whose replies have an order put this one behind those of
-   * earlier requests. Missing: {@link fail} is called.
+   * Refuses the request that is being submitted, because it is not allowed; no handler gets it. A caller with ordered
+   * replies puts this one after those of earlier requests. If absent, {@link fail} is called.
    */
   refuse?(tag: number, error: QuipuError): void;
-  /** The place of a {@link LocalReplyRequest} is reached. */
+  /** Called when it is the turn of a {@link LocalReplyRequest}. */
   localReply(tag: number): void;
-  /** Called once after the last of a series of deliveries to this caller: send what has piled up. */
+  /** Called once after a series of deliveries to this caller, which should now send its buffered replies. */
   flush(): void;
 }
 
-/** By shard; of one that is missing any position will do. */
+/** A log position for each shard, by shard number. For a shard that is missing, any position is acceptable. */
 export type ShardPositions = ReadonlyMap<number, Lsn>;
 
-/** Adds to one counter. The hot path: whoever submits many uses one object again and again. */
+/** Adds to one counter. This is the hot path, so a caller that submits many reuses one object. */
 export interface AddRequest {
   readonly type: "add";
   readonly database: number;
-  /** Holds the key, from `start` to `end`. */
+  /** The buffer that holds the key, from `start` to `end`. */
   readonly bytes: Uint8Array;
   readonly start: number;
   readonly end: number;
   readonly delta: Int64;
 }
 
-/** The same under an idempotency key (Q.ONCE); what a `write` of a once command says, without its objects. */
+/**
+ * Adds to one counter under an idempotency key (Q.ONCE). Equivalent to a `write` of a once command, but needs no
+ * objects for the command.
+ */
 export interface OnceAddRequest {
   readonly type: "onceAdd";
   readonly id: { readonly bytes: Uint8Array; readonly start: number; readonly end: number };
@@ -68,36 +75,45 @@ export interface OnceAddRequest {
   readonly add: AddRequest;
 }
 
-/** Any other command that is logged. Reads inside a transaction, once or session are logged with it. */
+/**
+ * Any command that is logged, except the additions of the hot path. Reads inside a transaction, once or session command
+ * are logged with it.
+ */
 export interface WriteRequest {
   readonly type: "write";
   readonly command: Command;
 }
 
-/** A reply that the caller makes itself (PING), at its place behind the caller's unfinished commands. */
+/** Reserves the turn for a reply that the caller makes itself (PING), after the caller's unfinished commands. */
 export interface LocalReplyRequest {
   readonly type: "localReply";
 }
 
 /**
- * `readInOrder`: at its place behind the caller's own unfinished writes; not logged, evaluated where it stands.
+ * A read that is not logged.
  *
- * `read`: linearizable, for a caller with no unfinished write: waits until applied >= a tail begun after this call. One tail
- * serves all reads then waiting. A caller must not submit a write, ride or readInOrder before its pending reads are
- * answered (it would overtake them).
+ * `readInOrder`: evaluated in order, after the caller's own unfinished writes.
  *
- * Both then wait for the prepared transactions that change their keys, and fail with CONFLICT if these do not end in time.
+ * `read`: linearizable, for a caller with no unfinished write. It waits until the log is applied up to a tail that
+ * was requested after this call; one tail serves all waiting reads. A caller must not submit a write, local reply or
+ * `readInOrder` before its pending reads are answered, because that request would overtake them.
+ *
+ * Both then wait for the prepared transactions that change their keys, and fail with CONFLICT if these do not end in
+ * time.
  */
 export interface ReadRequest {
   readonly type: "read" | "readInOrder";
-  /** Instead of waiting for a prepared transaction: "ignore" it (read modes `session` and `stale`), or "refuse" with CONFLICT at once. */
+  /**
+   * Instead of waiting for a prepared transaction: "ignore" it (read modes `session` and `stale`), or "refuse" with
+   * CONFLICT at once.
+   */
   readonly ifReserved?: "ignore" | "refuse" | undefined;
   readonly operation: ReadOperation;
 }
 
 /**
- * A `session` read: waits until `position` is applied; OVERLOADED if that takes more than a few seconds. Of several shards: a
- * position in the log of the shard that is read, or one for each by its number.
+ * A `session` read: waits until `position` is applied, and fails with OVERLOADED if that takes more than a few seconds.
+ * With several shards, `position` is either one in the log of the shard that is read, or a map with one for each shard.
  */
 export interface ReadAfterRequest<Position = Lsn | ShardPositions> {
   readonly type: "readAfter";
@@ -105,7 +121,10 @@ export interface ReadAfterRequest<Position = Lsn | ShardPositions> {
   readonly operation: ReadOperation;
 }
 
-/** What can be asked of a door. A door copies what it keeps, so the object and its bytes may be used again after `submit`. */
+/**
+ * A request to a {@link RequestHandler}. The handler copies what it keeps, so the object and its bytes may be reused
+ * after `submit`.
+ */
 export type HandlerRequest<Position = Lsn | ShardPositions> =
   | AddRequest
   | OnceAddRequest
@@ -115,54 +134,60 @@ export type HandlerRequest<Position = Lsn | ShardPositions> =
   | ReadAfterRequest<Position>;
 
 export interface RequestHandler {
-  /** The answer comes to `caller`, with its `tag`. Never throws: what is refused fails there. */
+  /** Submits a request. The answer goes to `caller`, with `tag`. Never throws: a refusal goes to the caller too. */
   submit(caller: Caller, tag: number, request: HandlerRequest): void;
   /**
-   * The machine, where a linearizable read may be evaluated on it right now, without waiting: the engine knows its
-   * tail without I/O, everything below it is applied, and no key is reserved. Else undefined: use {@link read}.
+   * Returns the machine if a linearizable read may be evaluated on it right now: the engine knows its tail without I/O,
+   * everything below the tail is applied, and no key is reserved. Otherwise returns undefined, and the caller must
+   * submit a `read`.
    */
   readableNow(): CounterMachine | undefined;
-  /** The machine for `stale` reads, whatever its position; undefined where there are several. Do not change it. */
+  /** The machine for `stale` reads, whatever its position. Undefined if there are several shards. Do not change it. */
   readonly machine: CounterMachine | undefined;
-  /** Where there are several, that of each shard with a replica on this node; see {@link machinesOf}. */
+  /** With several shards: the machine of each shard that has a replica on this node. See {@link machinesOf}. */
   readonly machines?: readonly CounterMachine[];
-  /** During `deliver` and `deliverInteger`: the record that the outcome comes from. */
+  /** The position of the record whose outcome is being delivered. Valid during `deliver` and `deliverInteger`. */
   readonly deliveringLsn: Lsn;
-  /** Of the same, where there are several: whose record that is. */
+  /** The shard of the record whose outcome is being delivered. May be unset if there is only one shard. */
   readonly deliveringShard?: number;
-  /** The times of the same record, if this node wrote it. Valid only during the call: its object is used again. */
+  /**
+   * The times of the record whose outcome is being delivered, if this node wrote it. Valid only during the call,
+   * because the object is reused.
+   */
   readonly deliveringTimes?: RecordTimes | undefined;
-  /** True while the replica takes no more (P9): a door stops reading its socket, or answers OVERLOADED. */
+  /** True while the handler's queues are full. A server then stops reading its socket, or answers OVERLOADED. */
   readonly overloaded: boolean;
-  /** Log time as a new record would be stamped now, ms since the epoch. */
+  /** Returns the timestamp that a new record would get now, in milliseconds since the Unix epoch. */
   stampNowMs(): number;
-  /** Where there are several shards: what is known of each, also of those without a machine here. See {@link summariesOf}. */
+  /**
+   * With several shards: the summary of each, including those without a replica on this node. See {@link summariesOf}.
+   */
   readonly summaries?: readonly ShardSummary[];
-  /** Has the nodes that have them search the shards without a machine here. */
+  /** Runs a search in the shards without a replica on this node, by asking nodes that have one. */
   searchElsewhere?(search: ShardSearch): Promise<readonly SearchResult[]>;
 }
 
-/** Of every shard behind a door. */
+/** Returns the summary of every shard behind a handler. */
 export function summariesOf(
   handler: Pick<RequestHandler, "machine" | "machines" | "summaries">,
 ): readonly ShardSummary[] {
   return handler.summaries ?? machinesOf(handler);
 }
 
-/** What a node knows of the state of a shard, whether it has a replica or not. A machine is one. */
+/** The figures that a node knows about a shard, whether or not it has a replica. A machine is also a summary. */
 export type ShardSummary = Pick<CounterMachine, "logTimeMs" | "presentMs" | "appliedLsn" | "statistics" | "databases">;
 
-/** The door of one shard. */
+/** The request handler of one shard. */
 export interface ShardHandler extends RequestHandler {
-  /** Undefined: this node has no replica of the shard. Then there is a `summary`. */
+  /** Undefined if this node has no replica of the shard. `summary` is set in that case. */
   readonly machine: CounterMachine | undefined;
   readonly summary?: ShardSummary | undefined;
-  /** Of a door without a machine. */
+  /** Runs a search on a node that has a replica. Only handlers without a machine have this method. */
   search?(search: ShardSearch): Promise<SearchResult>;
   submit(caller: Caller, tag: number, request: HandlerRequest<Lsn>): void;
 }
 
-/** The door of one replica. */
+/** The request handler of one replica. */
 export interface ReplicaHandler extends ShardHandler {
   readonly machine: CounterMachine;
 }
@@ -173,7 +198,7 @@ export function summaryOf({ machine, summary }: Pick<ShardHandler, "machine" | "
   return known;
 }
 
-/** Of every shard behind a door that has a replica on this node. */
+/** Returns the machines of all shards behind a handler that have a replica on this node. */
 export function machinesOf({
   machine,
   machines,
@@ -181,7 +206,7 @@ export function machinesOf({
   return machines ?? (machine === undefined ? [] : [machine]);
 }
 
-/** The time from which lifetimes count now, of all shards the earliest; 0 while the log is being read. */
+/** Returns the time from which lifetimes count now, the earliest of all local shards. 0 while the log is being read. */
 export function presentMsOf(handler: Pick<RequestHandler, "machine" | "machines">): number {
   const times = machinesOf(handler).map(({ presentMs }) => presentMs);
   return times.length === 0 ? 0 : Math.min(...times);

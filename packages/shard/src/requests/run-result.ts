@@ -1,4 +1,4 @@
-/** What a run of equal adds answered, for the callers whose adds were folded into it. */
+/** The result of a run of equal additions, from which the reply to each folded addition is computed. */
 import { type Int64, int64FromBigInt, invariant } from "@quipu/core";
 import type { OutcomeValue, RunOutcome } from "@quipu/state";
 
@@ -8,7 +8,7 @@ export interface RunResult {
   readonly admitted: number;
   /** The ordinal of the next caller to be answered. */
   next: number;
-  /** What the callers from `admitted` on get. */
+  /** The outcome for the callers from ordinal `admitted` on. */
   readonly rejection: OutcomeValue;
 }
 
@@ -17,7 +17,7 @@ export function runResult(run: RunOutcome, next: number): RunResult {
   return { first, delta, admitted, next, rejection: refusal(run) };
 }
 
-/** `first + ordinal * delta`, exact; the machine has admitted it, so it fits. */
+/** Returns `first + ordinal * delta`, exactly. It fits in 64 bits, because the machine has admitted it. */
 export function valueAt(first: Int64, delta: Int64, ordinal: number): Int64 {
   if (typeof first === "number" && typeof delta === "number") {
     const value = first + delta * ordinal;

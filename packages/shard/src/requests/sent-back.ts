@@ -1,6 +1,7 @@
 /**
- * What a replica answers to commands that were on their way when their shard was split (decision 0041). They were surely not done.
- * The router and the coordinators of transactions send them again by the new map, so clients do not see this error.
+ * The error for commands that were in flight when their shard was split (decision 0041). They were certainly not
+ * executed. The router and the transaction coordinators resend them according to the new map, so clients do not see
+ * this error.
  */
 import { QuipuError } from "@quipu/core";
 

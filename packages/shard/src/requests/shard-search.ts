@@ -1,6 +1,6 @@
 /**
- * Looks at every entry of a shard, when rules change (decision 0035) or for the limits of users (decision 0077): on a node with a replica, in slices, outside the log. Other nodes ask such
- * a node to do it.
+ * Scans every entry of a shard, when rules change (decision 0035) or for the limits of users (decision 0077). The
+ * search runs on a node with a replica, in slices, outside the log. Other nodes ask such a node to run it.
  */
 import type { Clock } from "@quipu/core";
 import {
@@ -22,7 +22,7 @@ export type ShardSearch =
   | { readonly type: "breaches"; readonly database: number; readonly present: RuleList; readonly next: RuleList }
   /** Puts counters into the windows of their rules. */
   | { readonly type: "windows" }
-  /** Counts what these users have. `resources`: the `resourceBits` of those that are wanted. */
+  /** Counts the resources that these users use. `resources` has the `resourceBits` of those to count. */
   | { readonly type: "usage"; readonly users: readonly CountedUser[]; readonly resources: number }
   /** Finds some open holds whose ids have these prefixes, and that were opened by `untilMs`. */
   | { readonly type: "holds"; readonly prefixes: readonly Uint8Array[]; readonly untilMs: number };
@@ -30,9 +30,9 @@ export type ShardSearch =
 export interface SearchResult {
   readonly count: number;
   readonly examples: readonly Breach[];
-  /** Of a search for usage: that of each user, and at the end what the shard has in all. */
+  /** For a `usage` search: the usage of each user, followed by the total of the shard. */
   readonly usage: readonly Usage[];
-  /** Of a search for holds. */
+  /** For a `holds` search: the ids of the holds found. */
   readonly holds: readonly KeyName[];
 }
 
@@ -41,11 +41,11 @@ const nothing: SearchResult = { count: 0, examples: [], usage: [], holds: [] };
 export interface SearchPort {
   readonly machine: CounterMachine;
   readonly clock: Pick<Clock, "setTimer">;
-  /** Rejects if the shard does not do it. */
+  /** Executes an operation on the shard. Rejects if it fails. */
   readonly run: (operation: Operation) => Promise<unknown>;
 }
 
-/** The machine has to be up to date. */
+/** Runs a search on the local machine, which must be up to date. */
 export async function searchShard({ machine, clock, run }: SearchPort, search: ShardSearch): Promise<SearchResult> {
   const pause = (): Promise<void> => new Promise((resolve) => void clock.setTimer(0, resolve));
   if (search.type === "breaches") {
@@ -78,12 +78,12 @@ export async function searchShard({ machine, clock, run }: SearchPort, search: S
   return { ...nothing, count };
 }
 
-/** A door to shards of which some have no replica on this node. */
+/** A request handler, some of whose shards may have no replica on this node. */
 interface SearchingHandler {
   searchElsewhere?(search: ShardSearch): Promise<readonly SearchResult[]>;
 }
 
-/** In the shards whose replicas are on other nodes. */
+/** Runs a search in the shards whose replicas are on other nodes. */
 export async function searchElsewhere(
   handler: SearchingHandler,
   search: ShardSearch,

@@ -1,14 +1,16 @@
-/** The shards of which this node has replicas, as the router and the coordinator use them. */
+/** The shards of the cluster, as the router and the coordinator of this node use them. */
 import type { ShardMap } from "@quipu/routing";
 import type { ShardHandler } from "./caller.ts";
 
 export interface ShardSet {
-  /** A new object if the shards of the cluster have changed. */
+  /** The shard map. It is replaced by a new object when the shards change. */
   readonly map: ShardMap;
-  /** The door of a shard in `map`. It refuses commands while the replica does not serve. */
+  /** Returns the request handler of a shard in `map`. It refuses commands while the replica does not serve. */
   handler(shard: number): ShardHandler;
-  /** False: the replicas of the shard are on other nodes. Absent: all are here. */
+  /**
+   * Returns false if the shard's replicas are all on other nodes. If absent, this node has a replica of every shard.
+   */
   hasReplica?(shard: number): boolean;
-  /** True if its log has no leader, so that it does not answer. */
+  /** True if the shard's log has no leader, so that the shard does not answer. */
   isLeaderless?(shard: number): boolean;
 }

@@ -1,6 +1,6 @@
 /**
- * A door that stays while replicas come and go, and passes everything to the present one. One that has stopped goes on
- * refusing, in order, until its successor serves.
+ * A stable request handler that delegates to the shard's present replica. A replica that has stopped keeps refusing
+ * requests, in order, until its successor serves.
  */
 import type { Lsn, QuipuError } from "@quipu/core";
 import type { CounterMachine } from "@quipu/state";
@@ -23,7 +23,7 @@ export class StableHandler<Target extends RequestHandler = ReplicaHandler> imple
   readonly #lsn: () => Lsn;
   readonly #refusal: () => QuipuError;
 
-  /** What to answer before there is a replica. */
+  /** The arguments provide the answers while there is no replica yet. */
   constructor(machine: () => CounterMachine, position: () => Lsn, refusal: () => QuipuError) {
     this.#machine = machine;
     this.#lsn = position;

@@ -1,6 +1,7 @@
 /**
- * Whether clients may change something through this node (decision 0048). Closed: another cluster has taken over from this one, or this node is out of its cluster. Parts of transactions that
- * have begun pass, and so do changes of what the cluster knows of itself.
+ * Decides if clients may change data through this node (decision 0048). The gate closes when a standby has been
+ * promoted in place of this cluster, or this node was removed from its cluster. Steps of transactions that have begun
+ * still pass, and so do changes of the cluster's own data.
  */
 import type { QuipuError } from "@quipu/core";
 import { type Command, isRead, isStep, systemDatabase } from "@quipu/state";
@@ -8,29 +9,35 @@ import type { HandlerRequest } from "./caller.ts";
 
 /** A part of the node that works on requests which have passed the gate. */
 export interface Admitted {
-  /** True if a request that came at this monotonic time or before may have no answer yet. */
+  /** True if a request that arrived at or before this monotonic time may still be unanswered. */
   owesSince(ms: number): boolean;
 }
 
 export class WriteGate {
-  /** Each part adds itself for as long as it has such requests. */
+  /** The parts of the node that have unanswered requests. Each part adds and removes itself. */
   readonly admitted: Set<Admitted> = new Set();
-  /** What clients are told since another cluster has taken over. */
+  /** The error for clients after a standby has been promoted in place of this cluster. */
   replaced: QuipuError | undefined;
-  /** What they are told since this node was taken out of its cluster. Otherwise their changes would wait in vain, and end in doubt. */
+  /**
+   * The error for clients after this node was removed from its cluster. Without it, their changes would time out as
+   * INDOUBT.
+   */
   removed: QuipuError | undefined;
 
-  /** Undefined: the gate is open. */
+  /** The error for changes, or undefined if the gate is open. */
   get refusal(): QuipuError | undefined {
     return this.replaced ?? this.removed;
   }
 
-  /** True if every request that came until the monotonic time `ms` has its answer. If the gate was closed then, no more changes are acknowledged. */
+  /**
+   * True if every request that arrived up to the monotonic time `ms` is answered. If the gate was closed by then, no
+   * more changes will be acknowledged.
+   */
   hasAnsweredUntil(ms: number): boolean {
     return ![...this.admitted].some((part) => part.owesSince(ms));
   }
 
-  /** The same as {@link refusal}, if the request has to stay outside. */
+  /** Returns {@link refusal} if the gate stops this request, otherwise undefined. */
   refusalOf(request: Pick<HandlerRequest, "type"> & { readonly command?: Command }): QuipuError | undefined {
     if (this.refusal === undefined || request.type === "readInOrder" || request.type === "localReply") return undefined;
     const { command } = request;

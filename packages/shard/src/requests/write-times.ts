@@ -1,26 +1,26 @@
 /**
- * How long writes take, stage by stage, over all shards of a node:
+ * Measures the latency of writes, stage by stage, over all shards of a node:
  *
  *   received ──queue──► given to the log ──commit──► durable ──apply──► applied ──reply──► replies handed to the sockets
  *
- * All commands of a record count with the times of the record, as all of them wait for it.
+ * Each command of a record counts with the times of the record, because all of them wait for it.
  */
 import { DurationHistogram } from "@quipu/core";
 
 export type WriteStage = "queue" | "commit" | "apply" | "reply";
 
-/** When a record passed the stages, on the node's monotonic clock. */
+/** The times at which a record passed the stages, on the node's monotonic clock. */
 export interface RecordTimes {
-  /** Its first command came. */
+  /** The time at which its first command arrived. */
   readonly openedMs: number;
   readonly submittedMs: number;
-  /** The log delivered it. */
+  /** The time at which the log delivered it. */
   readonly committedMs: number;
 }
 
 /**
- * Applying and replying alternate, so telling them apart takes two looks at the clock for each client. That is done for one record in
- * so many milliseconds only.
+ * Applying and replying alternate, so timing them separately takes two reads of the clock for each client. That is done
+ * for only one record in this interval.
  */
 const sampleIntervalMs = 10;
 
@@ -33,7 +33,9 @@ export class WriteTimes {
   };
   #sampledMs = Number.NEGATIVE_INFINITY;
 
-  /** A record of so many commands is back from the log. Returns whether {@link answered} is wanted for it. */
+  /**
+   * Records the times of a record that the log has delivered. Returns true if {@link answered} should be called for it.
+   */
   committed({ openedMs, submittedMs, committedMs }: RecordTimes, commands: number): boolean {
     if (commands === 0) return false;
     this.stages.queue.observe(submittedMs - openedMs, commands);

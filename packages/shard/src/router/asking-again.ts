@@ -1,6 +1,7 @@
 /**
- * Asks again for one shard's part of a command over several shards, if that shard was split before it did its part (decision 0041). Only this
- * part is asked for: the others may be done, and the caller's later commands may be on their way there.
+ * Resends one shard's part of a command over several shards, if that shard was split before it executed the part
+ * (decision 0041). Only this part is resent: the other parts may be done, and the caller's later commands may be in
+ * flight to their shards.
  */
 import type { Lsn, QuipuError } from "@quipu/core";
 import type { ShardMap, SlotSet } from "@quipu/routing";
@@ -28,11 +29,11 @@ export interface AskingAgainOptions {
   readonly map: () => ShardMap;
   readonly submit: (shard: number, from: Caller, request: HandlerRequest<Lsn>) => void;
   readonly transactions: TransactionRunner;
-  /** Who sent the command. */
+  /** The user who sent the command. */
   readonly user: string | undefined;
 }
 
-/** When its turn comes among the caller's commands that were sent back. */
+/** Calls `ask` when it is the command's turn among the caller's commands that were sent back. */
 export type InTurn = (ask: () => void) => void;
 
 export function askingAgain({ map, submit, transactions, user }: AskingAgainOptions, inTurn: InTurn): AskAgain {
@@ -59,7 +60,7 @@ export function askingAgain({ map, submit, transactions, user }: AskingAgainOpti
       // The cursor of a scan says nothing about one shard alone.
       if (onDatabases.some(({ type }) => type === "scan")) return false;
       const present = map();
-      // It may have been split again since.
+      // The shard may have been split again in the meantime.
       const owners = present.shards.filter((shard) => present.rangesOf(shard).some(({ first }) => slots.has(first)));
       const spreadOf = (operation: DatabaseOperation): Spread => spread(present, owners, operation, () => 0);
       const { requests, combine } = isWhole(command) ? spreadOf(command) : spreadTogether(onDatabases, spreadOf);

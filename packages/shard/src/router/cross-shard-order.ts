@@ -1,38 +1,42 @@
 /**
- * Keeps the order of one caller's commands on the same keys, while commands over several shards ("crossShard") are among them. `INCR a,
- * MSET a 1 b 2, GET a` gives the replies of a single machine. Commands on different slots do not wait for each other.
+ * Keeps the order of one caller's commands on the same keys, while cross-shard commands are among them. `INCR a, MSET a
+ * 1 b 2, GET a` gives the replies of a single machine. Commands on different slots do not wait for each other.
  *
- * Each slot has a line. Commands on this slot alone run together, because their shard keeps their order. A crossing begins when it is at the
- * front of all its lines; it runs alone, or together with others if all of them commute.
+ * Each slot has a wait queue. Commands on this slot alone run together, because their shard keeps their order. A
+ * cross-shard command begins when it is at the head of all its queues. It runs alone, or together with others if all of
+ * them commute.
  *
- * Commands on many slots of one shard, or on whole databases, are in no line (`slotMany`). They wait until no crossing is in progress, and
- * later commands wait for them.
+ * Commands on many slots of one shard, or on whole databases, are in no queue (`slotMany`). They wait until no
+ * cross-shard command is in progress, and later commands wait for them.
  */
 import { NumberMap } from "@quipu/core";
 
-/** Instead of a slot: a command on several slots, or on unknown ones. */
+/** Used instead of a slot for a command on several slots, or on unknown ones. */
 export const slotMany = -1;
-/** Instead of a slot: a command whose order does not matter, such as a reply that the connection makes itself. */
+/** Used instead of a slot for a command whose order does not matter, such as a local reply. */
 export const slotNone = -2;
 
-/** Instead of a slot: one of several reads without an order. It still says where the read goes. At most `slotNone`. */
+/**
+ * Returns the mark that is used instead of `slot` for a read without an order. The mark is at most `slotNone`, and
+ * still encodes the slot.
+ */
 export function unordered(slot: number): number {
   return slot < 0 ? slotNone : slotNone - 1 - slot;
 }
 
-/** Undefined: no slot, or several. */
+/** Returns the slot that a mark stands for, or undefined if it stands for none or several. */
 export function placedSlot(mark: number): number | undefined {
   if (mark >= 0) return mark;
   return mark < slotNone ? slotNone - 1 - mark : undefined;
 }
 
-/** `commuting`: a crossing that may overtake others of this kind. */
+/** The kind of a command. `commuting` is a cross-shard command that may overtake others of the same kind. */
 type Kind = "single" | "crossShard" | "commuting";
 
 interface Waiter {
   readonly begin: () => void;
   readonly kind: Kind;
-  /** In how many lines other commands are before it. */
+  /** The number of wait queues in which other commands are still ahead of this one. */
   linesLeft: number;
 }
 
@@ -44,9 +48,9 @@ interface Line {
   readonly queue: Waiter[];
 }
 
-/** Not in a line yet: it is on many slots and has to wait, or it came after such a command. */
+/** A command that is in no wait queue yet: it is on many slots and has to wait, or it came after such a command. */
 interface Parked {
-  /** Undefined: they are not known yet. */
+  /** The command's slots, or undefined while they are not known. */
   slots: readonly number[] | number | undefined;
   begin: () => void;
   readonly kind: Kind;
@@ -54,30 +58,30 @@ interface Parked {
 
 export class CrossShardOrder {
   readonly #lines = new NumberMap<Line>();
-  /** Number of crossings that have begun or are in line. */
+  /** Number of cross-shard commands that have begun or are queued. */
   #crossShard = 0;
   /** Number of commands on many slots that their shard is executing. */
   #manyInProgress = 0;
   readonly #parked: Parked[] = [];
   /**
-   * Commands to begin, one after another. If one is refused at once, it lets the next one begin; a loop keeps the stack
-   * short.
+   * Commands that may begin. One that is refused at once lets the next one begin, so they are started in a loop to keep
+   * the stack short.
    */
   readonly #ready: (() => void)[] = [];
   #isBeginning = false;
 
-  /** True: no command waits here, and no new one would have to. */
+  /** True if no command waits here, and no new one would have to. */
   get isOver(): boolean {
     return this.#crossShard === 0 && this.#parked.length === 0 && this.#ready.length === 0;
   }
 
-  /** Counts a command that its shard was already executing when the first crossing came. */
+  /** Counts a command that its shard was already executing when the first cross-shard command came. */
   foundInProgress(slot: number): void {
     if (slot === slotMany) this.#manyInProgress += 1;
     else if (slot > slotNone) this.#line(slot).inProgress += 1;
   }
 
-  /** True: the command may go to its shard at once, and counts as in progress. */
+  /** Returns true if a command on `slot` may go to its shard at once, and then counts it as in progress. */
   admits(slot: number): boolean {
     if (slot <= slotNone) return true;
     if (this.#parked.length > 0 || this.#ready.length > 0) return false;
@@ -93,22 +97,28 @@ export class CrossShardOrder {
     return true;
   }
 
-  /** The command was not admitted, and begins later. */
+  /** Queues a command that was not admitted. Calls `begin` when it is its turn. */
   park(slot: number, begin: () => void): void {
     this.#parked.push({ slots: slot, begin, kind: "single" });
-    // If it only waits for a line, it enters this line now.
+    // If it only has to wait on its own slot, it enters that wait queue now.
     this.#release();
     this.#beginReady();
   }
 
-  /** `slots`: each once. `commutes`: its order among others of this kind does not matter. */
+  /**
+   * Queues a cross-shard command. `slots` must be distinct. `commutes` is true if its order among other such commands
+   * does not matter.
+   */
   cross(slots: readonly number[], begin: () => void, commutes = false): void {
     this.#parked.push({ slots, begin, kind: commutes ? "commuting" : "crossShard" });
     this.#release();
     this.#beginReady();
   }
 
-  /** Keeps the place of a crossing whose slots are not known yet. Later commands wait until the returned function is called. */
+  /**
+   * Reserves the turn of a cross-shard command whose slots are not known yet. Later commands wait until the returned
+   * function is called.
+   */
   crossLater(): (slots: readonly number[], begin: () => void) => void {
     const parked: Parked = { slots: undefined, begin: () => undefined, kind: "crossShard" };
     this.#parked.push(parked);
@@ -120,7 +130,7 @@ export class CrossShardOrder {
     };
   }
 
-  /** A command on one slot, or on many slots of one shard, has its answer. */
+  /** Called when a command on one slot, or on many slots of one shard, has its answer. */
   left(slot: number): void {
     if (slot <= slotNone) return;
     if (slot === slotMany) {
@@ -156,7 +166,7 @@ export class CrossShardOrder {
   #enter(slots: readonly number[], begin: () => void, kind: Kind): void {
     this.#crossShard += 1;
     const waiter: Waiter = { begin, kind, linesLeft: slots.length };
-    // A script without keys is in no line.
+    // A script without keys is in no wait queue.
     if (slots.length === 0) this.#ready.push(begin);
     for (const slot of slots) {
       const line = this.#line(slot);
@@ -165,7 +175,7 @@ export class CrossShardOrder {
     }
   }
 
-  /** Begins the commands at the front of this line that may run. */
+  /** Begins the commands at the head of this wait queue that may run. */
   #advance(slot: number, line: Line): void {
     for (;;) {
       const first = line.queue[0];

@@ -1,4 +1,4 @@
-/** One reply from the answers of several shards. */
+/** Combines the answers of several shards into one reply. */
 import { type Int64, InternalError, invariant, type Lsn, QuipuError } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
 import type { OutcomeValue } from "@quipu/state";
@@ -56,7 +56,7 @@ export class Gathering<Request> {
     );
   }
 
-  /** The shard was split before it did its part. */
+  /** Called if the shard was split before it executed its part. */
   sentBack(index: number, request: HandlerRequest<Lsn>, slots: SlotSet): void {
     const answered = (outcome: OutcomeValue | QuipuError): void => {
       this.answered(index, outcome);
@@ -71,14 +71,14 @@ export class Gathering<Request> {
   }
 }
 
-/** Asks the shards that have these slots now for this part, and makes one answer of theirs. */
+/** Resends a part to the shards that now own `slots`, and combines their answers. */
 export type AskAgain = (
   request: HandlerRequest<Lsn>,
   slots: SlotSet,
   answered: (outcome: OutcomeValue | QuipuError) => void,
 ) => void;
 
-/** Takes the answer of one shard. */
+/** A caller that receives the answer of one shard. */
 class ShardCaller implements Caller {
   readonly user: string | undefined;
   readonly #gathering: Pick<Gathering<unknown>, "answered" | "flush" | "sentBack">;
@@ -118,8 +118,8 @@ class ShardCaller implements Caller {
 }
 
 /**
- * Combines the outcomes, or returns the first error if a shard refused or failed. `changes`: the request changes data. If one shard
- * failed and others did their work, the error is INDOUBT, because the request was done in part.
+ * Combines the outcomes, or returns the first error if a shard refused or failed. `changes`: the request changes data.
+ * If one shard failed and others did their work, the error is INDOUBT, because the request was done in part.
  */
 export function joinAnswers(
   answers: readonly ShardAnswer[],

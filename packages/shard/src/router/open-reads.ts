@@ -1,16 +1,18 @@
 /**
- * Keeps a caller's writes from overtaking its own earlier reads (decision 0065). In the pipeline `INCR x, GET a, INCR a`, the GET may wait for a
- * prepared transaction, and must not see the second INCR. But the read is not in the log, so the state machine does not know of it.
+ * Keeps a caller's writes from overtaking its own earlier reads (decision 0065). In the pipeline `INCR x, GET a, INCR
+ * a`, the GET may wait for a prepared transaction, and must not see the second INCR. But the read is not in the log, so
+ * the state machine does not know of it.
  *
- * So before such a write, the router logs a barrier: EXISTS of the keys of the read. If these keys are reserved, the barrier waits in their
- * lines, and the write waits behind it. A read that no write on its slot follows needs no barrier.
+ * So before such a write, the router logs a barrier: EXISTS of the keys of the read. If these keys are reserved, the
+ * barrier waits in their wait queues, and the write waits behind it. A read that no write on its slot follows needs no
+ * barrier.
  */
 import { QuipuError } from "@quipu/core";
 import { clientDatabaseOf, eachKey, type Operation, type OutcomeValue, type ReadOperation } from "@quipu/state";
 import type { Caller, ShardHandler } from "../requests/caller.ts";
 import { slotMany } from "./cross-shard-order.ts";
 
-/** A read without an answer, and the caller of its barrier. */
+/** An unanswered read. The object is also the caller of the read's barrier. */
 class OpenRead implements Caller {
   readonly user: string | undefined;
   readonly handler: ShardHandler;
@@ -43,13 +45,13 @@ class OpenRead implements Caller {
   sentBack(): void {}
 }
 
-/** The reads in order of one caller that their shards have not answered. */
+/** The `readInOrder` requests of one caller that their shards have not answered. */
 export class OpenReads {
   readonly #byPlace = new Map<number, OpenRead>();
-  /** Those without a barrier, the oldest first. */
+  /** The reads without a barrier, by slot, oldest first. */
   readonly #bySlot = new Map<number, Set<OpenRead>>();
 
-  /** `slot`: that of all its keys, or `slotMany`. */
+  /** Tracks a read. `slot` is the slot of all its keys, or `slotMany`. */
   add(place: number, user: string | undefined, handler: ShardHandler, slot: number, operation: ReadOperation): void {
     this.end(place);
     const read = new OpenRead(user, handler, slot, operation);
@@ -57,7 +59,7 @@ export class OpenReads {
     this.#bySlot.set(slot, (this.#bySlot.get(slot) ?? new Set()).add(read));
   }
 
-  /** The request at `place` has its answer. Returns an error that takes the place of this answer, if there is one. */
+  /** Called when the request at `place` has its answer. Returns an error that replaces the answer, or undefined. */
   end(place: number): QuipuError | undefined {
     const read = this.#byPlace.get(place);
     if (read === undefined) return undefined;
@@ -79,7 +81,7 @@ export class OpenReads {
   }
 }
 
-/** The barrier for fields names their hash. */
+/** Returns the barrier for a read. For a read of fields, it names their hash. */
 function barrierOf(operation: ReadOperation): Operation {
   const database = clientDatabaseOf(operation.database ?? 0);
   const keys: Uint8Array[] = [];

@@ -4,7 +4,8 @@ import { type Command, type CommitProtocol, readCommand, writeCommand } from "@q
 import type { ReplyQueue } from "./reply-queue.ts";
 
 /**
- * For all callers together. Above it, the doors accept no more commands: about one or two seconds of network traffic.
+ * The maximum size of the parked commands of all callers: one or two seconds of network traffic. Beyond it, the servers
+ * accept no more commands.
  */
 const parkedBytesMax = 64 * 1024 * 1024;
 /** Approximate memory for a command besides its bytes. */

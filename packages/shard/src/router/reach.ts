@@ -13,18 +13,18 @@ import {
 import { keySlot, type ShardMap } from "@quipu/routing";
 import { slotMany } from "./cross-shard-order.ts";
 
-/** The shard for data of the cluster itself, such as its registry, whatever their slots are. */
+/** The shard that holds the cluster's own data, such as its node registry, whatever the slots of the keys are. */
 export const systemShard = 0;
 
-/** What clients can send. Steps of transactions, and splits, go directly to a shard. */
+/** The commands that clients can send. Transaction steps and splits go directly to a shard. */
 export type Request = Exclude<Command, SplitCommand | TransactionStep>;
 
 export interface Reach {
-  /** Slots of the keys that it names, each once. */
+  /** The distinct slots of the keys that the command names. */
   readonly slots: readonly number[];
-  /** Each once. */
+  /** The distinct shards of those keys. */
   readonly shards: readonly number[];
-  /** True if it is on a whole database (DBSIZE, FLUSHALL), and so on every shard. */
+  /** True if the command is on a whole database (DBSIZE, FLUSHALL), and so on every shard. */
   readonly isWhole: boolean;
 }
 
@@ -45,13 +45,13 @@ export function isOnOneKey(command: Command): command is KeyOperation {
 
 const onSeveral: ReadonlySet<string> = new Set(["rename", "hold", "settle", "release", "extend"]);
 
-/** Undefined: several shards. */
+/** Returns the only shard that a command needs, or undefined if it needs several. */
 export function onlyShard({ shards, isWhole: hasWhole }: Reach): number | undefined {
   // Without keys, every shard gives the same answer.
   return hasWhole || shards.length > 1 ? undefined : (shards[0] ?? systemShard);
 }
 
-/** In whose line the command waits. */
+/** Returns the slot in whose wait queue the command waits, or `slotMany`. */
 export function slotOf({ slots }: Pick<Reach, "slots">): number {
   return slots.length === 1 ? (slots[0] as number) : slotMany;
 }

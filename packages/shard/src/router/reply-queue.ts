@@ -1,6 +1,6 @@
 /**
- * The requests of one caller that are in progress on several shards. Shards answer in any order; the caller gets the replies in the order of
- * its requests. Every addition takes this path, so it allocates nothing.
+ * The requests of one caller that are in progress on several shards. Shards answer in any order; the caller gets the
+ * replies in the order of its requests. Every addition takes this path, so it allocates nothing.
  *
  *   place   0 1 2 3 4 5
  *   shard   a b a c b a       answers so far: 1 2 4  →  when 0 comes, the caller gets 0 1 2
@@ -20,8 +20,8 @@ export interface ReplyQueueOwner {
   /** The slot of the request whose reply is being delivered. */
   deliveringSlot: number;
   /**
-   * Replies were delivered, and more requests are in progress. Flushes at the end of this turn, because other shards
-   * may answer until then.
+   * Called when replies were delivered and more requests are in progress. Flushes at the end of this turn, because
+   * other shards may answer until then.
    */
   flushLater(replyQueue: ReplyQueue): void;
   /** See {@link Router.sendAgain}. */
@@ -33,7 +33,7 @@ export interface ReplyQueueOwner {
 const localReply = Symbol("localReply");
 type Answer = Int64 | OutcomeValue | QuipuError | typeof localReply;
 
-/** Requests for which a new reply queue has room. Always a power of two. An HTTP request needs one. */
+/** The initial capacity of a reply queue. Always a power of two. An HTTP request needs one place. */
 const firstPlaces = 4;
 /** Places start again after this one, because a tag has 32 bits. A multiple of every possible size of a reply queue. */
 const placeMask = 2 ** 30 - 1;
@@ -41,7 +41,7 @@ const placeMask = 2 ** 30 - 1;
 const ignore = (): void => undefined;
 
 export class ReplyQueue implements Caller {
-  /** After {@link ReplyQueue.abort}, nobody. */
+  /** The caller. After {@link ReplyQueue.abort}, a stub that ignores all replies. */
   #caller: Caller;
   readonly #owner: ReplyQueueOwner;
   // Rings, indexed by `place & #mask`.
@@ -56,13 +56,13 @@ export class ReplyQueue implements Caller {
   #owesFlush = false;
   /** Set only while a command over several shards is in progress. */
   #crossShard: CrossShardOrder | undefined;
-  /** Set from the first read in order on. */
+  /** Created at the first `readInOrder`. */
   #openReads: OpenReads | undefined;
   /** Copies of the requests that a shard may answer with stored outcomes ({@link isFencedOnce}), by place. */
   #fenced: Map<number, OnceCommand> | undefined;
-  /** Commands behind one that is sent alone, in their order. */
+  /** The commands that wait behind one that is sent alone, in order. */
   #waiting: { readonly place: number; readonly send: () => void }[] = [];
-  /** Those that are sent alone, by place. Undefined: it has been sent. */
+  /** The commands that are sent alone, by place. The value is undefined once the command has been sent. */
   readonly #alone = new Map<number, (() => void) | undefined>();
 
   constructor(caller: Caller, owner: ReplyQueueOwner) {
@@ -84,8 +84,8 @@ export class ReplyQueue implements Caller {
   }
 
   /**
-   * After an exception while a request was routed. It is unknown what was sent, and what waits for it, so every request
-   * without a reply fails as in doubt. Later requests of the caller get a new reply queue.
+   * Called after an exception while a request was routed. It is unknown what was sent and what waits for it, so every
+   * unanswered request fails with an unknown outcome. Later requests of the caller get a new reply queue.
    */
   abort(cause: unknown): void {
     // Later, because the caller may be submitting a request just now.
@@ -108,7 +108,10 @@ export class ReplyQueue implements Caller {
     });
   }
 
-  /** Returns a place for the next request, which is also its tag at the shard. `slot`: what it touches. */
+  /**
+   * Returns a place for the next request, which is also its tag at the shard. `slot` is the slot of its keys, or one of
+   * the marks that replace a slot.
+   */
   take(tag: number, slot: number): number {
     const place = this.#next;
     if (((place - this.#head) & placeMask) > this.#mask) this.#grow();
@@ -166,7 +169,7 @@ export class ReplyQueue implements Caller {
     return this.#openCrossShard().crossLater();
   }
 
-  /** The command over these slots has its answer. */
+  /** Called when the cross-shard command on these slots has its answer. */
   crossed(slots: readonly number[]): void {
     const crossShard = this.#crossShard;
     if (crossShard === undefined) return;
@@ -195,8 +198,9 @@ export class ReplyQueue implements Caller {
   }
 
   /**
-   * The command at `place` was for one shard and is for several now, or does not name all its keys. It is sent when all
-   * earlier ones have their answers, and later ones wait until it has its own: they may be on the same keys.
+   * Sends the command at `place` when all earlier ones have their answers. Later ones wait until it has its own,
+   * because they may be on the same keys. For a command that does not name all its keys, or that a split has turned
+   * into a cross-shard command.
    */
   sendAlone(place: number, send: () => void): void {
     this.#openCrossShard();
@@ -232,7 +236,7 @@ export class ReplyQueue implements Caller {
     if (place !== this.#head || this.#crossShard !== undefined) return this.#answer(place, value);
     const tag = this.#passHead();
     this.#caller.deliverInteger(tag, value);
-    // Without crossings, no request waits to be sent.
+    // Without cross-shard commands, no request waits to be sent.
     this.#handOn();
   }
 
@@ -277,8 +281,8 @@ export class ReplyQueue implements Caller {
   #takeAnswer(place: number, answer: Answer): void {
     const at = place & this.#mask;
     this.#answers[at] = answer;
-    // Before the reply is delivered: the caller may then submit a command that needs new crossings, which count what is
-    // in progress.
+    // Do this before the reply is delivered: the caller may then submit a command that creates a new CrossShardOrder,
+    // which counts the requests in progress.
     if (this.#crossShard !== undefined) this.#leave(this.#slots[at] as number);
     if (this.#alone.size > 0 && this.#alone.delete(place)) {
       this.#sendWaiting();

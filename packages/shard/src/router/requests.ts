@@ -1,4 +1,4 @@
-/** What the requests of a door ask for. */
+/** Converts the requests of a handler into commands, and classifies them. */
 import type { Lsn } from "@quipu/core";
 import type { Command, OnceCommand, Operation, TransactionCommand } from "@quipu/state";
 import type { HandlerRequest } from "../requests/caller.ts";
@@ -6,7 +6,7 @@ import type { Request } from "./reach.ts";
 
 export type TransactionalCommand = Operation | TransactionCommand | OnceCommand;
 
-/** Those that consist of numbers and views become commands, with the same views. */
+/** Returns the command of a request. For the requests of the hot path, it is built with views of the same bytes. */
 export function commandOf(request: Exclude<HandlerRequest<Lsn>, { readonly type: "localReply" }>): Request {
   if (request.type === "write") return request.command as Exclude<Command, { readonly type: "split" }> as Request;
   if (request.type === "add") {
@@ -23,8 +23,9 @@ export function commandOf(request: Exclude<HandlerRequest<Lsn>, { readonly type:
 }
 
 /**
- * True for a request with an idempotency key and a lock. It may repeat one that had a lock on another shard, because locks
- * are not part of the fingerprint. A coordinator has stored the outcomes then, and only a coordinator can make the reply.
+ * True for a request with an idempotency key and a lock. It may repeat one that had a lock on another shard, because
+ * locks are not part of the fingerprint. A coordinator has stored the outcomes then, and only a coordinator can make
+ * the reply.
  */
 export function isFencedOnce(command: Command): command is OnceCommand {
   if (command.type !== "once" || command.command.type !== "transaction") return false;

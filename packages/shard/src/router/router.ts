@@ -1,12 +1,14 @@
 /**
- * The door of a cluster with several shards. Clients use it like the replica of a single shard (decision 0019).
+ * The request handler of a cluster with several shards. Clients use it like the replica of a single shard (decision
+ * 0019).
  *
  *   keys on one shard             → to this shard
  *   keys on several shards        → a transaction over them (decision 0018)
  *   a batch of an SDK session     → its share to each shard
  *   DBSIZE, SCAN, FLUSHALL …      → to every shard, not atomic
  *
- * A caller gets its replies in the order of its requests (`reply-queue.ts`), and its commands on one key run in that order (`order.ts`, `cross-shard-order.ts`).
+ * A caller gets its replies in the order of its requests (`reply-queue.ts`), and its commands on one key run in that
+ * order (`order.ts`, `cross-shard-order.ts`).
  */
 import { type Clock, InternalError, invariant, type Lsn, lsn, QuipuError } from "@quipu/core";
 import { keySlot, type ShardMap, SlotSet } from "@quipu/routing";
@@ -70,7 +72,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   readonly #parked = new ParkedCommands();
   deliveringSlot: number = slotNone;
   #unflushed: ReplyQueue[] = [];
-  /** The doors of the shards in `#map`. */
+  /** The request handlers of the shards in `#map`. */
   #handlers: readonly ShardHandler[] = [];
   #map: ShardMap | undefined;
 
@@ -83,8 +85,8 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   }
 
   /**
-   * A door to the same shards that covers the keys of some only. Redis Cluster clients ask all masters and combine the
-   * replies.
+   * Returns a router to the same shards whose reads of a whole database cover only the shards in `asked`. Redis Cluster
+   * clients ask all masters and combine the replies.
    */
   askingOnly(asked: () => ReadonlySet<number>): Router {
     return new Router({ ...this.#options, asked });
@@ -172,7 +174,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     }
   }
 
-  /** A command that changes counters which it does not name: see `order.ts`. */
+  /** Routes a command that changes counters which it does not name: see `order.ts`. */
   #writeOnHolds(
     replyQueue: ReplyQueue,
     tag: number,
@@ -189,14 +191,17 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       return this.#askForHolds(replyQueue, replyQueue.take(tag, slotNone), command, reach, names);
     const slots = slotsWithHolds(reach.slots, holds);
     const slot = slotOf({ slots });
-    // A repetition must go the same way as the first request, whatever is known of the hold by then.
+    // A retry must take the same path as the first request, whatever is known about the hold by then.
     const needsCoordinator = command.type === "once" || holds.some(({ parts }) => parts.length > 0);
     const only = needsCoordinator || (slot === slotMany && replyQueue.hasCrossShard) ? undefined : onlyShard(reach);
     if (only === undefined) this.#cross(replyQueue, replyQueue.take(tag, slotNone), command, slots);
     else this.#writeTo(only, replyQueue, replyQueue.take(tag, slot), slot, command);
   }
 
-  /** This node does not know the holds. Later commands wait for the answers, but the questions of a pipeline travel together. */
+  /**
+   * Reads holds that this node does not know from their shards, and then routes the command. Later commands wait for
+   * the answers, but the reads of a pipeline travel together.
+   */
   #askForHolds(
     replyQueue: ReplyQueue,
     place: number,
@@ -216,7 +221,8 @@ export class Router implements RequestHandler, ReplyQueueOwner {
         return cross(slots, () => replyQueue.sendInTurn(place, begin));
       }
       const copy = take();
-      // If a shard does not answer, the caller's commands on its holds should not find that out one after another.
+      // If a shard does not answer, fail now, so that the caller's commands on its holds do not time out one after
+      // another.
       const failure = answers.map(({ outcome }) => outcome).find((outcome) => outcome instanceof QuipuError);
       if (failure === undefined || failure instanceof SentBack) this.#alone(replyQueue, place, copy);
       else replyQueue.fail(place, failure);
@@ -259,9 +265,13 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     this.#presentHandler(shard).submit(caller, tag, { type: "read", operation });
   };
 
-  /** Each shard answers for itself: these read modes do not promise one moment for all keys. */
+  /**
+   * Routes a `session` or `stale` read. Each shard answers independently, because these modes do not promise one moment
+   * for all keys.
+   */
   #readAfter(caller: Caller, tag: number, position: Lsn | ShardPositions, operation: ReadOperation): void {
-    // What the caller has seen is in a shard of which this node has not heard yet. It has by the time of the log's tail.
+    // The caller has seen a shard that this node does not know yet. Read linearizably: at the log's tail, the node
+    // knows the split.
     if (typeof position !== "number" && !this.#knowsAll(position)) {
       return this.#readAmongReads(caller, tag, operation, this.#read);
     }
@@ -286,7 +296,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     return [...positions.keys()].every((shard) => this.#handlers[shard] !== undefined);
   }
 
-  /** Only a single log can have a tail that is known without asking. */
+  /** Always undefined: only a single log can have a tail that is known without asking. */
   readableNow(): undefined {
     return undefined;
   }
@@ -351,12 +361,15 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     this.#run(replyQueue, place, command, () => undefined);
   }
 
-  /** What was on its way to a shard that was split. The map is the new one by now; `slots`: those of the old one. */
+  /**
+   * Resends the requests that were in flight to a shard when it was split. The map must be the new one already. `slots`
+   * are those of the shard before the split.
+   */
   sendAgain(takenBack: readonly TakenBack[], slots: SlotSet): void {
     sendAgain(this.#ways, takenBack, slots);
   }
 
-  /** For parts of the command at `place`, if their shards are split meanwhile. */
+  /** Returns the function that resends parts of the command at `place`, if their shards are split meanwhile. */
   #askAgain(replyQueue: ReplyQueue, place: number): AskAgain {
     const options = {
       map: () => this.#presentMap(),
@@ -383,7 +396,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     asTransaction: (replyQueue, place, command) => this.#runAlone(replyQueue, place, command),
   };
 
-  // Shards and their doors
+  // Shards and their handlers
 
   #presentMap(): ShardMap {
     const { map } = this.#shards;
@@ -399,7 +412,10 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     return this.#presentHandler(shardOfKey(this.#presentMap(), database, slot));
   }
 
-  /** A command may have waited since its shard was chosen, and the replica may have moved meanwhile. */
+  /**
+   * Returns the shard's present handler. A command may have waited since its shard was chosen, and the replica may have
+   * moved meanwhile.
+   */
   #presentHandler(shard: number): ShardHandler {
     this.#presentMap();
     return this.#handlers[shard] as ShardHandler;
@@ -410,14 +426,14 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     else this.#park(replyQueue, place, slot, command);
   }
 
-  /** The shard of its keys may be split until it begins. */
+  /** Parks a command. It is routed again when it begins, because its shard may be split until then. */
   #park(replyQueue: ReplyQueue, place: number, slot: number, command: Command): void {
     this.#parked.park(replyQueue, slot, command, (copy) =>
       replyQueue.sendInTurn(place, () => resend(this.#ways, replyQueue, place, { type: "write", command: copy })),
     );
   }
 
-  /** The caller has only reads in progress, so their order does not matter. */
+  /** Routes a read whose caller has only reads in progress, so that their order does not matter. */
   #readAmongReads(caller: Caller, tag: number, operation: ReadOperation, submit: SubmitRead): void {
     const replyQueue = this.#replyQueueOf(caller);
     if (isWhole(operation)) {
@@ -447,7 +463,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     if (!hasBegun) take = this.#parked.keep(command);
   }
 
-  /** For a command that may be on any key. */
+  /** Runs a command that may touch any key, with no other command of its caller in progress. */
   #alone(replyQueue: ReplyQueue, place: number, command: TransactionalCommand): void {
     const take = this.#parked.keep(command);
     replyQueue.sendAlone(place, () => this.#runAlone(replyQueue, place, take()));
@@ -485,8 +501,9 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   }
 
   /**
-   * A command on several slots of one shard, while other commands cross. It waits in the lines of its slots only. As a
-   * command on any slot, it would wait until no crossing is in progress, and delay all later commands.
+   * Runs a command on several slots of one shard while cross-shard commands are in progress. It waits only in the wait
+   * queues of its slots. As a `slotMany` command, it would wait until no cross-shard command is in progress, and delay
+   * all later commands.
    */
   #crossWithin(replyQueue: ReplyQueue, tag: number, command: Command, slots: readonly number[]): void {
     const place = replyQueue.take(tag, slotNone);
@@ -551,14 +568,14 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     return spread(this.#presentMap(), this.#asked(operation), operation, sizeOf);
   }
 
-  /** Changes go to every shard. */
+  /** Returns the shards that an operation on a whole database goes to. Changes go to every shard. */
   #asked(operation: DatabaseOperation): readonly number[] {
     const { shards } = this.#presentMap();
     const asked = isRead(operation) ? this.#options.asked?.() : undefined;
     return asked === undefined || asked.size === 0 ? shards : shards.filter((shard) => asked.has(shard));
   }
 
-  /** The size that this replica has applied: good enough to guess how many shards a SCAN needs. */
+  /** Returns the number of keys as this node knows it: good enough to guess how many shards a SCAN needs. */
   #sizeOf(shard: number, database: number): number {
     const handler = this.#handlers[shard] as ShardHandler;
     const size = handler.machine?.read({ type: "databaseSize", database });
@@ -611,7 +628,10 @@ export class Router implements RequestHandler, ReplyQueueOwner {
 
 type Finish = (answers: readonly ShardAnswer[]) => void;
 
-/** An exception must not reach the replica that gives the last answer. */
+/**
+ * Wraps `finish` so that an exception aborts the reply queue, and does not reach the replica that gives the last
+ * answer.
+ */
 function guarded(replyQueue: ReplyQueue, finish: Finish): Finish {
   return (answers) => {
     try {

@@ -1,6 +1,6 @@
 /**
- * Sends commands again that were on their way to a shard when it was split (decision 0041): in their order, by the new map, and
- * before anything newer of the same client. So clients notice nothing.
+ * Resends the commands that were in flight to a shard when it was split (decision 0041): in order, according to the new
+ * map, and before any newer command of the same client. So clients notice nothing.
  */
 import type { Lsn } from "@quipu/core";
 import type { ShardMap, SlotSet } from "@quipu/routing";
@@ -14,10 +14,10 @@ import { ReplyQueue, type ReplyQueueOwner } from "./reply-queue.ts";
 import { isWhole, onlyShard, reachOf } from "./reach.ts";
 import { commandOf, type TransactionalCommand } from "./requests.ts";
 
-/** The ways of the router. Each answers at `place`. */
+/** The paths on which the router can send a command. Each answers at `place`. */
 export interface Ways {
   readonly map: () => ShardMap;
-  /** The reply queue of a caller that comes from the door of the only shard. */
+  /** Returns the reply queue of a caller. Needed for callers that used the handler of the only shard directly. */
   readonly replyQueueOf: (caller: Caller) => ReplyQueue;
   readonly owner: ReplyQueueOwner;
   readonly submit: (caller: Caller, tag: number, request: HandlerRequest<Lsn>) => void;
@@ -27,7 +27,7 @@ export interface Ways {
   readonly asTransaction: (replyQueue: ReplyQueue, place: number, command: TransactionalCommand) => void;
 }
 
-/** `slots`: those that the shard had before. */
+/** Resends the requests. `slots` are those that the shard had before the split. */
 export function sendAgain(ways: Ways, takenBack: readonly TakenBack[], slots: SlotSet): void {
   for (const { caller, tag, request } of takenBack) {
     if (caller.sentBack !== undefined && request.type !== "refused") caller.sentBack(request, slots);
@@ -35,7 +35,7 @@ export function sendAgain(ways: Ways, takenBack: readonly TakenBack[], slots: Sl
       caller.fail(tag, new SentBack());
       caller.flush();
     } else if (caller instanceof ReplyQueue && caller.owner !== ways.owner) {
-      // Clients that know clusters have a router of their own.
+      // Redis Cluster clients have a router of their own.
       caller.owner.sendAgain([{ caller, tag, request }], slots);
     } else if (caller instanceof ReplyQueue) {
       caller.sendInTurn(tag, () => {
@@ -51,12 +51,12 @@ export function sendAgain(ways: Ways, takenBack: readonly TakenBack[], slots: Sl
   }
 }
 
-/** `place`: that of the command in its reply queue, where it has been since it came. */
+/** Routes one request again. `place` is the place that it has had in its reply queue since it arrived. */
 export function resend(ways: Ways, replyQueue: ReplyQueue, place: number, request: HandlerRequest<Lsn>): void {
   if (request.type === "localReply") return replyQueue.localReply(place);
   const command = commandOf(request);
   if (isWhole(command)) return replyQueue.sendAlone(place, () => ways.toEveryShard(replyQueue, place, command));
-  // A hold may have got parts on the other shard. Those that a batch takes have all counters in one slot.
+  // A hold may now have parts on the other shard. A session batch only takes holds whose counters are all in one slot.
   const isOnHold = command.type !== "session" && operationsOf(command).some(isHoldCommand);
   const only = isOnHold ? undefined : onlyShard(reachOf(ways.map(), command));
   if (only !== undefined) return ways.toShard(only, replyQueue, place, request);

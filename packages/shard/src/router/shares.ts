@@ -1,9 +1,10 @@
 /**
  * Requests of which each shard does its share, without a transaction:
  *
- * - A batch of an SDK session. Each shard gets its operations under the same session and number, and so applies them once. If the client
- *   sends the batch again, shards that had it repeat their replies, and the others apply it.
- * - MGET, EXISTS, TOUCH and Q.AVAILABLE in the read modes `session` and `stale`, which do not promise one moment for all keys.
+ * - A batch of an SDK session. Each shard gets its operations under the same session and number, and so applies them
+ *   once. If the client sends the batch again, shards that had it repeat their replies, and the others apply it.
+ * - MGET, EXISTS, TOUCH and Q.AVAILABLE in the read modes `session` and `stale`, which do not promise one moment for
+ *   all keys.
  */
 import { eachKey, type Operation, type OutcomeValue, type ReadOperation, type SessionCommand } from "@quipu/state";
 import { keySlot, type ShardMap } from "@quipu/routing";
@@ -16,7 +17,7 @@ export interface Share<Request> {
   readonly places: readonly number[];
 }
 
-/** `request` makes a shard's request of its items. */
+/** Groups items by shard. `request` builds a shard's request from its items. */
 function shareOut<Item, Request>(
   items: readonly Item[],
   shardOf: (item: Item) => number,
@@ -33,7 +34,7 @@ function shareOut<Item, Request>(
   return [...shares].map(([shard, share]) => ({ shard, request: request(share.items), places: share.places }));
 }
 
-/** Undefined: an operation names keys on several shards, so no single one can do it. */
+/** Splits a session batch by shard. Returns undefined if an operation names keys on several shards. */
 export function sessionShares(map: ShardMap, command: SessionCommand): readonly Share<SessionCommand>[] | undefined {
   const { operations } = command;
   const shards = new Map<Operation, number>();
@@ -64,7 +65,10 @@ export function readShares(map: ShardMap, operation: ManyKeys): readonly Share<M
   return shareOut(operation.keys, shardOf, (keys) => ({ ...operation, keys }));
 }
 
-/** [positions, whether any shard repeated its replies, outcomes in the order of the batch]. */
+/**
+ * Combines the replies to the shares of a batch: [positions, 1 if any shard replayed its replies, outcomes in the order
+ * of the batch].
+ */
 export function joinSession(shares: readonly Share<unknown>[], outcomes: readonly OutcomeValue[]): OutcomeValue {
   const items: OutcomeValue[] = [];
   const positions: string[] = [];
@@ -87,7 +91,9 @@ export function joinSession(shares: readonly Share<unknown>[], outcomes: readonl
   };
 }
 
-/** Values in the order of the keys, or how many keys exist. */
+/**
+ * Combines the replies to the shares of a read: the values in the order of the keys, or the number of keys that exist.
+ */
 export function joinReads(shares: readonly Share<ManyKeys>[], outcomes: readonly OutcomeValue[]): OutcomeValue {
   const items: OutcomeValue[] = [];
   let count = 0;

@@ -1,6 +1,6 @@
 /**
- * Runs a MULTI that has commands on whole databases (decision 0069). They go to every shard, as outside of a MULTI, and the commands on keys
- * are one transaction in between:
+ * Runs a MULTI that has commands on whole databases (decision 0069). They go to every shard, as outside of a MULTI, and
+ * the commands on keys are one transaction in between:
  *
  *   MULTI  DBSIZE   INCR a  INCR b   KEYS *  DBSIZE  EXEC
  *          before   on keys          after
@@ -20,14 +20,18 @@ import type { Spread } from "./whole-operations.ts";
 
 export interface DividedMulti {
   readonly before: readonly DatabaseOperation[];
-  /** Undefined: there are no such operations, and no watches or conditions. Then all operations are in `before`. */
+  /**
+   * The commands on keys. Undefined if there are none, and no watches or conditions; all operations are then in
+   * `before`.
+   */
   readonly onKeys: TransactionCommand | undefined;
   readonly after: readonly DatabaseOperation[];
 }
 
 /**
- * Undefined: several shards cannot run it. A command on a whole database stands between commands on keys, or it is a change that would have
- * to be atomic with them.
+ * Divides a MULTI into its three parts. Returns undefined if several shards cannot run it: it must be all-or-nothing, a
+ * command on a whole database stands between commands on keys, or such a command is a change that would have to be
+ * atomic with them.
  */
 export function divideMulti(command: TransactionCommand): DividedMulti | undefined {
   const { operations, watches, conditions } = command;

@@ -1,6 +1,6 @@
 /**
- * Commands on whole databases: DBSIZE, KEYS, SCAN, RANDOMKEY, Q.HOLDS, Q.LOCKS, FLUSHDB, FLUSHALL. They go to every shard, and the
- * answers are combined to what one machine would reply. They are not atomic.
+ * Commands on whole databases: DBSIZE, KEYS, SCAN, RANDOMKEY, Q.HOLDS, Q.LOCKS, FLUSHDB, FLUSHALL. They go to every
+ * shard, and the answers are combined to what one machine would reply. They are not atomic.
  */
 import {
   type DatabaseOperation,
@@ -14,18 +14,21 @@ import { keySlot, type ShardMap, slotCount, type SlotRange } from "@quipu/routin
 
 export interface Spread<Request = Operation> {
   readonly requests: readonly { readonly shard: number; readonly request: Request }[];
-  /** Makes one outcome of theirs, none of which is an error, in the order of the requests. */
+  /** Combines the shards' outcomes into one. They are in the order of the requests, and none is an error. */
   readonly combine: (outcomes: readonly OutcomeValue[]) => OutcomeValue;
 }
 
 type Scan = Extract<DatabaseOperation, { readonly type: "scan" }>;
 
-/** Slot ranges in one SCAN. If they have few keys, the client gets few or none, and a cursor to continue. */
+/**
+ * The maximum number of slot ranges in one SCAN. If they have few keys, the client gets few or none, and a cursor to
+ * continue.
+ */
 const scanRangesMax = 16;
 
 /**
- * `asked`: the shards whose keys are wanted. `sizeOf`: about how many keys of the
- * database a shard has.
+ * Plans the requests for an operation. `asked` are the shards whose keys are wanted. `sizeOf` estimates the number of
+ * keys of the database in a shard.
  */
 export function spread(
   map: ShardMap,
@@ -54,7 +57,7 @@ export function spread(
         case "locksList":
           return byName(outcomes, operation.count);
         case "listRules":
-          // Every shard has the same.
+          // Every shard has the same rules.
           return outcomes[0] ?? { type: "nil" };
         case "knownScripts":
           return knownEverywhere(outcomes);
@@ -70,7 +73,7 @@ export function spread(
   };
 }
 
-/** The cursor contains a slot and no shard, so it stays valid if shards are split. */
+/** Plans a SCAN. The cursor contains a slot and no shard, so it stays valid if shards are split. */
 function spreadScan(all: readonly SlotRange[], operation: Scan, sizeOf: (shard: number) => number): Spread {
   const ranges: SlotRange[] = [];
   const slot = slotOfCursor(operation.cursor);
@@ -81,7 +84,7 @@ function spreadScan(all: readonly SlotRange[], operation: Scan, sizeOf: (shard: 
     ranges.push(range);
     expected += sizeOf(range.shard);
   }
-  // After the last range there are no keys, which any shard can say.
+  // There are no keys after the last range, and any shard can report that.
   const final = all.at(-1);
   if (ranges.length === 0 && final !== undefined) ranges.push(final);
   return {
@@ -133,8 +136,9 @@ function joined(outcomes: readonly OutcomeValue[]): OutcomeValue {
 }
 
 /**
- * Holds as [id, owner, opened at, ends at, counter, amount, …], the oldest first, then by id. A hold with counters in several slots comes
- * in parts with the same id. Their times can differ a little, because each shard has its own.
+ * Merges holds, given as [id, owner, opened at, ends at, counter, amount, …]: the oldest first, then by id. A hold with
+ * counters in several slots comes in parts with the same id. Their times can differ a little, because each shard has
+ * its own log time.
  */
 function oldestOf(outcomes: readonly OutcomeValue[], count: number): OutcomeValue {
   const all = joined(outcomes);
@@ -152,7 +156,10 @@ function oldestOf(outcomes: readonly OutcomeValue[], count: number): OutcomeValu
   return { type: "array", items: sorted.slice(0, count).map(withCountersInOrder) };
 }
 
-/** Holders and waiters as [name, token, …]. Each shard has its own locks in order. */
+/**
+ * Merges the holders and waiters of locks, given as [name, token, …], by name. The list of each shard is sorted
+ * already.
+ */
 function byName(outcomes: readonly OutcomeValue[], count: number): OutcomeValue {
   const items = outcomes.flatMap(itemsOf).sort((left, right) => compareFirst(itemsOf(left), itemsOf(right)));
   return { type: "array", items: items.slice(0, count) };

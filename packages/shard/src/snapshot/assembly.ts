@@ -1,6 +1,6 @@
 /**
- * A snapshot that is being received. Chunks may arrive in any order and more than once. They are stored in order, so only those
- * of one window are in memory.
+ * A snapshot that is being received. Chunks may arrive in any order and more than once. They are stored in order, so
+ * only those of one window are in memory.
  */
 import { crc32 } from "node:zlib";
 import type { SnapshotChunk } from "@quipu/protocol";
@@ -11,11 +11,11 @@ export interface AssemblyOptions {
   readonly sink: ChunkSink;
   readonly windowChunks: number;
   /**
-   * For tests only: take every chunk for one that was missing, whatever snapshot it belongs to. If one comes twice, another one
-   * is missing at the end.
+   * For tests only: count every chunk as one that was missing, whatever snapshot it belongs to. If one comes twice,
+   * another one is missing at the end.
    */
   readonly isUnchecked: boolean;
-  /** Chunks were stored, so there is room for more. */
+  /** Called after chunks were stored, so that there is room for more. */
   readonly onStored: () => void;
   readonly onFailed: (error: unknown) => void;
 }
@@ -37,7 +37,7 @@ export class Assembly {
   /** For tests only: chunks that were counted although they were not missing. */
   #miscounted = 0;
 
-  /** `first`: the chunk at offset 0. The constructor does not add it. */
+  /** `first` is the chunk at offset 0. The constructor does not add it. */
   constructor(first: SnapshotChunk, options: AssemblyOptions) {
     const { position, totalBytes, checksum, logStart, data } = first;
     this.snapshot = { position: position as SnapshotIdentity["position"], totalBytes, checksum };
@@ -47,7 +47,7 @@ export class Assembly {
     this.#options = options;
   }
 
-  /** All chunks are stored. */
+  /** True if all chunks are stored. */
   get isComplete(): boolean {
     return this.#stored + this.#miscounted >= this.chunks;
   }
@@ -70,7 +70,10 @@ export class Assembly {
     return true;
   }
 
-  /** Returns the offsets of at most `count` missing chunks, in order, without those that are already requested (`isAsked`). */
+  /**
+   * Returns the offsets of at most `count` missing chunks, in order, without those that are already requested
+   * (`isAsked`).
+   */
   missing(count: number, isAsked: (offset: number) => boolean): number[] {
     const offsets: number[] = [];
     for (let number = this.#next; number < this.#windowEnd && offsets.length < count; number++) {
@@ -90,7 +93,7 @@ export class Assembly {
     );
   }
 
-  /** Never rejects. */
+  /** Stores the chunks that are next in order. Never rejects. */
   async #store(): Promise<void> {
     this.#isStoring = true;
     try {
@@ -106,7 +109,7 @@ export class Assembly {
     }
   }
 
-  /** The chunks that continue what is stored. */
+  /** Removes and returns the waiting chunks that directly follow the stored ones. */
   #take(): Uint8Array[] {
     const ready: Uint8Array[] = [];
     for (let data = this.#waiting.get(this.#next); data !== undefined; data = this.#waiting.get(this.#next)) {

@@ -1,7 +1,7 @@
 /**
- * Fetches a state snapshot from another member, chunk by chunk. Requests missing chunks again, and turns to another member if
- * one stops answering. The transfer continues there if that member has the same snapshot (position, length and checksum),
- * otherwise it starts again.
+ * Fetches a state snapshot from another member, chunk by chunk. Requests missing chunks again, and turns to another
+ * member if one stops answering. The transfer continues there if that member has the same snapshot (position, length
+ * and checksum), otherwise it starts again.
  *
  * Memory: the chunks of one window. They go to the state store as they arrive.
  */
@@ -18,7 +18,7 @@ const chunksMax = 1024 * 1024;
 
 export interface FetchedSnapshot {
   readonly position: Lsn;
-  /** Number of chunks. They are where the fetcher was told to put them. */
+  /** The number of chunks. They are in the sink that `begin` returned. */
   readonly chunks: number;
   /** The state of the log after the snapshot; opaque. */
   readonly logStart: Uint8Array;
@@ -62,11 +62,11 @@ interface Fetch {
   readonly reject: (error: unknown) => void;
   peer: MemberId;
   /**
-   * Id of the whole transfer. It stays the same when the fetcher turns to another member, so late chunks of a slow member are
-   * still useful.
+   * Id of the whole transfer. It stays the same when the fetcher turns to another member, so late chunks of a slow
+   * member are still useful.
    */
   readonly transfer: number;
-  /** When this member last sent a useful chunk. */
+  /** The time at which this member last sent a useful chunk. */
   silentSinceMs: number;
   assembly: Assembly | undefined;
   /** Members tried since the last useful chunk. After a full round, the received part is discarded. */
@@ -90,8 +90,8 @@ export class SnapshotFetcher {
   }
 
   /**
-   * Fetches a snapshot at `atLeast` or later, first from `source`. Only one fetch at a time. Rejects if it is cancelled, or the
-   * chunks cannot be stored.
+   * Fetches a snapshot at `atLeast` or later, first from `source`. Only one fetch at a time. Rejects if it is
+   * cancelled, or the chunks cannot be stored.
    */
   fetch(source: MemberId, atLeast: number): Promise<FetchedSnapshot> {
     invariant(this.#fetch === undefined, "a second fetch started before the first one ended");
@@ -168,8 +168,8 @@ export class SnapshotFetcher {
   }
 
   /**
-   * Starts with the first chunk that arrives, which determines the snapshot. Returns undefined if the chunk or its snapshot
-   * is not usable.
+   * Starts with the first chunk that arrives, which determines the snapshot. Returns undefined if the chunk or its
+   * snapshot is not usable.
    */
   #begin(fetch: Fetch, chunk: SnapshotChunk): Assembly | undefined {
     const { snapshotBytesMax } = this.#options.settings;
@@ -275,7 +275,7 @@ export class SnapshotFetcher {
   }
 }
 
-/** The member to ask after `source`, which would send the same again. */
+/** Returns the member to ask after `source`, which would only send the same snapshot again. */
 export function peerAfter(peers: readonly MemberId[], source: MemberId): MemberId {
   return peers.find((peer) => peer > source) ?? peers[0] ?? source;
 }

@@ -1,4 +1,7 @@
-/** The log above a snapshot that a member fetches is kept for a while, so that the member can go on from there. */
+/**
+ * Keeps the log after a snapshot for a while when a member fetches that snapshot, so that the member can continue from
+ * there.
+ */
 import type { OfferedSnapshot } from "./source.ts";
 
 export interface HeldLog {
@@ -8,11 +11,11 @@ export interface HeldLog {
   readonly recordBytesApplied: number;
   /** See {@link SnapshotSettings.heldLogBytesMax}. */
   readonly heldLogBytesMax: number;
-  /** The log is not trimmed above this anyway. */
+  /** The trim limit that applies regardless of snapshots. */
   readonly limit: number;
 }
 
-/** Up to where the log may be trimmed. */
+/** Returns the highest position to which the log may be trimmed. */
 export function trimLimitOf({ served, making, recordBytesApplied, heldLogBytesMax, limit }: HeldLog): number {
   const since = recordBytesApplied - heldLogBytesMax;
   const held = served.map(({ bytes: { position }, recordBytesBefore }) => ({ position, recordBytesBefore }));

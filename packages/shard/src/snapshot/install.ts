@@ -1,11 +1,12 @@
 /**
  * Installs a state snapshot, whose chunks are in the state store: first as the state, then in the log.
  *
- * The order matters. First, the snapshot replaces the state, its position, and the log start that belongs to it (replacement.ts).
- * A crash leaves either the old or the new state, never a mixture. Only then does the log start again after the snapshot. A
- * crash in between leaves a state that is ahead of its log; the next start repairs this with the stored log start ({@link
- * tellLogStart}). In the opposite order, a crash would leave a log that starts after the state. The records in between would
- * be on no disk of this node, although the log reports them as stored; with enough such nodes, they would be lost.
+ * The order matters. First, the snapshot replaces the state, its position, and the log start that belongs to it
+ * (replacement.ts). A crash leaves either the old or the new state, never a mixture. Only then does the log start again
+ * after the snapshot. A crash in between leaves a state that is ahead of its log; the next start repairs this with the
+ * stored log start ({@link tellLogStart}). In the opposite order, a crash would leave a log that starts after the
+ * state. The records in between would be on no disk of this node, although the log reports them as stored; with enough
+ * such nodes, they would be lost.
  */
 import { type Clock, invariant, type KeyValueStore, QuipuError } from "@quipu/core";
 import type { LogReplication } from "@quipu/log";
@@ -26,17 +27,17 @@ export interface InstallOptions {
   readonly replication: Pick<LogReplication, "installed">;
   readonly clock: Pick<Clock, "endOfTurn">;
   readonly settings: Pick<SnapshotSettings, "entriesPerSlice">;
-  /** Repeats what a full disk refuses. Absent: it is not repeated. */
+  /** Retries work that fails with DISK_FULL. If absent, it is not retried. */
   readonly room?: Pick<Room, "forWork">;
-  /** True: what is not done yet is left to the next start. */
+  /** If it returns true, the remaining work is left to the next start. */
   readonly isStopped?: () => boolean;
   /** For tests only. */
   readonly failpoint?: ShardFailpoint | undefined;
 }
 
 /**
- * Loads the snapshot into a new machine. Rejects with STORE_CORRUPT, and changes nothing, if the snapshot cannot be decoded,
- * or its position or its state hash does not match.
+ * Loads the snapshot into a new machine. Rejects with STORE_CORRUPT, and changes nothing, if the snapshot cannot be
+ * decoded, or its position or its state hash does not match.
  */
 export async function loadSnapshot(
   fetched: FetchedSnapshot,
@@ -72,7 +73,10 @@ export async function loadSnapshot(
 
 const withoutTimeout: Pick<Room, "forWork"> = { forWork: (action) => action() };
 
-/** Durably replaces the state in the store with the snapshot, then updates the log. Resolves to false if it was stopped before. */
+/**
+ * Durably replaces the state in the store with the snapshot, then updates the log. Resolves to false if it was stopped
+ * before.
+ */
 export async function installSnapshot(fetched: FetchedSnapshot, options: InstallOptions): Promise<boolean> {
   const { store, member, replication, failpoint, isStopped, room = withoutTimeout } = options;
   const { chunks, logStart } = fetched;
@@ -80,7 +84,8 @@ export async function installSnapshot(fetched: FetchedSnapshot, options: Install
     await replication.installed(logStart);
     return await replaceState(store, { chunks, member, logStart }, { isUnsynced: true });
   }
-  // From its first batch on, the replacement has to be completed. Another snapshot would take its chunks away.
+  // Once its first batch is written, the replacement must be completed. Fetching another snapshot would overwrite its
+  // chunks.
   const isUnchecked = failpoint === "snapshot-chunk-unchecked";
   if (!(await room.forWork(() => replaceState(store, { chunks, member, logStart }, { isStopped, isUnchecked }))))
     return false;
@@ -90,9 +95,9 @@ export async function installSnapshot(fetched: FetchedSnapshot, options: Install
 }
 
 /**
- * Called at each start, before the log is read: completes an installation that a crash interrupted between store and log. If
- * the log already reaches the state, it only learns that everything below is committed, which it could not know without a
- * quorum.
+ * Called at each start, before the log is read: completes an installation that a crash interrupted between store and
+ * log. If the log already reaches the state, it only learns that everything below is committed, which it could not know
+ * without a quorum.
  */
 export async function tellLogStart(
   stored: StoredLogStart | undefined,

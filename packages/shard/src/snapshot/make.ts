@@ -1,4 +1,7 @@
-/** Creates a state snapshot from the state store, page by page, so that it blocks neither the machine nor the event loop. */
+/**
+ * Creates a state snapshot from the state store, page by page, so that it blocks neither the machine nor the event
+ * loop.
+ */
 import type { Lsn } from "@quipu/core";
 import type { Checkpointer } from "../checkpoint/checkpointer.ts";
 import type { SnapshotSettings } from "./settings.ts";

@@ -14,8 +14,8 @@ export interface PublisherSettings {
    */
   readonly logBytesMin: number;
   /**
-   * The same limit as a number of records, because many small records take long to read. It grows with the snapshot in the
-   * same way.
+   * Also publish after this many records, because many small records take long to read. Grows with the snapshot, like
+   * `logBytesMin`.
    */
   readonly logRecordsMin: number;
   /** Interval between two checks; the real pause is at least half of it. */
@@ -36,8 +36,8 @@ export interface PublisherOptions {
   readonly clock: Pick<Clock, "setTimer">;
   readonly random: Random;
   /**
-   * Position of this node's state, and the total size of the records that it has applied. Undefined if it has no state at the
-   * moment.
+   * Position of this node's state, and the total size of the records that it has applied. Undefined if it has no state
+   * at the moment.
    */
   readonly applied: () => { readonly position: Lsn; readonly recordBytes: number } | undefined;
   /** Creates a snapshot; undefined if that is not possible at the moment. Never rejects. */

@@ -1,11 +1,14 @@
-/** Takes the chunks of one snapshot after another into the state store. */
+/** Writes the chunks of received snapshots to the state store, one snapshot after another. */
 import { QuipuError } from "@quipu/core";
 import { abandonReplacement } from "../checkpoint/replacement.ts";
 import { type ChunkStore, removeChunks, writeChunks } from "../checkpoint/stored-chunks.ts";
 
-/** Where a fetcher puts the chunks of one snapshot, in order. */
+/** The destination of the chunks of one snapshot, which a fetcher writes in order. */
 export interface ChunkSink {
-  /** Durable when it resolves. Rejects if another snapshot has begun since, or none is wanted any more. */
+  /**
+   * Writes chunks, numbered from `first`; durable when it resolves. Rejects if another snapshot has begun since, or
+   * after `close`.
+   */
   write(first: number, chunks: readonly Uint8Array[]): Promise<void>;
 }
 
@@ -19,7 +22,7 @@ export class ReceivedChunks {
     this.#store = store;
   }
 
-  /** The first write removes the chunks of the snapshot before. */
+  /** Returns the sink for a new snapshot. Its first write removes the chunks of the previous one. */
   begin(): ChunkSink {
     let hasCleared = false;
     const sink: ChunkSink = {
@@ -39,7 +42,7 @@ export class ReceivedChunks {
     return sink;
   }
 
-  /** After this, the store belongs to others: nothing more is written. */
+  /** Stops writing, and waits for the write in progress. Afterwards other code may use the store. */
   async close(): Promise<void> {
     this.#newest = undefined;
     await this.#last;

@@ -31,7 +31,7 @@ export class RepositoryLink implements SnapshotLink {
     return [];
   }
 
-  /** Ignores messages to all members, except requests for snapshots. */
+  /** Answers snapshot requests to the repository, and drops all other messages. */
   send(to: MemberId, message: PeerMessage): void {
     if (to !== repositoryMember || message.type !== "snapshotRequest") return;
     this.#answer(message).then(

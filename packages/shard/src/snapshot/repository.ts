@@ -1,6 +1,6 @@
 /**
- * State snapshots in a blob store. If an external service stores the log, new nodes start from them, even if no other node is
- * running.
+ * State snapshots in a blob store. If an external service stores the log, new nodes start from them, even if no other
+ * node is running.
  *
  *     PREFIX POSITION-TOKEN/000000 …   chunks, all but the last of the same size
  *     PREFIX POSITION-TOKEN/manifest   written last; it publishes the snapshot
@@ -43,9 +43,11 @@ const namePattern = /^((\d{16})-[0-9a-f]{8})\/(?:manifest|\d{6})$/;
 
 export class SnapshotRepository {
   readonly #options: SnapshotRepositoryOptions;
-  /** Position of the newest published snapshot that {@link SnapshotRepository.survey} has found; 0: none yet. */
+  /**
+   * Position of the newest published snapshot that {@link SnapshotRepository.survey} has found; 0 if there is none yet.
+   */
   newestSeen: Lsn = lsn(0);
-  /** Manifests never change. */
+  /** Cached manifests by snapshot id. A manifest never changes. */
   readonly #manifests: Map<string, Manifest> = new Map();
   /** Unpublished snapshots, with their number of chunks and the time since it last changed. */
   #growing: Map<string, { readonly chunks: number; readonly sinceMs: number }> = new Map();
@@ -99,8 +101,8 @@ export class SnapshotRepository {
   }
 
   /**
-   * Publishes a snapshot. Returns false, and leaves nothing behind, if another node is already publishing one. If it rejects,
-   * it has removed its chunks as far as possible; the rest is removed later as abandoned.
+   * Publishes a snapshot. Returns false, and leaves nothing behind, if another node is already publishing one. If it
+   * rejects, it has removed its chunks as far as possible; the rest is removed later as abandoned.
    */
   async publish({ bytes, logStart }: OfferedSnapshot): Promise<boolean> {
     const { valueBytesMax, random } = this.#options;
@@ -142,8 +144,8 @@ export class SnapshotRepository {
   }
 
   /**
-   * Returns the newest published snapshot at `atLeast` or later, or undefined. Rejects with STORE_CORRUPT if its manifest is
-   * damaged.
+   * Returns the newest published snapshot at `atLeast` or later, or undefined. Rejects with STORE_CORRUPT if its
+   * manifest is damaged.
    */
   async newest(atLeast: number): Promise<{ readonly id: string; readonly manifest: Manifest } | undefined> {
     const stored = (await this.survey()).findLast(({ isPublished }) => isPublished);
@@ -195,8 +197,8 @@ export class SnapshotRepository {
   }
 
   /**
-   * Removes the manifest first, so that an interrupted removal leaves no published snapshot. `chunks`: number of chunks;
-   * undefined removes all that exist.
+   * Removes the manifest first, so that an interrupted removal leaves no published snapshot. `chunks`: number of
+   * chunks; undefined removes all that exist.
    */
   async #remove(id: string, chunks: number | undefined): Promise<void> {
     const { blobs } = this.#options;

@@ -4,8 +4,8 @@ import type { PeerMessage } from "@quipu/protocol";
 
 export interface SnapshotSettings {
   /**
-   * Maximum size of a snapshot, so that a wrong message cannot fill the disk of the receiver. Larger than any state that fits
-   * in memory. If a shard outgrows this, it has to be split.
+   * Maximum size of a snapshot, so that a wrong message cannot fill the disk of the receiver. Larger than any state
+   * that fits in memory. If a shard outgrows this, it has to be split.
    */
   readonly snapshotBytesMax: number;
   /** Snapshots kept for other members at the same time: the newest, and one whose transfer began earlier. */
@@ -17,18 +17,21 @@ export interface SnapshotSettings {
   /** Size of a chunk: some milliseconds on a slow network, and far below the limit of a peer frame. */
   readonly chunkBytes: number;
   /**
-   * Chunks requested at the same time: enough to use a network with a round trip of 10 ms, and a limit on the data in flight.
+   * Chunks requested at the same time: enough to use a network with a round trip of 10 ms, and a limit on the data in
+   * flight.
    */
   readonly windowChunks: number;
   /** A chunk that has not arrived after this time is requested again. */
   readonly chunkTimeoutMs: number;
   /**
-   * If a member sends nothing for this long, the fetcher turns to another. The member may have to create the snapshot first.
+   * If a member sends nothing for this long, the fetcher turns to another. The member may have to create the snapshot
+   * first.
    */
   readonly peerTimeoutMs: number;
   /**
-   * While a member fetches a snapshot, the log after it is kept, up to this many bytes of records, so that the member can
-   * continue from there. Otherwise, a transfer that takes longer than the pause between two checkpoints would never succeed.
+   * While a member fetches a snapshot, the log after it is kept, up to this many bytes of records, so that the member
+   * can continue from there. Otherwise, a transfer that takes longer than the pause between two checkpoints would never
+   * succeed.
    */
   readonly heldLogBytesMax: number;
   /** Entries processed before other work gets its turn: about a millisecond. */
@@ -65,7 +68,7 @@ export interface SnapshotLink {
   readonly member: MemberId;
   /** Other members that are currently reachable. */
   peers(): readonly MemberId[];
-  /** Those to which this node says periodically how its state is. */
+  /** The members to which this node periodically reports its state. */
   near(): readonly MemberId[];
   /** Sends a message; it may be lost. */
   send(to: MemberId, message: PeerMessage): void;

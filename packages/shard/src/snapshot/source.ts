@@ -1,6 +1,6 @@
 /**
- * Sends state snapshots to members that need one. Each request gets one chunk, so the receiver sets the pace. A snapshot is
- * created when a member asks and no existing one fits, and is deleted some time after its last use.
+ * Sends state snapshots to members that need one. Each request gets one chunk, so the receiver sets the pace. A
+ * snapshot is created when a member asks and no existing one fits, and is deleted some time after its last use.
  */
 import type { MemberId } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
@@ -124,7 +124,7 @@ export class SnapshotSource {
     return candidates.find(({ bytes }) => isSameSnapshot(bytes, wanted));
   }
 
-  /** Never rejects. */
+  /** Reads and sends the requested chunk. Never rejects. */
   async #sendChunk(
     from: MemberId,
     request: SnapshotRequest,
@@ -166,7 +166,10 @@ export class SnapshotSource {
     this.#options.link.send(from, chunk);
   }
 
-  /** The store was opened again, or is damaged. A snapshot that was deleted in the meantime is no failure. */
+  /**
+   * Drops a snapshot that cannot be read, because the store was reopened or is damaged. Does nothing if it was deleted
+   * in the meantime.
+   */
   #lose(snapshot: OfferedSnapshot, error: unknown): void {
     if (!this.#kept.includes(snapshot)) return;
     this.#drop([snapshot]);
@@ -213,7 +216,8 @@ export class SnapshotSource {
       if (victim === undefined) return false;
     }
     this.#kept.push(snapshot);
-    // Start the timer here too: if the member that asked is gone and no other comes, nothing else would delete the snapshot.
+    // Start the timer here too: if the member that asked is gone and no other comes, nothing else would delete the
+    // snapshot.
     this.#sweepLater();
     return true;
   }

@@ -1,6 +1,7 @@
 /**
- * A snapshot whose bytes stay in the state store. It is read once to find out its length and checksum, and then again, piece
- * by piece, whenever a piece is sent. A view of the store shows the same entries each time, while checkpoints go on.
+ * A snapshot whose bytes stay in the state store. It is read once to find out its length and checksum, and then again,
+ * piece by piece, whenever a piece is sent. A view of the store shows the same entries each time, while checkpoints go
+ * on.
  *
  * Memory: a key for each `markBytes`, and the pieces that are being read.
  */
@@ -12,7 +13,7 @@ import { stateRange } from "../checkpoint/state-keys.ts";
 export interface SnapshotContent {
   readonly position: Lsn;
   readonly stateHash: string;
-  /** Belongs to the snapshot from now on. */
+  /** A view of the store at that position. The snapshot owns it from now on. */
   readonly view: KeyValueView;
 }
 
@@ -23,7 +24,10 @@ export interface SnapshotSizes {
   readonly markBytes: number;
 }
 
-/** The item that contains a multiple of `markBytes`: where it begins in the snapshot, and its key in the store. */
+/**
+ * A place at which reading can begin: the snapshot offset and the store key of the item that contains a multiple of
+ * `markBytes`.
+ */
 interface Mark {
   readonly offset: number;
   readonly key: Uint8Array;
@@ -113,7 +117,7 @@ export class ViewedSnapshot implements SnapshotBytes {
     writeHead(writer, this.#content.position, this.#content.stateHash);
   }
 
-  /** The last item of the writer begins at `from` there. */
+  /** Adds the marks that fall into the writer's last item, which begins at offset `from` of the writer. */
   #mark(from: number, writer: ByteWriter, key: Uint8Array): void {
     const end = this.#totalBytes + writer.length;
     while (this.#marks.length * this.#sizes.markBytes < end) {

@@ -6,7 +6,10 @@ export const text = (value: string): Uint8Array => new TextEncoder().encode(valu
 
 const bornMs = 1_700_000_000_000;
 
-/** Record number `number`: a counter, a string that expires, bounds, a removal, a batch of a session, an idempotency key. */
+/**
+ * Record number `number`: a counter, a string that expires, bounds, a removal, a batch of a session, an idempotency
+ * key.
+ */
 export function busyRecord(number: number): Uint8Array {
   const builder = new RecordBuilder();
   const key = text(`counter ${number % 17}`);

@@ -1,14 +1,14 @@
 /**
- * Checks what the coordinator has assumed of the commands of a transaction against the votes of the shards.
+ * Checks the coordinator's assumptions about the commands of a transaction against the votes of the shards.
  *
- * - The operations of a RENAME, for example, are made for the outcomes that its probes are assumed to have
+ * - The operations of a RENAME, for example, are built for the outcomes that its probes are assumed to have
  *   (`command-shares.ts`).
- * - In a MULTI each command is done as a whole or not at all: an MSET of which the second value is out of bounds sets
- *   nothing, and the commands behind it are done. So if a shard refuses an operation, the others of the same command
- *   are withheld.
+ * - In a MULTI, each command is executed entirely or not at all: an MSET whose second value is out of bounds sets
+ *   nothing, and the commands after it are executed. So if a shard refuses an operation, the other operations of the
+ *   same command are withheld.
  *
- * All shards vote before anything is decided. If an assumption was wrong, the coordinator begins a new attempt with what
- * it has learned. The first wrong one is right then, unless another client has changed its keys.
+ * All shards vote before anything is decided. If an assumption was wrong, the coordinator begins a new attempt with
+ * what it has learned. The first wrong assumption is then correct, unless another client has changed its keys.
  */
 import type { OutcomeValue } from "@quipu/state";
 import type { No } from "./attempt.ts";
@@ -22,13 +22,16 @@ export function hasAssumptions({ atomicity, replies }: FlatTransaction): boolean
 }
 
 export interface Revision {
-  /** For the next attempt, by command. */
+  /** The assumptions for the next attempt, one for each command. */
   readonly assumptions: readonly Assumption[];
-  /** Undefined: the attempt may commit. */
+  /** The reason why the attempt must not commit, or undefined if it may. */
   readonly no: No | undefined;
 }
 
-/** `outcomes`: of the votes, by place; undefined for additions that have succeeded. `isAtLimit`: the user has exhausted a resource. */
+/**
+ * Compares the votes with the assumptions. `outcomes` are those of the votes, by place, and undefined for successful
+ * additions. `isAtLimit` is true if the user has exhausted a resource.
+ */
 export function revise(
   flat: FlatTransaction,
   outcomes: readonly (OutcomeValue | undefined)[],
@@ -45,7 +48,8 @@ export function revise(
       plan.probes === 0 || hasSameShares(operation, assumption.probed, probed, assumption.isOnOneShard === true);
     const refusal = isAsAssumed ? refusalOf(plan, own) : undefined;
     const isPartly = refusal !== undefined && isWholeOrNothing(plan);
-    // Without the others a full shard would have room for it: each attempt would undo what the last one found.
+    // If the other operations were withheld, a full shard would have room for the refused one, so each attempt would
+    // reverse the finding of the last.
     const isShardFull = isPartly && refusal.code === "OVERLOADED" && !isAtLimit;
     if (refusal !== undefined && (flat.atomicity === "all" || isShardFull)) {
       no ??= { ...refusal, type: "refused", place: from };

@@ -1,5 +1,5 @@
 /**
- * One attempt to run a transaction: the steps that both protocols share. It collects the votes, gives reservations back
+ * One attempt to run a transaction: the steps that both protocols share. It collects the votes, releases reservations
  * if the attempt fails, and tells all participants the decision. `two-phase.ts` and `three-phase.ts` have the
  * protocols.
  */
@@ -18,11 +18,11 @@ import type { Branch } from "./branches.ts";
 import { isSentBack, keysPerTurn, type StepResult, type Steps } from "./steps.ts";
 import type { Tidying } from "./tidying.ts";
 
-/** Why an attempt failed. No shard has changed anything, and none will. */
+/** The reason why an attempt failed. No shard has changed anything, and none will. */
 export type No =
   /**
-   * Make a new attempt: an older transaction was in the way, the shards took too long, a step was lost, or the
-   * shards have not found what the coordinator has assumed (`assumptions.ts`).
+   * Make a new attempt: an older transaction was in the way, the shards took too long, a step was lost, or an
+   * assumption of the coordinator was wrong (`assumptions.ts`).
    */
   | { readonly type: "again"; readonly because: "conflict" | "late" | "loss" | "assumption" }
   | { readonly type: "changed" }
@@ -47,19 +47,22 @@ export interface AttemptOptions {
   readonly operationCount: number;
   readonly startedAtMs: number;
   readonly deadlineMs: number;
-  /** Monotonic time. After it no step is repeated for the caller. */
+  /** The monotonic time after which no step is repeated for the caller. */
   readonly untilMs: number;
   readonly once: TransactionOnce | null;
-  /** Who sent the command. The steps with its work carry the name to the logs. */
+  /** The user who sent the command. The steps that contain its work carry the name to the logs. */
   readonly user: string | undefined;
   /**
    * Called when all participants have voted yes, with the outcomes by place. Outcomes of additions are still undefined.
    * Returns a reason to stop.
    */
   readonly objection: (outcomes: readonly (OutcomeValue | undefined)[]) => No | undefined;
-  /** What is stored under the idempotency key if the transaction commits with these outcomes. */
+  /** Returns the value to store under the idempotency key if the transaction commits with these outcomes. */
   readonly toStore: (outcomes: readonly OutcomeValue[]) => OutcomeValue;
-  /** Returns the branches that receive renamed keys, with the values that the other branches have reported in `outcomes`. */
+  /**
+   * Returns the branches that receive renamed keys, with the values that the other branches have reported in
+   * `outcomes`.
+   */
   readonly withValues: (
     targets: readonly Branch[],
     outcomes: readonly (OutcomeValue | undefined)[],
@@ -68,22 +71,26 @@ export interface AttemptOptions {
 
 export class Attempt {
   readonly options: AttemptOptions;
-  /** All slots where something may be left to finish, the primary's first: after a split they may be on more shards. */
+  /**
+   * All slots in which something may be left to finish, those of the primary shard first. After a split, they may be on
+   * more shards.
+   */
   readonly participants: readonly number[];
-  /** False if there is an idempotency key, because the reply has to be stored. */
+  /** True if all branches only read. False if there is an idempotency key, because the reply has to be stored. */
   readonly isReadOnly: boolean;
   readonly #outcomes: (OutcomeValue | undefined)[];
   readonly #isLarge: boolean;
   /** Participants that may have reserved something. */
   #holders: Branch[] = [];
-  /** The caller was told that nothing is done, so the transaction must not commit. */
+  /** True once the caller was told that nothing was changed, so that the transaction must not commit. */
   isGivenUp = false;
-  /** From here on only the shards know whether the transaction commits. */
+  /** True from the point at which only the shards know whether the transaction commits. */
   isDeciding = false;
 
   constructor(options: AttemptOptions) {
     this.options = options;
-    // With two phases, the primary does its work when it decides, so there is nothing to finish in its other slots.
+    // With two phases, the primary shard does its work when it decides, so there is nothing to finish in its other
+    // slots.
     const [primary, ...others] = options.branches;
     const ofPrimary = (options.protocol === "two" ? primary?.slots.slice(0, 1) : primary?.slots) ?? [];
     this.participants = [...ofPrimary, ...others.flatMap(({ slots }) => slots)];
@@ -92,14 +99,16 @@ export class Attempt {
     this.#isLarge = options.branches.reduce((sum, branch) => sum + keysOf(branch), 0) > keysPerTurn;
   }
 
-  /** Calls `send` for a step that does or ends the work of a branch: at once, unless the transaction is large. */
+  /**
+   * Calls `send` for a step that executes or finishes the work of a branch: at once, unless the transaction is large.
+   */
   inTurn<Result>(branch: Branch, send: () => Promise<Result>): Promise<Result> {
     return this.#isLarge ? this.options.steps.inTurn(keysOf(branch), send) : send();
   }
 
   /**
-   * Undefined: all have voted yes. Otherwise the attempt has failed, and its reservations are given back. `before`: a
-   * refusal that is already known.
+   * Prepares the branches. Resolves to undefined if all have voted yes. Otherwise the attempt has failed, and its
+   * reservations are released. `before` is a refusal that is already known.
    */
   async prepare(branches: readonly Branch[], before?: No): Promise<No | undefined> {
     const targets = branches.filter(isRenameTarget);
@@ -164,7 +173,10 @@ export class Attempt {
     for (const { place, outcome } of outcomes) this.#outcomes[place] = outcome;
   }
 
-  /** Does not wait for the shards. One that does not get the abort asks after the deadline. */
+  /**
+   * Aborts the prepared branches without waiting. A shard that does not get the abort asks for the decision after the
+   * deadline.
+   */
   abort(): void {
     for (const branch of this.#holders) void this.#finishBranch(branch, false, 0);
     this.#holders = [];
@@ -177,7 +189,8 @@ export class Attempt {
   }
 
   /**
-   * The transaction is committed. Resolves when all shards that change something have done so; the rest follows later.
+   * Finishes a committed transaction. Resolves when all shards that change something have done so; the rest follows
+   * later.
    */
   async finish(decidedAtMs: number): Promise<AttemptResult> {
     const { tidying, transaction, once, protocol } = this.options;
@@ -214,8 +227,8 @@ export class Attempt {
   }
 
   /**
-   * The transaction only reads, and all participants are prepared. So all its keys were reserved at this moment, and
-   * the reads belong to one point in time. There is nothing to decide.
+   * Ends a read-only transaction after all participants are prepared. All its keys are reserved at this moment, so the
+   * reads belong to one point in time, and there is nothing to decide.
    */
   release(): AttemptResult {
     this.abort();
@@ -223,7 +236,7 @@ export class Attempt {
   }
 }
 
-/** About how many keys the branch names. */
+/** Returns the approximate number of keys that the branch names. */
 function keysOf({ work }: Branch): number {
   return work.operations.length + work.conditions.length + work.watches.length;
 }
@@ -232,14 +245,17 @@ function isRenameTarget({ work }: Branch): boolean {
   return work.operations.some(({ type }) => type === "putEntry");
 }
 
-/** Of several refusals one counts, so all votes are needed. Any other failure ends the attempt at once. */
+/**
+ * True if the vote ends the attempt at once. A refusal does not, because all votes are needed to choose among several
+ * refusals.
+ */
 function endsAtOnce(vote: No | undefined): boolean {
   return vote !== undefined && vote.type !== "refused" && vote.type !== "changed";
 }
 
 /**
- * Which of two failures to report: a stored reply before a refusal, a refusal before a conflict. Of two refusals, the
- * first one in the order of the command.
+ * Returns the failure to report: a stored reply before a refusal, and a refusal before a conflict. Among two refusals,
+ * the first in the order of the command wins.
  */
 function weightier(left: No, right: No): No {
   const difference = weightOf(left) - weightOf(right);
@@ -251,7 +267,7 @@ function weightOf({ type }: No): number {
   return ["again", "failed", "refused", "changed", "pending", "replied"].indexOf(type);
 }
 
-/** What an answer other than "yes" means for the attempt. */
+/** Converts an answer other than "yes" into the reason why the attempt fails. */
 export function noOf(result: StepResult): No {
   switch (result.type) {
     case "changed":

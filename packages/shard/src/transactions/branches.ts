@@ -7,14 +7,14 @@ import type { FlatTransaction } from "./flat-transaction.ts";
 
 /** A shard's share of a transaction. */
 export interface Branch {
-  /** A slot of this shard, by which it is found, also after a split: the lowest slot among the keys that it has. */
+  /** The slot by which the branch's shard is found, also after a split: the lowest slot among the branch's keys. */
   readonly slot: number;
-  /** Of all its keys, the same slot first. After a split they may be on several shards. */
+  /** The slots of all its keys, with `slot` first. After a split, they may be on several shards. */
   readonly slots: readonly number[];
   readonly work: BranchWork;
   /** For each of its conditions, a place before those of all operations: negative, and in the order of the command. */
   readonly conditionPlaces: readonly number[];
-  /** It changes nothing, whatever is decided. */
+  /** True if the branch changes nothing, whatever is decided. */
   readonly isReadOnly: boolean;
 }
 
@@ -30,9 +30,9 @@ interface OpenBranch {
 }
 
 /**
- * The first branch is the primary's: the one with the lowest slot among the keys that the client has named, where the state machine also
- * looks for an idempotency key. Watches and conditions count only if there are no operations. Throws CROSS_SLOT for a script whose
- * keys are on several shards.
+ * Returns the branches of a transaction. The first is that of the primary shard: the shard with the lowest slot among
+ * the keys that the client has named, where the state machine also looks for an idempotency key. Watches and conditions
+ * count only if there are no operations. Throws CROSS_SLOT for a script whose keys are on several shards.
  */
 export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branch[] {
   const byShard = new Map<number, OpenBranch>();
@@ -49,14 +49,14 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
     return branch;
   };
   flat.operations.forEach((operation, place) => {
-    // A script without keys runs on the primary.
+    // A script without keys runs on the primary shard.
     const named = slotsOf(operation);
     const slot = named[0] ?? flat.primarySlot;
     const others = named.slice(1);
     const branch = branchAt(slot);
     const isScript = operation.type === "runScript" || operation.type === "readScript";
     if (operation.type === "rename") for (const other of others) branchAt(other);
-    // If a split has divided the hold since the coordinator looked at it, the branch is not sent.
+    // If a split has divided the hold since the coordinator read it, the branch is not sent.
     if (operation.type === "settle") for (const other of others) branch.slots.add(other);
     if (isScript && others.some((other) => branchAt(other) !== branch)) {
       throw new QuipuError("CROSS_SLOT", "the keys of a script are on different shards; give them the same {hash tag}");

@@ -1,7 +1,7 @@
 /**
- * Completes a transaction of another coordinator, which has died or is slow. The decision is in the log of the primary,
- * or with a majority of the participants; nothing is decided here. So several nodes may do this at the same time, also
- * together with the coordinator.
+ * Completes a transaction of another coordinator, which has died or is slow. The decision is in the log of the primary
+ * shard, or with a majority of the participants; nothing is decided here. So several nodes may do this at the same
+ * time, even together with the coordinator.
  */
 import type { Clock, Random } from "@quipu/core";
 import type { CommitProtocol, OutcomeValue, PlacedOutcome, TransactionId } from "@quipu/state";
@@ -14,7 +14,7 @@ export interface Abandoned {
   readonly transaction: TransactionId;
   readonly protocol: CommitProtocol;
   readonly deadlineMs: number;
-  /** All slots where something may be left to finish, the primary's first. */
+  /** All slots in which something may be left to finish, those of the primary shard first. */
   readonly participants: readonly number[];
 }
 
@@ -22,23 +22,23 @@ export interface CarryOnOptions {
   readonly steps: Steps;
   readonly clock: Clock;
   readonly random: Random;
-  /** Monotonic time. */
+  /** The monotonic time after which no step is repeated. */
   readonly untilMs: number;
-  /** The caller has a reservation of the transaction (`termination.ts`). */
+  /** True if the caller has a reservation of the transaction (`termination.ts`). */
   readonly isPreparedHere: boolean;
   /**
-   * Makes the reply that is stored under the idempotency key. Only a caller that has the request can tell a refusal, which
-   * is forgotten early. Without it, the outcomes are stored for the whole retention.
+   * Makes the reply that is stored under the idempotency key. Only a caller that has the request can recognise a
+   * refusal, which is forgotten early. If absent, the outcomes are stored for the whole retention.
    */
   readonly toStore?: (outcomes: readonly OutcomeValue[]) => OutcomeValue;
 }
 
 interface Decision extends Verdict {
-  /** Outcomes of the primary's branch, if the primary has decided. */
+  /** Outcomes of the primary shard's branch, if that shard has decided. */
   readonly outcomes: readonly PlacedOutcome[];
 }
 
-/** False: a shard that is needed did not answer in time. */
+/** Completes an abandoned transaction. Resolves to false if a shard that is needed did not answer in time. */
 export async function carryOn(abandoned: Abandoned, options: CarryOnOptions): Promise<boolean> {
   const { transaction, protocol, participants, deadlineMs } = abandoned;
   const { steps, untilMs } = options;
@@ -46,7 +46,7 @@ export async function carryOn(abandoned: Abandoned, options: CarryOnOptions): Pr
   if (decision === undefined) return false;
   const { commit, decidedAtMs } = decision;
   const step = { type: "finish", transaction, commit, decidedAtMs, deadlineMs } as const;
-  // With two phases, the primary did its work when it decided.
+  // With two phases, the primary shard did its work when it decided.
   const toFinish = participants.slice(commit && protocol === "two" ? 1 : 0);
   const results = await steps.insistAll(toFinish, step, untilMs);
   if (results.some(({ type }) => type === "lost" || type === "failed")) return false;
@@ -58,8 +58,8 @@ export async function carryOn(abandoned: Abandoned, options: CarryOnOptions): Pr
 }
 
 /**
- * The primary answers "unknown" for transactions that are complete. Reservations that are left then belong to an aborted
- * one.
+ * Asks the primary shard for the decision. It answers "unknown" for transactions that are complete, so reservations
+ * that are still left belong to an aborted one.
  */
 async function askPrimary(abandoned: Abandoned, { steps, untilMs }: CarryOnOptions): Promise<Decision | undefined> {
   const { transaction, deadlineMs } = abandoned;
@@ -76,7 +76,10 @@ async function askMajority(abandoned: Abandoned, options: CarryOnOptions): Promi
   return verdict && { ...verdict, outcomes: [] };
 }
 
-/** Outcomes by place. Null if some are missing: then no shard has to remember them. */
+/**
+ * Returns the reply to store, made of the outcomes by place. Null if some are missing, which happens only if no shard
+ * has to remember them.
+ */
 function replyOf(placed: readonly PlacedOutcome[], { toStore = storedReply }: CarryOnOptions): OutcomeValue | null {
   const items: OutcomeValue[] = [];
   for (const { place, outcome } of placed) items[place] = outcome;

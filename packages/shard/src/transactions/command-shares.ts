@@ -1,9 +1,9 @@
 /**
  * Divides one command of a client into operations that each have their keys on one shard.
  *
- * What some commands do on one shard depends on what another shard has: RENAME, MSETNX, Q.SETTLE, Q.RELEASE, Q.EXTEND. Their
- * shares begin with *probes*, operations that change nothing and return those facts. The other operations are those
- * that fit the outcomes which the probes are assumed to have (`assumptions.ts`).
+ * For some commands, the work on one shard depends on the data of another: RENAME, MSETNX, Q.SETTLE, Q.RELEASE,
+ * Q.EXTEND. Their shares begin with *probes*, operations that change nothing and return that data. The other operations
+ * are built for the outcomes that the probes are assumed to have (`assumptions.ts`).
  */
 import type { Int64 } from "@quipu/core";
 import { eachKey, type Operation, type OutcomeValue } from "@quipu/state";
@@ -22,10 +22,10 @@ import { refusalOfRename, type Shares } from "./reply-plan.ts";
 
 type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly type: Type }>;
 
-/** The outcomes of the probes of a command, in their order. Empty: they are not known yet. */
+/** The outcomes of the probes of a command, in order. Empty if they are not known yet. */
 export type Probed = readonly OutcomeValue[];
 
-/** The slots of the keys that the operation names, each once. */
+/** Returns the distinct slots of the keys that the operation names. */
 export function slotsOf(operation: Operation): readonly number[] {
   const slots: number[] = [];
   eachKey(operation, (_, key) => void slots.push(keySlot(key)));
@@ -50,7 +50,10 @@ export function probesOf(operation: Operation): readonly Operation[] {
   ];
 }
 
-/** The operations that follow the probes, and how the reply is made. `isOnOneShard`: the keys that the command names. */
+/**
+ * Returns the operations that follow the probes, and the plan for the reply. `isOnOneShard` is true if all keys that
+ * the command names are on one shard.
+ */
 export function sharesOf(operation: Operation, probed: Probed, isOnOneShard: boolean): Shares {
   const whole = { operations: [operation], reply: { type: "same" } } as const;
   switch (operation.type) {
@@ -103,7 +106,8 @@ function shareRename(operation: Variant<"rename">, probed: Probed, isOnOneShard:
   if (description?.type !== "array" || isTaken || refusalOfRename(probed) !== undefined) {
     return { operations: [], reply };
   }
-  // The shard moves the value itself. Two operations here too, so that stored outcomes have the same places after a split.
+  // The shard moves the value itself. Two operations here too, so that stored outcomes have the same places after a
+  // split.
   if (isOnOneShard) return { operations: [{ type: "typeOf", database, key }, operation], reply };
   const [value, , , , expiry, minimum, maximum] = itemsOf(description);
   const entry = {
@@ -127,7 +131,7 @@ function integerOf(outcome: OutcomeValue | undefined): Int64 | null {
 
 /** True if the operations that were made for `assumed` are right for `probed`, too. */
 export function hasSameShares(operation: Operation, assumed: Probed, probed: Probed, isOnOneShard: boolean): boolean {
-  // After `SET a 1 EX 9`, the key ends a moment later in each attempt. The end of any of them is right.
+  // After `SET a 1 EX 9`, the key expires a moment later in each attempt. The expiry time of any attempt is correct.
   const ignoresEnd = operation.type === "rename" && isEqual(assumed[3], probed[3]);
   const operationsFor = (outcomes: Probed): readonly Operation[] =>
     sharesOf(operation, outcomes, isOnOneShard).operations.map((each) =>
@@ -142,7 +146,7 @@ export function differInValuesOnly(left: readonly Operation[], right: readonly O
   return isEqual(left.map(withoutValue), right.map(withoutValue));
 }
 
-/** Compares plain data with everything in it. */
+/** Compares plain data deeply. */
 function isEqual(left: unknown, right: unknown): boolean {
   if (left === right) return true;
   if (typeof left !== "object" || typeof right !== "object" || left === null || right === null) return false;

@@ -1,7 +1,7 @@
 /**
  * Runs commands whose keys are on several shards (decision 0018), and answers as one state machine would.
  *
- *   MSET a 1 b 2                   a is on shard 1 (the primary: it has the lowest slot), b on shard 2
+ *   MSET a 1 b 2                   a is on shard 1 (the primary shard: lowest slot), b on shard 2
  *
  *   flat-transaction.ts            SET a 1 · SET b 2                 operations on one key each
  *   branches.ts                    branch of 1: SET a 1              branch of 2: SET b 2
@@ -13,8 +13,9 @@
  *   reply-plan.ts        reply     OK · OK  →  OK
  *   tidying.ts             ▼       complete                          forget
  *
- * `request.ts` makes attempts until one succeeds or is refused. The coordinator stores nothing that is needed later: the logs of the
- * shards have all of it, so if the coordinator dies, other nodes complete its transactions (`recovery.ts`).
+ * `request.ts` makes attempts until one succeeds or is refused. The coordinator stores nothing that is needed later:
+ * the logs of the shards have all of it, so if the coordinator dies, other nodes complete its transactions
+ * (`recovery.ts`).
  */
 import { type Clock, InternalError, NumberMap, QuipuError, type Random } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -48,9 +49,9 @@ export interface CoordinatorOptions {
   readonly random: Random;
   /** The node and its present incarnation, which are part of transaction ids. */
   readonly identity: WriterIdentity;
-  /** For transactions that do not choose one. */
+  /** The default protocol, for transactions that do not choose one. */
   readonly protocol: CommitProtocol;
-  /** The position of this node among those that look after the abandoned transactions of a shard: 0 for its leader. */
+  /** Returns this node's rank among the nodes that recover the abandoned transactions of a shard: 0 for its leader. */
   readonly rankOf?: (shard: number) => number;
   readonly limits?: Partial<CoordinatorLimits>;
 }
@@ -62,10 +63,10 @@ export class Coordinator implements TransactionRunner {
   readonly #tidying: Tidying;
   readonly #recovery: Recovery;
   readonly #holdParts: HoldParts;
-  /** By number. They all have the same time, so the lowest number ends first. */
+  /** The requests in progress, by number. All have the same timeout, so the lowest number expires first. */
   readonly #requests = new NumberMap<Request>();
   #lastRequest = 0;
-  /** No request has a lower number. */
+  /** A lower bound for the numbers of the requests in progress. */
   #oldestRequest = 1;
   #bytes = 0;
   #lastNumber = 0;
@@ -110,7 +111,8 @@ export class Coordinator implements TransactionRunner {
     const untilMs = clock.monotonicMs() + this.#limits.requestMs;
     const known = await replyToImpossible(this.#steps, once, transaction, refusal, untilMs);
     if (known instanceof QuipuError) fail(known);
-    // The command cannot be divided, so only a single shard can have done it, and that has stored the reply itself.
+    // The command cannot be divided, so only a single shard can have executed it, and that shard has stored the reply
+    // itself.
     else if (known.type === "replied") answer(known.reply);
     else fail(unknownReply(refusal));
   }
@@ -162,7 +164,7 @@ export class Coordinator implements TransactionRunner {
     return undefined;
   }
 
-  /** Waits for the end of the oldest request only, because all have the same time. */
+  /** Sets a timer for the deadline of the oldest request only, because all requests have the same timeout. */
   #watch(): void {
     const oldest = this.#cancelWatch === undefined ? this.#oldest() : undefined;
     if (oldest === undefined) return;
@@ -183,7 +185,10 @@ export class Coordinator implements TransactionRunner {
     return this.#requests.size;
   }
 
-  /** Answers all callers with what is known. Other nodes complete the transactions after their deadlines. */
+  /**
+   * Stops, and fails all requests in progress: with INDOUBT if they may be committed. Other nodes complete the
+   * transactions after their deadlines.
+   */
   close(reason: QuipuError = new QuipuError("SHUTTING_DOWN", "the server is stopping")): void {
     if (this.#closedBecause !== undefined) return;
     this.#closedBecause = reason;
@@ -195,7 +200,7 @@ export class Coordinator implements TransactionRunner {
     void this.#holdParts.close();
   }
 
-  /** The transactions that the replicas of this node know, of all coordinators. */
+  /** Lists the transactions of all coordinators that the replicas of this node know. */
   list(countMax: number): readonly ListedTransaction[] {
     return listInProgress(this.#steps, countMax);
   }
@@ -217,8 +222,8 @@ export class Coordinator implements TransactionRunner {
 }
 
 /**
- * One shard describes the counter after the command. Here that is the last operation of the transaction. A command that is described has only
- * one counter, so it is on several shards only as a transaction with a lock.
+ * Appends an operation that describes the command's first counter, as a single shard does after the command. A
+ * described command has only one counter, so it can span shards only as a transaction with a lock.
  */
 function withDescription(command: Operation | TransactionCommand): TransactionCommand {
   const name = firstKeyOf(command);

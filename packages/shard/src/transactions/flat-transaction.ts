@@ -1,6 +1,6 @@
 /**
- * Turns a command whose keys are on several shards into operations that each belong to one shard. `reply-plan.ts` makes
- * the replies of their outcomes.
+ * Turns a command whose keys are on several shards into operations that each belong to one shard. `reply-plan.ts`
+ * builds the replies from their outcomes.
  */
 import { QuipuError } from "@quipu/core";
 import {
@@ -18,10 +18,10 @@ import { isHoldCommand } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
 import type { ReplyPlan } from "./reply-plan.ts";
 
-/** What the coordinator assumes of one command, until the shards have voted: see `assumptions.ts`. */
+/** The coordinator's assumption about one command, until the shards have voted: see `assumptions.ts`. */
 export interface Assumption {
   readonly probed: Probed;
-  /** For each operation after the probes, true if it is not to be done. Empty: all are done. */
+  /** For each operation after the probes, true if it must not be executed. Empty if all are executed. */
   readonly withheld: readonly boolean[];
   /** True if the keys that the command names are on one shard in this attempt. */
   readonly isOnOneShard?: boolean;
@@ -38,26 +38,29 @@ export interface FlatTransaction {
   readonly watches: readonly Watch[];
   readonly conditions: readonly Condition[];
   readonly atomicity: "all" | "each";
-  /** The commands of the client, each with what its operations rely on. */
+  /** The commands of the client, each with the assumption that its operations rely on. */
   readonly commands: readonly { readonly operation: Operation; readonly assumption: Assumption }[];
-  /** One for each command. */
+  /** The reply plan of each command. */
   readonly replies: readonly ReplyPlan[];
-  /** True: the reply to the command is an array of these replies; false: it is the only one. */
+  /** If true, the reply is an array of the commands' replies. If false, there is only one command. */
   readonly isArray: boolean;
-  /** The lowest slot among the keys that the client has named: there the state machine looks for an idempotency key. */
+  /** The lowest slot among the keys that the client has named. The state machine looks for an idempotency key there. */
   readonly primarySlot: number;
   /** The reply if a condition is not met. */
   readonly unmet: OutcomeValue;
 }
 
-/** More than any transaction has. Not Infinity: V8 is slow on thousands of plans if some counts are no small integers. */
+/**
+ * A count that stands for all outcomes: more than any transaction has. Not Infinity, because V8 is slow on thousands of
+ * plans if some counts are not small integers.
+ */
 const allOutcomes = 2 ** 29;
 const unmetCondition: OutcomeValue = { type: "error", code: "PRECONDITION_FAILED" };
 const zero: OutcomeValue = { type: "integer", value: 0 };
 
 /**
- * Copies plain data with every byte string in it, whatever its type. What a caller submits may hold views of a buffer that the caller
- * uses again.
+ * Deep-copies plain data, including its byte strings. Needed because a submitted request may hold views of a buffer
+ * that the caller reuses.
  */
 export class Copier {
   readonly #bytesMax: number;
@@ -86,8 +89,8 @@ export class Copier {
 }
 
 /**
- * The flat transaction has views of the command's keys and values. Throws INVALID_ARGUMENT for what cannot be done over
- * several shards, or names more than `keysMax` keys.
+ * Flattens a command. The result has views of the command's keys and values. Throws INVALID_ARGUMENT if the command
+ * cannot run over several shards, or names more than `keysMax` keys.
  */
 export function flatten(
   command: Operation | TransactionCommand,
@@ -95,7 +98,8 @@ export function flatten(
   assume: Assume = () => nothingAssumed,
 ): FlatTransaction {
   const isArray = command.type === "transaction";
-  // Alone, an MSETNX has conditions instead of probes. And the shards refuse to settle a hold that is not as assumed.
+  // Outside a transaction, an MSETNX has conditions instead of probes. A command on a hold needs none either: the
+  // shards refuse it if the hold is not as assumed.
   const absent = isArray ? [] : absentKeysOf(command);
   const isProbed = isArray || (absent.length === 0 && !isHoldCommand(command));
   const { watches, conditions } = isArray ? command : { watches: [], conditions: absent };
@@ -116,7 +120,7 @@ export function flatten(
     for (const [at, each] of shares.operations.entries()) {
       operations.push(assumption.withheld[at] === true ? withhold(each) : each);
     }
-    // The stored outcomes of a command alone are all its own, also when its hold is long forgotten.
+    // Outside a transaction, all stored outcomes belong to the one command, even if its hold is long forgotten.
     const count = isProbed ? probes.length + shares.operations.length : allOutcomes;
     // The spread comes last: V8 takes microseconds to add properties to a copy.
     replies.push({ probes: probes.length, count, ...shares.reply });
@@ -135,14 +139,14 @@ function absentKeysOf(operation: Operation): readonly Condition[] {
   return operation.pairs.map(({ key }) => ({ type: "exists", expected: false, database: operation.database, key }));
 }
 
-/** A read in place of the operation, so that every outcome keeps its place, also in a stored reply. */
+/** Returns a read that replaces a withheld operation, so that every outcome keeps its place, also in a stored reply. */
 function withhold(operation: Operation): Operation {
   let read: Operation | undefined;
   eachKey(operation, (database, key) => void (read ??= { type: "typeOf", database, key }));
   return read ?? operation;
 }
 
-/** Without any key it is slot 0, as on one shard. */
+/** Returns the lowest slot of the command's keys. Without any key it is slot 0, as on one shard. */
 function primarySlotOf(command: Operation | TransactionCommand): number {
   let lowest = Infinity;
   for (const operation of operationsOf(command)) {

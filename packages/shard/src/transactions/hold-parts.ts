@@ -1,7 +1,7 @@
 /**
- * Ends the parts of holds over several shards (hold-shares.ts). Only the log time of the primary ends a hold. So when the
- * time of a part has come, its shard asks the primary: the hold has ended, or the part asks again later. Every node with a
- * replica of the shard does this, its leader first; the answers are harmless if several do.
+ * Ends the parts of holds over several shards (hold-shares.ts). Only the log time of the primary shard ends a hold. So
+ * when a part is due, its shard asks the primary shard: either the hold has ended, or the part asks again later. Every
+ * node with a replica of the shard does this, its leader first. It is harmless if several do.
  */
 import type { Clock, Random } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -11,11 +11,14 @@ import { askHold, knownHoldOf } from "./hold-shares.ts";
 import { itemsOf } from "./outcome-parts.ts";
 import type { Steps } from "./steps.ts";
 
-/** So much longer than the primary's own amounts can the others stay held, and two rounds of the log. */
+/**
+ * The interval between checks. The amounts of a part can stay held for this long, plus two rounds of the log, after
+ * those of the primary shard.
+ */
 const lookMs = 300;
-/** Parts of one shard in one record. The next look takes the rest. */
+/** The maximum number of parts of one shard in one record. The next check handles the rest. */
 const partsMax = 2_000;
-/** Looks that each further node leaves to those before it. */
+/** The number of checks for which a node waits per rank, so that nodes of lower rank go first. */
 const looksPerRank = 4;
 
 interface OverduePart {
@@ -27,14 +30,14 @@ export interface HoldPartsOptions {
   readonly steps: Steps;
   readonly clock: Clock;
   readonly random: Random;
-  /** The position of this node among those that look after the shard: 0 for its leader. */
+  /** Returns this node's rank among the nodes that maintain the shard: 0 for its leader. */
   readonly rankOf: (shard: number) => number;
 }
 
 export class HoldParts {
   readonly #options: HoldPartsOptions;
   readonly #looks: Recurring;
-  /** By shard: how often in a row it had overdue parts. */
+  /** By shard: the number of consecutive checks that found overdue parts. */
   readonly #seen = new Map<number, number>();
 
   constructor(options: HoldPartsOptions) {
@@ -59,7 +62,7 @@ export class HoldParts {
     await Promise.all(asked);
   }
 
-  /** Asks the primaries, one record for each of their shards, and tells the parts. */
+  /** Asks the primary shards about their holds, with one record for each shard, and passes the answers to the parts. */
   async #follow(parts: readonly OverduePart[]): Promise<void> {
     const { steps } = this.#options;
     const byShard = new Map<number, OverduePart[]>();
@@ -74,7 +77,7 @@ export class HoldParts {
     const { steps } = this.#options;
     const [first] = parts;
     if (first === undefined) return;
-    // In a transaction, the reads wait while another one settles the hold.
+    // The reads are sent as a transaction, so that they wait while another transaction settles the hold.
     const heads = itemsOf(
       await steps.ask(keySlot(first.primary.key), each(parts.map(({ primary }) => askHold(primary)))),
     );

@@ -1,6 +1,7 @@
 /**
- * Commands on holds whose counters are on several shards. The entry under the id is the primary; each other slot that has
- * counters of the hold has a part, under a name in that slot. So every operation names one key:
+ * Divides commands on holds whose counters are on several shards. The entry under the hold's id is the primary entry.
+ * Each other slot that has counters of the hold has a part, under a name in that slot. So every operation names one
+ * key:
  *
  *   Q.HOLD cart:17 600000 ADD stock:7 -2 ADD coupons -1      HOLD cart:17 (no amounts) · HOLD part1 stock:7 -2 · HOLD part2 coupons -1
  *   Q.SETTLE cart:17                                         SETTLE cart:17 · SETTLE part1 · SETTLE part2
@@ -24,7 +25,7 @@ type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly typ
 
 export type HoldCommand = Variant<"settle" | "release" | "extend">;
 
-/** What the primary says of its hold. */
+/** A hold, as its primary shard reports it. */
 export interface KnownHold {
   readonly isOpen: boolean;
   readonly endsAtMs: number;
@@ -37,7 +38,10 @@ export interface KnownHold {
   }[];
 }
 
-/** These commands do not name all keys that they change, so the coordinator has to look at the hold first. */
+/**
+ * True for settle, release and extend. They do not name all keys that they change, so the coordinator has to read the
+ * hold first.
+ */
 export function isHoldCommand(operation: Operation): operation is HoldCommand {
   return operation.type === "settle" || operation.type === "release" || operation.type === "extend";
 }
@@ -64,7 +68,7 @@ export function shareHold(operation: Variant<"hold">): Shares {
           parts,
         },
       },
-      // Without a spread of the operation, which takes V8 microseconds for each part.
+      // Do not spread `operation`: that takes V8 microseconds for each part.
       ...others.map(({ key, amounts: own }) => ({
         type,
         database,
@@ -80,7 +84,7 @@ export function shareHold(operation: Variant<"hold">): Shares {
   };
 }
 
-/** `known`: null if there is no such hold, so that the shard of the id refuses the command. */
+/** Divides a release. `known` is null if there is no such hold; the shard of the id then refuses the command. */
 export function shareRelease(operation: Variant<"release">, known: KnownHold | null): Shares {
   const parts = known?.parts ?? [];
   return {
@@ -89,7 +93,10 @@ export function shareRelease(operation: Variant<"release">, known: KnownHold | n
   };
 }
 
-/** Only the primary says when the hold ends. The parts learn of it so that Q.HOLDS and errors give the right time. */
+/**
+ * Divides an extend. Only the primary shard decides when the hold ends. The parts learn the time so that Q.HOLDS and
+ * errors report it correctly.
+ */
 export function shareExtend(operation: Variant<"extend">, known: KnownHold | null): Shares {
   const parts = known?.parts ?? [];
   return { operations: [operation, ...parts.map(({ key }) => ({ ...operation, key }))], reply: { type: "same" } };
@@ -97,14 +104,15 @@ export function shareExtend(operation: Variant<"extend">, known: KnownHold | nul
 
 export function shareSettle(operation: Variant<"settle">, known: KnownHold | null): Shares {
   const { database, key, amounts } = operation;
-  // No amounts and too many parts: if the hold is open after all, its shard refuses this too, and the next attempt knows it.
+  // Send no amounts and an impossible number of parts: if the hold is open after all, its shard refuses this too, and
+  // the next attempt knows the hold.
   if (known === null || (amounts === null && !known.isOpen && known.counters.length + known.parts.length === 0)) {
     // The reply under an idempotency key outlives the hold, and may be on the shard of a counter.
     const reads = (amounts ?? []).map((amount) => ({ type: "typeOf", database, key: amount.key }) as const);
     return { operations: [{ ...operation, amounts: [], parts: slotCount }, ...reads], reply: { type: "settle" } };
   }
   const { counters, places, parts } = known;
-  // Only a hold with parts knows the places of its amounts; without, they are in order.
+  // Only a hold with parts stores the places of its amounts. Without parts, they are in order.
   const own = { key, counters, places: parts.length === 0 ? counters.map((_, place) => place) : places };
   const placed = amounts?.map((amount, place) => ({ amount, place, name: nameOf(amount.key) }));
   const held = new Set<string>();
@@ -132,7 +140,7 @@ function nameOf(key: Uint8Array): string {
   return Buffer.from(key).toString("latin1");
 }
 
-/** Reads the outcome of `holdHead`. Null: the hold is forgotten, or there was none. */
+/** Decodes the outcome of `holdHead`. Returns null if the hold is forgotten, or never existed. */
 export function knownHoldOf(outcome: OutcomeValue | undefined): KnownHold | null {
   if (outcome?.type !== "array") return null;
   const [isOpen, endsAtMs, counters, places, parts] = outcome.items;
@@ -149,15 +157,16 @@ export function knownHoldOf(outcome: OutcomeValue | undefined): KnownHold | null
 }
 
 /**
- * The same for an outcome that may be stale. The counters of a hold never change, but its id can be used again when the hold is forgotten. Undefined:
- * there is no such hold, or it ended so long ago that the id may be that of another one by the time the command runs.
+ * Like {@link knownHoldOf}, for an outcome that may be stale. The counters of a hold never change, but its id can be
+ * reused once the hold is forgotten. Returns undefined if there is no such hold, or it ended so long ago that the id
+ * may belong to another hold by the time the command runs.
  */
 export function lastingHold(head: OutcomeValue | undefined, nowMs: number): KnownHold | undefined {
   const hold = knownHoldOf(head);
   return hold !== null && nowMs < hold.endsAtMs + defaultLimits.holdRetentionMs / 2 ? hold : undefined;
 }
 
-/** The operation that asks for it. */
+/** Returns the operation that reads the head of a hold. */
 export function askHold({ database, key }: KeyName): ReadOperation {
   return { type: "holdHead", database, key };
 }

@@ -1,6 +1,7 @@
 /**
- * Finds the first reply of a repeated command that is impossible now. It may have been done while its keys were on one shard. A client that repeats
- * it under its idempotency key has to get that reply, and not an error that says that nothing was done.
+ * Finds the original reply to a repeated command that can no longer be executed. It may have been executed while its
+ * keys were on one shard. A client that repeats it under its idempotency key must get that reply, and not an error that
+ * says that nothing was done.
  */
 import { type ErrorCode, QuipuError } from "@quipu/core";
 import type { StepAnswer, TransactionId, TransactionOnce } from "@quipu/state";
@@ -8,12 +9,18 @@ import type { Steps } from "./steps.ts";
 
 const lastingCodes: ReadonlySet<ErrorCode> = new Set(["INVALID_ARGUMENT", "CROSS_SLOT", "VALUE_TOO_LARGE"]);
 
-/** True if every repetition would get this error too. After other errors the client tries again, and finds its reply then. */
+/**
+ * True if every repetition would get this error too. After other errors the client tries again, and finds its reply
+ * then.
+ */
 export function isImpossible({ code }: QuipuError): boolean {
   return lastingCodes.has(code);
 }
 
-/** Resolves to what the idempotency key has from an earlier request; to `refusal` if there was none; or to INDOUBT if its shard does not answer. */
+/**
+ * Resolves to the reply or pending transaction that an earlier request left under the idempotency key; to `refusal` if
+ * there was none; or to INDOUBT if its shard does not answer.
+ */
 export async function replyToImpossible(
   steps: Steps,
   once: TransactionOnce,
@@ -21,7 +28,7 @@ export async function replyToImpossible(
   refusal: QuipuError,
   untilMs: number,
 ): Promise<Extract<StepAnswer, { readonly type: "replied" | "pending" }> | QuipuError> {
-  // A reply that is stored already stays.
+  // This step does not replace a reply that is stored already.
   const reply = { type: "error", code: refusal.code } as const;
   const result = await steps.insist(transaction.primarySlot, { type: "refuse", transaction, once, reply }, untilMs);
   if (result.type === "pending") return result;

@@ -13,13 +13,13 @@ export interface CoordinatorLimits {
   /** Bytes of keys and values of all these transactions. */
   readonly inFlightBytesMax: number;
   /**
-   * Log time for one attempt. If its coordinator dies, commands wait for its reservations, for 5 s at most; this time
-   * and a recovery fit into them.
+   * The log time allowed for one attempt. If its coordinator dies, commands wait at most 5 s for its reservations; this
+   * time and a recovery fit into that.
    */
   readonly attemptMs: number;
-  /** If an attempt was too short, the next one has twice the time, up to this. */
+  /** The longest time for an attempt. If an attempt ran out of time, the next one gets twice as much, up to this. */
   readonly attemptMsMax: number;
-  /** More than the difference between the clocks of two nodes that write records. */
+  /** An upper bound for the difference between the clocks of two nodes that write records. */
   readonly clocksDifferMs: number;
   /** The caller gets a reply within this time: the outcome, CONFLICT or INDOUBT. */
   readonly requestMs: number;

@@ -10,7 +10,7 @@ export interface ListedTransaction {
   readonly state: "prepared" | "committed";
   /** Log time since the first attempt. */
   readonly ageMs: number;
-  /** Time until other nodes may complete it. Negative: they may already. */
+  /** Time until other nodes may complete the transaction. Negative if they may already. */
   readonly remainingMs: number;
   readonly participants: readonly ListedParticipant[];
 }
@@ -18,7 +18,7 @@ export interface ListedTransaction {
 export interface ListedParticipant {
   readonly shard: number;
   readonly isPrimary: boolean;
-  /** Null: this shard does not know the transaction, not yet or not any more. */
+  /** The state on this shard. Null if the shard does not know the transaction yet, or not any more. */
   readonly state: TransactionInProgress["state"] | null;
 }
 
@@ -36,7 +36,7 @@ export function findInProgress(steps: Steps, id: string): TransactionInProgress 
   return undefined;
 }
 
-/** At most `countMax`, the oldest first. */
+/** Lists at most `countMax` transactions, the oldest first. */
 export function listInProgress(steps: Steps, countMax: number): readonly ListedTransaction[] {
   const found = new Map<
     string,

@@ -1,4 +1,4 @@
-/** Reads outcomes that the state machine made of arrays and integers. What is missing counts as empty, or as 0. */
+/** Accessors for outcomes that consist of arrays and integers. A missing part counts as empty, or as 0. */
 import type { OutcomeValue } from "@quipu/state";
 
 export function itemsOf(outcome: OutcomeValue | undefined): readonly OutcomeValue[] {

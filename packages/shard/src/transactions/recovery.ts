@@ -10,22 +10,27 @@ import { carryOn, type CarryOnOptions } from "./carry-on.ts";
 import { transactionText } from "./listing.ts";
 import type { Steps } from "./steps.ts";
 
-/** With this and two rounds of the log, reservations end at most 2 s after their deadline. */
+/**
+ * The interval between checks. With it and two rounds of the log, reservations end at most 2 s after their deadline.
+ */
 const lookMs = 300;
 /**
- * A coordinator that has just decided needs this time to finish. If another node is faster, the coordinator does not
- * get the reply.
+ * The time after the deadline that a coordinator that has just decided gets to finish. If another node is faster, the
+ * coordinator does not get the reply.
  */
 const graceMs = 400;
-/** Each further node waits longer by this time. */
+/** The additional wait of a node for each rank after the leader. */
 const staggerMs = 400;
-/** Transactions that one node completes at a time. After a node has died, its transactions need several rounds. */
+/**
+ * The maximum number of transactions that one node completes at a time. After a node has died, its transactions need
+ * several rounds.
+ */
 const inProgressMax = 512;
-/** How long the node repeats steps to a shard that does not answer. */
+/** The time for which the node repeats steps to a shard that does not answer. */
 const timeoutMs = 2_000;
 /**
- * Then it pauses before the next try, each time twice as long. Otherwise thousands of transactions of one shard without
- * a majority would leave no room for others.
+ * The first pause before a transaction is tried again. It doubles each time, up to `restMsMax`. Otherwise thousands of
+ * transactions of one shard without a majority would leave no room for others.
  */
 const restMs = 250;
 const restMsMax = 8_000;
@@ -40,16 +45,19 @@ export interface RecoveryOptions {
   readonly steps: Steps;
   readonly clock: Clock;
   readonly random: Random;
-  /** The position of this node among those that look after the shard: 0 for its leader. */
+  /** Returns this node's rank among the nodes that maintain the shard: 0 for its leader. */
   readonly rankOf: (shard: number) => number;
 }
 
 export class Recovery {
   readonly #options: RecoveryOptions;
   readonly #looks: Recurring;
-  /** By shard: `shard:transaction` of those that are being completed. */
+  /** By shard: the transactions that are being completed, as `shard:transaction`. */
   readonly #inProgress = new Map<number, Set<string>>();
-  /** By the same text. Deleted if the transaction is not tried again. */
+  /**
+   * The pause of each tried transaction, by `shard:transaction`. An entry is deleted if the transaction is not tried
+   * again.
+   */
   readonly #resting = new Map<string, Resting>();
 
   constructor(options: RecoveryOptions) {
@@ -63,7 +71,7 @@ export class Recovery {
     return this.#looks.close();
   }
 
-  /** Starts to complete what is overdue in the log time of its shard. */
+  /** Starts to complete the transactions that are overdue in the log time of their shards. */
   look(): void {
     const { steps, clock } = this.#options;
     const nowMs = clock.monotonicMs();
@@ -78,11 +86,11 @@ export class Recovery {
     const { steps, rankOf } = this.#options;
     const handler = steps.handlerOfShard(shard);
     const { machine } = handler;
-    // A node may have hundreds of shards without transactions. Shards without a replica here are looked after by other nodes.
+    // A node may have hundreds of shards without transactions. Other nodes recover the shards without a replica here.
     if (machine?.hasTransactions !== true) return;
     const overdueMs = handler.stampNowMs() - graceMs - rankOf(shard) * staggerMs;
     let left = share - (this.#inProgress.get(shard)?.size ?? 0);
-    // First those that were not tried yet.
+    // Start with the transactions that were not tried yet.
     for (const isRetry of this.#resting.size === 0 ? [false] : [false, true]) {
       for (const entry of machine.transactions) {
         if (left <= 0) return;
@@ -99,7 +107,7 @@ export class Recovery {
     }
   }
 
-  /** Notes a pause if the transaction is not complete. */
+  /** Sets the pause before the next try, in case the transaction is still not complete. */
   #tried(shard: number, name: string): void {
     this.#inProgress.get(shard)?.delete(name);
     const restedMs = Math.min(restMsMax, 2 * (this.#resting.get(name)?.restedMs ?? restMs / 2));
@@ -119,7 +127,7 @@ export class Recovery {
   }
 }
 
-/** Ends the transaction on this shard only. Nodes look after the other shards in the same way. */
+/** Ends the transaction on this shard only. The replicas of the other shards do the same for theirs. */
 async function finishHere(
   entry: TransactionInProgress,
   here: number,
@@ -135,8 +143,8 @@ async function finishHere(
 }
 
 /**
- * The shard remembers outcomes until the primary has the reply. If the primary does not know the transaction any more, it
- * has the reply.
+ * Lets the shard forget a finished transaction once the primary shard has stored the reply. That is the case if the
+ * primary shard no longer knows the transaction.
  */
 async function forgetIfComplete(
   entry: TransactionInProgress,

@@ -1,23 +1,23 @@
 /**
- * Makes the replies to a command of the outcomes of its flat transaction (`flat-transaction.ts`): MGET over three shards is one for each key,
- * and its reply one list. There is one plan for each command.
+ * Builds the reply to a command from the outcomes of its flat transaction (`flat-transaction.ts`). For example, an MGET
+ * over three shards becomes one operation for each key, and its reply is one list. There is one plan for each command.
  *
- * A plan needs nothing but the outcomes. A client that repeats a request under an idempotency key gets the stored outcomes of the first
- * time, and so the same reply.
+ * A plan needs nothing but the outcomes. A client that repeats a request under an idempotency key gets the stored
+ * outcomes of the first time, and so the same reply.
  */
 import { unreachable } from "@quipu/core";
 import type { Operation, OutcomeValue } from "@quipu/state";
 import { itemsOf, numberOf } from "./outcome-parts.ts";
 
-/** How the outcomes of a command's operations become its reply. */
+/** The way in which the outcomes of a command's operations become its reply. */
 type Combination =
   /** The first outcome. Only Q.EXTEND has more than one. */
   | { readonly type: "same" }
   /** DEL, EXISTS, Q.RELEASE. */
   | { readonly type: "sum"; readonly isWrite: boolean }
-  /** MGET, Q.AVAILABLE: one list of those that are the outcomes. */
+  /** MGET, Q.AVAILABLE: each outcome is a list, and the reply is their concatenation. */
   | { readonly type: "lists" }
-  /** Q.HOLD: of each outcome the places of its amounts in the reply. */
+  /** Q.HOLD: `places` has, for each outcome, the places of its amounts in the reply. */
   | { readonly type: "hold"; readonly places: readonly (readonly number[])[] }
   /** Q.SETTLE. */
   | { readonly type: "settle" }
@@ -45,18 +45,18 @@ export function isWholeOrNothing(plan: ReplyPlan): boolean {
   return plan.type !== "sum" || plan.isWrite;
 }
 
-/** The error that one shard would give for the whole command, if there is one. `own`: its outcomes. */
+/** Returns the error that a single shard would give for the whole command, if any. `own` are the command's outcomes. */
 export function refusalOf(plan: ReplyPlan, own: readonly (OutcomeValue | undefined)[]): Refusal | undefined {
   const ofProbes = plan.type === "rename" ? refusalOfRename(own) : firstRefusal(own.slice(0, plan.probes));
   const done = own.slice(plan.probes);
-  // One shard looks for room only when nothing else is wrong.
+  // A single shard checks for room only if nothing else is wrong.
   const others = done.filter((each) => each?.type === "error" && each.code !== "OVERLOADED");
   return (
     ofProbes ?? (isCheckedByKind(plan) ? refusalByKind(done) : undefined) ?? firstRefusal(others) ?? firstRefusal(done)
   );
 }
 
-/** True if one shard looks at the types of all keys of the command, then at their rules, and only then at each value. */
+/** True if a single shard checks the types of all keys of the command, then their rules, and only then each value. */
 export function isCheckedByKind(plan: ReplyPlan): boolean {
   return plan.type === "set" || plan.type === "setIfNone" || plan.type === "sum";
 }
@@ -69,7 +69,7 @@ function firstRefusal(outcomes: readonly (OutcomeValue | undefined)[], code?: Re
   return outcomes.find((each): each is Refusal => each?.type === "error" && (code ?? each.code) === each.code);
 }
 
-/** The error that the probes of a RENAME have found. That the target is absent is none. */
+/** Returns the error that the probes of a RENAME have found, if any. An absent target is no error. */
 export function refusalOfRename([source, target, description]: readonly (OutcomeValue | undefined)[]):
   | Refusal
   | undefined {
@@ -78,23 +78,26 @@ export function refusalOfRename([source, target, description]: readonly (Outcome
 }
 
 /**
- * Before the outcomes that a coordinator stores under an idempotency key. No command has this outcome. So a reply that the only shard of the
- * keys has stored, before it was split, is told apart.
+ * The marker before the outcomes that a coordinator stores under an idempotency key. No command has this outcome, so it
+ * tells them apart from a reply that a single shard stored before it was split.
  */
 const mark: OutcomeValue = { type: "error", code: "CONNECTION_LOST" };
 
-/** What is stored for requests that are repeated. */
+/** Returns the value that is stored under an idempotency key for these outcomes. */
 export function storedReply(outcomes: readonly OutcomeValue[]): OutcomeValue {
   return { type: "array", items: [mark, ...outcomes] };
 }
 
-/** The outcomes in a stored reply. Undefined: it is the reply itself. */
+/** Returns the outcomes in a stored reply, or undefined if a single shard has stored the final reply itself. */
 export function storedOutcomes(reply: OutcomeValue): readonly OutcomeValue[] | undefined {
   const [first, ...outcomes] = reply.type === "array" ? reply.items : [];
   return first?.type === "error" && first.code === "CONNECTION_LOST" ? outcomes : undefined;
 }
 
-/** True if a shard has answered a repeated request with such outcomes, with or without a description. */
+/**
+ * True if a shard has answered a repeated request with outcomes that a coordinator stored, with or without a
+ * description.
+ */
 export function hasStoredOutcomes(reply: OutcomeValue): boolean {
   return [reply, ...itemsOf(reply).slice(0, 1)].some((each) => storedOutcomes(each) !== undefined);
 }
@@ -147,9 +150,9 @@ function inOrder(places: readonly (readonly number[])[], own: readonly OutcomeVa
 }
 
 /**
- * Each entry of the hold has answered [SETTLED, LATE or GONE, place, value, place, value, …]. If one was late, the whole is; if a counter
- * is gone, the client has to know that first.
- * Integers are outcomes of amounts that the hold did not name; they take the places that are left.
+ * Builds the reply to Q.SETTLE. Each entry of the hold has answered [SETTLED, LATE or GONE, place, value, place, value,
+ * …]. If one was late, the whole hold is; GONE outranks both, because the client has to know first that a counter is
+ * gone. Integers are outcomes of amounts that the hold did not name; they take the remaining places.
  */
 function settled(own: readonly OutcomeValue[]): OutcomeValue {
   const values: OutcomeValue[] = [];

@@ -32,7 +32,7 @@ export interface RequestOptions extends Pick<CarryOnOptions, "steps" | "clock" |
   readonly limits: CoordinatorLimits;
   readonly protocol: CommitProtocol;
   readonly once: TransactionOnce | null;
-  /** The request copies what it keeps. */
+  /** The command to run. The request makes its own copy. */
   readonly command: Operation | TransactionCommand;
   readonly user: string | undefined;
   readonly nextId: (primarySlot: number) => TransactionId;
@@ -42,7 +42,10 @@ export interface RequestOptions extends Pick<CarryOnOptions, "steps" | "clock" |
 
 const changed: OutcomeValue = { type: "nil" };
 
-/** An attempt throws before it has sent anything, if the command is impossible on the present shards. */
+/**
+ * Converts the error of an attempt into a result. An attempt throws before it has sent anything, if the command is
+ * impossible on the present shards.
+ */
 function failedBy(error: unknown): AttemptResult {
   if (error instanceof QuipuError) return { type: "failed", error };
   throw error;
@@ -55,19 +58,22 @@ export class Request {
   readonly untilMs: number;
   /** Approximate size of keys and values. */
   readonly bytes: number;
-  /** That of the present attempt. */
+  /** The flat transaction of the present attempt. */
   #flat: FlatTransaction;
-  /** By command, if they have changed since `#flat` was made. */
+  /** The new assumptions, by command. Set if they have changed since `#flat` was made. */
   #revised: readonly Assumption[] | undefined;
   /** True if all shards vote, also on operations after one that fails, and the coordinator finds the refusal. */
   #isJoint = false;
   #startedAtMs = 0;
-  /** Grows if shards are slow, because another attempt of the same length would fail too. */
+  /**
+   * The time allowed for an attempt. It grows if shards are slow, because another attempt of the same length would fail
+   * too.
+   */
   #attemptMs: number;
   #attempt: Attempt | undefined;
   #isAnswered = false;
   #hadConflict = false;
-  /** Another transaction has the same idempotency key, and is committed or may be. */
+  /** True if another transaction has the same idempotency key, and is committed or may be. */
   #isPending = false;
 
   /** Throws INVALID_ARGUMENT for a command that is not possible over several shards. */
@@ -99,14 +105,18 @@ export class Request {
     while (!this.#isAnswered) {
       const result = await this.#try().catch(failedBy);
       if (await this.#isOver(result)) return;
-      // Each command may have to learn something. Beyond that, other clients are changing the keys.
+      // Retry at once while commands may still correct their assumptions. After that many retries, other clients must
+      // be changing the keys.
       if (result.type === "again" && result.because === "assumption" && lessons-- > 0) continue;
       await steps.pause(pauseMs + random.below(pauseMs + 1));
       pauseMs = Math.min(pauseMs * 2, limits.pauseMsMax);
     }
   }
 
-  /** This request has done nothing, but an earlier one with its idempotency key may have. False: make a new attempt. */
+  /**
+   * Fails with `error`, unless an earlier request with the same idempotency key was executed. Resolves to false if a
+   * new attempt is needed.
+   */
   async #failUnlessDone(error: QuipuError): Promise<boolean> {
     const { once, steps, nextId } = this.#options;
     const known =
@@ -118,7 +128,7 @@ export class Request {
     return true;
   }
 
-  /** The time is up: answers with what is known. */
+  /** Fails the request because its time is up: with INDOUBT if it may be committed, otherwise with a definite error. */
   giveUp(): void {
     const { requestMs } = this.#options.limits;
     if (this.#attempt?.isDeciding === true || this.#isPending) {
@@ -135,7 +145,7 @@ export class Request {
     return exhaustedOfSender(this.#options.user ?? null) !== 0;
   }
 
-  /** Why a shard does not answer. */
+  /** The error code for a shard that does not answer. */
   get #unanswered(): "NOQUORUM" | "OVERLOADED" {
     const slots = this.#attempt?.options.branches.map(({ slot }) => slot) ?? [this.#flat.primarySlot];
     return this.#options.steps.isLeaderless(slots) ? "NOQUORUM" : "OVERLOADED";
@@ -150,7 +160,7 @@ export class Request {
     }
     const flat = this.#flattenAgain();
     const isJoint = (this.#isJoint ||= hasAssumptions(flat));
-    // With two phases, the primary would show its outcomes only when it decides.
+    // With two phases, the primary shard would show its outcomes only when it decides.
     const protocol = isJoint ? "three" : this.#options.protocol;
     const branches = branchesOf(isJoint ? { ...flat, atomicity: "each" } : flat, steps.map);
     const beganMs = clock.monotonicMs();
@@ -183,7 +193,10 @@ export class Request {
     return isReadOnly && isLate && result.type === "done" ? { type: "again", because: "late" } : result;
   }
 
-  /** The first attempt saves a round if this node knows the hold. If a split has divided the hold since, its shard refuses that attempt. */
+  /**
+   * Reads the head of a hold. The first attempt saves a round by using the local replica, if it knows the hold. If a
+   * split has divided the hold since, its shard refuses that attempt.
+   */
   async #headOf(command: HoldCommand): Promise<OutcomeValue | undefined> {
     const { steps } = this.#options;
     const slot = keySlot(command.key);
@@ -191,7 +204,7 @@ export class Request {
     return lastingHold(known, steps.stampNowMs([slot])) === undefined ? await steps.ask(slot, askHold(command)) : known;
   }
 
-  /** Makes the operations for the next attempt, of what the last one has shown and the present shards. */
+  /** Builds the operations for the next attempt, from the findings of the last one and the present shards. */
   #flattenAgain(): FlatTransaction {
     const { limits, steps } = this.#options;
     const [revised, { commands }] = [this.#revised, this.#flat];
@@ -204,7 +217,10 @@ export class Request {
     }));
   }
 
-  /** Without this, a RENAME of a counter that changes all the time would find another value in each attempt. */
+  /**
+   * Puts the values that the votes have reported into the branches that receive renamed keys. Without this, a RENAME of
+   * a counter that changes all the time would find another value in each attempt.
+   */
   #withValues(targets: readonly Branch[], outcomes: readonly (OutcomeValue | undefined)[]): readonly Branch[] {
     const { commands, operations } = this.#flat;
     const next = flatten(this.#command, this.#options.limits, (index, place) => {
@@ -228,14 +244,17 @@ export class Request {
     return no ?? (isTaken ? { type: "refused", place: -1, code: "PRECONDITION_FAILED" } : undefined);
   }
 
-  /** A MULTI whose commands have all failed is a refusal, which is forgotten early. The shard sees that in the reply, but not in the outcomes. */
+  /**
+   * Returns the value to store under the idempotency key. A MULTI whose commands have all failed is a refusal, which is
+   * forgotten early. The shard can see that in the reply but not in the outcomes, so the reply is stored in that case.
+   */
   #toStore(outcomes: readonly OutcomeValue[], { isArray, replies, operations } = this.#flat): OutcomeValue {
     const items = isArray && outcomes.length === operations.length ? makeReplies(replies, outcomes) : [];
     const isRefusal = items.length > 0 && items.every(({ type }) => type === "error");
     return isRefusal ? { type: "array", items } : storedReply(outcomes);
   }
 
-  /** False: make a new attempt. */
+  /** Handles the result of an attempt. Resolves to false if a new attempt is needed. */
   async #isOver(result: AttemptResult): Promise<boolean> {
     switch (result.type) {
       case "done":
@@ -259,7 +278,7 @@ export class Request {
       case "changed":
         return await this.#refuse(changed);
       case "refused": {
-        // The hold was made, or a transaction has claimed its counters, after the coordinator had looked at it.
+        // The hold was created, or a transaction has put intents on its counters, after the coordinator read it.
         if (no.code === "CONFLICT") return false;
         if (!this.#isJoint && this.#mayHideOther(no)) {
           this.#isJoint = true;
@@ -282,7 +301,10 @@ export class Request {
     }
   }
 
-  /** A shard stops at its first error, but one machine may have found another error of the same command first. */
+  /**
+   * True if the refusal may hide another one. A shard stops at its first error, but a single machine might have found
+   * another error of the same command first.
+   */
   #mayHideOther({ place, code }: Extract<No, { readonly type: "refused" }>): boolean {
     let end = 0;
     const plan = this.#flat.replies.find(({ count }) => place < (end += count));
@@ -291,7 +313,9 @@ export class Request {
     return isCheckedByKind(plan) && isWholeOrNothing(plan) && this.#command.type !== "release";
   }
 
-  /** A refusal is stored under the idempotency key too. If there is a stored reply already, that one counts. */
+  /**
+   * Answers with a refusal, and stores it under the idempotency key too. If a reply is stored already, that one counts.
+   */
   async #refuse(reply: OutcomeValue): Promise<boolean> {
     const { once, steps } = this.#options;
     const transaction = this.#attempt?.options.transaction;
@@ -322,7 +346,8 @@ export class Request {
   }
 
   /**
-   * The first time, gives the coordinator of the other transaction time to finish it; the second time, completes it.
+   * Handles another transaction with the same idempotency key. The first call leaves its coordinator time to finish it;
+   * later calls complete it.
    */
   async #carryOn(pending: Extract<No, { readonly type: "pending" }>): Promise<void> {
     if (this.#isPending) {
@@ -333,16 +358,22 @@ export class Request {
     this.#isPending = true;
   }
 
-  /** A single shard has stored the reply itself; a transaction over several, its outcomes. */
+  /**
+   * Returns the reply to a repeated request. A single shard has stored the reply itself; a transaction over several
+   * shards has stored its outcomes.
+   */
   #repeated(reply: OutcomeValue): OutcomeValue {
     const isDescribed = this.#options.once?.describes === true && reply.type === "array";
     const [stored = reply, ...description] = isDescribed ? reply.items.slice(0, 2) : [];
     const outcomes = storedOutcomes(stored);
-    // The primary's description counts only if the first request did not ask for one.
+    // The primary shard's description counts only if the first request did not ask for one.
     return outcomes === undefined ? reply : this.#shape([...outcomes, ...description], true);
   }
 
-  /** The operations of the attempt that had these outcomes, which may be one of an earlier request. Its probes say which they were. */
+  /**
+   * Returns the flat transaction of the attempt that had these outcomes, which may belong to an earlier request. The
+   * outcomes of its probes determine it.
+   */
   #flatOf(outcomes: readonly OutcomeValue[]): FlatTransaction {
     if (this.#flat.replies.every(({ probes }) => probes === 0)) return this.#flat;
     return flatten(this.#command, this.#options.limits, (_, place, probes) => ({

@@ -18,17 +18,17 @@ export type StepResult =
   /** The shard did not answer. `error.outcome` says whether it may still execute the step. */
   | { readonly type: "lost"; readonly error: QuipuError };
 
-/** The step is too long for a record, so it would fail again. */
+/** True if the step is too long for a record, so that it would fail again. */
 export function isTooLong(result: StepResult): boolean {
   return result.type === "lost" && result.error.code === "VALUE_TOO_LARGE";
 }
 
-/** The shard was split, and the step was surely not done. */
+/** True if the shard was split, and the step was certainly not executed. */
 export function isSentBack(result: StepResult): boolean {
   return result.type === "lost" && result.error instanceof SentBack;
 }
 
-/** Takes the answer to one step. Outcomes never change, so the answer may be kept. */
+/** A caller that receives the answer to one step. Outcomes never change, so the answer may be kept. */
 class StepCaller implements Caller {
   readonly user: string | undefined;
   readonly #answered: (outcome: OutcomeValue) => void;
@@ -56,13 +56,13 @@ class StepCaller implements Caller {
 
   flush(): void {}
 
-  /** Other shards may have its keys now, so the transaction is divided anew. */
+  /** Other shards may own the step's keys now, so the transaction is divided again. */
   sentBack(): void {
     this.#failed(new SentBack());
   }
 }
 
-/** Called by a replica in the middle of a record, so it does not throw. */
+/** Decodes the answer to a step. It never throws, because a replica calls it in the middle of a record. */
 function resultOf(outcome: OutcomeValue): StepResult {
   try {
     return decodeStepAnswer(outcome);
@@ -71,9 +71,15 @@ function resultOf(outcome: OutcomeValue): StepResult {
   }
 }
 
-/** Keys of the steps of large transactions that are sent together: some ten milliseconds of work. A smaller transaction never waits. */
+/**
+ * The number of keys whose steps large transactions send together: some ten milliseconds of work. A smaller transaction
+ * never waits.
+ */
 export const keysPerTurn = 2_048;
-/** A step that takes longer waits for something else, such as the network or another transaction. Then the next ones go. */
+/**
+ * The longest wait for the steps of one turn before the next ones are sent. A slower step is waiting for something
+ * else, such as the network or another transaction.
+ */
 const turnMsMax = 40;
 
 export class Steps {
@@ -132,8 +138,8 @@ export class Steps {
   }
 
   /**
-   * Sends a step with the work of a branch. If its slots are on several shards by now, no single one can do the work: it comes
-   * back as if the shard had been split on the way.
+   * Sends a step with the work of a branch. If its slots are on several shards by now, no single shard can do the work,
+   * and the result is `lost` with SentBack, as after a split.
    */
   sendWork(slots: readonly number[], step: TransactionStep, user: string | undefined): Promise<StepResult> {
     const [slot] = slots;
@@ -142,8 +148,9 @@ export class Steps {
   }
 
   /**
-   * Calls `send` for a step of a large transaction, with about so many keys, after those that wait already. Between them, the
-   * commands of other clients get into the logs. Otherwise they would wait for all shards and phases together (decision 0063).
+   * Calls `send` for a step of a large transaction with about `keys` keys, after the steps that wait already. Between
+   * the steps, the commands of other clients get into the logs. Otherwise they would wait for all shards and phases
+   * together (decision 0063).
    */
   async inTurn<Result>(keys: number, send: () => Promise<Result>): Promise<Result> {
     const end = await new Promise<() => void>((start) => {
@@ -156,7 +163,7 @@ export class Steps {
   async #takeTurns(): Promise<void> {
     this.#isTakingTurns = true;
     while (this.#waiting.length > 0) {
-      // After long work, the first timer is due before the sockets are read.
+      // Pause twice: after long work, the first timer is due before the sockets are read.
       await this.pause(1);
       await this.pause(1);
       let keys = 0;
@@ -168,14 +175,14 @@ export class Steps {
     this.#isTakingTurns = false;
   }
 
-  /** Sends a command to one shard. Undefined: no answer. */
+  /** Sends a command to the shard of `slot`. Resolves to undefined if it gets no answer. */
   ask(slot: number, command: Operation | TransactionCommand): Promise<OutcomeValue | undefined> {
     return new Promise((resolve) => {
       this.handlerOf(slot).submit(new StepCaller(resolve, () => resolve(undefined)), 0, { type: "write", command });
     });
   }
 
-  /** The slots in groups, one for each shard that has some of them. */
+  /** Groups slots by their shard. */
   byShard(slots: readonly number[]): readonly (readonly [first: number, ...others: number[]])[] {
     const groups = new Map<number, [number, ...number[]]>();
     for (const slot of slots) {
@@ -196,8 +203,8 @@ export class Steps {
   }
 
   /**
-   * The same for every shard that has some of the slots. If one is split meanwhile, both halves get the step: each has a
-   * part of the branch.
+   * Like {@link Steps.insist}, for every shard that has some of the slots. If one is split meanwhile, parent and child
+   * both get the step, because each has a part of the branch.
    */
   async insistAll(slots: readonly number[], step: TransactionStep, untilMs: number): Promise<readonly StepResult[]> {
     const results = this.byShard(slots).map(async (own): Promise<readonly StepResult[]> => {
@@ -209,7 +216,7 @@ export class Steps {
     return (await Promise.all(results)).flat();
   }
 
-  /** Ends also if the shard was split. */
+  /** Repeats a step until it is answered, the time is up, or the shard was split. */
   async #repeat(slot: number, step: TransactionStep, untilMs: number): Promise<StepResult> {
     for (;;) {
       const result = await this.send(slot, step);
@@ -232,7 +239,7 @@ export class Steps {
     return slots.reduce((latest, slot) => Math.max(latest, summaryOf(this.handlerOf(slot)).logTimeMs), 0);
   }
 
-  /** About the log time of the next records of these shards. */
+  /** Estimates the latest timestamp that the next records of these shards will get. */
   stampNowMs(slots: readonly number[]): number {
     return slots.reduce((latest, slot) => Math.max(latest, this.handlerOf(slot).stampNowMs()), 0);
   }

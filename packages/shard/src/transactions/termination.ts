@@ -1,7 +1,7 @@
 /**
- * Decides three-phase transactions, for the first coordinator and for others that take over. A decision stands once a
- * majority of the participants has pre-committed it under one attempt (E3PC, Keidar and Dolev 1995). A node that takes
- * over first gets a majority to ignore lower attempts, and continues with the value of the highest attempt among them,
+ * Decides three-phase transactions, for the first coordinator and for nodes that recover them. A decision is final once
+ * a majority of the participants has pre-committed it under one attempt (E3PC, Keidar and Dolev 1995). A recovering
+ * node first gets a majority to ignore lower attempts, and continues with the value of the highest attempt among them,
  * as in Paxos.
  */
 import type { Random } from "@quipu/core";
@@ -17,7 +17,7 @@ export interface Proposal {
 
 export interface Verdict {
   readonly commit: boolean;
-  /** Log time, chosen by the first coordinator; 0 with an abort. */
+  /** The log time of the decision, chosen by the first coordinator; 0 for an abort. */
   readonly decidedAtMs: number;
 }
 
@@ -70,7 +70,10 @@ function verdictIn(result: StepResult): Verdict | undefined {
   return result.type === "aborted" ? abort : undefined;
 }
 
-/** Undefined: no majority has accepted it, and another attempt may decide differently. */
+/**
+ * Proposes a decision under `attempt`. Resolves to undefined if no majority has accepted it; another attempt may then
+ * decide differently.
+ */
 export async function preCommit(
   steps: Steps,
   proposal: Proposal,
@@ -90,13 +93,13 @@ export interface TerminateOptions {
   readonly untilMs: number;
   readonly nowMs: () => number;
   /**
-   * The caller has an unfinished reservation of the transaction. So no participant can have forgotten a commitment yet,
-   * and one that does not know the transaction has never voted for it.
+   * True if the caller has an unfinished reservation of the transaction. No participant can then have forgotten a
+   * commit yet, so one that does not know the transaction has never voted for it.
    */
   readonly isPreparedHere: boolean;
 }
 
-/** Undefined: no majority answered in time. */
+/** Runs the termination protocol and returns the decision. Resolves to undefined if no majority answered in time. */
 export async function terminate(
   steps: Steps,
   proposal: Proposal,
@@ -114,7 +117,7 @@ export async function terminate(
       const verdict = await preCommit(steps, proposal, number, valueOf(answers.promised));
       if (verdict !== undefined) return verdict;
     }
-    // Two nodes that take over at the same time outbid each other until one of them is faster.
+    // Two nodes that recover the same transaction outbid each other until one of them is faster.
     const pauseMs = 10 + random.below(50);
     if (nowMs() + pauseMs > untilMs) return undefined;
     await steps.pause(pauseMs);
@@ -122,7 +125,10 @@ export async function terminate(
   }
 }
 
-/** The value of the highest accepted attempt. If there is none, nothing can have been decided. */
+/**
+ * Returns the value of the highest accepted attempt. If there is none, nothing can have been decided, and the result is
+ * an abort.
+ */
 function valueOf(promised: readonly Promised[]): Verdict {
   let highest = -1;
   let value = abort;

@@ -1,6 +1,6 @@
 /**
- * Three-phase commit: all participants prepare, the primary too; a majority pre-commits the decision (`termination.ts`);
- * then all finish. Once all are prepared, no single shard can block the transaction.
+ * Three-phase commit: all participants prepare, including the primary shard; a majority pre-commits the decision
+ * (`termination.ts`); then all finish. Once all are prepared, no single shard can block the transaction.
  */
 import type { Attempt, AttemptResult } from "./attempt.ts";
 import { preCommit, terminate, type TerminateOptions } from "./termination.ts";

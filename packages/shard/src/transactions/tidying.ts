@@ -1,7 +1,8 @@
 /**
- * The last steps of a transaction that has finished on all shards: the primary stores the reply and deletes its
- * decision, then the others delete what they remember. No client waits for this, so one command has these steps of many
- * transactions. If a step is lost, recovery finds the transaction after its deadline (`recovery.ts`).
+ * The last steps of a transaction that has finished on all shards: the primary shard stores the reply and deletes its
+ * decision, then the others delete the outcomes that they remember. No client waits for this, so one command carries
+ * these steps for many transactions. If a step is lost, recovery finds the transaction after its deadline
+ * (`recovery.ts`).
  */
 import type { Clock } from "@quipu/core";
 import type { OutcomeValue, TransactionId } from "@quipu/state";
@@ -10,9 +11,9 @@ import { isTooLong, type Steps } from "./steps.ts";
 
 export interface Finished {
   readonly transaction: TransactionId;
-  /** To be stored under the idempotency key: outcomes by place. */
+  /** The value to store under the idempotency key: the outcomes by place. Null if there is no such key. */
   readonly reply: OutcomeValue | null;
-  /** Slots whose shards remember outcomes until the primary has the reply. */
+  /** Slots whose shards remember outcomes until the primary shard has the reply. */
   readonly remembering: readonly number[];
 }
 

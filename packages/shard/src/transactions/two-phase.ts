@@ -1,6 +1,6 @@
 /**
- * Two-phase commit. The primary's vote and the decision are one record: the other participants prepare, the primary does
- * its work and commits, and the others finish.
+ * Two-phase commit. The primary shard's vote and the decision are one record: the other participants prepare, the
+ * primary shard does its work and commits, and the others finish.
  */
 import { type Attempt, type AttemptResult, noOf } from "./attempt.ts";
 import type { Branch } from "./branches.ts";
@@ -9,7 +9,8 @@ import type { StepResult } from "./steps.ts";
 export async function twoPhase(attempt: Attempt): Promise<AttemptResult> {
   const { branches } = attempt.options;
   const no = await attempt.prepare(attempt.isReadOnly ? branches : branches.slice(1));
-  // One machine would report the first refusal in the order of the command, and that may be one of the primary.
+  // A single machine would report the first refusal in the order of the command, and that may be one of the primary
+  // shard.
   if (no?.type === "refused" && !attempt.isReadOnly) return (await attempt.prepare(branches.slice(0, 1), no)) ?? no;
   if (no !== undefined) return no;
   if (attempt.isReadOnly) return attempt.release();
@@ -27,14 +28,15 @@ export async function twoPhase(attempt: Attempt): Promise<AttemptResult> {
   return noOf(decision);
 }
 
-/** Undefined: the decision is not known. */
+/** Sends the decide step to the primary shard. Resolves to undefined if the decision is not known. */
 async function decide(attempt: Attempt, { slot, slots, work }: Branch): Promise<StepResult | undefined> {
   const { steps, transaction, startedAtMs, deadlineMs, once, untilMs, user } = attempt.options;
   const { participants } = attempt;
   const times = { startedAtMs, deadlineMs, preparedAtMs: steps.logTimeMs(participants.slice(1)) };
   const first = await steps.sendWork(slots, { type: "decide", transaction, ...times, work, participants, once }, user);
   if (first.type !== "lost" || first.error.outcome === "definite") return first;
-  // The decide may be in the log, or still arrive. The resolve makes the primary abort what it has not decided.
+  // The decide may be in the log, or still arrive. The resolve makes the primary shard abort the transaction if it has
+  // not decided.
   const settled = await steps.insist(slot, { type: "resolve", transaction, deadlineMs }, untilMs);
   // "unknown": other nodes have completed the transaction, or it was aborted long ago.
   return settled.type === "committed" || settled.type === "aborted" ? settled : undefined;

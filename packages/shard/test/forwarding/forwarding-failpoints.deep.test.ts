@@ -1,4 +1,4 @@
-/** Many seeds of guests under faults, and deliberate bugs that they must show. */
+/** Runs remote shards under faults with many seeds, and checks that the runs find each failpoint. */
 import { expect, test } from "vitest";
 import { type RunOptions, runForwarding } from "./run-forwarding.ts";
 
@@ -9,7 +9,10 @@ test("every addition counts once, in many runs", async () => {
     expect({ seed, problems: (await runForwarding(seed)).problems }).toEqual({ seed, problems: [] });
 });
 
-/** What the bug needs to show itself, and the bug. Without it the same runs are sound. */
+/**
+ * For each failpoint: the faults that it needs to show itself, and the options that switch it on. Without it, the same
+ * runs pass.
+ */
 const failpoints: readonly (readonly [string, RunOptions, RunOptions])[] = [
   [
     "replicas remember outcomes without the number of their record",

@@ -1,4 +1,7 @@
-/** Exactly once, order and linearizable reads through guests, while everything around them fails. */
+/**
+ * Remote shards apply commands exactly once, keep their order and read linearizably, while everything around them
+ * fails.
+ */
 import { expect, test } from "vitest";
 import { runForwarding } from "./run-forwarding.ts";
 

@@ -1,6 +1,6 @@
 /**
- * Replicas of one shard on a common log in memory, and guests that reach them over a network that loses, repeats and reorders messages. The seed
- * decides; time passes only when the test says so.
+ * Replicas of one shard on a common log in memory, and remote shards that reach them over a network that loses, repeats
+ * and reorders messages. A seed decides all faults, and time passes only when the test says so.
  */
 import { memberId, type MemberId } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
@@ -19,7 +19,7 @@ import { ClusterLog, CommonLog } from "../cluster-log.ts";
 export interface ForwardingWorldOptions {
   readonly seed?: number;
   readonly hosts?: number;
-  /** Of 100 messages. */
+  /** The percentage of messages that are lost. */
   readonly lost?: number;
   readonly repeated?: number;
   /** Longest delay of a message: those that take longer are overtaken. */
@@ -50,15 +50,15 @@ export class ForwardingWorld {
   readonly common = new CommonLog();
   readonly hosts: HostNode[] = [];
   readonly fatal: unknown[] = [];
-  /** Under which guests send. */
+  /** The epoch under which the remote shards send. */
   epoch = 1;
-  /** Of records that hosts have refused because of a split. */
+  /** The epochs of the records that services have refused because of a split. */
   readonly epochsRefused: number[] = [];
-  /** As the hosts tell it. */
+  /** The leader that the services report. */
   leader: MemberId | undefined;
-  /** Of all messages. */
+  /** One entry for each message that was sent. */
   readonly sent: string[] = [];
-  /** Changes what is lost, by message. */
+  /** Returns false for a message that is to be lost. */
   filter: (from: MemberId, to: MemberId, message: PeerMessage) => boolean = () => true;
   readonly #options: ForwardingWorldOptions;
   readonly #handlers = new Map<string, Handler>();
@@ -80,7 +80,7 @@ export class ForwardingWorld {
     return world;
   }
 
-  /** The node's host, over all lives of its replica. */
+  /** Starts the node's forwarding service, which outlives the incarnations of its replica. */
   #serve(node: HostNode): void {
     const { forwardingLimits, forwardingFailpoint } = this.#options;
     const options = {
@@ -102,7 +102,7 @@ export class ForwardingWorld {
 
   readonly #hosts = new Map<MemberId, ForwardingService>();
 
-  /** A new process, which reads the whole log. */
+  /** Starts a new process, which reads the whole log. */
   async start(node: HostNode): Promise<void> {
     const { forwardingFailpoint, forwardingLimits, limits } = this.#options;
     node.log.connected = true;
@@ -125,7 +125,7 @@ export class ForwardingWorld {
     this.#down.delete(node.member);
   }
 
-  /** The process ends: what it had in memory is gone. */
+  /** Ends the process, which loses its memory. */
   kill(node: HostNode): void {
     this.#down.add(node.member);
     const { replica } = node;
@@ -201,7 +201,7 @@ export class ForwardingWorld {
   }
 }
 
-/** Of whichever replica the node runs. */
+/** Returns a handler that delegates to the node's present replica. */
 function handlerOf(node: HostNode): ShardHandler & { readonly machine: CounterMachine } {
   const present = (): Replica => {
     if (node.replica === undefined) throw new Error(`node ${node.member} has no replica`);

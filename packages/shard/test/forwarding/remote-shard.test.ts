@@ -76,7 +76,7 @@ test("if no replica remembers an outcome, its caller hears INDOUBT, and others g
   await open({ forwardingLimits: { rememberedMax: 0 } });
   const remoteShard = world.remoteShard();
   const [first, second] = [new RecordingCaller(), new RecordingCaller()];
-  // The hosts' replies with outcomes are lost.
+  // The services' replies with outcomes are lost.
   const reader = new ByteReader();
   world.filter = (_from, _to, message) => {
     if (message.type !== "shardReply") return true;

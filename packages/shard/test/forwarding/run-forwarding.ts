@@ -1,6 +1,7 @@
 /**
- * Clients of guests whose hosts die and lose their log for a while, on a network that loses, repeats and reorders messages. Checks that each addition
- * counts once, that replies keep their order, that reads are linearizable, and that all is well again at the end.
+ * Runs clients of remote shards whose forwarding services die or lose their log for a while, on a network that loses,
+ * repeats and reorders messages. Checks that each addition counts once, that replies keep their order, that reads are
+ * linearizable, and that everything works again at the end.
  */
 import { type Int64, type QuipuError } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/state";
@@ -12,7 +13,7 @@ import { ForwardingWorld, type ForwardingWorldOptions } from "./forwarding-world
 
 const keys = ["a", "b"].map(text);
 
-/** What all clients together know of one counter, to which each adds 1. */
+/** The combined knowledge of all clients about one counter, to which each adds 1. */
 class Count {
   /** Values that additions have returned. */
   readonly returned = new Set<number>();
@@ -114,9 +115,9 @@ export interface Run {
 }
 
 export interface RunOptions extends ForwardingWorldOptions {
-  /** Of 100 steps: the process of a guest ends, and a new one begins. */
+  /** The percentage of steps in which the process of a forwarding node is restarted. */
   readonly forwardersEnd?: number;
-  /** Of 100 steps: a host loses its connection to the log, or has it again. */
+  /** The percentage of steps in which a node with a replica loses or regains its connection to the log. */
   readonly cuts?: number;
   /** The failpoint: the new process writes under the incarnation of the old one. */
   readonly reusesIncarnation?: boolean;

@@ -80,7 +80,7 @@ describe.each(["two", "three"] as const)("%s phases", (protocol) => {
         const account = bank.accounts[random.below(bank.accounts.length)] as string;
         const slot = keySlot(new TextEncoder().encode(account));
         const shard = shards.map.shardOf(slot);
-        // Of a shard where transactions have just reserved several keys.
+        // Split only a shard on which transactions have just reserved several keys.
         const claimed = shards.machines[shard]?.machine.claimedKeys ?? 0;
         if (shards.map.shards.length > 16 || claimed < 4 || random.chance(4, 5)) return;
         // The slot of one account, or all above it.
@@ -124,7 +124,8 @@ describe.each(["two", "three"] as const)("%s phases", (protocol) => {
     const shards = testShards(3);
     const bank = new Bank(shards, shards.clock, { ...calm, accounts: 3, seed: 1, protocol, clients: 0 });
     const keys = ["b", "c", "a"].map((name) => ({ key: new TextEncoder().encode(name), value: new Uint8Array([49]) }));
-    // All votes are sent: three with three phases, or two of the participants beside the primary. Then the coordinator dies.
+    // All votes are sent: three with three phases, or two of the participants beside the primary. Then the coordinator
+    // dies.
     bank.node(0).shards.commandsLeft = protocol === "three" ? 3 : 2;
     void bank.ask(0, { type: "setMany", database: 0, pairs: keys, ifNoneExists: false });
     await bank.pass(20);

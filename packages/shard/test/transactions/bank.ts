@@ -1,7 +1,7 @@
 /**
- * A bank on several shards and nodes: transfers, with and without idempotency keys, and audits that read all accounts at
- * once. Each transfer leaves a marker in the shards of both accounts, so that the test can check whether it was executed
- * completely and once.
+ * A bank on several shards and nodes: transfers, with and without idempotency keys, and audits that read all accounts
+ * at once. Each transfer leaves a marker in the shards of both accounts, so that the test can check whether it was
+ * executed completely and once.
  */
 import { QuipuError, SeededRandom } from "@quipu/core";
 import type { CommitProtocol, OnceCommand, Operation, OutcomeValue, TransactionCommand } from "@quipu/state";

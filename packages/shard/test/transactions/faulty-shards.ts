@@ -1,6 +1,6 @@
 /**
- * The connection from a coordinator to the shards, with all possible faults: a step arrives late, twice, or never; its answer
- * is lost; the shard refuses for a while; the coordinator's node is dead and neither receives nor sends.
+ * The connection from a coordinator to the shards, with all possible faults: a step arrives late, twice, or never; its
+ * answer is lost; the shard refuses for a while; the coordinator's node is dead and neither receives nor sends.
  */
 import { type Clock, type Lsn, QuipuError, type Random } from "@quipu/core";
 import type { Caller, HandlerRequest, ShardHandler, ShardSet } from "../../src/mod.ts";

@@ -1,6 +1,6 @@
 /**
- * A shard without a log: each command is its own record, applied at once. Implements only the part of a door that
- * coordinators need.
+ * A shard without a log: each command is its own record, applied at once. Implements only the part of a request handler
+ * that coordinators need.
  */
 import { type Clock, type Lsn, QuipuError } from "@quipu/core";
 import {
@@ -25,7 +25,7 @@ export class MachineHandler {
   /** Waiting callers, by record. */
   readonly #waiting = new Map<number, Answer>();
   #number = 0;
-  /** The clock that stamps its records is ahead by this time. */
+  /** The clock that timestamps its records is ahead by this time. */
   aheadMs = 0;
   /** The shard has no quorum. */
   isAway = false;
@@ -36,7 +36,7 @@ export class MachineHandler {
     this.machine = machine;
   }
 
-  /** Some slots go to a new shard, which is returned. Commands on their way are sent back. */
+  /** Moves some slots to a new shard, and returns it. Commands in flight are sent back. */
   split(command: SplitCommand): MachineHandler {
     const { machine } = this;
     this.#number = machine.lastNumber(1, 1);

@@ -1,4 +1,6 @@
-/** The steps of a transaction, and the log rounds in which they happen, as described in docs/protocols/transactions.md. */
+/**
+ * The steps of a transaction, and the log rounds in which they happen, as described in docs/protocols/transactions.md.
+ */
 import { SeededRandom } from "@quipu/core";
 import type { CommitProtocol, OnceCommand, Operation } from "@quipu/state";
 import { expect, test } from "vitest";

@@ -1,4 +1,7 @@
-/** Random commands of clients, from a seed. They use few keys, so that they conflict, and these keys are on several shards. */
+/**
+ * Random commands of clients, from a seed. They use few keys, so that they conflict, and these keys are on several
+ * shards.
+ */
 import { createHash } from "node:crypto";
 import type { Random } from "@quipu/core";
 import { type Condition, fieldName, type Operation, type TransactionCommand } from "@quipu/state";
@@ -42,7 +45,8 @@ export function compoundFrom(random: Random): Operation {
       return { type: "rename", database, key, target, ifAbsent: random.chance(1, 2) };
     }
     default: {
-      // If a key appears twice, its bounds are checked as they were before the command; this differs over several shards.
+      // If a key appears twice, its bounds are checked as they were before the command; this differs over several
+      // shards.
       const pairs = [...new Set(keys.map((key) => new TextDecoder().decode(key)))].map((key) => ({
         key: bytes(key),
         value: valueFrom(random),
@@ -89,7 +93,7 @@ function onHashFrom(random: Random): Operation {
   }
 }
 
-/** `id`: of the hold. An id cannot be used again, so it has to change from time to time. */
+/** A command on the hold `id`. An id cannot be used again, so it has to change from time to time. */
 export function onHoldFrom(random: Random, id: string): Operation {
   const name = { database, key: bytes(id) };
   const amounts = [{ key: keyFrom(random), delta: 1 + random.below(30) }];

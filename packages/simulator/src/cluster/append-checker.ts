@@ -1,11 +1,11 @@
 /**
- * How often each record was appended, and how often it stands in the log. A replica ignores what it meets a second time, so
- * without this a log that keeps an append twice, or one that it has refused, would go unseen.
+ * Checks that no record is in the log more often than it was appended. A replica ignores duplicates, so without this
+ * check nothing would notice a log that stores an append twice, or stores one that it has refused.
  */
 import { check } from "../failure.ts";
 
 interface Count {
-  /** Calls that were not surely refused. */
+  /** The number of appends of the record that were not definitely refused. */
   calls: number;
   readonly positions: Set<number>;
 }
@@ -13,14 +13,14 @@ interface Count {
 const text = new TextDecoder("latin1");
 
 export class AppendChecker {
-  /** By the record's bytes: its id is among them. */
+  /** The counts, keyed by the record's bytes, which include its id. */
   readonly #counts: Map<string, Count> = new Map();
 
   called(records: readonly Uint8Array[]): void {
     for (const record of records) this.#of(record).calls += 1;
   }
 
-  /** Whoever appended them heard that they are surely not in the log. */
+  /** Records that an append of `records` failed with a definite error. */
   refused(records: readonly Uint8Array[]): void {
     for (const record of records) {
       const count = this.#of(record);

@@ -1,6 +1,6 @@
 /**
- * The place to which all nodes of a simulated cluster archive. It is slow, and away at times. In the end it must have every record of every shard,
- * so that each moment can be restored, unless a disk was lost and a node has reported the gap.
+ * The archive storage of a simulated cluster. It is slow and sometimes unavailable. At the end it must have every
+ * record of every shard, so that any moment can be restored, unless a disk was lost and a node has reported the gap.
  */
 import {
   type ArchivedPiece,
@@ -19,29 +19,29 @@ import type { Scheduler } from "../scheduler.ts";
 export interface ArchivePlaceOptions {
   readonly random: Random;
   readonly scheduler: Scheduler;
-  /** By shard. */
+  /** The history of each shard, indexed by shard. */
   readonly histories: readonly RecordHistory[];
   readonly effects: Effects;
   readonly faulty: () => boolean;
-  /** A node has lost its disk, or stays dead: it may have been the last one with some records. */
+  /** True if a node has lost its disk or stays dead. It may have had the last copy of some records. */
   readonly hasLostDisk: () => boolean;
   readonly guard: (action: () => void) => void;
 }
 
-/** What the archiver of one node needs. */
+/** The options that connect the archiver of one node to the archive. */
 export type ArchiveAccess = Pick<LogArchiverOptions, "sink" | "times" | "onFailure" | "onGap">;
 
-/** A leader waits for longer than faults last, and a move for longer than any outage. */
+/** The archiver's timing. A leader waits longer than faults last, and a move waits longer than any outage. */
 const times = { intervalMs: 300, gapMs: 25_000, handOverMs: 20_000 };
 const latencyMsMax = 30;
 const outageUsMax = 2_000_000;
-/** One request in so many begins an outage. */
+/** One request in this many starts an outage. */
 const requestsPerOutage = 100;
 
 export class ArchivePlace {
   readonly #options: ArchivePlaceOptions;
   readonly #pieces: (ArchivedPiece & { readonly shard: number; readonly positions: readonly number[] })[] = [];
-  /** By node and shard. */
+  /** The archive progress that the nodes have reported, keyed by node and shard. */
   readonly #reaches = new Map<string, ArchiveReach>();
   #awayUntilUs = 0;
 
@@ -49,7 +49,7 @@ export class ArchivePlace {
     this.#options = options;
   }
 
-  /** For one life of a node, which has this clock. */
+  /** Connects one incarnation of a node, which runs on `clock`. */
   connect(node: number, clock: Pick<Clock, "setTimer">): ArchiveAccess {
     const { guard, hasLostDisk } = this.#options;
     return {
@@ -69,7 +69,7 @@ export class ArchivePlace {
     };
   }
 
-  /** A request that fails may have taken effect. */
+  /** Runs `action` as a request with latency and outages. A request that fails may have taken effect. */
   async #request<Result>(clock: Pick<Clock, "setTimer">, action: () => Result): Promise<Result> {
     const { random, scheduler, faulty } = this.#options;
     await new Promise<void>((resolve) => void clock.setTimer(random.below(latencyMsMax), resolve));
@@ -88,7 +88,7 @@ export class ArchivePlace {
     this.#pieces.push({ shard, ...piece, positions: records.map(([position]) => position) });
   }
 
-  /** The nodes say that they have nothing more to store. */
+  /** True if the nodes report that they have nothing more to store. */
   get isSettled(): boolean {
     return this.#options.histories.every(({ lastLsn }, shard) => {
       const said = [...this.#reaches.values()].flatMap((reach) => (reach.shard === shard ? (reach.ranges ?? []) : []));
@@ -96,7 +96,10 @@ export class ArchivePlace {
     });
   }
 
-  /** Once it is settled: each piece has all records of its range, and the pieces of each shard follow each other from its beginning to its end. */
+  /**
+   * Checks that each piece has all records of its range, and that the pieces of each shard cover its log without a gap.
+   * Call it once {@link isSettled} is true.
+   */
   checkComplete(): void {
     const { histories, hasLostDisk, effects } = this.#options;
     for (const { shard, after, end, positions } of this.#pieces) {

@@ -1,6 +1,6 @@
 /**
- * Backups of a cluster under faults, each restored at once, without a cluster: the accounts have to hold together what an audit at that moment
- * could have found.
+ * Takes backups of a cluster under faults, and restores each at once into bare state machines. The restored accounts
+ * must add up to a total that an audit at that moment could have found.
  */
 import {
   type Chunks,
@@ -16,7 +16,7 @@ import type { TransactionInProgress } from "@quipu/state";
 import type { ClusterHost } from "./host.ts";
 import { MemoryBackup } from "./memory-archive.ts";
 
-/** Each shard from any node that serves it, as `quipu backup` does. */
+/** A backup source that reads each shard from any node that serves it, as `quipu backup` does. */
 export class ClusterSource implements FollowedCluster {
   readonly #hosts: readonly ClusterHost[];
   readonly #random: Random;
@@ -53,7 +53,7 @@ export class ClusterSource implements FollowedCluster {
   }
 }
 
-/** Undefined: a node could not be asked, or a shard was split. */
+/** Takes a backup into memory. Returns undefined if a node was unavailable or a shard was split meanwhile. */
 export async function backUp(hosts: readonly ClusterHost[], random: Random): Promise<StoredBackup | undefined> {
   const backup = new MemoryBackup();
   try {
@@ -65,7 +65,7 @@ export async function backUp(hosts: readonly ClusterHost[], random: Random): Pro
   return backup;
 }
 
-/** The shards as a backup shows them, without open transactions. */
+/** Restores the shards of a backup into state machines, and finishes their open transactions. */
 export async function restored(backup: StoredBackup, failpoint?: BackupFailpoint): Promise<readonly RestoredMachine[]> {
   const machines: RestoredMachine[] = [];
   const clock = { endOfTurn: (callback: () => void): void => queueMicrotask(callback) };
@@ -78,8 +78,8 @@ export async function restored(backup: StoredBackup, failpoint?: BackupFailpoint
 }
 
 /**
- * What the restored cluster does when it starts: who has voted asks the others, and aborts what none of them has committed. Commands that waited for
- * a transaction run then, and may begin to wait for another one.
+ * Finishes open transactions as a restored cluster does when it starts: a prepared shard asks the others, and aborts if
+ * none of them has committed. Commands that waited for a transaction then run, and may start to wait for another one.
  */
 function settle(restored: readonly RestoredMachine[]): void {
   for (let open = openIn(restored); open !== undefined; open = openIn(restored)) {

@@ -1,7 +1,7 @@
 /**
- * The chain of one shard's log as it was committed, every version of it, and what must hold of it: segments are
- * contiguous, only the last one is open, bases never change, versions grow; a segment ends where its group was sealed; and
- * each position of the log is one record of one group.
+ * Checks every committed version of the chain of one shard's log: segments are contiguous, only the last one is open,
+ * bases never change, and versions grow. A segment ends where its group was sealed, and each position of the log is one
+ * record of one group.
  */
 import type { MemberId } from "@quipu/consensus";
 import { check } from "../failure.ts";
@@ -11,7 +11,7 @@ import { metadataGroup } from "./metadata-checker.ts";
 export interface BookedSegment {
   readonly engine: string;
   readonly parameters: string;
-  /** That keeps it; undefined: none of this cluster does. */
+  /** The group that stores the segment. Undefined if no group of this cluster does. */
   readonly group: number | undefined;
   readonly base: number;
   end: number | undefined;
@@ -28,21 +28,21 @@ interface StoredChain {
 }
 
 export interface ChainCheckerOptions {
-  /** The shard comes from a split, and its log begins above that of the other one. */
+  /** True if the shard is a split child, whose log begins above that of its parent. */
   readonly isSplit: boolean;
   readonly checkerOf: (group: number) => ConsensusChecker | undefined;
-  /** Up to which position of the log the state stands in that member's store. */
+  /** Returns the log position up to which the member's store has the state. */
   readonly stateUpTo: (member: MemberId) => number;
-  /** Whether the shard is on some nodes only, and all of them have the state up to there. */
+  /** True if the shard has a placement, and all its nodes have the state up to `upTo`. */
   readonly isOnAllPlaced: (upTo: number) => boolean;
 }
 
 export class ChainChecker {
   readonly #options: ChainCheckerOptions;
-  /** Texts of all versions, from 1. */
+  /** The text of every version of the chain, starting with version 1. */
   readonly #versions: string[] = [];
   #chain: StoredChain | undefined;
-  /** All that there ever were, in the order of the log. */
+  /** All segments that the chain ever had, in log order. */
   readonly #segments: BookedSegment[] = [];
 
   constructor(options: ChainCheckerOptions) {
@@ -53,7 +53,7 @@ export class ChainChecker {
     return this.#versions.length;
   }
 
-  /** The newest one. */
+  /** The newest version of the chain, for messages. */
   get text(): string {
     return `chain ${this.version}: ${this.#versions.at(-1)}`;
   }
@@ -62,41 +62,41 @@ export class ChainChecker {
     return this.#segments;
   }
 
-  /** A switch was announced and is not completed. */
+  /** True if a switch was announced and is not completed. */
   get isSwitching(): boolean {
     return this.#chain?.next !== undefined;
   }
 
-  /** Those that take or will take what is appended. */
+  /** The groups that accept appends, or will after the announced switch. */
   get openGroups(): readonly number[] {
     const last = this.#segments.at(-1)?.group;
     const next = this.#chain?.next === undefined ? undefined : groupOf(this.#chain.next);
     return [last, next].filter((group) => group !== undefined);
   }
 
-  /** Those whose end is set, as long as the chain names them. */
+  /** The groups of the ended segments that are still in the chain. */
   get sealedGroups(): readonly number[] {
     const named = this.#chain?.segments.slice(0, -1) ?? [];
     return named.map(groupOf).filter((group) => group !== undefined);
   }
 
-  /** Whether that text is about a log on a service that the chain names. */
+  /** True if `text` mentions a log on an external service that is in the chain. */
   names(text: string): boolean {
     return this.#names.some((name) => groupOf(name) === undefined && !isLocal(name) && text.includes(logOf(name)));
   }
 
-  /** The name that a service has for the log's last segment, if it is there. */
+  /** The name of the last segment's log on the external service. Undefined if that segment is not on a service. */
   get logOnService(): string | undefined {
     const last = this.#chain?.segments.at(-1);
     return last === undefined || groupOf(last) !== undefined || isLocal(last) ? undefined : logOf(last);
   }
 
-  /** A part of the log is, or is about to be, on one disk only. */
+  /** True if a segment is, or is about to be, on one disk only. */
   get isKeptAlone(): boolean {
     return this.#names.some(isLocal);
   }
 
-  /** The log goes on on one disk only. */
+  /** True if the open segment is on one disk only. */
   get goesOnAlone(): boolean {
     const last = this.#chain?.segments.at(-1);
     return last !== undefined && isLocal(last);
@@ -107,7 +107,7 @@ export class ChainChecker {
     return next === undefined ? segments : [...segments, next];
   }
 
-  /** A node goes by this chain. */
+  /** Checks that the chain which the node `who` has adopted equals the committed one of that version. */
   adopted(who: string, chain: StoredChain & { readonly version: number }): void {
     const { version, segments, next } = chain;
     const stored = this.#versions[version - 1];
@@ -118,7 +118,10 @@ export class ChainChecker {
     );
   }
 
-  /** Position of the log in positions of that group; below 1: before it. */
+  /**
+   * Converts a log position to an index in `group`. The result is below 1 if the position is before the group's
+   * segment.
+   */
   toGroup(group: number, position: number): number {
     const segment = this.#segments.find((each) => each.group === group);
     return segment === undefined ? 0 : position - segment.base + 1;
@@ -133,7 +136,9 @@ export class ChainChecker {
     return this.#segments.findLast(({ base, end }) => base <= position && (end === undefined || position < end));
   }
 
-  /** Whether the record there is committed for ever; true also where nobody here can know. */
+  /**
+   * True if `position` is permanently committed, and also if it is in a segment that no group of this cluster stores.
+   */
   isCommitted(position: number): boolean {
     const segment = this.segmentAt(position);
     if (segment === undefined) return false;
@@ -144,7 +149,10 @@ export class ChainChecker {
     return index <= registry.committedUpTo && (registry.sealedAt === undefined || index < registry.sealedAt);
   }
 
-  /** The committed record there. "unknown": no group of this cluster keeps it. Undefined: there is none. */
+  /**
+   * Returns the committed record at `position`, "unknown" if no group of this cluster stores it, or undefined if there
+   * is none.
+   */
   recordAt(position: number): Uint8Array | "unknown" | undefined {
     if (!this.isCommitted(position)) return undefined;
     const segment = this.segmentAt(position);
@@ -153,7 +161,7 @@ export class ChainChecker {
     return entry?.kind === "record" ? entry.data : undefined;
   }
 
-  /** The cluster has committed this version of the chain. */
+  /** Records and checks a version of the chain that the cluster has committed. */
   stored(version: number, value: Uint8Array): void {
     check(version === this.#versions.length + 1, "chain", () => `version ${version} after ${this.#versions.length}`);
     const chain = JSON.parse(new TextDecoder().decode(value)) as StoredChain;
@@ -163,7 +171,8 @@ export class ChainChecker {
     if (before === undefined) this.#bootstrapped(chain);
     else if (chain.segments.length > before.segments.length) this.#extended(before, chain);
     else if (chain.segments.length < before.segments.length) this.#dropped(before, chain);
-    // A node that forgets its part makes sure that nobody changes an older version.
+    // A node that deletes its replica stores the chain unchanged, so that no change based on an older version can
+    // succeed.
     else if (textOf(before) !== textOf(chain)) this.#announced(before, chain);
   }
 
@@ -226,7 +235,9 @@ export class ChainChecker {
     this.#segments.push({ ...open, group: groupOf(open), end: undefined });
   }
 
-  /** It was sealed, and everything committed before the seal lies below the end. */
+  /**
+   * Checks that the group was sealed, and that its segment ends right after the last record committed before the seal.
+   */
   #checkEnd(group: number, base: number, end: number): void {
     const registry = this.#options.checkerOf(group)?.registry;
     const sealedAt = registry?.sealedAt;
@@ -255,7 +266,7 @@ export class ChainChecker {
     );
     for (const { base, end, ...name } of before.segments.slice(0, count)) {
       check(end !== undefined, "chain", () => `the open segment at ${base} is dropped`);
-      // Of an empty one nobody needs anything: what lies below it was kept by others.
+      // An empty segment can always be dropped: other segments stored the records below it.
       if (end === base || this.#options.isOnAllPlaced(end - 1)) continue;
       const configuration = this.#options.checkerOf(groupOf(name) ?? metadataGroup)?.configuration;
       for (const voters of [configuration?.voters ?? [], configuration?.outgoing ?? []]) {
@@ -281,12 +292,12 @@ function isLocal({ engine }: StoredName): boolean {
   return engine === "local";
 }
 
-/** The name that a service has for it. */
+/** Returns the name of a segment's log on the external service. */
 function logOf({ parameters }: StoredName): string {
   return (JSON.parse(parameters) as { log: string }).log;
 }
 
-/** One text for one chain, whichever way its fields are ordered. */
+/** Returns a canonical text of a chain, independent of the order of its fields. */
 function textOf({ segments, next }: StoredChain): string {
   return JSON.stringify({
     segments: segments.map(({ base, engine, parameters, end }) => ({ base, engine, parameters, end })),

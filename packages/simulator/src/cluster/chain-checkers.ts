@@ -1,4 +1,4 @@
-/** The chains of all shards of a cluster, and what they say together about the groups of the cluster. */
+/** The chain checkers of all shards of a cluster, with queries about the groups that the chains name. */
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
 import { AppendChecker } from "./append-checker.ts";
@@ -9,20 +9,20 @@ import { PlacementChecker } from "./placement-checker.ts";
 export interface ChainCheckersOptions extends Pick<ChainCheckerOptions, "checkerOf"> {
   readonly shards: number;
   readonly effects: Effects;
-  /** Splits create more of them. */
+  /** True if splits can add shards. */
   readonly isSplitting: boolean;
-  /** There is another one. */
+  /** Called when a shard is added. */
   readonly onShard: () => void;
-  /** Up to which position of that shard's log the state stands in the member's store. */
+  /** Returns the log position up to which the member's store has the state of the shard. */
   readonly stateUpTo: (member: Parameters<ChainCheckerOptions["stateUpTo"]>[0], shard: number) => number;
-  /** The same of the member that runs on the node. */
+  /** Returns `stateUpTo` for the member that runs on the node. */
   readonly nodeUpTo: (node: number, shard: number) => number;
 }
 
 const chainKeys = "chain/";
 const placementKeys = "replicas/";
 const drainingKey = "draining";
-/** The logs of each shard have their groups in a range of numbers of its own, later ones above earlier ones. */
+/** The size of each shard's range of group numbers. Within a range, later groups have higher numbers. */
 const groupsPerShard = 2 ** 21;
 
 export class ChainCheckers {
@@ -30,7 +30,7 @@ export class ChainCheckers {
   readonly metadata: MetadataChecker;
   readonly appends: AppendChecker = new AppendChecker();
   readonly placements: PlacementChecker;
-  /** Nodes that are to leave. */
+  /** The nodes that are being drained. */
   draining: readonly number[] = [];
   readonly #options: ChainCheckersOptions;
   readonly #chains: ChainChecker[];
@@ -54,7 +54,10 @@ export class ChainCheckers {
     });
   }
 
-  /** A node may know of a new shard before the books do. */
+  /**
+   * Returns the checker of a shard. Creates it if needed, because a node may know of a new shard before the checkers
+   * do.
+   */
   of(shard: number): ChainChecker {
     const { isSplitting, onShard } = this.#options;
     while (isSplitting && this.#chains.length <= shard) {
@@ -76,7 +79,7 @@ export class ChainCheckers {
     });
   }
 
-  /** Every shard has a log. */
+  /** True if every shard has a log. */
   get areBootstrapped(): boolean {
     return this.#chains.every(({ version }) => version > 0);
   }
@@ -85,38 +88,41 @@ export class ChainCheckers {
     return this.#chains.some(({ isSwitching }) => isSwitching);
   }
 
-  /** The metadata group, and those that take or will take what is appended. */
+  /** The metadata group, and the groups that accept appends or will after a switch. */
   get openGroups(): readonly number[] {
     return [metadataGroup, ...this.#chains.flatMap(({ openGroups }) => openGroups)];
   }
 
-  /** Those that keep the present end of a log. */
+  /** The groups that store the last segment of a log. */
   get lastGroups(): readonly number[] {
     return this.#chains.map(({ segments }) => segments.at(-1)?.group).filter((group) => group !== undefined);
   }
 
-  /** Those whose end is set, as long as a chain names them. */
+  /** The groups of the ended segments that are still in a chain. */
   get sealedGroups(): readonly number[] {
     return this.#chains.flatMap(({ sealedGroups }) => sealedGroups);
   }
 
-  /** Of a group that keeps a log. */
+  /** Returns the shard whose log `group` stores. Not for the metadata group. */
   shardOf(group: number): number {
     return Math.floor(group / groupsPerShard);
   }
 
-  /** Whether the node is to have a part of that group. */
+  /** True if the node should have a replica of the group. */
   isOn(group: number, node: number): boolean {
     return group === metadataGroup || this.placements.isOn(this.shardOf(group), node);
   }
 
-  /** Later than all that the chain of its shard names: a node may have made it for a switch that it announces next. */
+  /**
+   * True if `group` is newer than all groups in its shard's chain. A node may have created it for a switch that is not
+   * announced yet.
+   */
   isAhead(group: number): boolean {
     const { openGroups, sealedGroups } = this.of(this.shardOf(group));
     return group !== metadataGroup && [...openGroups, ...sealedGroups].every((named) => named < group);
   }
 
-  /** Whether that text is about a log on a service that a chain names. */
+  /** True if `text` mentions a log on an external service that is in a chain. */
   names(text: string): boolean {
     return this.#chains.some((chain) => chain.names(text));
   }
@@ -126,17 +132,20 @@ export class ChainCheckers {
     return this.#chains.flatMap(({ logOnService }) => logOnService ?? []);
   }
 
-  /** A part of a log is, or is about to be, on one disk only. */
+  /** True if a segment of some log is, or is about to be, on one disk only. */
   get isKeptAlone(): boolean {
     return this.#chains.some(({ isKeptAlone }) => isKeptAlone);
   }
 
-  /** A log goes on on one disk only. */
+  /** True if the open segment of some log is on one disk only. */
   get goesOnAlone(): boolean {
     return this.#chains.some(({ goesOnAlone }) => goesOnAlone);
   }
 
-  /** In positions of that group, up to where it is needed no more for states that reach so far; below 1: before it. */
+  /**
+   * Converts the position that `stateUpTo` gives for the group's shard to an index in `group`. The state no longer
+   * needs the group's entries up to there. Below 1 if the position is before the group's segment.
+   */
   toGroup(group: number, stateUpTo: (shard: number) => number): number {
     const shard = this.#chains.findIndex(({ segments }) => segments.some((segment) => segment.group === group));
     return shard < 0 ? 0 : this.of(shard).toGroup(group, stateUpTo(shard));

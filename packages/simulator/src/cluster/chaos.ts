@@ -1,7 +1,7 @@
 /**
- * What is done to a cluster from outside while it works: partitions, slow links, pauses, kills, lost disks, clocks that
- * jump; and what its operators do: members replaced, leadership transferred, checkpoints, orderly stops. All of it at
- * random, and more often at the worst moments: during elections, in joint configurations, while a snapshot is in progress.
+ * Injects faults into a running cluster (partitions, slow links, pauses, kills, lost disks, clock jumps) and acts as
+ * its operators (member changes, leadership transfers, checkpoints, graceful stops). All of it happens at random, and
+ * more often at the worst moments: during elections, in joint configurations, and while a snapshot is in progress.
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import type { Random } from "@quipu/core";
@@ -23,20 +23,20 @@ export interface ChaosOptions {
   readonly network: SimulatedNetwork;
   readonly hosts: readonly ClusterHost[];
   readonly checkerOf: (group: number) => ConsensusChecker | undefined;
-  /** The metadata group, and those that take what is appended. */
+  /** Returns the metadata group and the groups that accept appends. */
   readonly openGroups: () => readonly number[];
-  /** Whether the node is to have a part of the group. */
+  /** True if the node should have a replica of the group. */
   readonly belongs: (group: number, node: number) => boolean;
-  /** The group was made for a switch, and is newer than all in the chain of its shard. */
+  /** True if the group was created for a switch, and is newer than all groups in its shard's chain. */
   readonly isAhead: (group: number) => boolean;
   readonly service: ClusterService | undefined;
   readonly mayDamage: (host: ClusterHost) => boolean;
   readonly isOn: () => boolean;
-  /** How many shards the cluster has, with those that a split has begun to make. */
+  /** Returns the number of shards, including those that a split has begun to create. */
   readonly shards: () => number;
   /** The share of their requests that clients have made. */
   readonly progress: () => number;
-  /** The earliest of all logs; 0: one is empty. */
+  /** Returns the lowest log time of all shards, or 0 if a log is empty. */
   readonly logTimeMs: () => number;
 }
 
@@ -44,22 +44,25 @@ const perTenThousand = 10_000;
 const wallJumpsMs = [-3_600_000, -2_500, -40, 40, 2_500, 600_000] as const;
 /** The shortest pause: a long garbage collection. */
 const pauseUsMin = 1_000;
-/** How long a flapping link stays in one state. */
+/** The longest time for which a flapping link stays up or down. */
 const flapUsMax = 200_000;
 const slowUsMax = 700_000;
-/** A switch takes some elections' time. */
+/** The expected duration of an engine switch: that of a few elections. */
 const switchUsMax = 1_000_000;
-/** Each leaves a group behind until a later one succeeds, and a simulated node has room for 32 groups, not for 4,096. */
+/**
+ * The limit on failed switches. Each leaves a group behind until a later one succeeds, and a simulated node has room
+ * for 32 groups, not for 4,096.
+ */
 const failedSwitchesMax = 12;
 const outageUsMax = 5_000_000;
 /**
- * A run gets one more shard after each of these shares of its requests: so there are requests before and after each
- * split.
+ * The shares of a run's requests after which it may get one more shard, so that there are requests before and after
+ * each split.
  */
 const splitsAfter = [0.1, 0.35, 0.6] as const;
 /**
- * The longest rest after trouble at a bad moment. Every step of an election or a switch is one: without rest the nodes would be
- * killed faster than they start, and the run would see nothing but starts.
+ * The longest rest after a fault at a bad moment. Every step of an election or a switch is a bad moment. Without the
+ * rest, nodes would be killed faster than they start, and the run would test only starts.
  */
 const restUsMax = 1_000_000;
 
@@ -86,7 +89,7 @@ export class Chaos {
   readonly #options: ChaosOptions;
   #isPartitioned = false;
   #sharedAtUs = 0;
-  /** Until then bad moments pass. */
+  /** The time until which bad moments cause no faults. */
   #restsUntilUs = 0;
 
   constructor(options: ChaosOptions) {
@@ -97,13 +100,13 @@ export class Chaos {
     const { scheduler, swarm, isOn, hosts } = this.#options;
     scheduler.schedule(swarm.chaosEveryUs, undefined, () => {
       if (!isOn()) return;
-      // A node that is alone is down for many steps.
+      // A single node is down for many steps: skip those.
       if (swarm.nodes > 1 || hosts[0]?.incarnation.alive === true) this.#step();
       this.start();
     });
   }
 
-  /** A core has stepped into a state in which trouble hurts most. */
+  /** Called when a consensus core enters a state in which a fault hurts most. May schedule a fault. */
   badMoment(host: ClusterHost): void {
     const { random, swarm, scheduler, isOn } = this.#options;
     if (swarm.opportunism === 0 || !isOn() || scheduler.nowUs < this.#restsUntilUs) return;
@@ -194,7 +197,10 @@ export class Chaos {
     return hosts[random.below(hosts.length)] as ClusterHost;
   }
 
-  /** To a copy of its disk that was made before; sometimes another node goes down in the same moment. */
+  /**
+   * Rolls the host back to an earlier copy of its disk, and sometimes kills another node at the same moment. If a
+   * rollback is not safe yet, may take a copy instead.
+   */
   #setBack(host: ClusterHost): void {
     const { hosts, random, mayDamage } = this.#options;
     const others = hosts.filter((other) => other !== host);
@@ -216,7 +222,7 @@ export class Chaos {
     second.crash("beside a disk that was set back");
   }
 
-  /** Half of the time a leader. */
+  /** Chooses the host for a fault: a leader half of the time, otherwise any host. */
   #target(): ClusterHost {
     const { random } = this.#options;
     const leader = random.chance(1, 2) ? this.#leader() : undefined;
@@ -229,7 +235,7 @@ export class Chaos {
     return this.#leaderOf(groups[random.below(groups.length)] as number);
   }
 
-  /** Of a group whose members can change. */
+  /** Returns the leader of a random Raft group. Only those can change their members. */
   #raftLeader(): Leader | undefined {
     const { random, openGroups, checkerOf } = this.#options;
     const groups = openGroups().filter((group) => checkerOf(group)?.engine === "raft");
@@ -263,7 +269,7 @@ export class Chaos {
     });
   }
 
-  /** A leader proposes what reaches nobody: it stands in its log until somebody else's entries take its place. */
+  /** Cuts a leader's outgoing links. Its proposals then stay in its log until another leader's entries replace them. */
   #strand(host: ClusterHost): void {
     if (this.#isPartitioned) return;
     const { network, hosts, scheduler, isOn, random, swarm } = this.#options;
@@ -291,7 +297,7 @@ export class Chaos {
     const { random, network, hosts, swarm, scheduler } = this.#options;
     host.met("slow links");
     const others = hosts.filter(({ node }) => node !== host.node).map(({ node }) => node);
-    // One way or both.
+    // Slow down one direction or both.
     const ways = random.below(3);
     const links = [
       ...(ways === 1 ? [] : others.map((node): DirectedLink => [host.node, node])),
@@ -302,8 +308,8 @@ export class Chaos {
   }
 
   /**
-   * First the leader's peers are slow to reach it, by a little more than an election takes; then nobody hears it. While
-   * the others elect and go on, it takes what they said long ago for their consent.
+   * Delays the messages to a leader by a little more than an election timeout, then cuts its outgoing links. While the
+   * others elect a new leader and continue, the old one receives their stale acknowledgements.
    */
   #lateEchoes(): void {
     const host = this.#leader()?.host;
@@ -334,7 +340,7 @@ export class Chaos {
     host.met("paused");
     const incarnation: ProcessIncarnation = host.incarnation;
     host.pause();
-    // Short ones are the frequent ones.
+    // Most pauses are short.
     const longest = random.chance(1, 2) ? swarm.pauseUsMax : Math.max(1, Math.floor(swarm.pauseUsMax / 20));
     scheduler.schedule(pauseUsMin + random.below(longest), undefined, () => {
       if (host.incarnation === incarnation) host.resume();
@@ -343,7 +349,7 @@ export class Chaos {
 
   #jump(host: ClusterHost): void {
     const { random, logTimeMs } = this.#options;
-    // Before each log has a time nothing contradicts a clock.
+    // Until every log has a time, a node cannot tell that its clock is wrong.
     if (random.chance(1, 3) && logTimeMs() > 0) {
       host.met("wall clock days off for a moment");
       return host.wall.stray(random.chance(2, 3) ? strayMs : -strayMs, random.below(strayUsMax));
@@ -353,7 +359,7 @@ export class Chaos {
     host.wall.jump(byMs);
   }
 
-  /** Sometimes two at once; and sometimes the power goes at whoever began it, before long. */
+  /** Starts an engine switch, sometimes two at once. Sometimes the node that started it loses power soon after. */
   #switch(host: ClusterHost): void {
     const { random, swarm, scheduler, isOn, shards, hosts, isAhead } = this.#options;
     const groups = new Set(hosts.flatMap(({ process }) => process?.groups.map(({ group }) => group) ?? []));
@@ -371,13 +377,13 @@ export class Chaos {
     });
   }
 
-  /** A shard gets other nodes; sometimes all of them, and sometimes again before it has got there. */
+  /** Moves a shard to other nodes. Sometimes all its nodes change, and sometimes the previous move is not finished. */
   #place(host: ClusterHost): void {
     const { random, swarm, hosts } = this.#options;
     // Shard 0 is on every node.
     const shard = 1 + random.below(Math.max(1, this.#options.shards() - 1));
     const drawn = [1, 2, 3, 3, 3, 5][random.below(6)] as number;
-    // Fewer than three replicas cannot lose a disk, and one that is damaged may not have shown it yet.
+    // A shard with fewer than three replicas cannot survive a lost disk, and a damaged disk may not be detected yet.
     const count = hosts.some(({ isDamaged }) => isDamaged) ? Math.max(3, drawn) : drawn;
     const present = hosts.filter(({ isRetired }) => !isRetired);
     const nodes = shuffled(present, random)
@@ -387,7 +393,7 @@ export class Chaos {
     asked.place(shard, nodes);
   }
 
-  /** Half of a shard's slots leave it, or one of them, or some in the middle. */
+  /** Splits a random range of slots, or a single slot, off a random shard. */
   #split(host: ClusterHost): void {
     const { random, swarm, shards, progress } = this.#options;
     if (progress() < (splitsAfter[shards() - swarm.shards] ?? Infinity)) return;
@@ -426,7 +432,7 @@ export class Chaos {
     leader.group.transferLeadership(to);
   }
 
-  /** Takes a voter out, puts one in, or replaces one, whoever lives on this many nodes. */
+  /** Removes, adds or replaces a voter of a Raft group. At least two voters remain. */
   #changeMembers(): void {
     const leader = this.#raftLeader();
     const { random, hosts, swarm } = this.#options;
@@ -446,9 +452,9 @@ export class Chaos {
     leader.host.met("members changed");
     if (swarm.partitions > 0 && random.chance(1, 3)) this.#strand(leader.host);
     const remaining = learners.filter((member) => !next.has(member));
-    // Refused, or unknown: the configuration tells.
+    // The change may be refused or have an unknown outcome; the configuration shows the result.
     Promise.resolve(leader.group.changeMembers(ascending, remaining)).catch(() => undefined);
-    // As operators do it: in every group, if nothing comes between.
+    // Like an operator, repeat the change in the other groups, but sometimes miss one.
     for (const group of this.#options.openGroups()) {
       const other = group === leader.group.group || random.chance(1, 4) ? undefined : this.#leaderOf(group);
       if (other?.group.engine === "raft")
@@ -457,8 +463,8 @@ export class Chaos {
   }
 
   /**
-   * Puts right what {@link #changeMembers} did to single groups: whoever was taken out is let in again, first to listen. Also through a
-   * leader that does not serve: it may wait for the very node that was taken out.
+   * Undoes the removals of {@link #changeMembers}: adds each missing member again, as a learner. Also uses a leader
+   * whose node does not serve yet, because that node may be waiting for the removed one.
    */
   letIn(hosts: readonly ClusterHost[]): void {
     for (const group of this.#options.openGroups()) {
@@ -468,7 +474,10 @@ export class Chaos {
     }
   }
 
-  /** The same operator: logs on one node's disk move to all, or the others would never have one to write to. */
+  /**
+   * Switches all logs to Raft, as an operator would. Other nodes could never write to a log that stays on one node's
+   * disk.
+   */
   shareLogs(hosts: readonly ClusterHost[]): void {
     const { scheduler, shards } = this.#options;
     if (scheduler.nowUs < this.#sharedAtUs + switchUsMax) return;
@@ -479,7 +488,7 @@ export class Chaos {
   #letInto(leader: Leader, hosts: readonly ClusterHost[]): void {
     const { voters, learners, outgoing } = leader.group.inspect().configuration;
     const members = hosts.map(({ member }) => member).filter((member) => member !== undefined) as MemberId[];
-    // A new disk asks by itself; and where an old member of its node is still in, that one is replaced.
+    // A node with a new disk asks to join by itself, and replaces its old member if that is still in the group.
     const nodesIn = [...voters, ...learners].map(nodeOf);
     const missing = members.filter((member) => !nodesIn.includes(nodeOf(member)));
     if (missing.length === 0 || outgoing.length > 0) return;

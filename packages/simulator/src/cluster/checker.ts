@@ -1,57 +1,63 @@
-/** What the simulation needs of what is known about one group, whichever core keeps it. */
+/** The interfaces that the checkers of Raft and Multi-Paxos groups have in common. */
 import type { Configuration, CoreView, Entry, MemberId } from "@quipu/consensus";
 import type { DurableTime } from "./durable-time.ts";
 
-/** What the invariants look at: the real group of a node. */
+/** The real group on a node, as the checkers inspect it. */
 export interface ObservedGroup {
   readonly engine: "raft" | "multi-paxos";
   inspect(): CoreView;
   entry(index: number): Entry | undefined;
 }
 
-/** What is committed in a group, whoever knows it. */
+/** The committed entries of a group, collected from all its members. */
 export interface CommittedLog {
   readonly committedUpTo: number;
-  /** Where the log ends for ever, once that is committed. */
+  /** The index of the committed seal, which ends the log permanently. Undefined if there is none. */
   readonly sealedAt: number | undefined;
   committedEntry(index: number): Entry | undefined;
 }
 
-/** One member of it, over all its lives. */
+/** The checker's record of one member of a group, across all its incarnations. */
 export interface BookedMember {
   readonly name: string;
-  /** As seen last. */
+  /** The member's state as last observed. */
   readonly view: CoreView | undefined;
   readonly isAlive: boolean;
   readonly isHardStateDurable: boolean;
-  /** Others have heard its word for that term, or ballot. */
+  /** Called when the member has sent a message that promises this term or ballot. */
   promised(term: number): void;
-  /** Multi-Paxos: others have heard that it has accepted this slot in that ballot, or knows what was chosen there. */
+  /**
+   * Multi-Paxos only: called when the member has sent that it accepted `slot` in `ballot`, or that it knows the chosen
+   * value.
+   */
   accepted?(slot: number, ballot: number): void;
-  /** The term of the entry at `index` if it can be durable here, or was when this member was last heard of. */
+  /**
+   * Returns the term of the entry at `index` if it can be durable on this member, or could when the member was last
+   * observed.
+   */
   durableTerm(index: number): number | undefined;
-  /** True where the whole log up to `index` can be durable here, because it stands below the log's start. */
+  /** True if `index` is below the start of this member's log, so that everything up to it can be durable here. */
   isBelowStart(index: number): boolean;
 }
 
 export interface ConsensusChecker {
   readonly engine: "raft" | "multi-paxos";
   readonly registry: CommittedLog;
-  /** The last one that is committed. */
+  /** The last committed configuration. */
   readonly configuration: Configuration | undefined;
   member(member: MemberId): BookedMember | undefined;
   /** The living member that leads in the highest term, if any does. */
   leader(): CoreView | undefined;
   died(member: MemberId): void;
-  /** Somebody says to others that `member` leads `term`. */
+  /** Called when a message says that `member` leads `term`. */
   led(member: MemberId, term: number): void;
-  /** After every step of a member's core. */
+  /** Checks the invariants. Called after every step of a member's core. */
   observe(group: ObservedGroup, time: DurableTime): CoreView;
 }
 
 export interface CheckerOptions {
   readonly group: number;
-  /** Up to which position of this group its log is needed no more for what that member has in its store. */
+  /** Returns the index in this group up to which the member's store makes the log unnecessary. */
   readonly storedUpTo: (member: MemberId) => number;
   readonly onCommitted?: (entry: Entry) => void;
 }

@@ -1,6 +1,7 @@
 /**
- * Every value that any member of one Multi-Paxos group accepted, by slot and ballot, and which of them are chosen. One
- * ballot has one value for a slot; and once a value is chosen, no higher ballot has another (Paxos Made Simple, P2).
+ * Records every value that any member of one Multi-Paxos group accepted, by slot and ballot, and which values are
+ * chosen. Checks that a ballot has one value for each slot, and that once a value is chosen, no higher ballot has
+ * another (Paxos Made Simple, P2).
  */
 import type { Entry } from "@quipu/consensus";
 import { check } from "../failure.ts";
@@ -9,13 +10,13 @@ import { isSameContent } from "./entry-registry.ts";
 
 interface Chosen {
   readonly entry: Entry;
-  /** It was chosen in this ballot, or an earlier one. */
+  /** The entry was chosen in this ballot or an earlier one. */
   readonly ballot: number;
 }
 
 export class ChosenRegistry implements CommittedLog {
   readonly #accepted = new Map<number, Entry[]>();
-  /** From slot 1. */
+  /** The chosen values, starting with slot 1. */
   readonly #chosen: Chosen[] = [];
   #sealedAt: number | undefined;
 
@@ -51,7 +52,7 @@ export class ChosenRegistry implements CommittedLog {
     );
   }
 
-  /** A member says that what it has in this slot is chosen. */
+  /** Called when the member `who` considers `entry` chosen. */
   chosen(who: string, entry: Entry, inBallot: number, isLeader: boolean): void {
     const known = this.#chosen[entry.index - 1];
     if (known !== undefined) {

@@ -1,15 +1,20 @@
-/** Faults of one host's disk and store: those of a single node, and writes that land elsewhere. */
+/** Faults of one host's disk and store: those of a single node, plus misdirected writes. */
 import type { DiskFault, DiskOperation } from "../disk.ts";
 import { Faults, type FaultOptions } from "../faults.ts";
 
 export interface ClusterFaultOptions extends FaultOptions {
   readonly misdirectedWrites: number;
-  /** This disk may be damaged now without a majority losing what it acknowledged; told once it is. */
+  /**
+   * True if this disk can be damaged without a majority losing acknowledged data. `damaged` is called when it happens.
+   */
   readonly mayDamage: () => boolean;
   readonly damaged: () => void;
 }
 
-/** Frames of the write-ahead log begin on this; a misdirected one lands on such a place before its own. */
+/**
+ * The alignment of frames in the write-ahead log. A misdirected write lands on such a boundary before its real
+ * position.
+ */
 const landingBytes = 4096;
 const perTenThousand = 10_000;
 

@@ -1,6 +1,6 @@
 /**
- * The virtual log of a shard as a replica sees it: every delivery goes into the history first, one history for all
- * nodes, so that a position is the same record everywhere (StateMachineSafety); deliveries may lag.
+ * Wraps the virtual log that a replica uses, to check it and to delay its deliveries. Every delivery first goes into
+ * one history for all nodes, which checks that a position has the same record everywhere (StateMachineSafety).
  */
 import { type Lsn, QuipuError, type Random } from "@quipu/core";
 import type { Appended, Chain, LogDelivery, LogletName, Subscription, Tail, VirtualLog } from "@quipu/log";
@@ -19,21 +19,21 @@ export interface ClusterLogOptions {
   readonly incarnation: ProcessIncarnation;
   readonly random: Random;
   readonly deliveryDelayUsMax: number;
-  /** Undefined: the engine does as it is told. */
+  /** The faults to inject into appends. Undefined for none. */
   readonly faults: EngineFaults | undefined;
-  /** What is committed, whoever knows it. */
+  /** The checker of the shard's chain, which knows the committed records. */
   readonly chain: ChainChecker;
   readonly appends: AppendChecker;
-  /** The node says that its state up to there is durable. */
+  /** Called when the node says that its state is durable up to `upTo`. */
   readonly checkpointed: (upTo: number) => void;
-  /** Up to where the state would be in this node's store after a crash right now. */
+  /** Returns the position up to which this node's store would have the state after a crash right now. */
   readonly stateUpTo: () => number;
-  /** Whether a crash right now would lose a shard that has been split off this one: no other node has it either. */
+  /** True if a crash right now would lose this split child, because no other node has it either. */
   readonly wouldLose: (child: number) => boolean;
   readonly guard: (action: () => void) => void;
 }
 
-/** Positions of a caller's last appends, to compare later ones with. */
+/** The number of recent appends with whose positions a new append is compared. */
 const appendsRemembered = 16;
 
 export class ClusterLog implements VirtualLog {
@@ -45,7 +45,10 @@ export class ClusterLog implements VirtualLog {
     this.#options = options;
   }
 
-  /** Acknowledged means committed, and appends of one caller stand in the order of the calls. */
+  /**
+   * Appends, and checks that acknowledged records are committed and that appends are in the log in the order of the
+   * calls.
+   */
   append(records: readonly Uint8Array[]): Promise<Appended> {
     const { inner, incarnation, guard, chain, appends, faults } = this.#options;
     const call = ++this.#calls;
@@ -121,7 +124,7 @@ export class ClusterLog implements VirtualLog {
     };
   }
 
-  /** Nothing but what is committed there, and all of it. Returns the position that comes next. */
+  /** Checks that a delivery has only committed records and skips none. Returns the next expected position. */
   #delivered(next: number, delivery: LogDelivery): number {
     const { history, chain, appends } = this.#options;
     if (delivery.type === "gap") return Math.max(next, delivery.trimmedUpTo + 1);
@@ -148,7 +151,7 @@ export class ClusterLog implements VirtualLog {
     return first + records.length;
   }
 
-  /** "The state up to here is durable on this node." */
+  /** Trims the log, after checking that the state up to `upTo` is durable on this node. */
   trim(upTo: Lsn): Promise<void> {
     const { inner, incarnation, guard, history, stateUpTo, wouldLose, checkpointed } = this.#options;
     if (incarnation.alive) {

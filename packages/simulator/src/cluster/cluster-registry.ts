@@ -1,6 +1,7 @@
 /**
- * Which nodes a simulated cluster lets in, and what they tell each other beside the log; in place of the servers' list, which is a part of
- * the replicated state. So each node learns a little later that another one was struck off.
+ * The node registry of a simulated cluster: the nodes that it admits, and the information that they exchange outside
+ * the log. The real registry is part of the replicated state, so here too each node learns of a decommissioning with a
+ * delay.
  */
 import type { Random } from "@quipu/core";
 import type { Scheduler } from "../scheduler.ts";
@@ -24,14 +25,14 @@ export interface ClusterRegistryOptions {
 
 export class ClusterRegistry {
   readonly #options: ClusterRegistryOptions;
-  /** By the number of a node that was struck off: from when on each other one knows. */
+  /** For each decommissioned node, the time at which each other node learns of it. */
   readonly #decommissioned: Map<number, Map<number, number>> = new Map();
 
   constructor(options: ClusterRegistryOptions) {
     this.#options = options;
   }
 
-  /** The node `by` knows at once. */
+  /** Decommissions `node`. The node `by` knows at once, the others after a random delay. */
   decommission(node: number, by: number): void {
     if (this.#decommissioned.has(node)) return;
     const { scheduler, random, hosts } = this.#options;
@@ -41,7 +42,10 @@ export class ClusterRegistry {
     this.#decommissioned.set(node, new Map(known));
   }
 
-  /** The node `by` asks the others: from the moment at which `answer` resolves, it knows what was so when it asked. */
+  /**
+   * Models a linearizable read by the node `by`: once `answer` resolves, it knows of every decommissioning before the
+   * call.
+   */
   async read(by: number, answer: Promise<unknown>): Promise<void> {
     const decommissioned = [...this.#decommissioned.values()];
     await answer;
@@ -49,7 +53,7 @@ export class ClusterRegistry {
     for (const known of decommissioned) known.set(by, Math.min(nowUs, known.get(by) ?? nowUs));
   }
 
-  /** Whether `by` would let the node in. */
+  /** True if the node `by` would admit `node`. */
   admits(node: number, by: number): boolean {
     const fromUs = this.#decommissioned.get(node)?.get(by);
     return fromUs === undefined || this.#options.scheduler.nowUs < fromUs;
@@ -63,7 +67,7 @@ export class ClusterRegistry {
     return present.map(({ node }) => node);
   }
 
-  /** As the members say it. */
+  /** Returns the `chainVersionsReached` that a member reports, or undefined if it is unreachable. */
   reachedBy(member: number): number | undefined {
     const host = this.#options.hosts().find((each) => each.member === member);
     return host?.isReachable === true ? host.process?.chainVersionsReached : undefined;

@@ -1,9 +1,9 @@
-/** What a node of a cluster was doing when a fault met it: the columns of the coverage table. */
+/** The states in which a fault can hit a node of a cluster: the columns of the coverage table. */
 import type { CoreView, MemberId } from "@quipu/consensus";
 import { CoverageTable } from "../coverage.ts";
 import type { ConsensusChecker } from "./checker.ts";
 
-/** A node is in several of these at once. */
+/** A state of a node. A node can be in several at once. */
 export type ClusterState =
   | "down"
   | "starting"
@@ -48,7 +48,7 @@ export interface SeenGroups {
   readonly checkerOf: (group: number) => ConsensusChecker | undefined;
 }
 
-/** Of all groups that the member has open. */
+/** Returns the states of a member in all groups that it has open. */
 export function statesInGroups(
   member: number | undefined,
   { groupsSeen, checkerOf }: SeenGroups,
@@ -62,7 +62,7 @@ export function statesInGroups(
   });
 }
 
-/** Of one group on one member. */
+/** Returns the states of a member in one group. */
 function statesOf(view: CoreView, isHardStateDurable: boolean): readonly ClusterState[] {
   const { role, configuration, member, last, persisted } = view;
   const states: ClusterState[] = [];

@@ -1,6 +1,7 @@
 /**
- * Clients that count, on a cluster of one shard. Each is connected to one node; when that dies, or answers nothing for longer than the client's
- * patience, it goes to another and asks again for whatever has a name (idempotency key, session number).
+ * The counter workload, for a cluster with one shard. Each client is connected to one node. If that node dies or a
+ * request times out, the client moves to another node and retries every request that has an idempotency key or a
+ * session number.
  */
 import type { CounterMachine } from "@quipu/state";
 import { check } from "../failure.ts";
@@ -20,11 +21,14 @@ interface Seat {
   handler: RemoteHandler | undefined;
 }
 
-/** One way from a client to its node. */
+/** The one-way latency between a client and its node. */
 const clientLatencyUs = 300;
-/** How often a client that only resolves looks whether it can go on. */
+/** The interval at which a client that only resolves unknown outcomes tries again. */
 const resolveEveryUs = 20_000;
-/** While healing, clients send only a few requests at once, and wait for the slowest disks and links. */
+/**
+ * The number of requests that a client retries at once during healing. Its timeout then allows for the slowest disks
+ * and links.
+ */
 const resolvedAtOnceMax = 8;
 const healedTimeoutUs = 5_000_000;
 
@@ -76,7 +80,7 @@ export class CounterLoad implements Load {
     return !this.#seats.some(({ client }) => client.unresolvedCount + client.pendingCount > 0);
   }
 
-  /** Per client where it is, how many requests are in progress and how many have an unknown outcome. */
+  /** For each client: its node, the number of requests in progress, and the number with an unknown outcome. */
   get waiting(): string {
     return this.#seats
       .map(({ client, host }) => `node ${host.node}: ${client.pendingCount}+${client.unresolvedCount}`)
@@ -87,7 +91,10 @@ export class CounterLoad implements Load {
     for (const seat of this.#seats) this.#schedule(seat);
   }
 
-  /** Everything is there that was acknowledged before it started, and it is alone: nothing is applied meanwhile. */
+  /**
+   * Checks that a single node has recovered everything that was acknowledged before it started. With more nodes,
+   * records are applied meanwhile, so nothing is checked.
+   */
   checkRecovered({ process }: ClusterHost): void {
     const [machine] = process?.machines ?? [];
     if (this.#options.hosts.length > 1 || machine === undefined) return;
@@ -100,7 +107,7 @@ export class CounterLoad implements Load {
     this.#ledger.check(this.#history, machine);
   }
 
-  /** Each command is one record: what is applied is over. */
+  /** Always true: each command is in one record, so it is finished once it is applied. */
   isQuiet(): boolean {
     return true;
   }
@@ -129,7 +136,7 @@ export class CounterLoad implements Load {
   #go(seat: Seat): void {
     const { scheduler, swarm, wanted, random, afterGo } = this.#options;
     const { client } = seat;
-    // Not for good: where it turns out not to be quiet yet, there may be something to resolve again.
+    // The client stays scheduled: if the cluster turns out not to be quiet yet, there may be more to resolve.
     if (wanted() === "none") return;
     const timeoutUs = wanted() === "new" ? swarm.timeoutUs : Math.max(swarm.timeoutUs, healedTimeoutUs);
     if (scheduler.nowUs - client.oldestSentUs > timeoutUs) {
@@ -169,7 +176,7 @@ export class CounterLoad implements Load {
     seat.handler = undefined;
   }
 
-  /** To another node, if it has nothing in progress at this one. */
+  /** Moves a client to a random node, unless it has requests in progress. */
   #move(seat: Seat): void {
     const { hosts, random } = this.#options;
     if (hosts.length === 1 || seat.client.pendingCount > 0) return;

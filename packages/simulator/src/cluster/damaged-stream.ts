@@ -1,6 +1,6 @@
 /**
- * One direction of a connection between two nodes, as the bytes that it is: frames with the headers of the peer transport,
- * parsed by its parser. A changed bit may damage a frame, or the place where the next one begins.
+ * One direction of a connection between two nodes, as a stream of bytes. It uses the frame headers and the parser of
+ * the real peer transport. A flipped bit may damage a frame, or the length that says where the next one begins.
  */
 import { LinkFrameParser, linkHeaderBytes, linkKind, writeLinkHeader } from "@quipu/protocol";
 
@@ -14,7 +14,7 @@ export class DamagedStream {
     this.#parser.isChecked = isChecked;
   }
 
-  /** What is sent for a frame. */
+  /** Returns the bytes that are sent for a frame: a header and the frame. */
   static encode(frame: Uint8Array, isChecked: boolean): Uint8Array {
     const headerBytes = linkHeaderBytes(isChecked);
     const bytes = new Uint8Array(headerBytes + frame.length);
@@ -23,19 +23,19 @@ export class DamagedStream {
     return bytes;
   }
 
-  /** The frames that end within `chunk`; undefined: the stream is none any more, and the connection ends. */
+  /** Returns the frames that end within `chunk`, or undefined if the stream is corrupt and the connection must end. */
   receive(chunk: Uint8Array): readonly Uint8Array[] | undefined {
     const frames: Uint8Array[] = [];
     this.#parser.push(chunk);
     while (this.#parser.next()) {
       if (this.#parser.kind !== linkKind.datagram) return undefined;
-      // A frame of its own: the node may keep it.
+      // Copy the frame, because the node may keep it.
       frames.push(this.#parser.payload.slice());
     }
     return this.#parser.fault === undefined ? frames : undefined;
   }
 
-  /** As it was before the first byte. */
+  /** Returns an empty stream with the same settings, for a new connection. */
   renewed(): DamagedStream {
     return new DamagedStream(this.#isChecked);
   }

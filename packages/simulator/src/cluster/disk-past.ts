@@ -1,6 +1,6 @@
 /**
- * What a host's disk and store were like at some moment, to be put back later: a machine that is set back to a snapshot, a
- * directory restored from a copy. And how the simulator knows that the others can tell.
+ * Keeps a copy of a host's disk and store and restores it later, like a machine that is rolled back to a snapshot or a
+ * directory that is restored from a copy. Also decides whether the other nodes can detect the rollback.
  */
 import { invariant } from "@quipu/core";
 import type { SimulatedDisk } from "../disk.ts";
@@ -14,7 +14,7 @@ export interface DiskImage {
   readonly store: SimulatedKeyValueStore;
 }
 
-/** As @quipu/cluster keeps them, read past the code under test. */
+/** The disk watermarks as @quipu/cluster stores them. They are read without the code under test. */
 interface StoredWatermarks {
   readonly starts: number;
   readonly seen: readonly (readonly [member: number, age: { readonly starts: number }])[];
@@ -22,20 +22,26 @@ interface StoredWatermarks {
 
 export class DiskPast {
   #image: DiskImage | undefined;
-  /** Whose copy it is; undefined: it was made before there was a member, so it is of the first one that is seen. */
+  /**
+   * The member to which the copy belongs. Undefined if it was taken before there was a member; it then belongs to the
+   * first one seen.
+   */
   #imageOf: number | undefined;
-  /** Its disk was set back. The process believes that it is this member, until others tell it. */
+  /**
+   * The member whose disk was rolled back. The process believes that it is this member until other nodes tell it
+   * otherwise.
+   */
   #member: number | undefined;
 
-  /** Somebody makes a copy: of the files what a power cut right now would leave, of the store all. */
+  /** Takes a copy: the whole store, and the files as a power cut right now would leave them. */
   keep({ disk, store }: DiskImage, member: number | undefined): void {
     this.#imageOf = member;
     this.#image = { disk: disk.clone().crash("none"), store: store.clone() };
   }
 
   /**
-   * Whether each of these disks is sure to know that `member` has started since the copy was made. Else two failures have met
-   * that no cluster can tell from none: nobody who is left has heard of what was lost.
+   * True if each of the `others` records that `member` has started since the copy was taken. Otherwise a rollback could
+   * be a double failure that no cluster can detect, because no remaining node knows of the lost data.
    */
   isKnownToBePast(member: number | undefined, others: readonly DiskImage[]): boolean {
     if (this.#image === undefined || this.#imageOf !== member) return false;
@@ -46,26 +52,29 @@ export class DiskPast {
     });
   }
 
-  /** The copy takes the place of what `member` had. */
+  /** Returns the copy, to replace the disk and store of `member`. */
   return(member: number | undefined): DiskImage {
     invariant(this.#image !== undefined, "there is no copy of the disk");
     this.#member = member;
     return { disk: this.#image.disk.clone(), store: this.#image.store.clone() };
   }
 
-  /** The process has not noticed yet. */
+  /** True if the disk was rolled back and the process has not noticed yet. */
   get isPresent(): boolean {
     return this.#member !== undefined;
   }
 
-  /** Whether it is that member whose disk was set back; if it is another one, the process has noticed. */
+  /**
+   * True if `member` is the one whose disk was rolled back. Any other member means that the process has noticed, which
+   * ends the rollback.
+   */
   isOf(member: number): boolean {
     if (this.#image !== undefined) this.#imageOf ??= member;
     if (member !== this.#member) this.#member = undefined;
     return this.#member !== undefined;
   }
 
-  /** The others rely on what this member has forgotten. */
+  /** Checks that a rolled-back member sends no message on which others rely: it has forgotten its promises. */
   checkSent(frame: Uint8Array): void {
     const isSilent = this.#member === undefined || !isWordOf(this.#member, frame);
     check(isSilent, "set-back", () => `member ${this.#member} goes on though its disk was set back`);

@@ -6,20 +6,21 @@ import { drawGrowingSwarm, drawPlacedSwarm } from "./placed-swarm.ts";
 import { losingSwarm } from "./service-loss.ts";
 import { type ClusterSwarm, drawClusterSwarm, type Features } from "./swarm.ts";
 
-/** Any number. */
+/** Arbitrary constants that derive separate random streams from a run's seed. */
 const featureSeed = 0xfea7;
 const laterSeed = 0xa2c1;
 
 /**
- * `fixed` overrides what is drawn. `split` gives a new source of randomness; how often it is called depends only on the
- * settings that result, so a seed whose settings are all fixed gives the same run whatever would have been drawn.
+ * Draws the settings of a run. `fixed` overrides what is drawn. `split` returns a new source of randomness. The number
+ * of calls to it depends only on the resulting settings, so a seed whose settings are all fixed gives the same run
+ * whatever would have been drawn.
  */
 export function drawSettings(seed: number, split: () => Random, fixed: Partial<ClusterSwarm>): ClusterSwarm {
   const random = new SeededRandom((seed ^ featureSeed) >>> 0);
   const others = drawFeatures(random, fixed);
-  // If a service loses batches, the run ends early, and the archive may have records that the log has no more.
+  // If a service loses batches, the run ends early, and the archive may have records that the log no longer has.
   const mayArchive = others.workloads.length > 0 && !others.losesBatches;
-  // Newer features draw from a source of their own, so that the stored seeds of deliberate bugs keep their runs.
+  // These features draw from a separate source, so that the stored seeds of failpoints keep their runs.
   const later = new SeededRandom((seed ^ laterSeed) >>> 0);
   const archives = later.chance(2, 5) && mayArchive;
   const hasUsers = later.chance(45, 100) && others.workloads.length > 0;
@@ -40,11 +41,11 @@ export function drawSettings(seed: number, split: () => Random, fixed: Partial<C
     ...features,
     ...fixed,
   };
-  // Where only the number of nodes is given, more may have been drawn as initial members.
+  // If only the number of nodes is fixed, more initial members than nodes may have been drawn.
   return { ...swarm, initialMembers: Math.min(swarm.initialMembers, swarm.nodes) };
 }
 
-/** The settings that a run with this seed has, without running it. */
+/** Returns the settings of the run with this seed, without running it. */
 export function settingsOfSeed(seed: number, fixed: Partial<ClusterSwarm> = {}): ClusterSwarm {
   const random = new SeededRandom(seed);
   return drawSettings(seed, () => new SeededRandom(random.uint32()), fixed);
@@ -72,7 +73,10 @@ const stoppingFaults = [
   "opportunism",
 ] as const;
 
-/** Sizes for mixed workloads. Features meet only in a cluster that serves, so most runs keep only some of their faults. */
+/**
+ * Draws the sizes for mixed workloads. Features interact only while the cluster serves, so most runs keep only some of
+ * their faults.
+ */
 function drawMixed(random: Random, drawn: ClusterSwarm, { splits }: Features): Partial<ClusterSwarm> {
   const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
   const keptPercent = pick(25, 50, 50, 100);

@@ -1,7 +1,6 @@
 /**
- * When something that a process wanted on its disk can be there at the earliest. The simulator counts syncs of the
- * log's files; what was first seen after the n-th began needs a later one to be over. So it knows by itself that
- * something is not durable yet, whatever the code under test says.
+ * Tells the earliest moment at which a write can be durable, independently of the code under test. It counts the syncs
+ * of the log's files: data first seen after the n-th sync began is not durable until a later sync has completed.
  */
 
 /** Part of the name of files that are still being prepared: their syncs make nothing of the log durable. */
@@ -20,12 +19,12 @@ export class DurableTime {
     };
   }
 
-  /** Syncs that have begun: what is seen now is not in them. */
+  /** The number of syncs that have begun. None of them covers data that is first seen at this moment. */
   get now(): number {
     return this.#begun;
   }
 
-  /** The last sync that is over. */
+  /** The number of the latest completed sync. */
   get done(): number {
     return this.#done;
   }

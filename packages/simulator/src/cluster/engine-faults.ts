@@ -1,12 +1,12 @@
 /**
- * An engine that behaves as badly as its contract allows: appends are lost, refused, or done without an answer; some appear
- * long after their caller gave up, even in a later life of the node.
+ * Makes an engine behave as badly as its contract allows: appends are lost, refused, or done without an answer. Some
+ * appear long after their caller gave up, even in a later incarnation of the node.
  */
 import { QuipuError, type Random } from "@quipu/core";
 import type { Appended, VirtualLog } from "@quipu/log";
 import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
 
-/** Per 10,000 appends. */
+/** The rates of engine faults, per 10,000 appends. */
 export interface EngineFaultRates {
   readonly appendLost: number;
   readonly appendAnswerLost: number;
@@ -21,9 +21,11 @@ export interface EngineFaultOptions {
   readonly random: Random;
   readonly faulty: () => boolean;
   readonly met: (fault: string) => void;
-  /** Draws when a record appears that is late. */
+  /** The random source for the delay of a late record. */
   readonly lateness: Random;
-  /** Of the node, which may have another life by then; undefined: it takes nothing. */
+  /**
+   * Returns the node's current log, which may be of a later incarnation. Undefined if the node accepts no late append.
+   */
   readonly lateLog: () => VirtualLog | undefined;
 }
 

@@ -1,6 +1,7 @@
 /**
- * Every entry that ever stood in any log of one group, by index and term, and which of them are committed.
- * LogMatching and CommittedImmutable (Raft figure 3) are checked entry by entry, as each is first seen somewhere.
+ * Records every entry that was ever in any member's log of one Raft group, by index and term, and which entries are
+ * committed. Checks LogMatching and CommittedImmutable (Raft figure 3) for each entry when it is first seen on a
+ * member.
  */
 import type { Configuration, Entry } from "@quipu/consensus";
 import { check } from "../failure.ts";
@@ -15,20 +16,20 @@ interface Registered {
 
 interface Commit {
   readonly term: number;
-  /** Of the leader that committed it. */
+  /** The term of the leader that committed the entry. */
   readonly inTerm: number;
 }
 
 export class EntryRegistry implements CommittedLog {
   readonly #entries = new Map<number, Registered[]>();
-  /** From index 1. */
+  /** The commits, starting with index 1. */
   readonly #commits: Commit[] = [];
   #sealedAt: number | undefined;
   /** Committed configuration entries, ascending. */
   readonly #configurations: { readonly index: number; readonly configuration: Configuration }[] = [];
   readonly #onCommitted: ((entry: Entry) => void) | undefined;
 
-  /** `onCommitted` hears of every entry, in order, as soon as it is committed. */
+  /** `onCommitted` is called for every entry, in order, as soon as it is committed. */
   constructor(onCommitted?: (entry: Entry) => void) {
     this.#onCommitted = onCommitted;
   }
@@ -37,7 +38,7 @@ export class EntryRegistry implements CommittedLog {
     return this.#commits.length;
   }
 
-  /** Where the log ends for ever, once that is committed. */
+  /** The index of the committed seal, which ends the log permanently. Undefined if there is none. */
   get sealedAt(): number | undefined {
     return this.#sealedAt;
   }
@@ -47,7 +48,9 @@ export class EntryRegistry implements CommittedLog {
     return this.#configurations.at(-1);
   }
 
-  /** The configuration as of `index`, as far as an entry brought it. */
+  /**
+   * Returns the configuration of the last committed configuration entry up to `index`, or undefined if there is none.
+   */
   configurationAt(index: number): Configuration | undefined {
     return this.#configurations.findLast((placed) => placed.index <= index)?.configuration;
   }
@@ -85,7 +88,7 @@ export class EntryRegistry implements CommittedLog {
     );
   }
 
-  /** A member says that `index`, where its log has an entry of `term`, is committed. */
+  /** Called when the member `who` considers its entry at `index`, of `term`, committed. */
   committed(who: string, index: number, term: number, inTerm: number, isLeader: boolean): void {
     const known = this.#commits[index - 1];
     if (known !== undefined) {
@@ -111,7 +114,7 @@ export class EntryRegistry implements CommittedLog {
   }
 }
 
-/** Whatever term they are of. */
+/** True if two entries have the same content, regardless of their terms. */
 export function isSameContent(left: Entry, right: Entry): boolean {
   if (left === right) return true;
   if (left.kind === "record") {

@@ -2,7 +2,7 @@
 import { QuipuError } from "@quipu/core";
 import { SimulationFailure } from "../failure.ts";
 
-/** The first cause that says what happened. */
+/** Returns the root cause of an error, or the first `SimulationFailure` among its causes. */
 export function rootOf(error: unknown): unknown {
   let cause = error;
   while (cause instanceof Error && !(cause instanceof SimulationFailure) && cause.cause instanceof Error)
@@ -10,7 +10,7 @@ export function rootOf(error: unknown): unknown {
   return cause;
 }
 
-/** The process says that its disk lost or changed something. */
+/** True if the error reports a corrupt log or store. */
 export function isDamage(error: unknown): boolean {
   return error instanceof QuipuError && (error.code === "LOG_CORRUPT" || error.code === "STORE_CORRUPT");
 }

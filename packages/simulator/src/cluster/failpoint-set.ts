@@ -1,19 +1,19 @@
-/** Every deliberate bug of a cluster, wherever it lives. */
+/** The failpoints that can be switched on in a simulated cluster, from all packages. */
 import type { ClusterFailpoints } from "@quipu/cluster";
 import type { ExternalFailpoint } from "@quipu/log";
 import type { ArchiveFailpoint, BackupFailpoint, EventFailpoint } from "@quipu/shard";
 
 export interface ClusterFailpointSet extends ClusterFailpoints {
-  /** Of the driver of logs on a service, or of the service. */
+  /** A failpoint in the driver of logs on an external service, or in the service. */
   readonly external?: ExternalFailpoint;
   readonly backup?: BackupFailpoint;
   readonly archive?: ArchiveFailpoint;
   readonly events?: EventFailpoint;
-  /** Of the streams between nodes. */
+  /** A failpoint in the streams between nodes. */
   readonly link?: LinkFailpoint;
   /** Linearizable reads do not wait for prepared transactions. */
   readonly read?: "read-ignores-transactions";
 }
 
-/** Headers of frames carry no check, as in the first version of the stream. */
+/** A failpoint of links: frame headers carry no check of their length. */
 export type LinkFailpoint = "length-unchecked";

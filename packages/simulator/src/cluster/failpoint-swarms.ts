@@ -1,8 +1,8 @@
-/** Swarm settings that many deliberate bugs share: what has to happen for them to show (failpoints.ts). */
+/** Swarm settings that many failpoints share: the conditions under which their bugs show (failpoints.ts). */
 import type { CheckName } from "../failure.ts";
 import { type ClusterSwarm, noFeatures } from "./swarm.ts";
 
-/** Settings of the swarm without which a bug cannot show, so that no seed is wasted on others. */
+/** The swarm settings that a bug needs in order to show, so that no seed is wasted on others. */
 export type Favours = Partial<ClusterSwarm>;
 
 /** The check that must catch a failpoint, and the settings that favour it. */
@@ -113,8 +113,9 @@ export const noOtherFaults: Favours = {
   opportunism: 0,
 };
 /**
- * Members change all the time and nothing else goes wrong, so that much is committed in joint configurations. Disks differ in speed by
- * more than the network takes: a majority of the new members is often done before one of the old ones.
+ * Members change all the time and nothing else goes wrong, so that much is committed in joint configurations. Disk
+ * latencies vary by more than the network latency, so a majority of the new members often has an entry before a
+ * majority of the old ones.
  */
 export const onlyChanges: Favours = {
   ...noOtherFaults,
@@ -148,8 +149,8 @@ export const readers: Favours = {
 };
 
 /**
- * One leader after another, each asked at once. The disk is slower than the network: the quorum's echo comes before the term's first
- * entry is durable.
+ * Frequent new leaders that get reads at once. The disk is slower than the network, so a quorum confirms the leader
+ * before the term's first entry is durable.
  */
 export const newLeaders: Favours = {
   ...noOtherFaults,
@@ -188,7 +189,7 @@ export const lateEchoes: Favours = {
   linkBytesMax: 1_048_576,
 };
 
-/** Live switches, one after the other, with little that keeps them from coming about. */
+/** Frequent engine switches, with few faults that could prevent them. */
 export const switching: Favours = {
   nodes: 3,
   initialMembers: 3,
@@ -209,7 +210,7 @@ export const switching: Favours = {
   minorityStaysDead: false,
 };
 export const quietSwitching: Favours = { ...noOtherFaults, ...switching, kills: 0, latencyUs: 50, jitterUs: 10 };
-/** A segment that is long behind some, and not behind others. */
+/** Engine switches with partitions, so that some nodes are long past a segment that others still need. */
 export const lateSwitching: Favours = {
   ...switching,
   checkpoints: 5_000,

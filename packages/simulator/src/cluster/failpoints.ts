@@ -1,6 +1,6 @@
 /**
- * Deliberate bugs of a cluster, each with the check that must catch it and the settings that favour it. The tables
- * are records over the unions of the packages, so that a new failpoint without a line here does not compile.
+ * The failpoints of a cluster, each with the check that must catch it and the settings that favour it. The tables are
+ * records over the packages' union types, so that a new failpoint without a line here does not compile.
  */
 import type { MultiPaxosFailpoint, RaftFailpoint } from "@quipu/consensus";
 import type { ExternalFailpoint, GroupFailpoint, LogFailpoint, VirtualLogFailpoint } from "@quipu/log";
@@ -54,7 +54,7 @@ export interface ClusterFailpointCase {
   readonly name: string;
   readonly failpoints: ClusterFailpointSet;
   readonly swarm: Favours;
-  /** A failure of any other check does not count. */
+  /** The check that must catch the failpoint. A failure of any other check does not count. */
   readonly check: CheckName;
 }
 
@@ -69,12 +69,12 @@ const core: Readonly<Record<RaftFailpoint, Trap>> = {
   "two-votes-per-term": ["went-back", { ...elections, goes: 100 }],
   "read-before-own-term-commit": ["read-stale", newLeaders],
   "read-without-quorum": ["read-stale", readers],
-  // Late echoes of a leadership that is over: a leader that is heard by nobody and hears what was sent long ago.
+  // Needs a deposed leader whose messages reach no peer, and which receives old acknowledgements.
   "barrier-reused": ["read-stale", { ...readers, ...lateEchoes }],
   "joint-quorum-of-new-only": ["committed-without-quorum", onlyChanges],
   "learner-counted": ["committed-without-quorum", { ...changes, wipes: 800 }],
   "configuration-kept-after-truncation": ["configuration", changes],
-  // Writes that are still in progress when another leader replaces what they hold.
+  // Needs writes that are still in progress when another leader replaces their entries.
   "stale-acknowledgement": [
     "promise-not-durable",
     { ...disorder, tickMs: 10, electionTicks: 5, ioLatencyUsMax: 30_000, slowIo: 300 },
@@ -84,7 +84,10 @@ const core: Readonly<Record<RaftFailpoint, Trap>> = {
   "change-before-own-term-commit": ["configuration", changes],
 };
 
-/** No core accepts entries after a seal, so `reader-passes-seal` cannot show here; the conformance suite of loglets catches it. */
+/**
+ * No core accepts entries after a seal, so `reader-passes-seal` cannot show here; the conformance suite of loglets
+ * catches it.
+ */
 const engine: Readonly<Record<Exclude<GroupFailpoint, "reader-passes-seal">, Trap>> = {
   "send-after-ignored": ["promise-not-durable", powerCuts],
   "hard-state-not-written": ["promise-not-durable", elections],
@@ -93,11 +96,11 @@ const engine: Readonly<Record<Exclude<GroupFailpoint, "reader-passes-seal">, Tra
   "barrier-answer-cached": ["read-stale", readers],
   "forward-order-ignored": ["log-order", { ...disorder, recordsInFlightMax: 4, pipelineMax: 8 }],
   "sleeps-deaf": ["not-live", { ...elections, thinkUs: 500_000 }],
-  // Caught where neither of the two that cannot hear each other comes to lead.
+  // Caught if neither of the two nodes that cannot reach each other becomes the leader.
   "no-relays": ["not-live", { ...noOtherFaults, linkStaysCut: "both ways", goes: 60 }],
 };
 
-/** Almost every bit that changes is in a length, and nothing else ends the connection. */
+/** Failpoints of links. Almost every flipped bit is in a length, and no other fault ends the connection. */
 const link: Readonly<Record<LinkFailpoint, Trap>> = {
   "length-unchecked": [
     "not-live",
@@ -106,8 +109,8 @@ const link: Readonly<Record<LinkFailpoint, Trap>> = {
 };
 
 /**
- * A log that a snapshot replaces although it reaches further: a leader that nobody hears gathers much, the others get a
- * little ahead of what they had in common, and trim. Nothing else goes wrong, or it would hardly ever come to that.
+ * Settings under which a snapshot replaces a longer log: an isolated leader collects many entries, while the others get
+ * a little past the common prefix and trim. Other faults are off, or this would hardly ever happen.
  */
 const overtaken: Favours = {
   ...noOtherFaults,
@@ -133,7 +136,7 @@ const paxosElections: Favours = { ...elections, ...onPaxos };
 const paxosDisorder: Favours = { ...disorder, ...onPaxos };
 const paxosReaders: Favours = { ...readers, ...onPaxos };
 
-/** Much in doubt, told in small messages. */
+/** Many undecided slots, reported in small messages. */
 const inChunks: Favours = {
   ...paxosDisorder,
   messageBytesMax: 512,
@@ -163,7 +166,10 @@ const holes: Favours = {
   frameReplayed: 0,
 };
 
-/** Those that were seen caught; the others want a rarer order of messages, which the core's own tests bring about. */
+/**
+ * The Multi-Paxos failpoints that the simulator is known to catch. The others need a rarer order of messages, which the
+ * core's own tests produce.
+ */
 const multiPaxos: Readonly<Partial<Record<MultiPaxosFailpoint, Trap>>> = {
   "own-value-although-one-was-reported": ["committed-changed", paxosElections],
   "no-noop-fill": ["not-live", holes],
@@ -188,13 +194,13 @@ const multiPaxos: Readonly<Partial<Record<MultiPaxosFailpoint, Trap>>> = {
 const chain: Readonly<Record<VirtualLogFailpoint, Trap>> = {
   "tail-before-seal": ["chain", quietSwitching],
   "extended-without-seal": ["chain", quietSwitching],
-  // Both have looked at the same chain.
+  // Needs two switches that have read the same version of the chain.
   "chain-not-conditional": ["chain", { ...quietSwitching, switches: 10_000, chaosEveryUs: 10_000, latencyUs: 5_000 }],
   "reader-crosses-early": ["log-order", { ...switching, pauses: 600, pauseUsMax: 1_000_000, slowLinks: 1_000 }],
   "dropped-on-own-checkpoint": ["trimmed-too-far", lateSwitching],
 };
 
-/** The log is on the service from the beginning on. */
+/** The log is on the external service from the start. */
 const onService: Favours = {
   ...quietSwitching,
   switches: 0,
@@ -205,7 +211,7 @@ const onService: Favours = {
   goes: 500,
 };
 
-/** Nobody damages what the service has; ../external/simulation.ts does. */
+/** `hole-passed` needs damage to the service's data, which only ../external/simulation.ts does. */
 const external: Readonly<Record<Exclude<ExternalFailpoint, "hole-passed">, Trap>> = {
   "unknown-taken-for-failure": ["applied-too-often", onService],
   "unknown-taken-for-success": ["fatal-without-fault", onService],
@@ -223,7 +229,7 @@ const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
     {
       ...snapshots,
       ...disorder,
-      // Chunks of an earlier transfer, which come when there is another.
+      // Needs chunks of an earlier transfer that arrive during a later one.
       frameReplayed: 6_000,
       snapshotChunkBytes: 256,
       coldKeys: 60,
@@ -247,7 +253,7 @@ const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
   ],
   "settles-too-early": ["placement", moves],
   "moves-before-copied": ["placement", { ...moves, initialEngine: "multi-paxos", engines: ["multi-paxos"] }],
-  // Other nodes would have what this one loses.
+  // Needs a single node: other nodes would still have the data that this one loses.
   "old-half-stored-first": [
     "trimmed-too-far",
     {
@@ -268,7 +274,10 @@ const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
   "drops-what-is-not-copied": ["trimmed-too-far", { ...moves, switches: 2_000, engines: ["raft"] }],
 };
 
-/** The log goes on in another segment several times before the power goes. A start syncs the directory, so it must not come between. */
+/**
+ * The write-ahead log starts several new segments before the power fails. A start of the node syncs the directory, so
+ * none may come in between.
+ */
 const fullSegments: Favours = {
   ...noOtherFaults,
   segmentBytes: 216 * 512,
@@ -290,9 +299,12 @@ const fullSegments: Favours = {
   setBacks: 0,
 };
 
-/** A lost end of the log shows in the log's own tests (packages/log/test/write-ahead-log-lost-end.test.ts, write-ahead-log-power-cut.slow.test.ts). */
+/**
+ * A lost end of the log shows in the log's own tests (packages/log/test/write-ahead-log-lost-end.test.ts,
+ * write-ahead-log-power-cut.slow.test.ts).
+ */
 const log: Readonly<Record<Exclude<LogFailpoint, "synced-end-ignored" | "found-end-only-synced">, Trap>> = {
-  // Seen only by a start after the replacement: many of them.
+  // Only a start after the replacement shows this, so the node starts often.
   "restart-keeps-old-records": ["set-back", { ...overtaken, kills: 800, chaosEveryUs: 8_000 }],
   "acknowledge-before-sync": ["promise-not-durable", powerCuts],
   "torn-tail-rule-in-mid-file": ["durable-lost", damage],
@@ -303,15 +315,15 @@ const log: Readonly<Record<Exclude<LogFailpoint, "synced-end-ignored" | "found-e
   "write-split-in-two-frames": ["set-back", powerCuts],
 };
 
-/** "wall-clock-believed" is caught on a node that is alone. */
+/** "wall-clock-believed" is caught on a single node. */
 const replica: Readonly<Record<Exclude<ReplicaFailpoint, ClusterFailpoint | "wall-clock-believed">, Trap>> = {
   "resubmit-with-new-number": ["fatal-without-fault", disorder],
   "read-ignores-tail": ["read-stale", readers],
 };
 
 /**
- * Members of a cluster make up for most of what a store has lost, so only many checkpoints show it; a node that is alone shows
- * it at once (lone-failpoints.ts).
+ * The other members of a cluster replace most of what a store has lost, so these bugs show only with many checkpoints.
+ * A single node shows them at once (lone-failpoints.ts).
  */
 const checkpointer: Readonly<Record<Exclude<CheckpointerFailpoint, "no-state-hash">, Trap>> = {
   "position-not-atomic-with-state": [
@@ -332,7 +344,10 @@ const checkpointer: Readonly<Record<Exclude<CheckpointerFailpoint, "no-state-has
   "trim-before-store-sync": ["trimmed-too-far", { ...trims, crashAtEffect: 100, crashKeeps: "none" }],
 };
 
-/** Those that show between nodes; the others are caught on a single one (lone-failpoints.ts). */
+/**
+ * The failpoints of the state machine that show between nodes. The others are caught on a single node
+ * (lone-failpoints.ts).
+ */
 const counters: Readonly<Partial<Record<CounterFailpoint, Trap>>> = {
   "duplicate-record-applied": ["fatal-without-fault", disorder],
   "writer-gap-accepted": ["reply-order", disorder],
@@ -341,7 +356,7 @@ const counters: Readonly<Partial<Record<CounterFailpoint, Trap>>> = {
   "expired-session-reregistered": ["reply-differs", {}],
 };
 
-/** Transactions that meet on few keys. */
+/** Transactions that contend for a few keys. */
 const crowd: Favours = {
   ...noOtherFaults,
   workloads: ["bank", "registers"],
@@ -357,8 +372,9 @@ const crowd: Favours = {
 const killedCoordinators: Favours = { ...crowd, kills: 3_000, chaosEveryUs: 100_000, restartUsMax: 100_000 };
 
 /**
- * Three are left to the tests of the state machine: nothing expires here ("reserved-key-expires"), no client has two requests
- * in progress whose order it could see ("line-overtaken"), and the quotas need about fifty slow runs to see "reservation-refuses-addition".
+ * Three are left to the tests of the state machine: nothing expires here ("reserved-key-expires"), no client has two
+ * requests in progress whose order it could see ("line-overtaken"), and the quotas need about fifty slow runs to see
+ * "reservation-refuses-addition".
  */
 const transactions: Readonly<
   Record<
@@ -422,7 +438,10 @@ const archive: Readonly<Record<ArchiveFailpoint, Trap>> = {
   ],
 };
 
-/** Clients that take turns, and are paused, on shards that are split. Nothing else goes wrong, so that many get their turn. */
+/**
+ * Clients that take turns with locks and are paused, on two shards. Few other faults, so that many clients get their
+ * turn.
+ */
 const turns: Favours = {
   ...noOtherFaults,
   ...{
@@ -438,8 +457,8 @@ const turns: Favours = {
 };
 
 /**
- * Two are left to the tests of the state machine: nobody here notices a lock-delay ("no-lock-delay"), and no cluster is restored
- * ("restore-repeats-tokens").
+ * Two are left to the tests of the state machine: no client here notices a lock-delay ("no-lock-delay"), and no cluster
+ * is restored ("restore-repeats-tokens").
  */
 const locks: Readonly<Record<Exclude<LockFailpoint, "no-lock-delay" | "restore-repeats-tokens">, Trap>> = {
   "lock-with-two-owners": ["lock", turns],
@@ -513,7 +532,7 @@ function casesOf<Name extends string>(
   }));
 }
 
-/** All of them. `npm run sim -- --failpoints` lists them with their checks and seeds. */
+/** All failpoint cases. `npm run sim -- --failpoints` lists them with their checks and seeds. */
 export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(core, (name) => ({ core: name })),
   ...casesOf(engine, (name) => ({ engine: name })),

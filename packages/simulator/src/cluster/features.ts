@@ -1,12 +1,12 @@
 /**
- * The features of a simulated cluster: which of them a seed switches on, and which effects each must have. A series of
- * runs sums up, for each effect, in how many runs it was possible and in how many it happened.
+ * Draws the features of a simulated cluster, and lists the effects that each must have. For a series of runs, it counts
+ * in how many each effect was possible and in how many it happened.
  */
 import type { Random } from "@quipu/core";
 import type { Effect, Effects } from "../effects.ts";
 import type { ClusterSwarm, Features, WorkloadName } from "./swarm.ts";
 
-/** All but "users", which is drawn later (draw-settings.ts). */
+/** All workloads except "users", which is drawn later (draw-settings.ts). */
 export const workloadNames: readonly WorkloadName[] = [
   "bank",
   "sale",
@@ -63,7 +63,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "shard moved": ({ placements }) => placements > 0,
   "planner changed a placement": ({ plans }) => plans,
   "node left the cluster": ({ grows }) => grows,
-  // At lower rates, most runs end before anybody asks.
+  // At lower rates, most runs end before a switch is requested.
   "log switched": ({ switches }) => switches >= 500,
   "backup restored": ({ backsUp }) => backsUp,
   "archive complete": ({ archives }) => archives,
@@ -97,9 +97,9 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
 
 export interface EffectRow {
   readonly effect: Effect;
-  /** Runs whose settings allow the effect. */
+  /** The number of runs whose settings allow the effect. */
   possibleRuns: number;
-  /** Those of them in which it happened. */
+  /** The number of possible runs in which the effect happened. */
   runs: number;
   total: number;
 }

@@ -1,18 +1,18 @@
-/** What can be told of a frame without decoding it. */
+/** Reads a few fields of a peer frame without decoding it. */
 
-/** Where the type of a message stands in a frame, and the number of a snapshot chunk (docs/decisions/0008). */
+/** The offset of the message type in a frame, and the type of a snapshot chunk (docs/decisions/0008). */
 const typeAt = 26;
 const snapshotChunkType = 39;
-/** Words about links, and about disks: what a node says before the others have confirmed its disk. */
+/** The types of messages about links and disks, which a node may send before the others have confirmed its disk. */
 const harmlessTypes: readonly (number | undefined)[] = [49, 63, 64];
-/** Where the member stands that says it, which is not always the one that sends it. */
+/** The offset of the member from which the message originates. Another member may have relayed it. */
 const speakerAt = 18;
 
 export function isSnapshotChunk(frame: Uint8Array): boolean {
   return frame[typeAt] === snapshotChunkType;
 }
 
-/** Whether others may count on what that member says here. */
+/** True if the frame is a message of `member` on which others may rely. */
 export function isWordOf(member: number, frame: Uint8Array): boolean {
   const speaker = new DataView(frame.buffer, frame.byteOffset).getUint32(speakerAt, true);
   return speaker === member && !harmlessTypes.includes(frame[typeAt]);

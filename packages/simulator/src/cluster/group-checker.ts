@@ -1,6 +1,6 @@
 /**
- * The invariants of one group, checked after every step of a core: only the member that
- * stepped is looked at, and of its log only what is new.
+ * Checks the invariants of one Raft group after every step of a core. It inspects only the member that stepped, and
+ * only the new part of its log.
  */
 import type { Configuration, CoreView, MemberId } from "@quipu/consensus";
 import { check } from "../failure.ts";
@@ -30,7 +30,7 @@ export class GroupChecker implements ConsensusChecker {
     return this.#bootstrap;
   }
 
-  /** The last one that is committed. */
+  /** The last committed configuration. */
   get configuration(): Configuration | undefined {
     return this.registry.committedConfiguration?.configuration ?? this.#bootstrap;
   }
@@ -94,7 +94,7 @@ export class GroupChecker implements ConsensusChecker {
     }
     this.#checkOneChange(group, checker, view);
     if (before?.role === "leader" && before.term === view.term) return;
-    // LeaderCompleteness (§5.4): what earlier leaders have committed stands in the log of each later one.
+    // LeaderCompleteness (§5.4): the entries that earlier leaders have committed are in the log of each later one.
     const upTo = this.registry.committedBefore(view.term);
     if (upTo <= view.start.index) return;
     const found = group.entry(upTo)?.term;
@@ -105,7 +105,7 @@ export class GroupChecker implements ConsensusChecker {
     );
   }
 
-  /** Somebody says to others that `member` leads `term`. */
+  /** Called when a message says that `member` leads `term`. */
   led(member: MemberId, term: number): void {
     const known = this.#leaders.get(term);
     if (known === undefined) this.#leaders.set(term, member);
@@ -126,7 +126,7 @@ export class GroupChecker implements ConsensusChecker {
     }
   }
 
-  /** A log that begins anew knows its members as of there. */
+  /** Checks that a log whose start has moved has the right configuration for its start index. */
   #checkStart(checker: MemberChecker, { start }: CoreView): void {
     const expected = this.registry.configurationAt(start.index) ?? this.#bootstrap;
     check(
@@ -149,7 +149,7 @@ export class GroupChecker implements ConsensusChecker {
 
   #takeCommits(group: ObservedGroup, checker: MemberChecker, view: CoreView, before: CoreView | undefined): void {
     const { registry } = this;
-    // Who commits a configuration without itself steps down in the same step (Raft §6).
+    // A leader that commits a configuration without itself steps down in the same step (Raft §6).
     const isLeader = view.role === "leader" || (before?.role === "leader" && before.term === view.term);
     const known = registry.committedUpTo;
     check(
@@ -188,7 +188,7 @@ export class GroupChecker implements ConsensusChecker {
   }
 }
 
-/** What is trimmed stands in durable checkpoints of a majority. */
+/** Checks that the trimmed part of a log is in durable checkpoints of a majority. */
 export function checkTrim(
   name: string,
   { start, configuration }: CoreView,

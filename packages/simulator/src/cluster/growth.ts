@@ -1,6 +1,7 @@
 /**
- * What the operators of a cluster do that grows and shrinks again: they start more nodes, which join; then they empty as many nodes, one after
- * another and not always the new ones, take them out, and switch them off for ever. Each request may fail, and is repeated then.
+ * The operators of a cluster that grows and shrinks again. They start more nodes, which join. Then they drain the same
+ * number of nodes (not always the new ones), one at a time, remove them, and switch them off permanently. Failed
+ * requests are retried.
  */
 import { QuipuError, type Random } from "@quipu/core";
 import type { Effects } from "../effects.ts";
@@ -18,32 +19,35 @@ export interface GrowthOptions {
   readonly hosts: readonly ClusterHost[];
   readonly standing: Standing;
   readonly effects: Effects;
-  /** The host that leads the cluster and can be asked. */
+  /** Returns the reachable host that leads the cluster, if there is one. */
   readonly leader: () => ClusterHost | undefined;
   readonly guard: (action: () => void) => void;
   readonly note: (text: string) => void;
 }
 
-/** All nodes have come by then. */
+/** The time by which all new nodes have been started. */
 const joinUsMax = 1_000_000;
 const lookEveryUs = 100_000;
-/** A node that was taken out runs on for at most this long. */
+/** The longest time for which a removed node keeps running. */
 const farewellUsMax = 1_000_000;
-/** The operators do not always wait until the last node is a full member: only for this part of the time with faults. */
+/**
+ * The share of the fault phase for which the operators wait until all nodes are full members. After it, they start to
+ * remove nodes anyway.
+ */
 const timeoutShare = 1 / 3;
 
 export class Growth {
   readonly #options: GrowthOptions;
-  /** Those that have to go, the next one first. */
+  /** The hosts that must still leave, in order. */
   #leaving: ClusterHost[] | undefined;
-  /** The request that a node carries out. */
+  /** Identifies the removal request in progress. */
   #asked: object | undefined;
 
   constructor(options: GrowthOptions) {
     this.#options = options;
   }
 
-  /** As many nodes as at first remain. */
+  /** True if the cluster is back to its initial size, or does not grow at all. */
   get isOver(): boolean {
     const { swarm, hosts } = this.#options;
     return !swarm.grows || hosts.filter(({ hasLeft }) => hasLeft).length === swarm.nodes - swarm.initialMembers;
@@ -116,7 +120,7 @@ export class Growth {
     this.#watch(request, incarnation);
   }
 
-  /** The cluster has answered that the node can be switched off. */
+  /** Checks that nothing needs a node which the cluster has said can be switched off. */
   #checkGone(node: number): void {
     const needed = this.#options.standing.neededBy(node);
     check(
@@ -126,7 +130,7 @@ export class Growth {
     );
   }
 
-  /** A request ends with the process that carries it out. */
+  /** Abandons `request` if the process that executes it dies. */
   #watch(request: object, incarnation: ProcessIncarnation): void {
     if (this.#asked !== request) return;
     if (!incarnation.alive) this.#asked = undefined;

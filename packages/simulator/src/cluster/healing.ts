@@ -1,6 +1,7 @@
 /**
- * The second half of a run, without faults: every request is answered, all nodes come to one state and are voters again; then
- * all stop, start once more, and have the same state. Each step takes a look now and then until it has what it waits for.
+ * The second phase of a run, without faults. Every request must be answered, and all nodes must reach the same state
+ * and be voters again. Then all stop, start once more, and must have the same state. Each step polls until its
+ * condition holds.
  */
 import type { Random } from "@quipu/core";
 import { strayUsMax } from "../clock.ts";
@@ -42,17 +43,17 @@ export interface HealingOptions {
   readonly note: (text: string) => void;
 }
 
-/** Longest that it may take before something counts as stuck, without the quiet time. */
+/** The time that healing may take, excluding the quiet time, before the run counts as stuck. */
 const healingMsMax = 57_000;
-/** Nothing may change any more in this time. */
+/** The quiet time: the cluster must still be converged after it. */
 const quietMs = 3_000;
 /**
- * The same for a node that is alone. Its wall clock is believed once it has run evenly for a minute. A silent replica looks at it
- * every five seconds, so it may see both the last jump and the end of that minute five seconds late. A clock that is off for a
- * moment may be so when the quiet time begins.
+ * The quiet time for a single node. Its wall clock is trusted once it has run evenly for a minute. An idle replica
+ * checks the clock every five seconds, so it may see both the last jump and the end of that minute five seconds late.
+ * The clock may also still stray when the quiet time begins.
  */
 const quietAloneMs = 75_000 + strayUsMax / 1000;
-/** After that, the replica's own ticks have removed everything that is due. */
+/** The time within which the replica's own ticks must have removed everything that has expired. */
 const overdueMsMax = 1_000;
 const lookEveryUs = 50_000;
 
@@ -71,7 +72,7 @@ export class Healing {
     return this.#step;
   }
 
-  /** There is nothing more to check. */
+  /** Ends the run without further checks. */
   end(): void {
     this.#step = "done";
   }
@@ -92,7 +93,7 @@ export class Healing {
     this.#look();
   }
 
-  /** Called after each event: a cluster that does not come to rest has failed. */
+  /** Fails the run if healing takes too long. Called after each event. */
   checkTime(): void {
     const { scheduler, hosts, load, standing, chains, histories, growth } = this.#options;
     const msMax = healingMsMax + this.#quietMs;
@@ -110,7 +111,7 @@ export class Healing {
     );
   }
 
-  /** Machines that never come back: fewer than half of the voters, none of those that others may need to be whole. */
+  /** Kills some hosts permanently: fewer than half of the voters, and none that others may need to recover. */
   #retireMinority(): void {
     const { standing, random, note, coverage } = this.#options;
     for (const host of standing.expendable(random)) {
@@ -121,7 +122,7 @@ export class Healing {
     }
   }
 
-  /** Where two nodes cannot hear each other and a third hears both, each of them has to serve all the same. */
+  /** Cuts one link permanently. Two nodes that cannot reach each other must still serve if a third reaches both. */
   #cutOneLink(): void {
     const { swarm, random, network, note, coverage } = this.#options;
     const nodes = this.#living.map(({ node }) => node);
@@ -148,7 +149,7 @@ export class Healing {
     const living = this.#living;
     switch (this.#step) {
       case "resolving":
-        // Nodes that were not taken out by hand have to come back by themselves.
+        // Only nodes that an operator removed are added again; the others must come back by themselves.
         if (swarm.memberChanges > 0) chaos.letIn(living);
         if (chains.goesOnAlone && swarm.nodes > 1) chaos.shareLogs(living);
         if (!load.isResolved || !this.#isConverged()) return;
@@ -173,7 +174,7 @@ export class Healing {
     }
   }
 
-  /** All nodes serve and have applied everything, each is a voter again, and nothing is in progress. */
+  /** True if all nodes serve, have applied everything and are voters again, and nothing is in progress. */
   #isConverged(): boolean {
     const { histories, load, standing, chains, growth } = this.#options;
     const isUpToDate = (host: ClusterHost): boolean => {
@@ -189,14 +190,17 @@ export class Healing {
     return this.#living.every(isUpToDate) && this.#areChainsWhole();
   }
 
-  /** No register names a node that has left. */
+  /** True if no register names a node that has left. */
   #areNodesThere(): boolean {
     const { hosts, chains } = this.#options;
     const named = [...chains.placements.nodes, ...chains.draining];
     return !hosts.some(({ node, hasLeft }) => hasLeft && named.includes(node));
   }
 
-  /** No switch is in progress, all go by the same chains, and what those do not name any more is gone from their disks. */
+  /**
+   * True if no switch is in progress, all nodes use the current chains, and groups that no chain names are deleted from
+   * their disks.
+   */
   #areChainsWhole(): boolean {
     const { chains, histories, checkerOf } = this.#options;
     if (!chains.areBootstrapped) return true;

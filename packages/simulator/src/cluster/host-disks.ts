@@ -1,4 +1,7 @@
-/** The disk and the state store of one machine: they survive its process, and what they lose in a power cut is drawn. */
+/**
+ * The disk and the state store of one machine. They survive its process, and lose a random part of their unsynced data
+ * in a power cut.
+ */
 import type { Random } from "@quipu/core";
 import { type CrashKeeps, SimulatedDisk } from "../disk.ts";
 import { type Damage, flipSomeBit, loseEnd } from "../disk-damage.ts";
@@ -8,7 +11,7 @@ import type { DiskImage } from "./disk-past.ts";
 export interface HostDisksOptions {
   readonly split: () => Random;
   readonly keeps: CrashKeeps;
-  /** An operation is done: its answer comes to the process that asked, after a while. */
+  /** Delivers the result of an operation to the calling process, after a delay. */
   readonly complete: (action: () => void) => void;
   readonly onSync: (path: string) => (() => void) | undefined;
   readonly onStore: (operation: string) => Error | undefined;
@@ -27,25 +30,28 @@ export class HostDisks implements DiskImage {
     this.store = this.#newStore();
   }
 
-  /** The power fails. What was not synced is lost as the disk sees fit. */
+  /** Cuts the power: unsynced data may be lost. */
   crash(): void {
     this.disk = this.disk.crash(this.#options.keeps);
     this.store = this.store.crash(this.#options.keeps);
   }
 
-  /** Empty ones take their place. */
+  /** Replaces the disk and the store with empty ones. */
   wipe(): void {
     this.disk = this.#newDisk();
     this.store = this.#newStore();
   }
 
-  /** A copy takes their place. */
+  /** Replaces the disk and the store with a copy. */
   return({ disk, store }: DiskImage): void {
     this.disk = disk;
     this.store = store;
   }
 
-  /** `isWhole`: everything on the disk was synced. Undefined: there was nothing to damage. */
+  /**
+   * Flips a bit or, only if everything was synced (`isWhole`), may lose the end of the log. Returns undefined if there
+   * was nothing to damage.
+   */
   damage(random: Random, isWhole: boolean): Damage | undefined {
     const losesEnd = isWhole && random.chance(1, 2);
     const text = losesEnd ? loseEnd(this.disk, random, "wal") : flipSomeBit(this.disk, random, () => true);

@@ -1,6 +1,6 @@
 /**
- * What a host has on its disk of state and metadata, and what it may do without for it: no log begins later than what
- * stands there; and the chains by which its node goes are ones that were committed, never older ones than before.
+ * Tracks the state and metadata that are durable on a host. Checks that no log is trimmed beyond them, and that the
+ * node adopts only committed chains and never goes back to an older one.
  */
 import type { CoreView, MemberId } from "@quipu/consensus";
 import type { Chain } from "@quipu/log";
@@ -25,13 +25,16 @@ export interface HostStoresOptions {
 
 export class HostStores {
   readonly #options: HostStoresOptions;
-  /** After which position each group's log begins, as last seen in this life. */
+  /** The index after which each group's log begins, as last seen in this incarnation. */
   readonly #logBegins = new Map<number, number>();
-  /** By member and shard: version of the chain that the member has shown last. */
+  /** The version of the chain that a member used last, keyed by member and shard. */
   readonly #chainVersions = new Map<string, number>();
-  /** The same: up to where the member had the state in its store, by its own word, which {@link ClusterLog} checks. */
+  /**
+   * The position up to which a member has said that its state is durable, keyed by member and shard. {@link ClusterLog}
+   * checks this claim.
+   */
   readonly #statesUpTo = new Map<string, number>();
-  /** Up to where they had the metadata in their file. */
+  /** The index up to which each member had the metadata in its file. */
   readonly #metadataUpTo = new Map<number, number>();
   #groups: readonly number[] = [];
 
@@ -39,13 +42,15 @@ export class HostStores {
     this.#options = options;
   }
 
-  /** A life. */
+  /** Called when a new incarnation starts. */
   begins(): void {
     this.#logBegins.clear();
     this.#groups = [];
   }
 
-  /** Groups that are on the disk. None goes while the cluster counts on this member of it. */
+  /**
+   * Records the groups that are on the disk. Checks that no open group was deleted while this member is a voter in it.
+   */
   hasGroups(made: readonly number[]): void {
     const { chains, node, checkerOf } = this.#options;
     const member = this.#options.member();
@@ -57,7 +62,7 @@ export class HostStores {
     this.#groups = made;
   }
 
-  /** A step of a group: what its log has lost stands in the state, or in the metadata file. */
+  /** Checks after a step of a group that its trimmed entries are durable in the state store or the metadata file. */
   logBegins(group: number, { start, member }: CoreView): void {
     const before = this.#logBegins.get(group);
     this.#logBegins.set(group, start.index);
@@ -77,13 +82,13 @@ export class HostStores {
     }
   }
 
-  /** Up to which position of its log the state of a shard stands, or stood, in the store of this member of the node. */
+  /** Returns the log position up to which this member's store has, or had, the state of a shard. */
   stateUpTo(member: MemberId, shard: number): number {
     const said = this.#statesUpTo.get(`${member}/${shard}`) ?? 0;
     return member === this.#options.member() ? Math.max(said, durablePosition(this.#options.store(), shard)) : said;
   }
 
-  /** Up to which position of its group the metadata stands, or stood, in the file of this member of the node. */
+  /** Returns the index in the metadata group up to which this member's file has, or had, the metadata. */
   metadataUpTo(member: MemberId): number {
     const { disk } = this.#options;
     const found = member === this.#options.member() ? durableMetadataPosition(disk(), generationOf(member)) : 0;
@@ -92,7 +97,7 @@ export class HostStores {
     return upTo;
   }
 
-  /** The chain by which this node goes is one that was committed, and no older than any that it has shown. */
+  /** Checks that the chain which this node has adopted was committed, and is no older than any that it used before. */
   goesBy(shard: number, adopted: Chain): void {
     const { node, chains, note } = this.#options;
     const member = this.#options.member();
@@ -107,7 +112,7 @@ export class HostStores {
     note(`node ${node} goes by version ${version} of chain ${shard}`);
   }
 
-  /** Without which positions of that group this node can do, as a crash right now would leave its disk. */
+  /** Returns the index up to which this node would not need the group's entries after a crash right now. */
   #durableUpTo(group: number, member: MemberId): number {
     const { disk, store, chains } = this.#options;
     if (group === metadataGroup) return durableMetadataPosition(disk(), generationOf(member));
@@ -115,7 +120,7 @@ export class HostStores {
   }
 }
 
-/** The store, telling when a checkpoint is being written. */
+/** Patches `store` so that `onWriting` is called when the write of a checkpoint begins and ends. */
 export function watched(
   store: SimulatedKeyValueStore,
   onWriting: (isWriting: boolean) => void,

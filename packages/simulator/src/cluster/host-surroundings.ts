@@ -1,4 +1,4 @@
-/** What one machine of a cluster needs of the cluster around it. */
+/** The parts of the simulation that one host uses. */
 import type { Random } from "@quipu/core";
 import type { RecordHistory } from "../model/record-history.ts";
 import type { Scheduler } from "../scheduler.ts";
@@ -16,7 +16,7 @@ import type { ClusterSwarm } from "./swarm.ts";
 export interface HostSurroundings {
   readonly scheduler: Scheduler;
   readonly network: SimulatedNetwork;
-  /** By shard. */
+  /** The history of each shard, indexed by shard. */
   readonly histories: readonly RecordHistory[];
   readonly swarm: ClusterSwarm;
   readonly failpoints: ClusterFailpointSet;
@@ -25,7 +25,7 @@ export interface HostSurroundings {
   readonly chains: ChainCheckers;
   readonly groupsSeen: () => readonly number[];
   readonly split: () => Random;
-  /** The service beside the cluster, if there is one. */
+  /** The external log service, if the run has one. */
   readonly service: ClusterService | undefined;
   readonly archive: ArchivePlace | undefined;
   readonly planner: PlannerSurroundings;
@@ -33,15 +33,15 @@ export interface HostSurroundings {
   readonly guard: (action: () => void) => void;
   readonly note: (text: string) => void;
   readonly count: (fault: string, states: readonly ClusterState[]) => void;
-  /** Faults strike. */
+  /** True while faults are injected. */
   readonly faulty: () => boolean;
-  /** Nothing acknowledged would be lost if this host lost its disk now. */
+  /** True if no acknowledged data would be lost with this host's disk. */
   readonly mayDamage: () => boolean;
   readonly stepped: (group: number) => void;
   readonly recovered: (shard: number) => void;
   readonly started: () => void;
-  /** The only copy of the data is damaged for good: there is nothing more to check. */
+  /** Called when the only copy of the data is permanently damaged, so that there is nothing more to check. */
   readonly lost: () => void;
-  /** The process is over; clients have lost their connections. */
+  /** Called when the process has ended and its clients have lost their connections. */
   readonly down: () => void;
 }

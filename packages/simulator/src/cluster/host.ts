@@ -1,6 +1,6 @@
 /**
- * One machine of the cluster: disk, store and clock, which survive the process; the process, which starts, is killed,
- * paused and stopped; and what befalls the disk between two lives.
+ * One simulated machine of the cluster. Its process starts, and is killed, paused and stopped. Its disk, store and
+ * clock survive the process, but the disk may be damaged between two incarnations.
  */
 import type { MemberId } from "@quipu/consensus";
 import { DiskError, InvariantViolation, QuipuError, type Random } from "@quipu/core";
@@ -30,7 +30,7 @@ import { WholeNode } from "./whole-node.ts";
 const snapshotQuietUs = 300_000;
 
 export type HostPhase = "down" | "starting" | "serving" | "stopping";
-/** At most, in states that are short. */
+/** The upper limit on the mean number of events between two power cuts, in phases that are short. */
 const eventsBetweenCrashes: Partial<Record<HostPhase, number>> = { stopping: 60, starting: 250 };
 
 export class ClusterHost {
@@ -51,23 +51,23 @@ export class ClusterHost {
   #endedInOrder = false;
   #checkpointing = false;
   #snapshotUntilUs = 0;
-  /** The disk lost or changed something under the member that last ran on it; undefined once that one is replaced. */
+  /** The member that ran on the disk when it lost or changed data. Undefined once that member is replaced. */
   #damagedMember: number | undefined;
   /** Members of this node, the present one last. */
   readonly #members: number[] = [];
-  /** By shard: the logs that the replicas read in this life. */
+  /** The logs that the replicas of this incarnation read, indexed by shard. */
   readonly #logs: VirtualLog[] = [];
   #service: ServiceHandle | undefined;
   readonly #stores: HostStores;
   readonly past: DiskPast = new DiskPast();
-  /** Of a node that is alone. */
+  /** Damages and repairs the disk of a single node. Undefined if the cluster has more nodes. */
   readonly #loneDisk: LoneDisk | undefined;
   #isStartFaulty = true;
-  /** Stays off: for ever, or until it joins a cluster that grows. */
+  /** True if the host stays off: permanently, or until it joins a growing cluster. */
   isRetired: boolean;
-  /** It was taken out of the cluster, and is switched off for ever. */
+  /** True if the host was removed from the cluster and is switched off permanently. */
   hasLeft = false;
-  /** At some time, its disk has lost or changed something. */
+  /** True if the disk has ever lost or changed data. */
   hasLostDisk = false;
 
   constructor(node: number, isInitialMember: boolean, around: HostSurroundings) {
@@ -125,18 +125,24 @@ export class ClusterHost {
     return this.#process;
   }
 
-  /** Clients may come: it has its state and is not stopping. */
+  /** True if the node serves clients: it has its state and is not stopping. */
   get isReachable(): boolean {
     return this.#incarnation.alive && this.#phase === "serving" && this.#process?.isServing === true;
   }
 
-  /** Mean events between two power cuts. Some states are short: there power goes far more often, or it never would. */
+  /**
+   * The mean number of events between two power cuts. It is far lower in short states, which power cuts would otherwise
+   * never hit.
+   */
   get crashEveryEvents(): number {
     const most = this.#checkpointing ? 40 : (eventsBetweenCrashes[this.#phase] ?? Infinity);
     return Math.min(this.#around.swarm.crashEveryEvents, most);
   }
 
-  /** It reads its log, and answers reads meanwhile. Only a client without another node tries that. */
+  /**
+   * True while a single node replays its log, during which it answers reads. Only a client without another node tries
+   * that.
+   */
   get mayBeRead(): boolean {
     return this.#loneDisk !== undefined && this.#incarnation.alive && this.#phase === "starting";
   }
@@ -158,21 +164,21 @@ export class ClusterHost {
     return this.#snapshotUntilUs > this.#around.scheduler.nowUs;
   }
 
-  /** Its process may be killed, and its disk may fail. */
+  /** True if the process may be killed and the disk may fail. */
   get isFaulty(): boolean {
     if (this.#phase === "starting" && !this.#isStartFaulty) return false;
     const isSpared = this.#incarnations >= this.#around.swarm.incarnationsMax || this.#loneDisk?.isOnTrial === true;
     return this.#incarnation.alive && !isSpared && this.#around.faulty();
   }
 
-  // Faults met
+  // Counting faults
 
   met(fault: string): void {
     this.#around.count(fault, this.states());
     this.#around.note(`node ${this.node}: ${fault}`);
   }
 
-  /** What happens to every other frame is counted, and only that. */
+  /** Counts a fault without tracing it. For faults that hit many frames. */
   metOften(fault: string): void {
     this.#around.count(fault, this.states());
   }
@@ -190,12 +196,12 @@ export class ClusterHost {
     ];
   }
 
-  /** A chunk of a snapshot has come. */
+  /** Called when a chunk of a snapshot arrives. */
   snapshotChunk(): void {
     this.#snapshotUntilUs = this.#around.scheduler.nowUs + snapshotQuietUs;
   }
 
-  // Life and death
+  // Starting and stopping
 
   start(): void {
     if (this.#incarnation.alive || this.isRetired) return;
@@ -288,7 +294,7 @@ export class ClusterHost {
   }
 
   #observe(group: number, raft: ObservedGroup): void {
-    // It finds less than it once had, which the books would take for the code's fault.
+    // A rolled-back member has less than it once had, which the checkers would report as a bug.
     if (this.past.isOf(raft.inspect().member)) return;
     const checker = this.#around.checkerOf(group) ?? this.#around.makeChecker(group, raft.engine);
     check(
@@ -317,7 +323,7 @@ export class ClusterHost {
     this.#around.started();
   }
 
-  /** Power off. What was not synced is lost as the disk sees fit. */
+  /** Cuts the power: unsynced data may be lost. */
   crash(why: string): void {
     this.#crashAfterEvent = false;
     if (!this.#incarnation.alive) return;
@@ -325,7 +331,10 @@ export class ClusterHost {
     this.#down(`crash ${why}`);
   }
 
-  /** Called after each event of the cluster: a crash that was to come behind an effect comes now. */
+  /**
+   * Called after each event of the cluster. Checks the node's chains and groups, and executes a crash that was deferred
+   * until after an effect.
+   */
   afterEvent(of: ProcessIncarnation | undefined): void {
     // What happens in another process changes nothing here.
     if ((of ?? this.#incarnation) === this.#incarnation && this.#incarnation.alive && !this.past.isPresent) {
@@ -344,7 +353,7 @@ export class ClusterHost {
     if (this.isPaused) this.#around.scheduler.resume(this.#incarnation);
   }
 
-  /** An orderly stop. */
+  /** Stops the process gracefully. */
   stop(): void {
     const process = this.#process;
     const incarnation = this.#incarnation;
@@ -357,13 +366,13 @@ export class ClusterHost {
   }
 
   #stopped(): void {
-    // What an orderly stop leaves is durable: the power may go at once.
+    // After a graceful stop everything must be durable, so cut the power at once.
     this.disks.crash();
     this.#endedInOrder = true;
     this.#down("stopped");
   }
 
-  /** The machine is given back. */
+  /** Switches the machine off permanently, after its node has left the cluster. */
   leave(): void {
     this.isRetired = this.hasLeft = true;
     this.met("left the cluster");
@@ -383,17 +392,17 @@ export class ClusterHost {
     process.checkpoint().then(() => over(), over);
   }
 
-  /** An operator has the log of a shard go on on another engine. What comes of it shows in the chain. */
+  /** Switches the log of a shard to another engine, as an operator. The result shows in the chain. */
   reconfigure(engine: string, shard: number): void {
     this.operate(`switch to ${engine}`, (process) => process.reconfigure(engine, shard));
   }
 
-  /** An operator has the replicas of a shard move to these nodes. What comes of it shows in the metadata. */
+  /** Moves the replicas of a shard to `nodes`, as an operator. The result shows in the metadata. */
   place(shard: number, nodes: readonly number[]): void {
     this.operate("move of a shard", (process) => process.place(shard, nodes));
   }
 
-  /** An operator asks the node for something. */
+  /** Runs an operator's request on the node, if it is reachable and not paused. */
   operate(name: string, action: (process: NodeUnderTest) => Promise<unknown>): void {
     const { process, incarnation } = this;
     if (process === undefined || !this.isReachable || this.isPaused) return;
@@ -405,7 +414,7 @@ export class ClusterHost {
     );
   }
 
-  /** By shard: the chains by which it goes. */
+  /** The chains that the node uses, indexed by shard. */
   get chains(): readonly Chain[] {
     return this.#incarnation.alive ? this.#logs.map((log) => log.chain()) : [];
   }
@@ -423,7 +432,10 @@ export class ClusterHost {
     this.#around.down();
   }
 
-  /** The process ends by itself: allowed only where a disk failed or was damaged. */
+  /**
+   * Handles a process that ended by itself. That is allowed only after a disk error, damage or lost batches, or at a
+   * start without a quorum.
+   */
   #ended(error: unknown, when: "start" | "fatal" | "stop"): void {
     this.#around.note(`node ${this.node} ended (${when}): ${describe(error)}`);
     const cause = rootOf(error);
@@ -447,7 +459,7 @@ export class ClusterHost {
     this.crash("disk error");
   }
 
-  /** The disk of a node that is alone is damaged, and the node says so. */
+  /** Handles a single node that reports damage on its disk. */
   #refused(loneDisk: LoneDisk, error: unknown): void {
     const isKnown = loneDisk.isOnTrial || loneDisk.isDamageAccepted;
     check(isKnown, "start-refused", () => `node ${this.node}: ${describe(error)}`);
@@ -458,7 +470,7 @@ export class ClusterHost {
 
   // The disk
 
-  /** A new machine with empty disks under the same number. */
+  /** Replaces the machine with one that has empty disks and the same node number. */
   wipe(): void {
     this.crash("for a new disk");
     this.#damaged();
@@ -466,7 +478,7 @@ export class ClusterHost {
     this.disks.wipe();
   }
 
-  /** The machine comes up again with the copy that was made of its disk. */
+  /** Crashes the machine and rolls its disk back to the copy that was taken earlier. */
   setBack(): void {
     this.crash("to be set back");
     this.#damaged();
@@ -479,14 +491,17 @@ export class ClusterHost {
     this.#damagedMember = this.member ?? 0;
   }
 
-  /** Called when this host's present member is in full standing again. */
+  /** Called when this host's current member is a full member again. */
   repaired(): void {
     if (this.#damagedMember === undefined || this.#damagedMember === this.member) return;
     this.#around.note(`node ${this.node}: member ${this.#damagedMember} is replaced by ${this.member}`);
     this.#damagedMember = undefined;
   }
 
-  /** The end of the log is lost only where it is known that it was synced: else its member would break its word. */
+  /**
+   * May damage the disk before a start. The end of the log is lost only if it is known to be synced (`isWhole`):
+   * otherwise the member could not detect the loss, and would break its promises.
+   */
   #maybeDamage(isWhole: boolean): void {
     const { swarm, faulty, mayDamage, note } = this.#around;
     if (!faulty() || !this.#random.chance(swarm.bitFlipPercent, 100)) return;

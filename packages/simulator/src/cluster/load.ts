@@ -1,4 +1,4 @@
-/** What clients do to a cluster, and what they know of it afterwards: the part of a run that differs from workload to workload. */
+/** The interface of a workload: the clients' requests to a cluster, and the checks of what they saw. */
 import type { Random } from "@quipu/core";
 import type { CounterMachine } from "@quipu/state";
 import type { Effects } from "../effects.ts";
@@ -10,25 +10,28 @@ import type { ClusterSwarm } from "./swarm.ts";
 
 export interface Load {
   start(): void;
-  /** The share of their requests that clients have made. From 1 on, they have asked all that they wanted. */
+  /** The share of their requests that clients have made. At 1 or above, they have made all of them. */
   readonly progress: number;
-  /** They know the outcome of everything that they can ask for again. */
+  /** True if the clients know the outcome of every request that they can retry. */
   readonly isResolved: boolean;
-  /** The cluster has healed. At the first call, clients may begin last requests: then the load is not resolved until they are answered. */
+  /**
+   * Called when the cluster has healed. At the first call, clients may start final requests; the load is then not
+   * resolved until those are answered.
+   */
   finish?(): void;
-  /** For people, when a run is stuck: who waits for what. */
+  /** A description of what the clients wait for, for the message of a stuck run. */
   readonly waiting: string;
   /** Called after each event of the cluster. */
   afterEvent(): void;
-  /** The process behind these connections is gone. */
+  /** Called when a process has ended, and with it the clients' connections. */
   disconnected(incarnation: ProcessIncarnation): void;
-  /** A node has its state of that shard, and serves next. */
+  /** Called when a node has recovered the state of a shard, before it serves. */
   checkRecovered(host: ClusterHost, shard: number): void;
-  /** Nothing that clients began is in progress in these states, one of each shard. */
+  /** True if nothing that clients began is in progress in `machines`, one for each shard. */
   isQuiet(machines: readonly CounterMachine[]): boolean;
-  /** Nothing is in progress: these states, one of each shard, have what clients know. */
+  /** Checks that `machines`, one for each shard, match what the clients know. Called when nothing is in progress. */
   checkStates(machines: readonly (CounterMachine | undefined)[]): void;
-  /** At the end of the run: there is an order of the requests that explains what clients saw. */
+  /** Checks at the end of the run that some order of the requests explains what the clients saw. */
   checkOrder(): void;
 }
 
@@ -37,15 +40,15 @@ export interface LoadOptions {
   readonly random: Random;
   readonly split: () => Random;
   readonly swarm: ClusterSwarm;
-  /** Deliberate bugs. */
+  /** The failpoints that are switched on. */
   readonly failpoints: ClusterFailpointSet;
   readonly scheduler: Scheduler;
   readonly trace: Trace;
   readonly effects: Effects;
   readonly hosts: readonly ClusterHost[];
   readonly guard: (action: () => void) => void;
-  /** New requests are wanted; or only those that must still be resolved; or none. */
+  /** Tells which requests clients should send: new ones, only retries of unresolved ones, or none. */
   readonly wanted: () => "new" | "unresolved" | "none";
-  /** A client has asked this node something. */
+  /** Called after a client has sent requests to `host`. */
   readonly afterGo: (host: ClusterHost) => void;
 }

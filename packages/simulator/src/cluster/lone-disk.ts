@@ -1,6 +1,6 @@
 /**
- * Damage to the disk of a node that is alone: no other node has what is on it. The next start must refuse the damage; then the
- * disk is put back as it was. If the start succeeds, the damaged bytes had no meaning, or the checks will find out.
+ * Damages the disk of a single node, whose data no other node has. The next start must refuse the damaged disk, which
+ * is then repaired. If the start succeeds, either the damaged bytes were unused or the checks will fail.
  */
 import { clusterMetadataDirectory, clusterWalDirectory } from "@quipu/cluster";
 import type { Random } from "@quipu/core";
@@ -9,7 +9,7 @@ import type { SimulatedDisk } from "../disk.ts";
 import type { HostDisks } from "./host-disks.ts";
 
 export class LoneDisk {
-  /** Puts right what was damaged; until a start has accepted or refused the damage. */
+  /** Undoes the damage. Set until a start has accepted or refused it. */
   #repair: (() => void) | undefined;
   #isDamageAccepted = false;
   readonly #disks: HostDisks;
@@ -18,20 +18,23 @@ export class LoneDisk {
     this.#disks = disks;
   }
 
-  /** A start is in progress that may refuse the damage. */
+  /** True until a start has accepted or refused the damage. */
   get isOnTrial(): boolean {
     return this.#repair !== undefined;
   }
 
-  /** A start did not mind the damage, which is still there: a later one may. */
+  /** True if a start has accepted damage. It is still there, so a later start may refuse it. */
   get isDamageAccepted(): boolean {
     return this.#isDamageAccepted;
   }
 
-  /** `isWhole`: the process ended in order, and no operation of its disk had failed. Undefined: there was nothing to damage. */
+  /**
+   * Damages the disk or the store. `isWhole` says that the process stopped gracefully and no disk operation had failed.
+   * Returns undefined if nothing was damaged.
+   */
   damage(random: Random, isWhole: boolean): Damage | undefined {
     const { disk, store } = this.#disks;
-    // One at a time: a start repairs it, and a kill can come before that.
+    // One damage at a time: a kill can come before the start that leads to its repair.
     if (this.isOnTrial) return undefined;
     if (random.chance(1, 4)) {
       const before = store.clone();
@@ -53,13 +56,13 @@ export class LoneDisk {
     return { name: losesEnd ? "lost end of the log" : "bit flip", text };
   }
 
-  /** The node has started all the same. */
+  /** Called when the node has started despite any damage. */
   accept(): void {
     this.#isDamageAccepted ||= this.isOnTrial;
     this.#repair = undefined;
   }
 
-  /** The start has refused it: the operator repairs the files. False: there is nothing to repair them with. */
+  /** Undoes the damage after a start has refused it, as an operator would. Returns false if it cannot be undone. */
   repair(): boolean {
     const repair = this.#repair;
     this.#repair = undefined;
@@ -68,7 +71,7 @@ export class LoneDisk {
   }
 }
 
-/** The bytes that the damage had changed. */
+/** Restores the bytes that the damage changed. */
 function putBack(disk: SimulatedDisk, path: string, before: Uint8Array, damaged: Uint8Array): void {
   const first = before.findIndex((byte, at) => byte !== damaged[at]);
   if (first < 0 || !disk.paths().includes(path)) return;

@@ -1,4 +1,4 @@
-/** Deliberate bugs that a node without others must show: it has no other node that could make up for them, or notice them. */
+/** The failpoints that must be caught on a single node, where no other node can compensate for them or notice them. */
 import type { ClusterFailpointSet } from "./failpoint-set.ts";
 import type { Favours, Trap } from "./failpoint-swarms.ts";
 
@@ -15,7 +15,7 @@ export const loneFailpoints: readonly (readonly [failpoint: ClusterFailpointSet,
   [{ checkpointer: "trim-before-store-sync" }, "trimmed-too-far", { ...checkpoints, crashAtEffect: 400 }],
   [{ checkpointer: "no-state-hash" }, "start-refused", { ...checkpoints, bitFlipPercent: 50 }],
   [{ replica: "resubmit-with-new-number" }, "not-live", lossyEngine],
-  // Others would contradict the clock.
+  // In a cluster, other nodes would contradict the clock.
   [
     { replica: "wall-clock-believed" },
     "log-time",

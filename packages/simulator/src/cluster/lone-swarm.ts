@@ -1,13 +1,13 @@
 /**
- * What a seed draws for a node that is alone. Its runs are short, so that many fit: requests and faults follow each other within
- * microseconds, segments and pages are tiny, and the power fails in the midst of everything.
+ * Draws the settings for a single node. Its runs are short, so that there can be many: requests and faults follow each
+ * other within microseconds, segments and pages are tiny, and the power can fail at any point.
  */
 import type { Random } from "@quipu/core";
 import type { ClusterSwarm } from "./swarm.ts";
 
 export function drawLoneSwarm(random: Random): Partial<ClusterSwarm> {
   const pick = <T>(...values: readonly T[]): T => values[random.below(values.length)] as T;
-  /** On in `percent` of the seeds. */
+  /** Picks one of `values` in `percent` of the seeds, otherwise 0 (off). */
   const sometimes = (percent: number, ...values: readonly number[]): number =>
     random.chance(percent, 100) ? pick(...values) : 0;
   const thinkUs = pick(50, 300, 2_000, 50_000);
@@ -17,7 +17,7 @@ export function drawLoneSwarm(random: Random): Partial<ClusterSwarm> {
     thinkUs,
     chaosEveryUs: thinkUs,
     flushes: random.chance(10, 100),
-    // Live, to a new log on the same disk.
+    // A single node switches to a new log on the same disk.
     switches: sometimes(30, 100, 500),
     checkpoints: pick(0, 300, 2_000),
     orderlyStops: sometimes(40, 20, 100),
@@ -51,7 +51,7 @@ function drawSizes(pick: Pick1) {
     segmentBytes: pick(32, 32, 48, 96) * 1024,
     frameBytesMax: 8 * 1024,
     messageBytesMax: 2 * 1024,
-    // Small, so that a segment's head leaves room for records in segments of a few sectors.
+    // Small, so that a segment's header leaves room for records in segments of a few sectors.
     hardStateBytesMax: 128,
     checkpointIntervalMs: pick(5, 50, 400, 5_000),
     sliceMs: pick(0.001, 0.005, 2),
@@ -85,9 +85,9 @@ const onlyOthersHave = {
   // A client has no other node to go to.
   timeoutUs: Number.MAX_SAFE_INTEGER,
   restartUsMax: 50_000,
-  // Else a start, which has many effects, would nearly always end in a fault, and no client would ever be served.
+  // A start has many effects. If every start had faults, nearly all would fail, and no client would ever be served.
   faultyStartPercent: 25,
-  // So short that runs pass it.
+  // Short enough to expire within a run.
   refusalRetentionMs: 40,
   driftPerThousand: 0,
   partitions: 0,

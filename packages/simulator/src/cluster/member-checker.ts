@@ -1,6 +1,6 @@
 /**
- * What the simulator knows of one member in one group: its log as last seen, since when each entry can be durable, how
- * far its terms, votes and positions had come. Kept over restarts, and after the disk is gone.
+ * Tracks and checks one member of one Raft group: its log as last seen, the earliest time at which each entry can be
+ * durable, and its highest term, vote and positions. This record survives restarts and the loss of the disk.
  */
 import type { Configuration, CoreView } from "@quipu/consensus";
 import { check } from "../failure.ts";
@@ -8,27 +8,30 @@ import type { BookedMember, ObservedGroup } from "./checker.ts";
 import type { DurableTime } from "./durable-time.ts";
 import type { EntryRegistry } from "./entry-registry.ts";
 
-/** Seen on the disk at a start: durable for sure. */
+/** The sync number of data that was found on the disk at a start, and so is certainly durable. */
 const sinceEver = -1;
 
 export class MemberChecker implements BookedMember {
   readonly name: string;
   readonly #time: DurableTime;
-  /** While the process is dead, or its disk gone: the syncs that were over by then. */
+  /** The last sync that had completed when the process died. Undefined while it runs. */
   #doneAtDeath: number | undefined;
   #isNewIncarnation = true;
-  /** The log from #first on: terms, and the sync that was in progress when each entry was first seen. */
+  /**
+   * The index of the first tracked entry. From there on, `#terms` has each entry's term, and `#seenAt` the sync that
+   * was in progress when the entry was first seen.
+   */
   #first = 1;
   #terms: number[] = [];
   #seenAt: number[] = [];
   /** Indexes of configuration entries in the log, ascending. */
   #configurations: number[] = [];
-  /** How far the log reached at most since it began after #begunAfter. */
+  /** The highest index that the log has had since it began after `#begunAfter`. */
   #reached = 0;
   #begunAfter = 0;
   #hardStateSeenAt = sinceEver;
   #last: CoreView | undefined;
-  /** Another object: the process has opened the group anew. */
+  /** The group as last observed. A different object means that the process has reopened the group. */
   #group: ObservedGroup | undefined;
   /** The highest term that others have seen this member vote in. */
   #promisedTerm = 0;
@@ -51,12 +54,15 @@ export class MemberChecker implements BookedMember {
     this.#isNewIncarnation = true;
   }
 
-  /** As {@link durableTerm}, and the living member itself agrees. */
+  /** Like {@link durableTerm}, but a living member must itself consider the entry persisted. */
   heldTerm(index: number): number | undefined {
     return this.isAlive && index > (this.#last?.persisted ?? 0) ? undefined : this.durableTerm(index);
   }
 
-  /** The term of the entry at `index` if it can be durable here, or was when this member was last heard of. */
+  /**
+   * Returns the term of the entry at `index` if it can be durable on this member, or could when the member was last
+   * observed.
+   */
   durableTerm(index: number): number | undefined {
     const start = this.#last?.start;
     if (start !== undefined && index <= start.index) return index === start.index ? start.term : undefined;
@@ -65,7 +71,7 @@ export class MemberChecker implements BookedMember {
     return seenAt !== undefined && seenAt < this.#done ? this.#terms[at] : undefined;
   }
 
-  /** True where the whole log up to `index` can be durable here, because it stands below the log's start. */
+  /** True if `index` is below the start of this member's log, so that everything up to it can be durable here. */
   isBelowStart(index: number): boolean {
     return this.#last !== undefined && index <= this.#last.start.index;
   }
@@ -82,9 +88,12 @@ export class MemberChecker implements BookedMember {
     return this.#doneAtDeath ?? this.#time.done;
   }
 
-  /** Takes what a step has left; returns the new entries' first index (`view.last + 1` if there are none). */
+  /**
+   * Records and checks the state after a step. Returns the index of the first new entry, or `view.last + 1` if there is
+   * none.
+   */
   observe(group: ObservedGroup, view: CoreView, registry: EntryRegistry): number {
-    // A process that closes a group and opens it again has only what its disk has, as after a crash.
+    // A process that reopens a group has only what is on its disk, as after a crash.
     if (group !== this.#group) this.died();
     this.#group = group;
     const before = this.#last;
@@ -96,7 +105,7 @@ export class MemberChecker implements BookedMember {
       this.#hardStateSeenAt = this.#isNewIncarnation ? sinceEver : this.#time.now;
     }
     const from = this.#takeLog(group, view, registry);
-    // A restored log, and one that a snapshot has replaced, begin to count anew.
+    // Reset `#reached` if the log was restored or replaced by a snapshot.
     const isAnew = this.#isNewIncarnation || view.start.index > (before?.delivered ?? 0);
     this.#reached = isAnew ? view.last : Math.max(this.#reached, view.last);
     if (isAnew) this.#begunAfter = view.start.index;
@@ -107,7 +116,7 @@ export class MemberChecker implements BookedMember {
     return from;
   }
 
-  /** A start: what was surely durable must be there, and nothing that was promised may be forgotten. */
+  /** Checks at a start that everything that was certainly durable is there, and that no promise is forgotten. */
   #checkRestored(group: ObservedGroup, view: CoreView, before: CoreView): void {
     check(
       view.term >= this.#promisedTerm,
@@ -132,7 +141,7 @@ export class MemberChecker implements BookedMember {
     }
   }
 
-  /** A member takes nothing for durable that cannot be. */
+  /** Checks that the member considers no entry durable that cannot be durable yet. */
   #checkPersisted(view: CoreView, before: number): void {
     for (let index = Math.max(before, view.start.index) + 1; index <= view.persisted; index++) {
       const isDurable = this.durableTerm(index) !== undefined;
@@ -181,7 +190,10 @@ export class MemberChecker implements BookedMember {
     );
   }
 
-  /** Entries that are new here are compared with what others have there; from the end down to the first known one. */
+  /**
+   * Finds the new entries, by searching back from the end to the last known one, and compares them with other members'
+   * entries. Returns the index of the first new one.
+   */
   #takeLog(group: ObservedGroup, view: CoreView, registry: EntryRegistry): number {
     const { last, start } = view;
     if (start.index >= this.#first + this.#terms.length || last < this.#first) {

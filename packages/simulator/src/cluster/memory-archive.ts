@@ -34,7 +34,7 @@ export class MemoryBackup implements BackupSink, StoredBackup {
   }
 }
 
-/** A backup, and the logs since: what a standby cluster has on its disk. */
+/** A backup and the log records after it, as a standby cluster has them on its disk. */
 export class MemoryArchive implements ArchiveSink, StoredBackup {
   readonly #backup: StoredBackup;
   readonly #pieces: (ArchivedPiece & { readonly shard: number; readonly chunks: readonly Uint8Array[] })[] = [];

@@ -1,21 +1,21 @@
 /**
- * What a cluster's metadata store holds, told a second time: from the committed records of the metadata group, and from what
- * a crash right now would leave of a node's metadata file. Read past the code under test.
+ * Reconstructs a cluster's metadata without the code under test: from the committed records of the metadata group, and
+ * from a node's metadata file as a crash right now would leave it.
  */
 import type { Entry, MemberId } from "@quipu/consensus";
 import { ByteReader, DecodeError } from "@quipu/core";
 import type { SimulatedDisk } from "../disk.ts";
 
-/** Every cluster's metadata store is this group. */
+/** The number of the group that stores the metadata, in every cluster. */
 export const metadataGroup = 1;
 
-/** The number of a node and its generation make a member's. */
+/** A member id is `generation * nodesMax + node`. */
 const nodesMax = 1024;
 const metadataFile = "metadata/metadata";
 const fileHeaderBytes = 8;
 const statePrefix = "cluster-metadata/";
 
-/** The registers of a cluster as its committed commands make them. */
+/** Replays the committed commands of the metadata group, and reports each change of a register. */
 export class MetadataChecker {
   readonly #versions = new Map<string, number>();
   readonly #changed: (key: string, version: number, value: Uint8Array) => void;
@@ -24,7 +24,10 @@ export class MetadataChecker {
     this.#changed = changed;
   }
 
-  /** In the order of the log; what is no command (nodes without a metadata store) says nothing. */
+  /**
+   * Applies a committed entry. Call it in log order. Ignores records that are not commands (of nodes without a metadata
+   * store).
+   */
   committed(entry: Entry): void {
     if (entry.kind !== "record") return;
     const command = decodeCommand(entry.data);
@@ -63,11 +66,15 @@ function decodeCommand(bytes: Uint8Array): Command | undefined {
   }
 }
 
+/** Returns the generation in a member id, which tells the members of one node apart. */
 export function generationOf(member: MemberId): number {
   return Math.floor(member / nodesMax);
 }
 
-/** Up to which record the registers of the newest member of that generation stand in the node's file; 0: none do. */
+/**
+ * Returns the index up to which the node's file has the registers of the newest member of `generation`, or 0 if it has
+ * none.
+ */
 export function durableMetadataPosition(disk: SimulatedDisk, generation: number): number {
   const bytes = disk.durable(metadataFile);
   if (bytes === undefined) return 0;
@@ -83,7 +90,7 @@ export function durableMetadataPosition(disk: SimulatedDisk, generation: number)
   return position;
 }
 
-/** A register of the node's file, as a crash right now would leave it; undefined: it is not there. */
+/** Returns a register of the node's file as a crash right now would leave it, or undefined if it is not there. */
 export function storedRegister(disk: SimulatedDisk, key: string): Uint8Array | undefined {
   for (const [found, value] of registersOf(disk.durable(metadataFile) ?? new Uint8Array(0))) {
     if (found === key) return value;
@@ -91,7 +98,7 @@ export function storedRegister(disk: SimulatedDisk, key: string): Uint8Array | u
   return undefined;
 }
 
-/** As far as the file is sound. */
+/** Yields the registers of a metadata file, up to the first truncated one. */
 function* registersOf(bytes: Uint8Array): Iterable<readonly [key: string, value: Uint8Array]> {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   for (let at = fileHeaderBytes; at + 4 <= bytes.length;) {

@@ -1,8 +1,12 @@
 /**
- * The network of a cluster. Frames are lost, late, repeated, overtaken, damaged, and come once more seconds after; links
- * are cut one way or both, slow, and hold only so many bytes. Where bits change in the streams that carry the frames, a
- * connection ends on the first that is found, with all that is in progress on it, and the next one takes a while. A frame is addressed to a member: who listens under that
- * name when it arrives gets it, whatever has happened to the process meanwhile.
+ * The simulated network of a cluster. Frames are lost, delayed, duplicated, reordered, damaged, and replayed seconds
+ * later. Links are slow, hold a limited number of bytes, and are cut in one or both directions.
+ *
+ * If bits flip in the stream that carries the frames, the connection ends at the first detected error and loses
+ * everything in flight. Reconnecting takes a while.
+ *
+ * A frame is addressed to a member. It goes to the process that listens under that id when it arrives, even if that is
+ * a later incarnation.
  */
 import type { Network, Random } from "@quipu/core";
 import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
@@ -15,13 +19,13 @@ export interface SimulatedNetworkOptions {
   readonly scheduler: Scheduler;
   readonly random: Random;
   readonly rates: NetworkRates;
-  /** False while faults are healed: then frames only take their time. */
+  /** False during healing, when frames only have latency. */
   readonly faulty: () => boolean;
-  /** A fault struck what `node` sent. */
+  /** Called when a fault hits a frame that `node` sent. */
   readonly met: (fault: string, node: number) => void;
-  /** Every frame as it is sent, before any fault. */
+  /** Called for every frame as it is sent, before any fault. */
   readonly onSend: (node: number, from: number, to: number, frame: Uint8Array) => void;
-  /** Every frame as it arrives at a process that listens. */
+  /** Called for every frame that arrives at a listening process. */
   readonly onArrival: (node: number, from: number, frame: Uint8Array) => void;
   readonly failpoint?: LinkFailpoint | undefined;
 }
@@ -36,12 +40,12 @@ interface Listener {
 interface Link {
   readonly ends: DirectedLink;
   stream: DamagedStream;
-  /** Until then a new connection is being made. */
+  /** The time until which the link is reconnecting. */
   brokenUntilUs: number;
   isCut: boolean;
   slowUs: number;
   bytesInProgress: number;
-  /** When the last frame in order arrives. */
+  /** The arrival time of the last frame that was sent in order. */
   lastDueUs: number;
 }
 
@@ -52,20 +56,20 @@ interface KeptFrame {
 }
 
 const perTenThousand = 10_000;
-/** Old frames kept for coming once more. */
+/** The number of old frames that are kept for replay. */
 const keptFramesMax = 64;
-/** How much later: across elections, restarts and pauses. */
+/** The longest delay of a replayed frame: long enough to span elections, restarts and pauses. */
 const replayUsMax = 8_000_000;
-/** How long it takes to connect again: the transport waits longer each time. */
+/** The longest time to reconnect. It models the backoff of the transport. */
 const reconnectUsMax = 1_000_000;
-/** How far a frame that is overtaken falls back. */
+/** The longest extra delay of a reordered frame. */
 const reorderUsMax = 30_000;
 
 export class SimulatedNetwork {
   readonly #options: SimulatedNetworkOptions;
   readonly #listeners = new Map<number, Listener>();
   readonly #links = new Map<string, Link>();
-  /** Where members live or lived. */
+  /** The node of each past or present member. */
   readonly #nodes = new Map<number, number>();
   readonly #kept: KeptFrame[] = [];
   #frames = 0;
@@ -84,7 +88,7 @@ export class SimulatedNetwork {
     return Math.max(0, ...[...this.#links.values()].map((link) => link.bytesInProgress));
   }
 
-  /** What the process `incarnation` on `node` reaches the others through. `beforeSend` may end that life. */
+  /** Returns the `Network` port for one incarnation of `node`. `beforeSend` may end that incarnation. */
   port(node: number, incarnation: ProcessIncarnation, beforeSend: () => void): Network {
     let own = 0;
     return {
@@ -106,7 +110,7 @@ export class SimulatedNetwork {
     };
   }
 
-  /** Nobody answers under the names of this process any more. */
+  /** Removes the listeners of a process that has ended, and resets its connections. */
   disconnect(incarnation: ProcessIncarnation): void {
     for (const [member, listener] of this.#listeners) {
       if (listener.incarnation !== incarnation) continue;
@@ -127,7 +131,7 @@ export class SimulatedNetwork {
 
   heal(): void {
     for (const link of this.#links.values()) {
-      // A connection that is made lives on, whatever came over it.
+      // Existing connections stay, even if their stream is damaged.
       link.isCut = false;
       link.slowUs = 0;
     }
@@ -182,7 +186,8 @@ export class SimulatedNetwork {
 
   #carry(link: Link, from: number, to: number, bytes: Uint8Array, delayUs: number): void {
     const { scheduler, rates } = this.#options;
-    // However large, a frame fits into what is not full: else small ones that never cease would keep large ones out.
+    // A link that is not full accepts a frame of any size. Otherwise a steady flow of small frames would keep large
+    // ones out.
     if (link.bytesInProgress >= rates.linkBytesMax || scheduler.nowUs < link.brokenUntilUs) return;
     link.bytesInProgress += bytes.length;
     const { stream } = link;
@@ -190,18 +195,18 @@ export class SimulatedNetwork {
     scheduler.schedule(delayUs, undefined, () => {
       link.bytesInProgress -= bytes.length;
       if (chunk === undefined) this.#arrive(from, to, bytes);
-      // Not of a connection that has ended since.
+      // Drop the chunk if its connection has ended meanwhile.
       else if (stream === link.stream) this.#receive(link, from, to, chunk);
     });
   }
 
-  /** The bytes of a frame as they go over the connection; sometimes one bit is another. */
+  /** Encodes a frame for the stream, and sometimes flips one bit. */
   #inStream(link: Link, frame: Uint8Array): Uint8Array {
     const { random, rates, faulty, met } = this.#options;
     const chunk = DamagedStream.encode(frame, this.#isChecked);
     if (!faulty() || random.below(perTenThousand) >= rates.streamDamaged) return chunk;
     met("stream damaged", link.ends[0]);
-    // Every second time in the header, which is short.
+    // The header is short, so aim at it half of the time.
     const at = random.below(random.chance(1, 2) ? chunk.length - frame.length : chunk.length);
     chunk[at] = (chunk[at] as number) ^ (1 << random.below(8));
     return chunk;
@@ -215,7 +220,7 @@ export class SimulatedNetwork {
     link.brokenUntilUs = scheduler.nowUs + random.below(reconnectUsMax);
   }
 
-  /** False: it was found to be damaged. */
+  /** Delivers a frame. Returns false if the receiver found it damaged. */
   #arrive(from: number, to: number, bytes: Uint8Array): boolean {
     const { scheduler, onArrival } = this.#options;
     const listener = this.#listeners.get(to);
@@ -224,7 +229,7 @@ export class SimulatedNetwork {
       onArrival(listener.node, from, bytes);
       return listener.onFrame(from, bytes) !== false;
     };
-    // A paused process finds it in its socket when it goes on.
+    // A paused process finds the frame in its socket when it resumes.
     if (listener.incarnation.held === undefined) {
       scheduler.enter(listener.incarnation);
       return take();
@@ -233,7 +238,7 @@ export class SimulatedNetwork {
     return true;
   }
 
-  /** Somebody in between holds a copy back, and lets it go long after. */
+  /** Keeps a copy of a frame, and replays one of the kept frames much later. */
   #keep(frame: KeptFrame, node: number): void {
     const { random, scheduler, faulty, met } = this.#options;
     this.#kept.push(frame);

@@ -1,4 +1,4 @@
-/** What the simulation needs of a whole node ({@link WholeNode}). */
+/** The interface through which the simulation drives a whole node ({@link WholeNode}). */
 import type { FollowedCluster } from "@quipu/backup";
 import type { MemberId } from "@quipu/consensus";
 import type { Clock, Disk, KeyValueStore, Network, Random } from "@quipu/core";
@@ -22,45 +22,53 @@ export interface GroupUnderTest extends ObservedGroup {
 export interface NodeUnderTest {
   start(): Promise<void>;
   stop(): Promise<void>;
-  /** Of the first shard, from the moment at which its log is open. */
+  /** The request handler of the first shard. Undefined until its log is open. */
   readonly handler: ReplicaHandler | undefined;
-  /** What clients ask, from the moment at which the node serves. */
+  /** The handler of client requests. Undefined until the node serves. */
   readonly clientHandler: RequestHandler | undefined;
-  /** For clients that watch keys, in each life of the node. */
+  /** The events for clients that watch keys. Each incarnation has its own. */
   readonly events: KeyEvents;
-  /** By shard; none before the logs are open, and of shards that have no replica here. */
+  /**
+   * The state machines, indexed by shard. Empty before the logs are open; undefined for shards without a replica here.
+   */
   readonly machines: readonly (CounterMachine | undefined)[];
   shardOf(key: Uint8Array): number;
-  /** The log of the shard. */
+  /** True if this node leads the log of the shard. */
   leads(shard: number): boolean;
-  /** With a replica of its own. */
+  /** True if this node serves the shard from its own replica. */
   serves(shard: number): boolean;
-  /** An operator has the replicas of a shard move to these nodes. */
+  /** Moves the replicas of a shard to `nodes`, as an operator. */
   place(shard: number, nodes: readonly number[]): Promise<unknown>;
-  /** An operator has some slots of the shard leave for a new one. */
+  /** Splits the slots that `choose` returns off into a new shard, as an operator. */
   split(shard: number, choose: (slots: SlotSet) => SlotSet): Promise<unknown>;
-  /** An operator has the node emptied and taken out of the cluster. Resolves to false if this node does not lead the cluster any more. */
+  /**
+   * Drains `node` and removes it from the cluster, as an operator. Resolves to false if this node no longer leads the
+   * cluster.
+   */
   letGo(node: number): Promise<boolean>;
-  /** What a node needs of the logs before others may leave ({@link ClusterNode.chainVersionsReached}). */
+  /**
+   * A sum of chain versions that tells whether this node still needs earlier segments of a log, which is checked before
+   * others may leave ({@link ClusterNode.chainVersionsReached}).
+   */
   readonly chainVersionsReached: number | undefined;
-  /** It leads the cluster. */
+  /** True if this node leads the cluster. */
   readonly isLeading: boolean;
-  /** Transactions over shards that this node has in progress. */
+  /** The number of cross-shard transactions that this node coordinates at the moment. */
   readonly transactionsInFlight: number;
   readonly isServing: boolean;
-  /** What backups read of it; undefined before the logs are open. */
+  /** The source from which backups read this node. Undefined before the logs are open. */
   readonly backup: FollowedCluster | undefined;
   readonly groups: readonly GroupUnderTest[];
   checkpoint(): Promise<void>;
-  /** Has the log of a shard go on in a new segment, live. */
+  /** Switches the log of a shard to a new segment on `engine`, while it serves. */
   reconfigure(engine: string, shard: number): Promise<unknown>;
   /** Numbers of the groups that have something on the disk. */
   readonly groupsMade: readonly number[];
-  /** For people, when a run is stuck. */
+  /** Describes the node, for the message of a stuck run. */
   describe(): string;
 }
 
-/** One life's ports, and who wants to hear of it. */
+/** The ports, settings and callbacks of one incarnation of a node. */
 export interface IncarnationOptions {
   readonly disk: Disk;
   readonly store: KeyValueStore;
@@ -75,15 +83,15 @@ export interface IncarnationOptions {
   readonly failpoints: ClusterFailpointSet;
   readonly planner: PlannerSurroundings;
   readonly registry: ClusterRegistry;
-  /** Undefined: the cluster has no archive. */
+  /** Undefined if the cluster has no archive. */
   readonly archive: ArchiveAccess | undefined;
-  /** Beside those that every cluster has. */
+  /** Engines in addition to those that every cluster has. */
   readonly engines: Readonly<Record<string, LogletEngine>>;
   readonly onFatal: (error: unknown) => void;
   readonly observeLog: (log: VirtualLog, shard: number) => VirtualLog;
   readonly observeGroup: (group: number, raft: ObservedGroup) => void;
-  /** A shard has its state, in each life of its replica. */
+  /** Called when a shard has recovered its state, once in each incarnation of its replica. */
   readonly recovered: (shard: number) => void;
-  /** The node found replicas to differ. */
+  /** Called when the node finds that replicas differ. */
   readonly diverged: (text: string) => void;
 }

@@ -1,6 +1,7 @@
 /**
- * What clients of a cluster saw of the tally counters (only ever raised by one), written down for the checkers of
- * ../linearizability. What has a name (idempotency key, session number) is one operation, however often it was asked.
+ * Records what clients saw of the tally counters (which are only ever incremented by one), for the checkers in
+ * ../linearizability. A request with an idempotency key or a session number is one operation, however often it was
+ * sent.
  */
 import { invariant } from "@quipu/core";
 import type { Command, ReadOperation } from "@quipu/state";
@@ -29,9 +30,14 @@ interface Asked {
 }
 
 const tallyPrefix = "t";
-/** Placements that the search may try on a run: a moment. What it does not decide the other two checks have. */
+/**
+ * The number of steps that the search may try in one run, so that it stays fast. If it cannot decide, the other two
+ * checks still apply.
+ */
 const searchStepsMax = 20_000;
-/** The search runs on one seed in so many: an independent opinion costs more than the checks that know more. */
+/**
+ * The search runs on one seed in this many. It is an independent check, but costs more than the two specialized ones.
+ */
 const searchEvery = 8;
 
 export class Observations implements ClientObserver {
@@ -76,9 +82,9 @@ export class Observations implements ClientObserver {
     });
   }
 
-  /** Everything that was asked, as the checkers want it; `withPositions` as the log has it. */
+  /** Returns all operations in the checkers' format; if `withPositions` is true, with their positions in the log. */
   history(withPositions: boolean): readonly HistoryOperation[] {
-    // A read in a pipeline does not tell where it stood.
+    // A pipelined read does not report its position.
     const operations = withPositions
       ? this.#operations.filter(({ position, returnedAt }) => position !== undefined || returnedAt === undefined)
       : this.#operations.map((operation) => ({ ...operation, position: undefined }));
@@ -86,7 +92,7 @@ export class Observations implements ClientObserver {
       const { process, key, invokedAt, returnedAt, result, attempts, refusals } = asked;
       if (returnedAt === undefined && attempts <= refusals) continue;
       const place = withPositions ? this.#history.firstPlace(repeatable.intent.text) : undefined;
-      // Nothing under this name was ever applied: it is not part of what happened.
+      // No attempt of this request was ever applied, so it is not part of the history.
       if (withPositions && place === undefined && returnedAt === undefined) continue;
       const position = place === undefined ? undefined : positionOf(place);
       operations.push({ kind: "add", argument: 1, result, key, process, invokedAt, returnedAt, position });
@@ -94,7 +100,7 @@ export class Observations implements ClientObserver {
     return operations;
   }
 
-  /** Throws where no order explains what clients saw; the message ends in a picture for whoever writes it down. */
+  /** Throws a {@link NotLinearizableFailure} if no order explains what the clients saw. */
   check(): void {
     const positioned = this.history(true);
     const blind = this.history(false);
@@ -145,7 +151,8 @@ export class Observations implements ClientObserver {
     const asked = this.#asked(repeatable, request);
     if (asked === undefined) return;
     asked.attempts += 1;
-    // Of a session: position, whether it is a replay, replies. Refusals by age say nothing about earlier attempts.
+    // A session's reply has the position, a replay flag and the replies. A refusal for age says nothing about earlier
+    // attempts.
     const value = /^(?:\[b:[\d-]+,i:[01],\[)?i:(-?\d+)\]*$/.exec(reply)?.[1];
     if (value === undefined || asked.returnedAt !== undefined) return;
     asked.returnedAt = this.#nowUs();
@@ -173,7 +180,7 @@ export class Observations implements ClientObserver {
   }
 }
 
-/** With the picture of what does not fit. */
+/** A failed linearizability check, with a timeline of the operations that conflict. */
 export class NotLinearizableFailure extends SimulationFailure {
   readonly timeline: string;
 
@@ -183,7 +190,7 @@ export class NotLinearizableFailure extends SimulationFailure {
   }
 }
 
-/** The tally counter that a plain command raises by one. */
+/** Returns the tally counter that a plain command increments by one, or undefined for any other command. */
 function tallyOf(command: Command): string | undefined {
   if (command.type !== "add" || command.database !== 0 || command.delta !== 1) return undefined;
   const key = textOf(command.key);
@@ -199,7 +206,7 @@ function processOf({ client }: ObservedRequest): number {
   return Number(client.slice(1));
 }
 
-/** What a record does before its first command (expiry) touches no tally. */
+/** Converts a place to a position. Expiry, which a record does before its first command, touches no tally. */
 function positionOf({ lsn, step }: Place): HistoryPosition {
   return { lsn, index: step };
 }

@@ -1,10 +1,10 @@
 /**
- * The ways in which a network falls apart. Each shape is a set of directed links that carry nothing; the named ones
- * are those that broke real systems (OmniPaxos, EuroSys 2023, §2).
+ * The shapes of network partitions. Each is a set of directed links that carry nothing. The named ones have broken real
+ * systems (OmniPaxos, EuroSys 2023, §2).
  */
 import type { Random } from "@quipu/core";
 
-/** `[from, to]`, numbers of nodes. */
+/** One direction between two nodes, given by their numbers. */
 export type DirectedLink = readonly [from: number, to: number];
 
 export interface Partition {
@@ -26,13 +26,13 @@ const halves: Draw = (nodes, random) => {
   return pairs(nodes, (a, b) => left.includes(a) !== left.includes(b));
 };
 
-/** Each node has only its neighbours: a–b–c–d–e. */
+/** The nodes form a line, and each reaches only those next to it: a–b–c–d–e. */
 const chained: Draw = (nodes) => pairs(nodes, (a, b) => Math.abs(nodes.indexOf(a) - nodes.indexOf(b)) > 1);
 
-/** Only one node is connected to a majority: all others have but it. */
+/** Only one node is connected to a majority: all others reach only that node. */
 const quorumLoss: Draw = (nodes) => pairs(nodes, (a, b) => a !== nodes[0] && b !== nodes[0]);
 
-/** Some links, each direction by itself. */
+/** Random links are cut, each direction independently. */
 const holes: Draw = (nodes, random) => pairs(nodes, () => random.chance(1, 3));
 
 const shapes: readonly (readonly [string, Draw])[] = [
@@ -49,7 +49,9 @@ const shapes: readonly (readonly [string, Draw])[] = [
 
 export type LinkCut = "none" | "one way" | "both ways";
 
-/** Two of the nodes that cannot hear each other any more, where a third hears both. */
+/**
+ * Draws a cut between two nodes that a third one still reaches. Returns no links if there are fewer than three nodes.
+ */
 export function drawLastingCut(nodes: readonly number[], ways: LinkCut, random: Random): readonly DirectedLink[] {
   const [one, other, third] = shuffled(nodes, random);
   if (ways === "none" || one === undefined || other === undefined || third === undefined) return [];
@@ -61,7 +63,7 @@ export function drawLastingCut(nodes: readonly number[], ways: LinkCut, random: 
       ];
 }
 
-/** `worst`: the node that the partition had best be about (a leader), if any. */
+/** Draws a partition. Half of the time it is centred on `worst`, such as a leader, if that is given. */
 export function drawPartition(nodes: readonly number[], worst: number | undefined, random: Random): Partition {
   const [name, draw] = shapes[random.below(shapes.length)] as (typeof shapes)[number];
   const order = shuffled(nodes, random);

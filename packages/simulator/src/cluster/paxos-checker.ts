@@ -1,6 +1,6 @@
 /**
- * The invariants of one Multi-Paxos group, checked after every step of a core: agreement on each
- * slot, one value in each ballot, what is chosen stands on a quorum of disks, what is promised stays so.
+ * Checks the invariants of one Multi-Paxos group after every step of a core: members agree on each slot, each ballot
+ * has one value, chosen values are on a quorum of disks, and promises are kept.
  */
 import type { Configuration, CoreView, MemberId } from "@quipu/consensus";
 import { check } from "../failure.ts";

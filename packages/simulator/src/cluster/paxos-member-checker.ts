@@ -1,18 +1,18 @@
-/** What the simulator knows of one member in a Multi-Paxos group: as ./member-checker.ts does of Raft's. Slots may be empty. */
+/** Tracks and checks one member of a Multi-Paxos group, as ./member-checker.ts does for Raft. Slots may be empty. */
 import type { CoreView, Entry } from "@quipu/consensus";
 import { check } from "../failure.ts";
 import type { BookedMember, ObservedGroup } from "./checker.ts";
 import type { ChosenRegistry } from "./chosen-registry.ts";
 import type { DurableTime } from "./durable-time.ts";
 
-/** Seen on the disk at a start: durable for sure. */
+/** The sync number of data that was found on the disk at a start, and so is certainly durable. */
 const sinceEver = -1;
 
 interface Slot {
   readonly entry: Entry;
-  /** The sync that was in progress when it was first seen in this ballot. */
+  /** The sync that was in progress when the entry was first seen in this ballot. */
   readonly seenAt: number;
-  /** The same for the value, in whatever ballot. */
+  /** The sync that was in progress when the value was first seen, in any ballot. */
   readonly valueSeenAt: number;
 }
 
@@ -26,7 +26,7 @@ export class PaxosMemberChecker implements BookedMember {
   #hardStateSeenAt = sinceEver;
   #last: CoreView | undefined;
   #promisedBallot = 0;
-  /** By slot, the highest ballot in which others have heard it accepted. */
+  /** For each slot, the highest ballot in which the member has told others that it accepted the slot. */
   readonly #said = new Map<number, number>();
 
   constructor(name: string, time: DurableTime) {
@@ -51,7 +51,7 @@ export class PaxosMemberChecker implements BookedMember {
     this.#isNewIncarnation = true;
   }
 
-  /** Others have heard that it has accepted that slot in that ballot, or knows what was chosen there. */
+  /** Called when the member has sent that it accepted `slot` in `ballot`, or that it knows the chosen value. */
   accepted(slot: number, ballot: number): void {
     this.#said.set(slot, Math.max(ballot, this.#said.get(slot) ?? 0));
   }
@@ -69,7 +69,7 @@ export class PaxosMemberChecker implements BookedMember {
     return this.#last !== undefined && index <= this.#last.start.index;
   }
 
-  /** That value can be on its disk, or in the state that took its place. */
+  /** True if the value of `entry` can be on this member's disk, or in the state that has replaced the slot. */
   canHold(entry: Entry, isSame: (left: Entry, right: Entry) => boolean): boolean {
     const slot = this.#slots.get(entry.index);
     const isThere = slot !== undefined && slot.valueSeenAt < this.#done && isSame(slot.entry, entry);
@@ -80,14 +80,14 @@ export class PaxosMemberChecker implements BookedMember {
     return this.#doneAtDeath ?? this.#time.done;
   }
 
-  /** Takes what a step has left. */
+  /** Records and checks the state after a step. */
   observe(
     group: ObservedGroup,
     view: CoreView,
     registry: ChosenRegistry,
     isSame: (left: Entry, right: Entry) => boolean,
   ): void {
-    // A process that closes a group and opens it again has only what its disk has, as after a crash.
+    // A process that reopens a group has only what is on its disk, as after a crash.
     if (group !== this.#group) this.died();
     this.#group = group;
     const before = this.#last;
@@ -127,7 +127,7 @@ export class PaxosMemberChecker implements BookedMember {
     this.#slots.set(index, { entry, seenAt: now, valueSeenAt: isSameValue ? Math.min(known.valueSeenAt, now) : now });
   }
 
-  /** What stands no more. */
+  /** Forgets the slots that are no longer in the member's log. */
   #forget(view: CoreView, before: CoreView | undefined): void {
     if (before !== undefined && view.start.index === before.start.index && view.last >= before.last) return;
     for (const index of [...this.#slots.keys()]) {
@@ -136,15 +136,16 @@ export class PaxosMemberChecker implements BookedMember {
   }
 
   /**
-   * A member that goes over to a later ballot drops what its leader did not find (decision 0013), though others have heard
-   * it accepted. Had it been chosen, the leader's own slots would tell. At a start nothing may be missing.
+   * Forgets a slot. A member that moves to a later ballot drops the slots that its leader did not find (decision 0013),
+   * even if it has told others that it accepted them. If one had been chosen, the leader's own slots would show that.
+   * At a start, no slot may be missing.
    */
   #drop(index: number): void {
     this.#slots.delete(index);
     if (!this.#isNewIncarnation) this.#said.delete(index);
   }
 
-  /** A start: nothing that was promised or surely durable may be forgotten. */
+  /** Checks at a start that nothing that was promised or certainly durable is forgotten. */
   #checkRestored(group: ObservedGroup, view: CoreView, registry: ChosenRegistry): void {
     check(
       view.term >= this.#promisedBallot,

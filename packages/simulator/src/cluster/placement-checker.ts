@@ -1,6 +1,6 @@
 /**
- * Which nodes the replicas of each shard are on, as the cluster has committed it, every version of it; and what must hold then: a
- * placement that says that no other node is in the group tells the truth, for nodes delete their replicas because of it.
+ * Tracks and checks the committed placements of all shards. If a placement says that no other node is in the group,
+ * that must be true, because nodes then delete their replicas.
  */
 import { nodeOf } from "@quipu/consensus";
 import type { Effects } from "../effects.ts";
@@ -18,10 +18,10 @@ export interface BookedPlacement {
 export class PlacementChecker {
   readonly #effects: Effects;
   readonly #checkerOf: (group: number) => ConsensusChecker | undefined;
-  /** Whether the node has the state from before that group's segment of the log in its store. */
+  /** True if the node's store has the state from before the segment of `group`. */
   readonly #hasData: (shard: number, node: number, group: number) => boolean;
   readonly #placements = new Map<number, BookedPlacement>();
-  /** By shard: where it was settled last. */
+  /** For each shard, the nodes on which it was last settled. */
   readonly #settledNodes = new Map<number, string>();
 
   constructor(
@@ -34,29 +34,29 @@ export class PlacementChecker {
     this.#hasData = hasData;
   }
 
-  /** Undefined: every node has a replica. */
+  /** Returns the placement of a shard, or undefined if every node has a replica. */
   of(shard: number): BookedPlacement | undefined {
     return this.#placements.get(shard);
   }
 
-  /** Whether the node is to have a replica of the shard in the end. */
+  /** True if the node should have a replica of the shard once all moves are done. */
   isOn(shard: number, node: number): boolean {
     return this.of(shard)?.nodes.includes(node) !== false;
   }
 
-  /** Some shard is to have a replica on the node in the end. */
+  /** True if some shard should have a replica on the node once all moves are done. */
   isWanted(node: number): boolean {
     return [...this.#placements.values()].some(({ nodes }) => nodes.includes(node));
   }
 
-  /** No replica comes or goes. */
+  /** True if no replica is being added or removed. */
   get areSettled(): boolean {
     return [...this.#placements.values()].every(
       ({ leaving = [], drained = [], isCopied }) => isCopied === true && leaving.length + drained.length === 0,
     );
   }
 
-  /** Nodes that some shard names, as a place for a replica or one that was. */
+  /** The nodes that some placement names, for a current or a former replica. */
   get nodes(): readonly number[] {
     return [...this.#placements.values()].flatMap(({ nodes, leaving = [], drained = [] }) => [
       ...nodes,
@@ -69,7 +69,7 @@ export class PlacementChecker {
     return JSON.stringify([...this.#placements]);
   }
 
-  /** The cluster has committed this. */
+  /** Records and checks a placement that the cluster has committed. */
   stored(shard: number, value: Uint8Array): void {
     const placement = JSON.parse(new TextDecoder().decode(value)) as BookedPlacement;
     const before = this.of(shard);

@@ -1,6 +1,6 @@
 /**
- * The planner on the nodes of a simulated cluster: what its nodes would tell each other stands in the hosts. Its waiting times are short, so that
- * it meets the faults.
+ * Runs the planner on the nodes of a simulated cluster. The status that nodes would report to each other is read from
+ * the hosts. The planner's waiting times are short, so that it acts during the faults.
  */
 import {
   type ClusterNode,
@@ -21,10 +21,10 @@ interface HeardHost {
   readonly process: Readonly<Record<"serves" | "leads", (shard: number) => boolean>> | undefined;
 }
 
-/** What the leader of the cluster hears from all nodes that it reaches. */
+/** Provides the view that the cluster's leader would get from the reports of all nodes that it reaches. */
 export class ClusterEar {
   readonly #hosts: () => readonly HeardHost[];
-  /** By node: whether it was alive when somebody looked last, and since when. */
+  /** For each node: whether it was alive at the last check, and since when. */
   readonly #seen = new Map<number, { readonly isAlive: boolean; readonly sinceMs: number }>();
 
   constructor(hosts: () => readonly HeardHost[]) {
@@ -54,11 +54,11 @@ export class ClusterEar {
 
 export interface PlannerSurroundings {
   readonly look: ClusterEar["look"];
-  /** The cluster has committed a placement that the planner chose. */
+  /** Called when the cluster has committed a placement that the planner chose. */
   readonly onChange: () => void;
 }
 
-/** Undefined where the nodes do not know the placements of shards. */
+/** Creates the planner of a node. Returns undefined if the node does not know the placements of shards. */
 export function planFor(
   node: ClusterNode,
   { look, onChange }: PlannerSurroundings,

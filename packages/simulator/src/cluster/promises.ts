@@ -1,16 +1,16 @@
 /**
- * What members promise each other, read off the wire: a vote is given once in a term, by any life of a member, and
- * nothing leaves before what it says is durable (Raft §5.2, §5.4; Paxos Made Simple, P1).
+ * Checks the promises in the frames that members send: a member votes once in a term, across all its incarnations, and
+ * sends no promise before it is durable (Raft §5.2, §5.4; Paxos Made Simple, P1).
  */
 import type { MemberId, PaxosMessage, RaftMessage } from "@quipu/consensus";
 import { decodePeerFrame } from "@quipu/protocol";
 import { check } from "../failure.ts";
 import type { BookedMember, ConsensusChecker } from "./checker.ts";
 
-/** Larger frames carry entries, which promise nothing. */
+/** The size of the largest frame that is checked. Larger ones carry entries, which promise nothing. */
 const promiseBytesMax = 160;
 
-/** One word of a member of a group. */
+/** One message of a member of a group. */
 interface Said<Message> {
   readonly checker: ConsensusChecker;
   readonly member: BookedMember;
@@ -21,7 +21,7 @@ interface Said<Message> {
 }
 
 export class Promises {
-  /** Group, member and term, to whom that member gave its vote. */
+  /** The candidate that got each vote, keyed by group, member and term. */
   readonly #votes = new Map<string, MemberId>();
   readonly #checkerOf: (group: number) => ConsensusChecker | undefined;
 
@@ -32,7 +32,7 @@ export class Promises {
   sent(from: number, frame: Uint8Array): void {
     if (frame.length > promiseBytesMax) return;
     const { from: speaker, to, message } = decodePeerFrame(frame) ?? {};
-    // Passed on for another: judged when that one said it. The addressee is not always the one that gets it first.
+    // A relayed frame was checked when its origin sent it. The first receiver is not always the addressee.
     if (speaker !== from || to === undefined) return;
     if (message?.type !== "raft" && message?.type !== "paxos") return;
     const { group } = message;

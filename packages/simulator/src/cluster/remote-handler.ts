@@ -1,6 +1,6 @@
 /**
- * The way from a client to a node: requests take time, keep their order, wait in the socket of a paused process, and
- * still arrive when their client has gone away. Replies come back at once.
+ * The connection from a client to a node. Requests take time, keep their order, wait in the socket of a paused process,
+ * and still arrive after their client has gone. Replies come back at once.
  */
 import type { Lsn, Random } from "@quipu/core";
 import type { Caller, HandlerRequest, OnceAddRequest, ReplicaHandler } from "@quipu/shard";
@@ -17,7 +17,7 @@ export interface RemoteHandlerOptions {
 
 export class RemoteHandler implements ReplicaHandler {
   readonly #options: RemoteHandlerOptions;
-  /** Requests of one connection arrive in order, also when a process goes on and finds them all at once. */
+  /** The requests in flight. A queue keeps their order, even if a process resumes and finds them all at once. */
   readonly #inProgress: (() => void)[] = [];
 
   constructor(options: RemoteHandlerOptions) {
@@ -35,7 +35,7 @@ export class RemoteHandler implements ReplicaHandler {
     scheduler.schedule(random.below(latencyUs + 1), incarnation, () => this.#inProgress.shift()?.());
   }
 
-  /** Nobody runs in a paused process. */
+  /** Returns undefined while the process is paused, because none of its code can run. */
   readableNow(): CounterMachine | undefined {
     const { incarnation, handler } = this.#options;
     return incarnation.held === undefined ? handler.readableNow() : undefined;
@@ -58,7 +58,7 @@ export class RemoteHandler implements ReplicaHandler {
   }
 }
 
-/** As it goes over a network: the buffer that a client wrote it from is used again. */
+/** Copies a request, as a network would, because the client reuses its buffer. */
 function copyOf(request: HandlerRequest<Lsn>): HandlerRequest<Lsn> {
   if (request.type === "add") return { ...request, ...copyOfRange(request) };
   if (request.type !== "onceAdd") return request;

@@ -1,6 +1,7 @@
 /**
- * The service beside the cluster loses the last acknowledged batches, once in a run. From then on, every node must refuse the log, also
- * after a restart. No client may get an answer that contradicts an earlier one: the usual checks of the history see to that.
+ * Makes the external log service lose its last acknowledged batches, once in a run. From then on, every node must
+ * refuse the log, also after a restart. The usual checks of the history ensure that no client gets an answer that
+ * contradicts an earlier one.
  */
 import type { Random } from "@quipu/core";
 import { check } from "../failure.ts";
@@ -18,11 +19,11 @@ export interface ServiceLossOptions {
   readonly logs: () => readonly string[];
   readonly guard: (action: () => void) => void;
   readonly note: (text: string) => void;
-  /** All nodes have refused: there is nothing more to see. */
+  /** Called when all nodes have refused the log, so that there is nothing more to check. */
   readonly refused: () => void;
 }
 
-/** Where nothing else makes nodes forget or lose what they know of the log. */
+/** Settings under which no other fault makes nodes lose their knowledge of the log. */
 export const losingSwarm: Partial<ClusterSwarm> = {
   initialEngine: "external",
   engines: ["external"],
@@ -35,14 +36,19 @@ export const losingSwarm: Partial<ClusterSwarm> = {
   minorityStaysDead: false,
 };
 
-/** The cluster has started by then, in most runs, and has clients. */
+/** The latest time of the first attempt to lose batches. In most runs, the cluster serves clients by then. */
 const firstUsMax = 2_000_000;
 const lookEveryUs = 50_000;
-/** An operator starts each serving node again after about 2 s: this is a chance of one in so many looks. */
+/** Each check restarts a serving node with a chance of one in this many: after about 2 s. */
 const restartOneIn = 40;
-/** A node that starts gets about 5 s, because it needs a quorum before it looks at the log. */
+/**
+ * The corresponding chance for a starting node. It gets about 5 s, because it needs a quorum before it reads the log.
+ */
 const restartStartingOneIn = 100;
-/** Pauses, outages and starts without a quorum take their time. */
+/**
+ * The time within which every serving node must notice the loss. It allows for pauses, outages and starts without a
+ * quorum.
+ */
 const refusalUsMax = 50_000_000;
 
 export class ServiceLoss {

@@ -1,6 +1,6 @@
 /**
- * A coordination service beside the cluster, as a home of its log: one model of it for all nodes, which delays, loses and
- * repeats what they ask of it, and is away for a while now and then.
+ * An external coordination service as the log backend of a simulated cluster. All nodes share one model of it, which
+ * delays, loses and repeats their requests, and has outages.
  */
 import type { Clock, QuipuError, Random } from "@quipu/core";
 import { externalEngine, type ExternalFailpoint, type LogletEngine } from "@quipu/log";
@@ -12,17 +12,17 @@ import type { Scheduler } from "../scheduler.ts";
 export interface ClusterServiceOptions {
   readonly scheduler: Scheduler;
   readonly split: () => Random;
-  /** The service has not what was written there. */
+  /** Called when the service does not have the data that was written to it. */
   readonly onDamage: (error: QuipuError) => void;
   readonly failpoint: ExternalFailpoint | undefined;
   readonly isHarsh: boolean;
-  /** As PostgreSQL, it can lose what it acknowledged: see {@link ClusterService.failOver}. */
+  /** True if the service, like PostgreSQL, can lose acknowledged writes: see {@link ClusterService.failOver}. */
   readonly hasStandby: boolean;
 }
 
 export interface ServiceHandle {
   readonly engine: LogletEngine;
-  /** The node is dead: it hears no answer any more. */
+  /** Called when the node dies. It gets no more answers. */
   close(): void;
 }
 
@@ -32,9 +32,9 @@ const deadlineMs = 3_000;
 export class ClusterService {
   readonly #options: ClusterServiceOptions;
   readonly #ensemble: ModelEnsemble;
-  /** By node. They survive its death. */
+  /** The marks of each node. They survive its process. */
   readonly #marks: Map<number, NodeMarks> = new Map();
-  /** Nodes that refused to start on what is left after a failover. Undefined: the service has lost nothing. */
+  /** The nodes that have refused to start after a failover. Undefined if the service has lost nothing. */
   #refused: Set<number> | undefined;
 
   constructor(options: ClusterServiceOptions) {
@@ -54,7 +54,7 @@ export class ClusterService {
         requestsLost: seldom(100),
         answersLost: seldom(200),
         requestsLate: seldom(200),
-        // Soon after it was given up: it meets the next attempt.
+        // A harsh service executes a late request soon after its timeout, so that it races with the next attempt.
         lateMsMax: random.below(options.isHarsh ? 60 : 1_500),
         hintsMissed: seldom(1_000),
         hintsWrong: seldom(500),
@@ -65,7 +65,7 @@ export class ClusterService {
     });
   }
 
-  /** For one life of a node. */
+  /** Connects one incarnation of a node. */
   connect(node: number, clock: Clock, random: Random): ServiceHandle {
     const { failpoint, onDamage } = this.#options;
     const marks = this.#marks.get(node) ?? new NodeMarks();
@@ -90,20 +90,23 @@ export class ClusterService {
     return this.#refused !== undefined;
   }
 
-  /** The node has refused to start since the service lost batches. */
+  /** True if the node has refused to start since the service lost batches. */
   isRefusedBy(node: number): boolean {
     return this.#refused?.has(node) === true;
   }
 
-  /** The node ended because its log is damaged, perhaps at its start. Returns false if the service has lost nothing. */
+  /**
+   * Records that a node ended because its log is damaged, perhaps at its start. Returns false if the service has lost
+   * nothing.
+   */
   refusedBy(node: number, isAtStart: boolean): boolean {
     if (isAtStart) this.#refused?.add(node);
     return this.hasLost;
   }
 
   /**
-   * A standby takes over that lacks the last batches of `log`. One of them is known to all `nodes`: who has seen none of them cannot
-   * notice. Returns false if no standby is so far behind.
+   * Promotes a standby of the service that lacks the last batches of `log`. All `nodes` have seen one of those batches,
+   * because a node that has seen none cannot notice the loss. Returns false if no standby is that far behind.
    */
   failOver(log: string, nodes: number): boolean {
     const known = [...this.#marks.values()].map((marks) => marks.load(log)?.number ?? 0);

@@ -1,6 +1,6 @@
 /**
- * Another cluster that follows this one under all faults, and takes over: what it has stored is restored, and the accounts have to hold together
- * what an audit at that moment could have found.
+ * A standby that follows the simulated cluster through all faults and is then promoted. Its stored data is restored,
+ * and the accounts must add up to a total that an audit at that moment could have found.
  */
 import {
   StandbyFollower,
@@ -20,12 +20,12 @@ export interface StandbyClusterOptions {
   readonly hosts: readonly ClusterHost[];
   readonly random: Random;
   readonly clock: Clock;
-  /** Of the cluster, to begin with. */
+  /** The backup of the primary cluster from which the standby starts. */
   readonly backup: StoredBackup;
   readonly failpoint: BackupFailpoint | undefined;
 }
 
-/** A node that dies in the middle of an answer is noticed then. */
+/** The timeout for an answer of the primary cluster. It detects a node that dies in the middle of one. */
 const answerMsMax = 1_000;
 
 export class StandbyCluster {
@@ -46,7 +46,7 @@ export class StandbyCluster {
     this.#failpoint = failpoint;
   }
 
-  /** `onBug` gets what no cluster may do to those that follow it. */
+  /** Starts a standby. `onBug` gets the errors that no fault of the primary cluster may cause. */
   static async start(options: StandbyClusterOptions, onBug: (error: unknown) => void): Promise<StandbyCluster> {
     const { hosts, random, clock, backup, failpoint } = options;
     const archive = new MemoryArchive(backup);
@@ -59,7 +59,8 @@ export class StandbyCluster {
       readOnly: () => new QuipuError("READ_ONLY", "this cluster follows another one"),
       onHandler: () => undefined,
       onAway: () => undefined,
-      // The cluster may have trimmed its log too early. A server copies the state anew then; here the next standby cluster does.
+      // The primary cluster may have trimmed its log too early. A server then copies the state again; here the next
+      // standby does.
       onStopped: (error) => {
         if (!(error instanceof QuipuError)) onBug(error);
       },
@@ -69,7 +70,7 @@ export class StandbyCluster {
     return new StandbyCluster(archive, follower, source, failpoint);
   }
 
-  /** It does not reach the other cluster until `pause` resolves, and so falls behind. */
+  /** Cuts the standby off from the primary cluster until `pause` resolves, so that it falls behind. */
   async cutOffDuring(pause: Promise<unknown>): Promise<void> {
     this.#source.isCutOff = true;
     await pause;
@@ -77,8 +78,9 @@ export class StandbyCluster {
   }
 
   /**
-   * A shard that has not reached the complete moment may still get a record of it, and a takeover would lack that. An audit notices this only if the
-   * other cluster is lost within those milliseconds.
+   * Checks that every shard has reached the moment that the standby considers complete. A shard that has not may still
+   * get a record of that moment, which a promotion would lack. An audit notices this only if the primary cluster is
+   * lost within those milliseconds.
    */
   checkMoment(): void {
     const { shards, completeMs } = this.#follower;
@@ -89,13 +91,16 @@ export class StandbyCluster {
     }
   }
 
-  /** The other cluster is lost: the state at the last moment that is whole. */
+  /** Promotes the standby as if the primary cluster were lost. Returns the state at the last complete moment. */
   async takeOver(): Promise<readonly RestoredMachine[]> {
     await this.#follower.stop();
     return await restored(this.#archive, this.#failpoint);
   }
 
-  /** The same, with everything that was acknowledged before the call. Undefined: the other cluster did not answer. */
+  /**
+   * Promotes the standby with everything that was acknowledged before the call. Returns undefined if the primary
+   * cluster did not answer.
+   */
   async takeOverAll(): Promise<readonly RestoredMachine[] | undefined> {
     try {
       await this.#follower.finish();
@@ -108,7 +113,7 @@ export class StandbyCluster {
   }
 }
 
-/** Gives up on answers that do not come. */
+/** Adds a timeout to every request to the primary cluster. */
 class ImpatientSource implements FollowedCluster {
   readonly #source: FollowedCluster;
   readonly #clock: Pick<Clock, "setTimer">;

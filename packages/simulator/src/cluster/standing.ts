@@ -1,7 +1,9 @@
 /**
- * Who is in which configuration, by what is committed: whether a disk may be lost now without a majority losing what
- * it acknowledged, whether a lost one has been replaced, and whether the cluster is whole again. It must hold in every group
- * that matters: that of the metadata, those that keep the log or are about to, and sealed ones as long as the chain has them.
+ * Answers questions about membership from the committed configurations: whether a disk can be lost without a majority
+ * losing acknowledged data, whether a lost disk has been replaced, and whether the cluster is complete again.
+ *
+ * Each answer must hold in every group that matters: the metadata group, the groups that store a log or are about to,
+ * and sealed groups that are still in a chain.
  */
 import { type Configuration, type CoreView, type MemberId, nodeOf } from "@quipu/consensus";
 import type { Random } from "@quipu/core";
@@ -10,7 +12,7 @@ import type { ChainCheckers } from "./chain-checkers.ts";
 import type { ClusterHost } from "./host.ts";
 import { shuffled } from "./partitions.ts";
 
-/** More voters than that there are only among initial members. */
+/** The usual maximum of voters in a group. Only the initial members can be more. */
 const votersMax = 5;
 
 export class Standing {
@@ -24,14 +26,17 @@ export class Standing {
     this.#chains = chains;
   }
 
-  /** Something may have been committed: is a lost disk replaced? */
+  /**
+   * Marks damaged hosts as repaired once their new member is a voter. Called after steps that may have committed
+   * something.
+   */
   stepped(): void {
     for (const host of this.#hosts) {
       if (host.isDamaged && this.#areGroupsKnown && this.#isVoter(host) && !this.#open.some(isJoint)) host.repaired();
     }
   }
 
-  /** All disks are as they should be, and this host is one of the voters that the others can do without. */
+  /** True if no disk is damaged, and `host` is a voter that the others can do without. */
   mayDamage(host: ClusterHost): boolean {
     if (!this.#areGroupsKnown || this.#chains.isKeptAlone || this.#hosts.some((other) => other.isDamaged)) return false;
     const others = this.#hosts.filter((other) => other !== host);
@@ -45,7 +50,10 @@ export class Standing {
     );
   }
 
-  /** A change that is not committed may already be in force somewhere, and need the very host that goes (Raft §6). */
+  /**
+   * True if a configuration change may be uncommitted. It may already be in force on some node, and need the very host
+   * that would be lost (Raft §6).
+   */
   #isChanging(): boolean {
     return this.#open.some((checker) =>
       this.#hosts.some((host) => {
@@ -55,12 +63,12 @@ export class Standing {
     );
   }
 
-  /** Somebody makes ready a group that may be announced yet, with the voters that there were. */
+  /** True if a node is preparing a group that may still be announced, with the voters of that time. */
   #isPreparing(): boolean {
     return this.#hosts.some(({ process }) => process?.groups.some(({ group }) => this.#chains.isAhead(group)));
   }
 
-  /** In every group exactly these hosts' members vote, and that is committed. */
+  /** True if in every group the committed configuration consists of exactly the members of `hosts`. */
   isFull(hosts: readonly ClusterHost[]): boolean {
     const isRetiredMember = (member: MemberId): boolean =>
       this.#hosts.some((host) => host.isRetired && host.member === member);
@@ -69,7 +77,7 @@ export class Standing {
       if (configuration === undefined || configuration.outgoing.length > 0) return false;
       const voters = configuration.voters.filter((voter) => !isRetiredMember(voter));
       const members = hosts.filter(({ node }) => this.#chains.isOn(group, node)).map(({ member }) => member);
-      // The last of an even number only follows, and so do those that come where five vote.
+      // The last of an even number of members is a learner, and so are those that join a group with five voters.
       const followersMax = configuration.voters.length >= votersMax ? Infinity : members.length % 2 === 0 ? 1 : 0;
       const isFollowing = configuration.learners.length > 0 && configuration.learners.length <= followersMax;
       const inGroup = isFollowing ? [...voters, ...configuration.learners] : voters;
@@ -78,7 +86,7 @@ export class Standing {
     return this.#open.length > 0;
   }
 
-  /** Hosts that may stay dead for ever: the rest is a majority, whole, and has all that was acknowledged. */
+  /** Draws hosts that may stay dead permanently: the rest is an undamaged majority with all acknowledged data. */
   expendable(random: Random): readonly ClusterHost[] {
     const isWhole = this.isFull(this.#hosts) && !this.#hosts.some((host) => host.isDamaged) && !this.#isChanging();
     if (!isWhole || this.#isPreparing() || this.#chains.isKeptAlone) return [];
@@ -88,7 +96,7 @@ export class Standing {
     return this.#sealed.every((checker) => isMajority(rest, checker.configuration)) ? chosen : [];
   }
 
-  /** Groups in which a member of the node votes, and whether a shard is to have a replica there. */
+  /** Lists the reasons why a node is still needed: the groups in which it votes, and any placement that names it. */
   neededBy(node: number): readonly string[] {
     const groups = this.#openGroups.filter(([, { configuration }]) => {
       const voters = [...(configuration?.voters ?? []), ...(configuration?.outgoing ?? [])];
@@ -107,7 +115,7 @@ export class Standing {
       .join("; ");
   }
 
-  /** While a cluster is bootstrapped its log may have members that somebody has named and nobody knows yet. */
+  /** True if every open group has a checker. During bootstrap, a chain may name a group that no node has opened yet. */
   get #areGroupsKnown(): boolean {
     return this.#chains.areBootstrapped && this.#open.length === this.#chains.openGroups.length;
   }
@@ -135,7 +143,7 @@ export class Standing {
     return checker.member(host.member as MemberId)?.view;
   }
 
-  /** In every group that it has a part of. */
+  /** True if the host's member is a voter in every open group that it should have a replica of. */
   #isVoter(host: ClusterHost): boolean {
     return this.#openGroups.every(([group, { configuration }]) => {
       return !this.#chains.isOn(group, host.node) || configuration?.voters.some((voter) => voter === host.member);
@@ -143,7 +151,7 @@ export class Standing {
   }
 }
 
-/** These hosts, on the disks that their members have known from the beginning, are enough for the group. */
+/** True if the current members of `hosts` are a majority of the voters. */
 function isMajority(hosts: readonly ClusterHost[], configuration: Configuration | undefined): boolean {
   const voters = configuration?.voters ?? [];
   const present = voters.filter((voter) =>

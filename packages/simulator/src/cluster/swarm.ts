@@ -1,6 +1,6 @@
 /**
- * Swarm testing (Groce et al., ISSTA 2012): each seed draws its own sizes, rates and faults, some of them off, because a run
- * with every fault on never gets far enough to meet the rare ones.
+ * The settings of a run, for swarm testing (Groce et al., ISSTA 2012). Each seed draws its own sizes, rates and faults,
+ * and leaves some faults off, because a run with every fault on never gets far enough to reach rare states.
  */
 import type { Random } from "@quipu/core";
 import { type CommitProtocol, defaultLimits } from "@quipu/state";
@@ -11,23 +11,26 @@ import type { LinkCut } from "./partitions.ts";
 
 /** Rates of the network's faults; chances are per 10,000 frames. */
 export interface NetworkRates {
-  /** One way, without the jitter. */
+  /** The one-way latency, without the jitter. */
   readonly latencyUs: number;
   readonly jitterUs: number;
   readonly frameLost: number;
   readonly frameRepeated: number;
-  /** Frames that overtake others; without this each link keeps their order. */
+  /** The rate of reordered frames. At 0, each link keeps the order of its frames. */
   readonly frameReordered: number;
-  /** Frames that come once more, much later: across terms, restarts and pauses. */
+  /** The rate of frames that arrive once more, much later: across terms, restarts and pauses. */
   readonly frameReplayed: number;
   readonly frameDamaged: number;
-  /** Frames of which a bit changes in the stream between two nodes, in the header as well. What follows depends on the stream. */
+  /**
+   * The rate of frames with a flipped bit in the stream between two nodes, perhaps in the header. The effect depends on
+   * the stream's parser.
+   */
   readonly streamDamaged: number;
   /** Bytes in progress on one link before further frames are dropped. */
   readonly linkBytesMax: number;
 }
 
-/** Per 10,000 steps of the chaos, which come every `chaosEveryUs`. */
+/** The rates of faults and operator actions, per 10,000 steps of the chaos. There is one step every `chaosEveryUs`. */
 export interface ChaosRates {
   readonly chaosEveryUs: number;
   readonly partitions: number;
@@ -37,87 +40,89 @@ export interface ChaosRates {
   readonly pauses: number;
   readonly kills: number;
   readonly wipes: number;
-  /** A disk is copied, or comes back as it was in an earlier copy. */
+  /** The rate at which a disk is copied, or rolled back to an earlier copy. */
   readonly setBacks: number;
   readonly wallJumps: number;
   readonly transfers: number;
   readonly memberChanges: number;
   readonly checkpoints: number;
   readonly orderlyStops: number;
-  /** Of the nodes that a shard has its replicas on ({@link drawPlacedSwarm}). */
+  /** The rate of moves of a shard's replicas to other nodes ({@link drawPlacedSwarm}). */
   readonly placements: number;
-  /** Of the slots of a shard, some of which leave for a new one. */
+  /** The rate of shard splits. */
   readonly splits: number;
-  /** Of what keeps the log, live, to one of the swarm's engines. */
+  /** The rate of switches of a log to one of the swarm's engines. */
   readonly switches: number;
-  /** The service beside the cluster is away for a while. */
+  /** The rate of outages of the external log service. */
   readonly outages: number;
-  /** Per 10,000 moments that are bad ones (an election, a joint configuration, a snapshot in progress). */
+  /** The rate of faults per 10,000 bad moments (an election, a joint configuration, a snapshot in progress). */
   readonly opportunism: number;
 }
 
 export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, ChaosRates, EngineFaultRates {
-  /** The workloads that clients mix. None: they count on one shard, and a model of all operations checks each reply. */
+  /**
+   * The workloads that clients mix. If empty, they count on one shard, and a model of all operations checks each reply.
+   */
   readonly workloads: readonly WorkloadName[];
-  /** With the bank: backups are made and restored all the time. */
+  /** True if backups are taken and restored all the time. Needs the bank workload. */
   readonly backsUp: boolean;
-  /** All nodes archive their logs, and in the end the archive must have every record. */
+  /** True if all nodes archive their logs. At the end the archive must have every record. */
   readonly archives: boolean;
-  /** With the bank: a standby cluster follows this one, and takes over, again and again. */
+  /** True if standby clusters follow this one and are promoted, one after another. Needs the bank workload. */
   readonly isFollowed: boolean;
-  /** 1: a node that is alone, with a log on its own disk ({@link drawLoneSwarm}). */
+  /** The number of nodes. 1 means a single node with a log on its own disk ({@link drawLoneSwarm}). */
   readonly nodes: number;
-  /** The others join. */
+  /** The number of nodes that bootstrap the cluster. The others join. */
   readonly initialMembers: number;
   readonly clients: number;
-  /** Of the clients, those that only read. */
+  /** The number of clients that only read. */
   readonly readers: number;
   readonly pipelineMax: number;
   readonly thinkUs: number;
   readonly goes: number;
-  /** The faulty part ends at the latest then, however few requests got through. */
+  /** The longest duration of the fault phase, however few requests have succeeded. */
   readonly chaosMsMax: number;
-  /** A client that waits longer takes its connection for lost. */
+  /** The request timeout after which a client considers its connection lost. */
   readonly timeoutUs: number;
   readonly recordsInFlightMax: number;
   readonly recordBytesTarget: number;
   readonly segmentBytes: number;
   readonly frameBytesMax: number;
-  /** Of the write-ahead log, for each group. */
+  /** The room for each group's hard state in the write-ahead log. */
   readonly hardStateBytesMax: number;
-  /** Requests that a replica takes before it refuses more. */
+  /** The number of requests that a replica queues before it refuses more. */
   readonly queuedItemsMax: number;
   readonly checkpointIntervalMs: number;
-  /** How long a checkpoint may keep the event loop. */
+  /** The longest time for which a checkpoint may block the event loop. */
   readonly sliceMs: number;
-  /** How long a refusal is remembered under its idempotency key. */
+  /** The time for which a refusal is remembered under its idempotency key. */
   readonly refusalRetentionMs: number;
   readonly snapshotChunkBytes: number;
-  /** How long a node waits for a peer that is to send it a snapshot. */
+  /** The time for which a node waits for a peer to send it a snapshot. */
   readonly peerTimeoutMs: number;
-  /** How much log is kept for a member that is behind; beyond it, that member gets a snapshot. */
+  /** The bytes of log that are kept for a member that is behind. Beyond that, the member gets a snapshot. */
   readonly followerPinBytes: number;
   readonly rewriteBytesMax: number;
   readonly tickMs: number;
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
   readonly messageBytesMax: number;
-  /** Patience of the raft engine with an append, or a tail. */
+  /** The timeout of the raft engine for an append or a tail request. */
   readonly appendDeadlineTicks: number;
   readonly forwardWindow: number;
   readonly messagesInFlightMax: number;
-  /** Chance per 10,000 frames sent, disk operations aside, that the power goes right there. */
+  /** The chance of a power cut at a send, per 10,000 frames. */
   readonly crashAtSend: number;
-  /** Mean events of a host between crashes at any event. 0 = only the others. */
+  /** The mean number of a host's events between two crashes at an arbitrary event. 0 turns this kind of crash off. */
   readonly crashEveryEvents: number;
   readonly crashKeeps: "random" | "all" | "none";
-  /** After so many starts a node has no more faults. */
+  /** The number of starts after which a node has no more faults. */
   readonly incarnationsMax: number;
   /** Percent of starts during which faults strike. */
   readonly faultyStartPercent: number;
   /** Percent of restarts before which a bit of the log flips. */
   readonly bitFlipPercent: number;
-  /** Per 10,000 writes. */
+  /** The rate of misdirected writes, per 10,000 writes. */
   readonly misdirectedWrites: number;
   readonly restartUsMax: number;
   /** Clocks run up to this many parts per thousand fast or slow. */
@@ -125,40 +130,51 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly pauseUsMax: number;
   readonly partitionUsMax: number;
   readonly deliveryDelayUsMax: number;
-  /** The planner of the cluster moves shards too. */
+  /** True if the cluster's planner also moves shards. */
   readonly plans: boolean;
-  /** Nodes join during the run, and as many leave for good; clients go on until then ({@link Growth}). */
+  /**
+   * True if nodes join during the run, and the same number leave permanently. Clients continue until then ({@link
+   * Growth}).
+   */
   readonly grows: boolean;
-  /** In the healed part a minority stays dead. */
+  /** True if a minority of the nodes stays dead during healing. */
   readonly minorityStaysDead: boolean;
-  /** In the healed part two nodes never hear each other, or one never hears another. */
+  /** The cut between two nodes that remains during healing. */
   readonly linkStaysCut: LinkCut;
-  /** What keeps the log at first. */
+  /** The engine on which the log starts. */
   readonly initialEngine: SwitchEngine;
-  /** What it is switched to. */
+  /** The engines to which the log is switched. */
   readonly engines: readonly SwitchEngine[];
-  /** Many requests and answers of the service are lost or late; otherwise only some kinds of faults are on. */
+  /**
+   * True if many requests and answers of the service are lost or late. Otherwise only some kinds of its faults are on.
+   */
   readonly isServiceHarsh: boolean;
-  /** The service loses acknowledged batches in a failover. The run ends when all nodes refuse to go on ({@link ServiceLoss}). */
+  /**
+   * True if the service loses acknowledged batches in a failover. The run ends when all nodes refuse to continue
+   * ({@link ServiceLoss}).
+   */
   readonly losesBatches: boolean;
-  /** Into how many shards the keys are divided. More than one needs `workloads`. */
+  /** The initial number of shards. More than one needs `workloads`. */
   readonly shards: number;
-  /** Of transactions over shards. */
+  /** The commit protocol of cross-shard transactions. */
   readonly protocol: CommitProtocol;
-  /** Of the bank: few of them, so that transactions meet. */
+  /** The number of the bank's accounts: few, so that transactions conflict. */
   readonly accounts: number;
   readonly registers: number;
-  /** One hash is far from the other key of its transactions, so that they are nearly always on two shards. */
+  /**
+   * True if one hash has a slot far from the other key of its transactions, so that the two are nearly always on
+   * different shards.
+   */
   readonly separatesHashes: boolean;
 }
 
 /**
- * "external": the model of a service that all nodes reach. "local": the disk of a node
- * that has the cluster for itself (only where `initialMembers` is 1, which no seed draws).
+ * An engine of a simulated log. "external" is the model of a service that all nodes reach. "local" is the disk of a
+ * node that is the cluster's only initial member (`initialMembers` is 1).
  */
 export type SwitchEngine = "raft" | "multi-paxos" | "external" | "local";
 
-/** The files of ../workloads. */
+/** The name of a workload: one for each file of that name in ../workloads. */
 export type WorkloadName =
   | "bank"
   | "sale"
@@ -187,7 +203,7 @@ export type Features = Pick<
   | "separatesHashes"
 >;
 
-/** Clients only count, on one shard. */
+/** Settings with all features off: clients only count, on one shard. */
 export const noFeatures: Features & Pick<ClusterSwarm, "plans"> = {
   workloads: [],
   placements: 0,
@@ -203,10 +219,10 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans"> = {
   separatesHashes: false,
 };
 
-/** Sizes and faults. {@link drawSettings} adds the features. */
+/** Draws the sizes and faults of a run. {@link drawSettings} adds the features. */
 export function drawClusterSwarm(random: Random): ClusterSwarm {
   const pick = <T>(...values: readonly T[]): T => values[random.below(values.length)] as T;
-  /** On in `percent` of the seeds. */
+  /** Picks one of `values` in `percent` of the seeds, otherwise 0 (off). */
   const sometimes = (percent: number, ...values: readonly number[]): number =>
     random.chance(percent, 100) ? pick(...values) : 0;
   const nodes = pick(3, 3, 5);
@@ -222,9 +238,9 @@ export function drawClusterSwarm(random: Random): ClusterSwarm {
     ...drawSwitches(pick, sometimes),
     streamDamaged: sometimes(20, 20, 200),
     linkStaysCut: pick<LinkCut>("none", "none", "one way", "both ways"),
-    // Drawn last, so that older seeds keep their values.
+    // The order of the draws matters: the stored seeds of failpoints keep their values only if new settings are drawn
+    // last.
     setBacks: sometimes(30, 500, 2_000),
-    // The same.
     shards: pick(1, 1, 1, 2, 3, 4),
     protocol: pick<CommitProtocol>("two", "two", "three"),
     accounts: pick(3, 6, 20),
@@ -241,14 +257,14 @@ const sameForAllClusters = {
   refusalRetentionMs: defaultLimits.idempotencyRefusalRetentionMs,
   incarnationsMax: 1_000_000,
   faultyStartPercent: 100,
-  // What the network does to appends is enough.
+  // In a cluster, the faults of the network already hit appends.
   appendLost: 0,
   appendAnswerLost: 0,
   appendRefused: 0,
   appendLate: 0,
 } as const;
 
-/** Drawn late: seeds without switches are what they were before there were any. */
+/** Draws the engines and the rate of switches between them. */
 function drawSwitches(pick: Pick1, sometimes: Sometimes) {
   const initialEngine: SwitchEngine = pick("raft", "raft", "multi-paxos");
   const engines = pick<readonly SwitchEngine[]>(

@@ -1,4 +1,7 @@
-/** The node under test: `ClusterNode` of @quipu/cluster and its door, started as the server starts them, with the sizes that a seed has drawn. */
+/**
+ * The node under test: `ClusterNode` of @quipu/cluster and its request handler, started as the server starts them, with
+ * the sizes that a seed has drawn.
+ */
 import { type LogArchiver, NodeBackupSource } from "@quipu/backup";
 import {
   AdmittedNodes,
@@ -24,9 +27,9 @@ import type { GroupUnderTest, IncarnationOptions, NodeUnderTest } from "./node-u
 import { planFor } from "./planned-cluster.ts";
 import type { ClusterSwarm } from "./swarm.ts";
 
-/** After that an operator hears why it takes so long. */
+/** The timeout of an operator's request. The error then says why it takes so long. */
 const operationMsMax = 5_000;
-/** Any; the same for all. */
+/** An arbitrary cluster id, shared by all nodes. */
 const clusterId = 0x5eed;
 
 export class WholeNode implements NodeUnderTest {
@@ -90,7 +93,7 @@ export class WholeNode implements NodeUnderTest {
     if (swarm.plans) this.#planner = planFor(this.#node, this.#options.planner, { clock, random, onFatal });
   }
 
-  /** As a linearizable read of the first shard would resolve. */
+  /** Waits until this node has applied the first shard's log up to its tail, as a linearizable read would. */
   async #untilCurrent(): Promise<void> {
     const node = this.#node;
     if (node?.openShard === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
@@ -100,7 +103,7 @@ export class WholeNode implements NodeUnderTest {
     }
   }
 
-  /** What operators ask of the node while it leads the cluster. */
+  /** Creates the objects that execute operators' requests while this node leads the cluster. */
   #operateOn(node: ClusterNode): void {
     const { clock, registry, node: own, failpoints } = this.#options;
     const failpoint = failpoints.cluster;
@@ -130,7 +133,7 @@ export class WholeNode implements NodeUnderTest {
     return this.#node?.metadataGroup?.inspect().role === "leader";
   }
 
-  /** The same object for the same group: another one means that the node has opened it anew. */
+  /** Returns the same object for the same group, so that a different object means that the node has reopened it. */
   #observed(group: ConsensusGroup): ObservedGroup {
     const known = this.#groups.get(group);
     if (known !== undefined) return known;
@@ -201,14 +204,14 @@ export class WholeNode implements NodeUnderTest {
   async place(shard: number, nodes: readonly number[]): Promise<unknown> {
     const { clock, registry, swarm } = this.#options;
     this.#requireShard(shard);
-    // Operators ask the leader, which looks at which nodes there are.
+    // In a growing cluster, operators ask the leader, which checks that the nodes exist.
     if (swarm.grows) return await this.#moves?.move(shard, nodes, clock.monotonicMs() + operationMsMax);
     const clusterNodes = registry.nodes;
     const request = { nodes, clusterNodes, reason: "chaos", nowMs: 0 };
     return await this.#node?.placements?.change(shard, (present) => place(present, request));
   }
 
-  /** Servers refuse operations on a shard that they do not know, as one that a split is still making. */
+  /** Refuses an unknown shard as a server does, for example one that a split is still creating. */
   #requireShard(shard: number): void {
     if (shard < this.#options.swarm.shards || this.#node?.openShards?.map.shards.includes(shard) === true) return;
     throw new QuipuError("INVALID_ARGUMENT", `there is no shard ${shard}`);
@@ -265,7 +268,7 @@ function settingsOf(swarm: ClusterSwarm, admits: (node: number) => boolean): Clu
       followerPinBytesMax: swarm.followerPinBytes,
       rewriteBytesMax: swarm.rewriteBytesMax,
       promoteLagMax: 20,
-      // As soon as may be: so they fall asleep between two requests, and in the midst of every fault.
+      // Groups quiesce as early as possible, so that it happens between any two requests and during every fault.
       quiesceAfterTicks: 1,
       wakesPerTick: 1,
       appendDeadlineTicks: swarm.appendDeadlineTicks,

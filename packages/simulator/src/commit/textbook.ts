@@ -1,10 +1,12 @@
 /**
- * Two commit protocols as textbooks have them, with one process for each role and nothing replicated: to show, in the
- * documents and in tests, what goes wrong with them and not with ours (decision 0018).
+ * Two commit protocols as textbooks describe them, with one process for each role and no replication. Documents and
+ * tests use them to show failures that Quipu's protocols do not have (decision 0018).
  *
- * Two-phase commit: Gray, "Notes on Data Base Operating Systems" (1978). Who has voted yes and hears nothing more waits.
- * Three-phase commit: Skeen, "Nonblocking Commit Protocols" (SIGMOD 1981), whose sites may crash but links may not fail. Who hears
- * nothing more decides by its own state: voted → abort; pre-committed → commit.
+ * Two-phase commit: Gray, "Notes on Data Base Operating Systems" (1978). A site that has voted yes and hears nothing
+ * more waits.
+ *
+ * Three-phase commit: Skeen, "Nonblocking Commit Protocols" (SIGMOD 1981), where sites may crash but links may not
+ * fail. A site that hears nothing more decides by its own state: voted → abort; pre-committed → commit.
  */
 import type { Random } from "@quipu/core";
 import { Scheduler } from "../scheduler.ts";
@@ -12,7 +14,7 @@ import { drawColumns, type TimelineEvent } from "./timeline.ts";
 
 export type TextbookProtocol = "two-phase" | "three-phase";
 
-/** What goes wrong, and when. Site 0 is the coordinator. */
+/** A fault of one site at one moment. Site 0 is the coordinator. */
 export interface TextbookFault {
   readonly atMs: number;
   /** `crash`: the site stops for ever. `cut`: no message passes between it and the others any more. */
@@ -23,7 +25,7 @@ export interface TextbookFault {
 export type Decision = "committed" | "aborted";
 
 export interface TextbookResult {
-  /** Of each participant; undefined: it still waits, with everything locked. */
+  /** The decision of each participant. Undefined if it still waits and holds its locks. */
   readonly decisions: readonly (Decision | undefined)[];
   readonly timeline: string;
 }
@@ -33,14 +35,14 @@ type SiteState = "idle" | "voted" | "pre-committed" | Decision;
 type MessageType = "can commit?" | "yes" | "pre-commit" | "ready" | "commit";
 
 const coordinator = 0;
-/** One way. */
+/** The one-way delay of a message. */
 const delayMs = 5;
-/** Until a site takes the others for dead: several round trips. */
+/** The time after which a site considers the others dead: several round trips. */
 const timeoutMs = 50;
-/** By then whatever can be decided is. */
+/** The end of a run. Everything that can be decided is decided by then. */
 const endMs = 1_000;
 
-/** One transaction over `participants` sites that all vote yes. */
+/** Runs one transaction over `participants` sites that all vote yes. */
 export function runTextbook(
   protocol: TextbookProtocol,
   participants: number,
@@ -59,7 +61,7 @@ class TextbookRun {
   readonly #events: TimelineEvent[] = [];
   readonly #crashed: Set<number> = new Set();
   readonly #cut: Set<number> = new Set();
-  /** By site; the coordinator has one, too. */
+  /** The state of each site, including the coordinator. */
   readonly #states: SiteState[];
   readonly #heard: Map<MessageType, Set<number>> = new Map();
 
@@ -108,21 +110,21 @@ class TextbookRun {
 
   #send(from: number, to: number, type: MessageType): void {
     this.#at(delayMs, () => {
-      // A link that is cut loses what is on it.
+      // A cut link also loses the messages in flight.
       if (this.#crashed.has(to) || this.#cut.has(from) !== this.#cut.has(to)) return;
       if (to === coordinator) this.#answered(from, type);
       else this.#asked(to, type);
     });
   }
 
-  /** The coordinator waits for everybody before each step. */
+  /** Handles an answer at the coordinator, which waits for all sites before each step. */
   #answered(from: number, type: MessageType): void {
     const heard = this.#heard.get(type) ?? new Set();
     this.#heard.set(type, heard.add(from));
     if (heard.size < this.#names.length - 1) return;
     if (type === "yes" && this.#protocol === "three-phase") {
       this.#tellAll("pre-commit");
-      // All have voted yes: who does not answer any more is taken for dead, and the others need not wait for it.
+      // All have voted yes. A site that stops answering is considered dead, and the others need not wait for it.
       this.#at(timeoutMs, () => this.#commit());
     } else this.#commit();
   }
@@ -152,7 +154,7 @@ class TextbookRun {
     if (this.#protocol === "three-phase") this.#watch(site, this.#states[site]);
   }
 
-  /** Skeen's rule for who hears nothing more. It is right as long as silence means death. */
+  /** Applies Skeen's rule to a site that hears nothing more. The rule is correct only if silence means a crash. */
   #watch(site: number, state: SiteState | undefined): void {
     this.#at(timeoutMs + delayMs * 4, () => {
       if (this.#states[site] !== state || this.#crashed.has(site)) return;

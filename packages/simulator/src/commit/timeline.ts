@@ -1,4 +1,4 @@
-/** What several sites did, as text: a column for each site, a line for each moment, time going down. For the documents. */
+/** Draws the events of several sites as text, for the documents: a column for each site, and a line for each moment. */
 
 export interface TimelineEvent {
   readonly atMs: number;
@@ -7,10 +7,10 @@ export interface TimelineEvent {
   readonly text: string;
 }
 
-/** Between two columns. */
+/** The number of spaces between two columns. */
 const gap = 2;
 
-/** Lines without trailing blanks; what one site did in one moment stands in one cell. */
+/** Draws the events in time order, without trailing spaces. The events of one site at one moment share a table cell. */
 export function drawColumns(sites: readonly string[], events: readonly TimelineEvent[]): string {
   const rows = new Map<number, string[]>();
   for (const { atMs, site, text } of events) {

@@ -1,4 +1,7 @@
-/** What readers and appenders of one log saw, held to the loglet contract. Records are texts that are appended once each. */
+/**
+ * Checks what the readers and appenders of one log saw against the loglet contract. Records are texts, and each is
+ * appended once.
+ */
 import { QuipuError } from "@quipu/core";
 import type { Appended, LogDelivery } from "@quipu/log";
 import { check } from "../failure.ts";
@@ -6,14 +9,14 @@ import { bytesOf, textOf } from "../text.ts";
 
 export interface LogObserver {
   readonly name: string;
-  /** Where it began to read. */
+  /** The position from which the observer reads. */
   readonly from: number;
-  /** It has got the node's own records before they were acknowledged, and will ever after. */
+  /** True once the observer gets its node's records before their appends are acknowledged. That must then stay so. */
   isLive: boolean;
   /** Everything up to here was delivered, or skipped. */
   last: number;
   isGone: boolean;
-  /** First positions of this node's appends as they were acknowledged, to see their order. */
+  /** The last position of this node's latest acknowledged append, to check the order of appends. */
   lastAcknowledged: number;
   take(delivery: LogDelivery): void;
 }
@@ -25,10 +28,10 @@ interface Call {
 }
 
 export class LogChecker {
-  /** What stands at each position, as first seen. */
+  /** The record at each position, as first seen. */
   readonly #records: Map<number, string> = new Map();
   readonly #positions: Map<string, number> = new Map();
-  /** In call order. */
+  /** All appends, in call order. */
   readonly #calls: Call[] = [];
   #trimmedUpTo = 0;
   #isSealed = false;
@@ -52,7 +55,7 @@ export class LogChecker {
     return observer;
   }
 
-  /** Its node is dead: appends without an outcome have none. */
+  /** Called when the observer's node dies. Its open appends get an unknown outcome. */
   forget(observer: LogObserver): void {
     observer.isGone = true;
     for (const call of this.#calls)
@@ -91,7 +94,7 @@ export class LogChecker {
     }
   }
 
-  /** At the end, when a reader has seen everything. */
+  /** Checks all appends against the log. Call it at the end, when a reader has seen everything. */
   check(finalTail: number | undefined): void {
     const lastOf = new Map<LogObserver, number>();
     for (const { observer, texts, outcome } of this.#calls) {
@@ -133,7 +136,7 @@ export class LogChecker {
     observer.isLive = isDelivered;
     for (const [i, text] of texts.entries()) {
       const stored = this.#records.get(first + i);
-      // A reader may begin above it.
+      // The record may be unseen, because a reader may begin above it.
       check(stored === undefined || stored === text, "acknowledged-lost", () => `${text} at ${first + i}: ${stored}`);
     }
   }

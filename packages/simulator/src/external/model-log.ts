@@ -1,18 +1,21 @@
-/** One log on the model of a coordination service: what the service itself has, without delays and faults. */
+/** One log in the model of a coordination service: the service's own data, without delays and faults. */
 import { invariant, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
 import type { ExternalFailpoint, LogHead } from "@quipu/log";
 
-/** How many writes a standby is behind at most. */
+/** The maximum number of writes by which a standby is behind. */
 const pastMax = 64;
 
 export interface ModelLogOptions {
   readonly describe: string;
   readonly failpoint: ExternalFailpoint | undefined;
-  /** As in PostgreSQL, a standby that is behind can take over. The condition of an append is the chain of the batch before it. */
+  /**
+   * True if, as in PostgreSQL, a standby that is behind can be promoted. An append is then conditional on the chain of
+   * the previous batch.
+   */
   readonly hasStandby: boolean;
 }
 
-/** All that was there after one write. */
+/** The state of the log after one write. */
 interface Past {
   readonly batches: ReadonlyMap<number, Uint8Array>;
   readonly head: LogHead;
@@ -24,11 +27,11 @@ export class ModelLog {
   /** Appends that succeeded, on all servers. */
   #appends = 0;
   /**
-   * By number of the batch, from batch 0 on, which is before the first. No two appends have the same chain, and each follows one
-   * other: so equal chains mean equal logs, as with the checksums in PostgreSQL.
+   * The chain of each batch, by batch number; batch 0 precedes the first. Each append gets a unique chain and follows
+   * exactly one other, so equal chains mean equal logs, as with the checksums in PostgreSQL.
    */
   readonly #chains: Map<number, string> = new Map([[0, "0"]]);
-  /** What a standby may have, oldest first. */
+  /** The states that a standby may have, oldest first. */
   readonly #past: Past[] = [];
   #nextBatch = 1;
   #tail = lsn(1);
@@ -46,7 +49,7 @@ export class ModelLog {
     this.#options = options;
   }
 
-  /** Bytes of all batches that are there. */
+  /** The total size of the stored batches. */
   get bytes(): number {
     return this.#bytes;
   }
@@ -80,7 +83,10 @@ export class ModelLog {
     return this.head();
   }
 
-  /** Batches `from` up to `below`, while there are any; some `bytesMax` bytes. */
+  /**
+   * Returns the batches from `from` up to but not including `below`. Stops at a missing batch, or after about
+   * `bytesMax` bytes.
+   */
   read(from: number, below: number, bytesMax: number): readonly Uint8Array[] {
     const found: Uint8Array[] = [];
     let bytes = 0;
@@ -93,13 +99,13 @@ export class ModelLog {
     return found;
   }
 
-  /** Of all batches up to `number`. Undefined: that batch does not exist, or was trimmed. */
+  /** Returns the chain of all batches up to `number`, or undefined if that batch does not exist or was trimmed. */
   chain(number: number): string | undefined {
     const isThere = number === this.#nextBatch - 1 || (number >= this.#firstBatch && number < this.#nextBatch);
     return isThere ? this.#chains.get(number) : undefined;
   }
 
-  /** A standby takes over that does not have batch `number`. Returns false if each standby has it. */
+  /** Promotes a standby that does not have batch `number`. Returns false if every standby has it. */
   failOver(number: number, random: Random): boolean {
     const candidates = this.#past.filter(({ head }) => head.nextBatch <= number);
     if (candidates.length === 0 || number >= this.#nextBatch) return false;
@@ -125,7 +131,7 @@ export class ModelLog {
   trim(firstBatch: number, trimmedUpTo: Lsn): void {
     if (firstBatch <= this.#firstBatch) return;
     const isWithin = firstBatch <= this.#nextBatch && trimmedUpTo < this.#tail;
-    // The node has seen batches that are lost since. Its request is lost with them.
+    // The node has seen batches that were lost since. Its request is lost with them.
     if (!isWithin && this.#hasFailedOver) return;
     invariant(isWithin, `trim to ${firstBatch}, ${trimmedUpTo}`);
     for (let number = this.#firstBatch; number < firstBatch; number++) this.damage(number, undefined);
@@ -135,14 +141,14 @@ export class ModelLog {
     this.#remember();
   }
 
-  /** Somebody writes there who should not: other bytes, or none. */
+  /** Replaces or removes a batch, as an outside writer would. */
   damage(number: number, bytes: Uint8Array | undefined): void {
     this.#bytes -= this.#batches.get(number)?.length ?? 0;
     if (bytes === undefined) this.#batches.delete(number);
     else this.#batches.set(number, bytes);
   }
 
-  /** Somebody removes the head. */
+  /** Removes the head, as an outside writer would. */
   removeHead(): void {
     this.#isGone = true;
   }

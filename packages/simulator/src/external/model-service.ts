@@ -1,6 +1,7 @@
 /**
- * The model of a coordination service as a log's home: several handles, one for each node, on one shared state. Requests take
- * time, get lost on the way there or back, or are carried out long after their sender gave them up. Clock and chance are given.
+ * The model of a coordination service as a log backend: one shared state, and a handle for each node. Requests take
+ * time, are lost on the way there or back, or are executed long after their sender gave up. The clock and the
+ * randomness are arguments.
  */
 import { type Clock, invariant, type Lsn, QuipuError, type Random } from "@quipu/core";
 import {
@@ -17,21 +18,21 @@ import {
 } from "@quipu/log";
 import { ModelLog } from "./model-log.ts";
 
-/** Chances are of 1000 requests. */
+/** The faults of the model service. Chances are per 1000 requests. */
 export interface ModelServiceFaults {
-  /** One way. */
+  /** The longest one-way delay. */
   readonly delayMsMax: number;
-  /** A request without an answer ends after this. */
+  /** The time after which a request without an answer fails. */
   readonly timeoutMs: number;
   readonly requestsLost: number;
   readonly answersLost: number;
-  /** Carried out after its sender has given it up, up to `lateMsMax` later. */
+  /** The chance that a request is executed after its timeout, up to `lateMsMax` later. */
   readonly requestsLate: number;
   readonly lateMsMax: number;
   readonly hintsMissed: number;
-  /** Hints that come for nothing, after an append or a look, with or without a number; the number may be wrong. */
+  /** The chance that the hint after an append has a batch number that may be too high. */
   readonly hintsWrong: number;
-  /** Reads that show no more than what the handle has seen of the head. */
+  /** The chance that a read returns no batches beyond the head that the handle has seen. */
   readonly readsOld: number;
 }
 
@@ -52,23 +53,26 @@ export interface ModelServiceOptions {
   readonly random: Random;
   readonly faults?: Partial<ModelServiceFaults>;
   readonly valueBytesMax?: number;
-  /** All logs together hold this much; beyond, LOG_FULL. */
+  /** The capacity of all logs together. Appends beyond it fail with LOG_FULL. */
   readonly bytesMax?: number;
   readonly failpoint?: ExternalFailpoint;
-  /** As PostgreSQL: one server, and standbys that may be behind when one of them takes over. See {@link ModelEnsemble.failOver}. */
+  /**
+   * True if the service is like PostgreSQL: one server, and standbys that may be behind when one is promoted. See
+   * {@link ModelEnsemble.failOver}.
+   */
   readonly hasStandby?: boolean;
 }
 
-/** The service itself. */
+/** The state of the model service, shared by all nodes. */
 export class ModelEnsemble {
   readonly options: ModelServiceOptions;
   readonly logs: Map<string, ModelLog> = new Map();
   readonly blobs: Map<string, Uint8Array> = new Map();
   readonly registers: MetadataStore = memoryMetadataStore();
   faults: ModelServiceFaults;
-  /** Nobody is reached. */
+  /** True during an outage: no request reaches the service. */
   isDown = false;
-  /** Counts the servers that took over. What was sent to an earlier one is not carried out any more. */
+  /** The number of failovers. A request that was sent before a failover is not executed after it. */
   takeovers = 0;
 
   constructor(options: ModelServiceOptions) {
@@ -76,14 +80,17 @@ export class ModelEnsemble {
     this.faults = { ...noFaults, ...options.faults };
   }
 
-  /** A handle of one node; closing it is that node's death: what is on its way is carried out, its promises never settle. */
+  /**
+   * Returns a handle for one node. Closing it models the node's death: requests in flight are executed, but their
+   * promises never settle.
+   */
   connect(marks?: MarkStore): ExternalService {
     return new ModelService(this, marks);
   }
 
   /**
-   * The primary is lost, and a standby takes over that does not have batch `number` of the log, nor those after it. Returns false if
-   * no standby is so far behind.
+   * Loses the primary, and promotes a standby that lacks batch `number` of the log and all later ones. Returns false if
+   * no standby is that far behind.
    */
   failOver(name: string, number: number): boolean {
     const isBehind = this.log(name).failOver(number, this.options.random);
@@ -111,7 +118,7 @@ class ModelService implements ExternalService {
   readonly registers: MetadataStore;
   readonly blobs: BlobStore;
   readonly ensemble: ModelEnsemble;
-  /** What the node remembers beside the service. */
+  /** The marks that the node keeps on its own disk. */
   readonly marks: MarkStore | undefined;
   isClosed = false;
 
@@ -155,7 +162,7 @@ class ModelService implements ExternalService {
     return Promise.resolve();
   }
 
-  /** One request: what happens to it on its way is drawn. */
+  /** Sends one request, with random delays and faults. */
   call<Result>(kind: "read" | "write", effect: () => Result | Promise<Result>): Promise<Result> {
     const { ensemble } = this;
     const { clock, random } = ensemble.options;
@@ -185,7 +192,7 @@ class ModelService implements ExternalService {
       if (this.isClosed) return;
       after(delay(), () => {
         if (ensemble.isDown) {
-          // Refused, or swallowed.
+          // The request is refused, or gets no answer.
           if (random.chance(1, 2)) settle(() => reject(new QuipuError("NOQUORUM", "model: refused")));
           else noAnswer();
         } else if (draw < requestsLost) noAnswer();
@@ -204,9 +211,11 @@ class ModelService implements ExternalService {
 class ModelHandle implements ExternalLog {
   readonly #service: ModelService;
   readonly #name: string;
-  /** Only with standbys: other services do not lose what they acknowledged. */
+  /**
+   * The newest batch that this node knows. Set only with standbys: other services do not lose what they acknowledged.
+   */
   readonly #known: KnownBatch | undefined;
-  /** The highest `nextBatch` that was shown. */
+  /** The highest `nextBatch` that this handle has returned. */
   #seen = 1;
 
   constructor(service: ModelService, name: string) {

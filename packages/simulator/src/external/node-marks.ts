@@ -1,4 +1,4 @@
-/** The data directory of one node, as far as it remembers a log beside its service. */
+/** The marks that one node keeps in its data directory about logs on an external service. */
 import type { Mark, MarkStore } from "@quipu/log";
 
 export class NodeMarks implements MarkStore {
@@ -22,6 +22,6 @@ export class NodeMarks implements MarkStore {
   }
 
   close(): void {
-    // It stays there for the next life of the node.
+    // The marks stay for the node's next incarnation.
   }
 }

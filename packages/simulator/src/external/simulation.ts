@@ -1,7 +1,7 @@
 /**
- * Several nodes on one log of a model service, through faults of the service and deaths of nodes: the driver of external
- * engines alone, without a replica above it. One seed, one run. Throws SimulationFailure where a promise of the loglet
- * contract does not hold.
+ * Simulates several nodes on one log of a model service, with faults of the service and crashes of nodes. It tests the
+ * driver of external engines alone, without a replica. One seed gives one run, which throws `SimulationFailure` if the
+ * loglet contract is violated.
  */
 import { type Clock, lsn, QuipuError, type Random, SeededRandom } from "@quipu/core";
 import { externalEngine, type ExternalEngineSettings, type ExternalFailpoint, type Loglet } from "@quipu/log";
@@ -16,13 +16,13 @@ import { allMicrotasks } from "../microtasks.ts";
 export interface ExternalSimulationOptions {
   readonly seed: number;
   readonly failpoint?: ExternalFailpoint;
-  /** In place of what the seed draws. */
+  /** Overrides the faults that the seed draws. */
   readonly faults?: Partial<ModelServiceFaults>;
-  /** Some node seals the log; else in every second run. */
+  /** True if some node must seal the log. Otherwise that happens in half of the runs. */
   readonly seal?: boolean;
-  /** Somebody removes a batch, or changes it, while no node that is up has read it. */
+  /** True if a batch is removed or changed while no running node has read it. */
   readonly damage?: boolean;
-  /** The service is like PostgreSQL, and a standby takes over that does not have the last acknowledged batches. */
+  /** True if the service is like PostgreSQL, and promotes a standby that lacks the last acknowledged batches. */
   readonly failover?: boolean;
 }
 
@@ -38,7 +38,7 @@ export interface ExternalSimulationResult {
   readonly virtualMs: number;
 }
 
-/** Short, so that many a deadline passes in one run. */
+/** Small limits and a short deadline, so that many deadlines pass in one run. */
 const settings: Partial<ExternalEngineSettings> = {
   deadlineMs: 2000,
   batchRecordsMax: 8,
@@ -48,7 +48,7 @@ const settings: Partial<ExternalEngineSettings> = {
 };
 const nodes = 3;
 const runMs = 20_000;
-/** After the last fault everything has an outcome within this. */
+/** The time after the last fault within which every request must have an outcome. */
 const restMsMax = 60_000;
 
 interface Node {
@@ -80,7 +80,7 @@ class ExternalSimulation {
   #damaged = 0;
   /** The service has lost acknowledged batches. */
   #hasLost = false;
-  /** What each node remembers beside the service. It survives the node's death. */
+  /** The marks that each node keeps on its own disk. They survive its process. */
   readonly #marks: readonly NodeMarks[] = Array.from({ length: nodes }, () => new NodeMarks());
   #failure: Error | undefined;
 
@@ -128,7 +128,7 @@ class ExternalSimulation {
   }
 
   async #begin(): Promise<void> {
-    // So that time goes on even if nobody does anything.
+    // This timer advances the time even if nothing else happens.
     this.#after(runMs, () => undefined);
     while (this.#parameters === "") {
       this.#parameters = await this.#engine({ alive: true })
@@ -184,7 +184,7 @@ class ExternalSimulation {
     this.#guard(this.#tails(loglet, incarnation));
   }
 
-  /** One caller of a node: bursts of appends, without waiting in between. */
+  /** Runs one caller of a node, which sends bursts of appends without waiting for their results. */
   async #append(number: number, loglet: Loglet, observer: LogObserver, incarnation: ProcessIncarnation): Promise<void> {
     for (let call = 1; incarnation.alive && !this.#faultsEnd;) {
       const burst = 1 + this.#random.below(this.#random.chance(1, 8) ? 40 : 4);
@@ -243,7 +243,7 @@ class ExternalSimulation {
 
   #trim(): void {
     const node = this.#up.get(1 + this.#random.below(nodes));
-    // With damage about, nothing is trimmed: a reader may pass over what was trimmed, but not over what was damaged.
+    // Runs with damage do not trim: a reader may skip trimmed batches, but not damaged ones.
     if (node === undefined || this.#options.damage === true || node.observer.from > 1) return;
     if (node.observer.last === 0) return;
     const upTo = Math.max(1, node.observer.last - this.#random.below(60));
@@ -274,8 +274,8 @@ class ExternalSimulation {
   }
 
   /**
-   * The lost batches include one that every node knows. A node that has seen none of them cannot notice: to it, the log is only
-   * shorter than to others.
+   * Fails over so that the lost batches include one that every node knows. A node that has seen none of them cannot
+   * notice the loss: it only sees a shorter log than others did.
    */
   #failOver(): void {
     if (this.#faultsEnd) return;
@@ -289,7 +289,7 @@ class ExternalSimulation {
     return this.#hasLost && error instanceof QuipuError && error.code === "LOG_CORRUPT";
   }
 
-  /** Every node refuses, also after a restart. */
+  /** Checks that every node refuses the log, also after a restart. */
   async #checkRefusals(): Promise<void> {
     const refuses = async (promise: Promise<unknown>, name: string): Promise<void> => {
       const error = await this.#settled(promise, name).then(
@@ -305,7 +305,7 @@ class ExternalSimulation {
     }
   }
 
-  /** Nodes start before a batch that somebody removed or changed; nothing else goes wrong from there on. */
+  /** Ends all other faults, removes or changes a batch, and starts new readers that begin before it. */
   #damage(): void {
     this.#endFaults();
     for (const [, log] of this.#ensemble.logs) {
@@ -346,7 +346,7 @@ class ExternalSimulation {
     );
   }
 
-  /** No more faults: everything gets an outcome, and everyone sees the same. */
+  /** Ends the faults, and checks that every append gets an outcome and that all nodes see the same log. */
   async #heal(): Promise<void> {
     this.#endFaults();
     if (this.#options.damage === true) return;
@@ -369,7 +369,7 @@ class ExternalSimulation {
   async #compare(loglet: Loglet, observer: LogObserver): Promise<void> {
     const { tail, sealed } = await this.#settled(loglet.tail(), `tail of ${observer.name}`);
     if (sealed) this.#checkSealed(tail);
-    // It began above all that there is.
+    // The observer began beyond the end of the log.
     if (observer.from >= tail) return;
     await this.#runUntil(() => observer.last >= tail - 1, `${observer.name} has not read up to ${tail}`);
     check(observer.last === tail - 1, "record-changed", () => `${observer.name} read ${observer.last}, tail ${tail}`);

@@ -1,10 +1,11 @@
 /**
- * Checks counters whose adds are positive and return the new value, together with reads. It needs no positions in the log:
- * the values give the order. Each answered add covers the range (value - amount, value], a read lies between two ranges, and
- * adds of unknown outcome must cover the gaps. O(n log n).
+ * Checks counters whose adds are positive and return the new value, together with reads. It needs no positions in the
+ * log: the values give the order. Each answered add covers the range (value - amount, value], a read lies between two
+ * ranges, and adds of unknown outcome must cover the gaps. O(n log n).
  *
- * The check is exact if all adds of unknown outcome have the same amount. Then each gap needs a certain number of them, and
- * it is best to use the earliest ones for the first gaps. With different amounts, every gap is a subset-sum problem.
+ * The check is exact if all adds of unknown outcome have the same amount. Then each gap needs a certain number of them,
+ * and it is best to use the earliest ones for the first gaps. With different amounts, every gap is a subset-sum
+ * problem.
  */
 import { type Int64, int64Add, int64Negate } from "@quipu/core";
 import {
@@ -29,6 +30,7 @@ interface Claim {
   readonly after: Int64;
 }
 
+/** Checks a history of reads and positive adds that return the new value. Gives up on any other operation. */
 export function checkAddAndGet(history: readonly HistoryOperation[], options: CounterCheckOptions = {}): Verdict {
   return checkEachKey(partitionByKey(history), (part) => checkKey(part, options.initial ?? 0));
 }
@@ -63,7 +65,10 @@ function claimOf(operation: HistoryOperation): Claim | "foreign" | "unknown" | "
   return before === undefined ? "foreign" : { operation, before, after: result };
 }
 
-/** By value. The add that reaches a value comes before the reads that see it; these are in the order of their invocation. */
+/**
+ * Orders claims by value. The add that reaches a value comes before the reads that see it, which are in the order of
+ * their invocation.
+ */
 function byValue(left: Claim, right: Claim): number {
   if (left.after !== right.after) return left.after < right.after ? -1 : 1;
   const isReadLast = Number(left.before === left.after) - Number(right.before === right.after);
@@ -74,7 +79,7 @@ class ValueSweep {
   readonly #key: string;
   readonly #unknown: readonly HistoryOperation[];
   readonly #isAlike: boolean;
-  /** How many adds of unknown outcome are used. */
+  /** The number of adds of unknown outcome that have been used. */
   #used = 0;
   #value: Int64;
   #last: HistoryOperation | undefined;
@@ -106,7 +111,9 @@ class ValueSweep {
     return this.#fill(operation, before);
   }
 
-  /** Goes from the present value to `target` with adds of unknown outcome that were invoked before `operation` returned. */
+  /**
+   * Goes from the present value to `target` with adds of unknown outcome that were invoked before `operation` returned.
+   */
   #fill(operation: HistoryOperation, target: Int64): Verdict | undefined {
     const first = this.#unknown[this.#used];
     const gap = `no answered add went from ${valueText(this.#value)} to ${valueText(target)}`;

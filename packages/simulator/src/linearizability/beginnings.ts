@@ -1,4 +1,4 @@
-/** Finds up to when a history is linearizable, and which operations returned at that moment. */
+/** Finds the time up to which a history is linearizable, and the operations that returned at that time. */
 import { beginningOf, deadlineOf, type HistoryOperation } from "./history.ts";
 import type { Verdict } from "./verdict.ts";
 
@@ -10,8 +10,9 @@ export interface Break {
 }
 
 /**
- * Needs about log2(n) checks. Returns undefined if the history is linearizable, or if a check gives up. If a history is
- * linearizable, all its beginnings are, so bisection finds the first one that is not.
+ * Finds the first time at which a history is not linearizable, with about log2(n) checks. Returns undefined if the
+ * history is linearizable, or if a check gives up. Bisection works because every prefix of a linearizable history is
+ * linearizable.
  */
 export function findBreak(
   history: readonly HistoryOperation[],

@@ -1,10 +1,10 @@
 /**
  * Checks counters whose adds all have the same amount and return no value, together with reads. O(n log n).
  *
- * Slot i is the i-th add that takes effect. Its window [R(i), D(i)] begins with the latest invocation of a read that saw fewer
- * than i adds, and ends with the earliest return of a read that saw i or more. Both limits grow with i, so each add fits a
- * contiguous range of slots. Giving each slot the add with the earliest deadline fills all slots if that is possible at all
- * (convex bipartite matching, Glover 1967). Adds without a slot take effect after all reads.
+ * Slot i is the i-th add that takes effect. Its window [R(i), D(i)] begins with the latest invocation of a read that
+ * saw fewer than i adds, and ends with the earliest return of a read that saw i or more. Both limits grow with i, so
+ * each add fits a contiguous range of slots. Giving each slot the add with the earliest deadline fills all slots if
+ * that is possible at all (convex bipartite matching, Glover 1967). Adds without a slot take effect after all reads.
  */
 import type { Int64 } from "@quipu/core";
 import type { CounterCheckOptions } from "./add-and-get.ts";
@@ -56,7 +56,7 @@ function isLike({ kind, argument, result, returnedAt }: HistoryOperation, first:
   );
 }
 
-/** How many adds the read saw; undefined if no number of adds leads to its value. */
+/** Returns the number of adds that the read saw, or undefined if no number of adds leads to its value. */
 function addsSeen(read: HistoryOperation, initial: Int64, amount: Int64): number | undefined {
   const value = (read.result ?? 0) as Int64;
   if (typeof value === "number" && typeof initial === "number" && typeof amount === "number") {
@@ -76,9 +76,9 @@ function refute(key: string, why: string, contradicting: readonly HistoryOperati
 
 class SlotWindows {
   readonly #key: string;
-  /** By slot, from 1: of the reads that saw fewer adds, the one that was invoked last. */
+  /** For each slot i, from 1: the last invoked read among those that saw fewer than i adds. */
   readonly #opens: (HistoryOperation | undefined)[];
-  /** By slot, from 1: of the reads that saw that many adds or more, the one that returned first. */
+  /** For each slot i, from 1: the first read to return among those that saw i adds or more. */
   readonly #closes: (HistoryOperation | undefined)[];
   /** The largest number of adds that a read saw: that many slots must be filled. */
   #slots = 0;

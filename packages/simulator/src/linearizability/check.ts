@@ -12,6 +12,7 @@ export interface CheckOptions extends ModelOptions {
   readonly stepsMax?: number;
 }
 
+/** Checks that a history is linearizable. The verdict is "gave-up" if the search reaches `stepsMax`. */
 export function checkHistory(history: readonly HistoryOperation[], options: CheckOptions): Verdict {
   const undecided: HistoryOperation[] = [];
   for (const { operations } of partitionByKey(history)) {

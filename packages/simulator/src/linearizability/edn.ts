@@ -1,6 +1,6 @@
 /** Reads the parts of EDN, the data notation of Clojure (edn-format.org), that recorded histories use. */
 
-/** A keyword is its text with the colon; a map is the list of its keys and values; a set is a list. */
+/** A value of EDN. A set is read as a list, and a symbol as a string. */
 export type Edn = null | boolean | number | string | EdnKeyword | readonly Edn[] | EdnMap;
 
 export interface EdnKeyword {
@@ -8,11 +8,11 @@ export interface EdnKeyword {
 }
 
 export interface EdnMap {
-  /** By keyword, without its colon. Other keys are omitted. */
+  /** The values by keyword, without its colon. Other keys are omitted. */
   readonly entries: ReadonlyMap<string, Edn>;
 }
 
-/** Deeper than any history, and far from a stack overflow. */
+/** The limit on nesting: deeper than any history, and far from a stack overflow. */
 const depthMax = 100;
 const closing: Readonly<Record<string, string>> = { "(": ")", "[": "]", "{": "}" };
 

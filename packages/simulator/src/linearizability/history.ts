@@ -1,5 +1,6 @@
 /**
- * A history as clients saw it: which client requested what and when, and the results. All checkers in this folder use it.
+ * A history as clients saw it: which client requested what and when, and the results. All checkers in this folder use
+ * it.
  *
  * An operation of unknown outcome (without `returnedAt`) may take effect at any time after its invocation, or never.
  * Operations that certainly failed are not part of a history.
@@ -9,7 +10,10 @@ import { type Int64, invariant } from "@quipu/core";
 /** The value of a key: a number, a string, or null if the key is absent. */
 export type HistoryValue = Int64 | string | null;
 
-/** The position of an operation in the log: the record, and the place within it. Infinite for a read after the whole record. */
+/**
+ * The position of an operation in the log: the record, and the place within it. Infinite for a read after the whole
+ * record.
+ */
 export interface HistoryPosition {
   readonly lsn: number;
   readonly index: number;
@@ -38,13 +42,16 @@ export type HistoryOperation = HistoryCall & {
   /** The client. It may have several operations in progress, for example in a pipeline. */
   readonly process: number;
   readonly key: string;
-  /** By a clock that all clients share and that never goes back. Operations with equal times are concurrent. */
+  /**
+   * The time of the invocation, by a clock that all clients share and that never goes back. Operations with equal times
+   * are concurrent.
+   */
   readonly invokedAt: number;
-  /** >= invokedAt. undefined: the outcome is unknown. */
+  /** The time of the return; at least `invokedAt`. Undefined if the outcome is unknown. */
   readonly returnedAt: number | undefined;
   /**
-   * For an operation that changed the value: its own position, which no other operation has. For any other one: the last
-   * position of the log that it saw.
+   * For an operation that changed the value: its own position, which no other operation has. For any other one: the
+   * last position of the log that it saw.
    */
   readonly position?: HistoryPosition | undefined;
 };
@@ -55,7 +62,10 @@ export interface KeyHistory {
   readonly operations: readonly HistoryOperation[];
 }
 
-/** A history is linearizable if the operations of each key are (Herlihy and Wing 1990, theorem 1). */
+/**
+ * Splits a history by key. A history is linearizable if the operations of each key are (Herlihy and Wing 1990, theorem
+ * 1).
+ */
 export function partitionByKey(history: readonly HistoryOperation[]): readonly KeyHistory[] {
   const keys = new Map<string, HistoryOperation[]>();
   for (const operation of history) {
@@ -76,7 +86,7 @@ function assertTimes(operation: HistoryOperation): void {
   );
 }
 
-/** The time until which it must have taken effect; infinite if the outcome is unknown. */
+/** Returns the time by which an operation must have taken effect; infinite if its outcome is unknown. */
 export function deadlineOf(operation: HistoryOperation): number {
   return operation.returnedAt ?? Number.POSITIVE_INFINITY;
 }
@@ -98,8 +108,8 @@ export function changesNothing(operation: HistoryOperation): boolean {
 }
 
 /**
- * The history up to `time`: without operations that were invoked later, and with an unknown outcome for those that had not
- * returned. If a history is linearizable, every such beginning is.
+ * The history up to `time`: without operations that were invoked later, and with an unknown outcome for those that had
+ * not returned. If a history is linearizable, every such beginning is.
  */
 export function beginningOf(history: readonly HistoryOperation[], time: number): readonly HistoryOperation[] {
   return history
@@ -109,7 +119,7 @@ export function beginningOf(history: readonly HistoryOperation[], time: number):
     );
 }
 
-/** For explanations: `client 3: add 1 -> 17 [204, 209]`. */
+/** Describes an operation for messages: `client 3: add 1 -> 17 [204, 209]`. */
 export function operationText(operation: HistoryOperation): string {
   const { process, invokedAt, returnedAt, position } = operation;
   const at = position === undefined ? "" : ` at ${position.lsn}-${position.index}`;

@@ -88,7 +88,10 @@ export class KeySearch {
     return this.#deepest ?? { placed: [], value: this.#model.initial, next: [] };
   }
 
-  /** Places operations without an alternative. Then opens a frame for the alternatives, unless this state was visited before. */
+  /**
+   * Places operations without an alternative. Then opens a frame for the alternatives, unless this state was visited
+   * before.
+   */
   #enter(): void {
     let deadline = this.#answered.earliestDeadline();
     while (this.#placePure(deadline)) deadline = this.#answered.earliestDeadline();
@@ -113,7 +116,9 @@ export class KeySearch {
     return placed;
   }
 
-  /** What changes the value and can come next, each kind of question and answer once. */
+  /**
+   * Returns the operations that change the value and can come next, with only one of each pair of request and result.
+   */
   #choices(deadline: number): Member[] {
     const found: Member[] = [];
     for (const list of [this.#answered, this.#open]) {
@@ -182,7 +187,7 @@ export class KeySearch {
   }
 }
 
-/** By deadline, without operations that are interchangeable with an earlier one. */
+/** Sorts operations by deadline, and drops those that are interchangeable with an earlier one. */
 function withoutTwins(members: readonly Member[]): Member[] {
   const questions = new Set<string>();
   const answers = new Set<string>();
@@ -199,7 +204,7 @@ function withoutTwins(members: readonly Member[]): Member[] {
     });
 }
 
-/** Equal only for equal requests. */
+/** Returns a text that is equal only for equal requests. */
 function questionText(operation: HistoryOperation): string {
   if (operation.kind !== "compare-and-set") return `${operation.kind} ${exactText(operation.argument)}`;
   return `compare-and-set ${exactText(operation.argument.expected)} ${exactText(operation.argument.next)}`;

@@ -6,13 +6,13 @@ import type { HistoryOperation, HistoryValue } from "./history.ts";
 export interface SequentialModel {
   readonly initial: HistoryValue;
   /**
-   * The value after `operation`, or undefined if its result is impossible at `value`. Also undefined for an operation of
-   * unknown outcome that would change nothing, because ignoring it is the same.
+   * The value after `operation`, or undefined if its result is impossible at `value`. Also undefined for an operation
+   * of unknown outcome that would change nothing, because ignoring it is the same.
    */
   step(value: HistoryValue, operation: HistoryOperation): HistoryValue | undefined;
 }
 
-/** The same model for all keys, or one for each. */
+/** One model for all keys, or a function that returns the model of each. */
 export type ModelChoice = SequentialModel | ((key: string) => SequentialModel);
 
 export function modelOf(choice: ModelChoice, key: string): SequentialModel {
@@ -58,7 +58,7 @@ function stepKey(options: ModelOptions, value: HistoryValue, operation: HistoryO
   }
 }
 
-/** Undefined if the sum is refused. */
+/** Returns the sum, or undefined if it is refused. */
 function addWithin(options: ModelOptions, value: HistoryValue, delta: Int64): Int64 | undefined {
   if (typeof value === "string") return undefined;
   const sum = int64Add(value ?? 0, delta);

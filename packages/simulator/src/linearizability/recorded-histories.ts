@@ -1,4 +1,6 @@
-/** Reads histories that other projects recorded as EDN events: registers of Knossos, the key-value store of Porcupine. */
+/**
+ * Reads histories that other projects recorded as EDN events: registers of Knossos, the key-value store of Porcupine.
+ */
 import type { Int64 } from "@quipu/core";
 import { type Edn, EdnError, type EdnMap, isEdnMap, keywordName, parseEdn } from "./edn.ts";
 import type { CompareAndSet, HistoryCall, HistoryOperation, HistoryValue } from "./history.ts";
@@ -11,7 +13,10 @@ interface Event {
   readonly value: Edn;
 }
 
-/** One register with read, write and cas. `:fail` means that nothing was changed; after `:info`, or without a result, the outcome is unknown. */
+/**
+ * One register with read, write and cas. `:fail` means that nothing was changed; after `:info`, or without a result,
+ * the outcome is unknown.
+ */
 export function readKnossosHistory(text: string): readonly HistoryOperation[] {
   return pairUp(eventsOf(text), (invoked, answer) => {
     const isKnown = answer?.type === "ok";

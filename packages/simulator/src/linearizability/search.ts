@@ -1,13 +1,13 @@
 /**
  * The general check: for each key, it searches an order that explains the history. It is the algorithm of Wing and Gong
- * (1993) with Lowe's cache of states (2017): what can follow depends only on the set of placed operations and the value, so
- * the search visits no such pair twice. In the worst case it needs exponential time, so it has a limit.
+ * (1993) with Lowe's cache of states (2017): what can follow depends only on the set of placed operations and the
+ * value, so the search visits no such pair twice. In the worst case it needs exponential time, so it has a limit.
  *
  * Two rules reduce the search. In both, exchanging operations leaves the order valid.
- * - An operation that changes nothing is placed as soon as its result fits, without trying alternatives. Moving it forward
- *   affects no other operation.
- * - Of equal requests, only one is tried: with equal results, the one with the earliest deadline; one of unknown outcome only
- *   if no answered one fits.
+ * - An operation that changes nothing is placed as soon as its result fits, without trying alternatives. Moving it
+ *   forward affects no other operation.
+ * - Of equal requests, only one is tried: with equal results, the one with the earliest deadline; one of unknown
+ *   outcome only if no answered one fits.
  */
 import { type HistoryOperation, type KeyHistory, operationText, partitionByKey, valueText } from "./history.ts";
 import { KeySearch } from "./key-search.ts";
@@ -20,12 +20,13 @@ export interface SearchOptions {
   readonly stepsMax?: number;
 }
 
-/** A few seconds, and some hundred megabytes if all are cached. */
+/** The default limit of placements. They take a few seconds, and some hundred megabytes if all are cached. */
 const defaultStepsMax = 2_000_000;
 /** Limit for each key in the first round. Each further round allows ten times as many. */
 const firstRoundSteps = 1_000;
 const roundFactor = 10;
 
+/** Searches for an order that explains the history. The verdict is "gave-up" after `stepsMax` placements. */
 export function searchLinearization(history: readonly HistoryOperation[], options: SearchOptions): Verdict {
   const stepsMax = options.stepsMax ?? defaultStepsMax;
   let searches = partitionByKey(history).map((part) => ({

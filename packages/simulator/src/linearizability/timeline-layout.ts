@@ -33,13 +33,13 @@ export interface LayoutOptions {
   readonly left: number;
 }
 
-/** Width of a character of the labels. Rather too large, because fonts differ. */
+/** The width of a character of the labels, overestimated because fonts differ. */
 const characterWidth = 6.7;
 const labelPadding = 16;
 const eventGap = 10;
 const tickGap = 70;
 
-/** If the history is too long to draw: `must`, and the operations nearest to it in time. */
+/** Selects at most `operationsMax` operations to draw: `must`, and those nearest to them in time. */
 export function nearest(
   history: readonly HistoryOperation[],
   must: readonly HistoryOperation[],
@@ -82,8 +82,9 @@ export function layOut(operations: readonly HistoryOperation[], options: LayoutO
 }
 
 /**
- * Events are in order, but not to scale: each is as far to the right as the labels of the operations that end there need.
- * Invocations come before returns of the same time, because these operations are concurrent.
+ * The x coordinates of events. They are in order, but not to scale: each is as far to the right as the labels of the
+ * operations that end there need. Invocations come before returns of the same time, because these operations are
+ * concurrent.
  */
 class Columns {
   readonly #times: readonly number[];

@@ -1,6 +1,6 @@
 /**
- * Draws a history, to show a contradiction: a lane for each client, and a bar for each operation from its invocation to its
- * return, open to the right if the outcome is unknown. The result is SVG text.
+ * Draws a history, to show a contradiction: a lane for each client, and a bar for each operation from its invocation to
+ * its return, open to the right if the outcome is unknown. The result is SVG text.
  */
 import { callText, type HistoryOperation, operationText } from "./history.ts";
 import { type Bar, layOut, type Layout, nearest } from "./timeline-layout.ts";
@@ -8,15 +8,15 @@ import type { Verdict } from "./verdict.ts";
 
 export interface TimelineOptions {
   readonly title: string;
-  /** The timeline marks its contradiction, and shows only its key. */
+  /** If given, the timeline marks the verdict's contradiction, and shows only its key. */
   readonly verdict?: Verdict;
-  /** From `findBreak`; marked by a line. */
+  /** The time that `findBreak` found. A line marks it. */
   readonly brokenAt?: number;
   /** If there are more operations, only those nearest to the contradiction are drawn. */
   readonly operationsMax?: number;
 }
 
-/** A few screens wide. The important operations are near the contradiction. */
+/** The default number of operations drawn: a few screens wide. The important ones are near the contradiction. */
 const defaultOperationsMax = 60;
 const laneLabelWidth = 90;
 const margin = 16;
@@ -139,7 +139,9 @@ class Timeline {
     return this.#places.has(operation) ? "placed" : "other";
   }
 
-  /** The earliest time at which each placed operation can have taken effect: after its invocation and all earlier ones. */
+  /**
+   * The earliest time at which each placed operation can have taken effect: after its invocation and all earlier ones.
+   */
   #points(): readonly string[] {
     const bars = new Map(this.#layout.bars.map((bar) => [bar.operation, bar]));
     const points: string[] = [];

@@ -59,8 +59,8 @@ export class Unplaced {
   }
 
   /**
-   * The earliest deadline: an operation that was invoked later cannot come next. The loop may stop at the first operation
-   * that was invoked after the earliest deadline so far, because all further ones have later deadlines.
+   * The earliest deadline: an operation that was invoked later cannot come next. The loop may stop at the first
+   * operation that was invoked after the earliest deadline so far, because all further ones have later deadlines.
    */
   earliestDeadline(): number {
     let earliest = Number.POSITIVE_INFINITY;

@@ -1,11 +1,11 @@
 /**
- * The check by position, which runs first. The log gives the order in which operations took effect. This order must explain
- * every result and agree with the times of all clients. O(n log n). If the check succeeds, the history is linearizable, because
- * the order proves it. If it fails, Quipu broke its promise that operations take effect in the order of their positions, even
- * if another order explains the results.
+ * The check by position, which runs first. The log gives the order in which operations took effect. This order must
+ * explain every result and agree with the times of all clients. O(n log n). If the check succeeds, the history is
+ * linearizable, because the order proves it. If it fails, Quipu broke its promise that operations take effect in the
+ * order of their positions, even if another order explains the results.
  *
- * Operations of unknown outcome with a position (from the log) take part, without a deadline. Those without a position may have
- * taken effect at any time or never: if the values have a gap, a small search tries them.
+ * Operations of unknown outcome with a position (from the log) take part, without a deadline. Those without a position
+ * may have taken effect at any time or never: if the values have a gap, a small search tries them.
  */
 import { invariant } from "@quipu/core";
 import {
@@ -38,6 +38,10 @@ const gapFillersMax = 256;
 
 const defaultModel: SequentialModel = keyModel({ initial: null });
 
+/**
+ * Checks that the order of the log positions explains the history. Gives up if a result has no position, or if a gap
+ * cannot be decided.
+ */
 export function checkWitness(history: readonly HistoryOperation[], options: WitnessOptions = {}): Verdict {
   return checkEachKey(partitionByKey(history), (part) =>
     new WitnessCheck(part, modelOf(options.model ?? defaultModel, part.key)).run(),
@@ -96,7 +100,10 @@ class WitnessCheck {
     return deadlines;
   }
 
-  /** At most one change, and the reads that saw the log up to it. No other operation can take effect between them. */
+  /**
+   * Checks one place: at most one change, and the reads that saw the log up to it. No other operation can take effect
+   * between them.
+   */
   #checkPlace(place: readonly Positioned[], deadline: number): Verdict | undefined {
     const [first, second] = place as [Positioned, Positioned | undefined];
     if (second !== undefined && !changesNothing(second)) {
@@ -176,9 +183,9 @@ class WitnessCheck {
   }
 
   /**
-   * Whether an unfilled gap proves a contradiction. Adds of the same amount are interchangeable: each gap needs a certain
-   * number of them, and it is best to use the earliest ones for the first gaps. With different operations, an earlier gap may
-   * have used the wrong ones.
+   * True if an unfilled gap proves a contradiction. Adds of the same amount are interchangeable: each gap needs a
+   * certain number of them, and it is best to use the earliest ones for the first gaps. With different operations, an
+   * earlier gap may have used the wrong ones.
    */
   #isExact(deadline: number): boolean {
     const candidates = this.#withoutPosition.filter(
@@ -217,7 +224,9 @@ function comparePositions(left: Positioned, right: Positioned): number {
   return 0;
 }
 
-/** A read at the position of a change sees this change. Reads at the same position are in the order of their invocation. */
+/**
+ * A read at the position of a change sees this change. Reads at the same position are in the order of their invocation.
+ */
 function byPosition(left: Positioned, right: Positioned): number {
   return (
     comparePositions(left, right) ||

@@ -1,6 +1,6 @@
 /**
- * A client: pipelines requests into the replica's door, remembers what it does not know the outcome of, asks again
- * under the same idempotency key or session number, and now and then sends something old once more.
+ * A simulated client. It pipelines requests into a replica's request handler, retries those with an unknown outcome
+ * under the same idempotency key or session number, and sometimes resends an old request.
  */
 import { type Int64, InternalError, lsn as toLsn, type QuipuError, type Random } from "@quipu/core";
 import type { Caller, ReplicaHandler } from "@quipu/shard";
@@ -23,21 +23,21 @@ export interface ClientOptions {
   readonly ledger: Ledger;
   readonly trace: Trace;
   readonly pipelineMax: number;
-  /** Reports what a check throws inside the code under test. */
+  /** Runs a check inside the code under test, and records its failure instead of throwing it. */
   readonly guard: (action: () => void) => void;
-  /** Virtual time; 0 for ever where nobody's patience ends. */
+  /** Returns the virtual time. May be omitted if requests have no timeout; the time is then always 0. */
   readonly nowUs?: () => number;
-  /** It changes nothing. */
+  /** True if the client only reads. */
   readonly readsOnly?: boolean;
-  /** Hears of everything asked and answered. */
+  /** Is told of every request and its outcome. */
   readonly observer?: ClientObserver;
 }
 
-/** One request of a client, as those see it who check histories. */
+/** One request of a client, as the history checkers see it. */
 export interface ObservedRequest {
   readonly client: string;
   readonly sentUs: number;
-  /** Of what may be asked again under the same name; all attempts are one request. */
+  /** Set if the request can be retried under an idempotency key or session number. All attempts are one request. */
   readonly repeatable: Repeatable | undefined;
   /** A read outside of any command. */
   readonly operation: ReadOperation | undefined;
@@ -45,16 +45,16 @@ export interface ObservedRequest {
 }
 
 export interface ClientObserver {
-  /** `place`: where the reply came from; for a read, up to where it saw the log, if that is known. */
+  /** Called with a reply. `place` is where a write took effect, or up to where a read saw the log, if that is known. */
   answered(request: ObservedRequest, reply: string, place: Place | undefined): void;
-  /** It failed, or nobody will ever say. */
+  /** Called when a request failed, or its connection was lost. */
   failed(request: ObservedRequest, outcome: "definite" | "unknown"): void;
 }
 
-/** What a client sees of a running process. */
+/** A running process, as a client sees it. */
 export interface Server {
   readonly handler: ReplicaHandler;
-  /** False while it recovers: only linearizable reads are accepted then (they wait). */
+  /** False while the process recovers. It then accepts only linearizable reads, which wait. */
   readonly isServing: boolean;
 }
 
@@ -64,14 +64,17 @@ interface Pending {
   readonly tally: string | undefined;
   readonly repeatable: Repeatable | undefined;
   readonly operation: ReadOperation | undefined;
-  /** What was acknowledged to anybody when the request was sent, or the position asked for. */
+  /**
+   * The highest position acknowledged to any client when the request was sent, or the position that a `readAfter` asks
+   * for.
+   */
   readonly sinceLsn: number;
   readonly boundKey: string | undefined;
   readonly sentUs: number;
   readonly command: Command | undefined;
 }
 
-/** One connection: what a dead process still says on it in its last turn is never heard. */
+/** One connection. Once it is lost, the client ignores it, including the replies from a dead process's last turn. */
 class Connection implements Caller {
   readonly #client: SimulatedClient;
   readonly handler: ReplicaHandler;
@@ -124,12 +127,12 @@ export class SimulatedClient {
     return this.#pending.size;
   }
 
-  /** Requests whose outcome is unknown and which can be asked again. */
+  /** The number of requests that have an unknown outcome and can be retried. */
   get unresolvedCount(): number {
     return this.#requests.unresolvedCount;
   }
 
-  /** When the oldest request that waits for its answer was sent. */
+  /** The time at which the oldest unanswered request was sent; infinite if there is none. */
   get oldestSentUs(): number {
     for (const { sentUs } of this.#pending.values()) return sentUs;
     return Number.POSITIVE_INFINITY;
@@ -139,7 +142,7 @@ export class SimulatedClient {
     return this.#unflushed;
   }
 
-  /** The process died: whatever was in progress has an unknown outcome. */
+  /** Called when the connection is lost. All requests in progress then have an unknown outcome. */
   disconnected(): void {
     for (const pending of this.#pending.values()) {
       if (pending.repeatable !== undefined) pending.repeatable.inFlight = false;
@@ -153,7 +156,7 @@ export class SimulatedClient {
     this.#connection = undefined;
   }
 
-  /** Sends something, in one turn, as a socket's read would deliver it. */
+  /** Sends some requests in one turn, as one read of a socket would deliver them. */
   go(server: Server): void {
     const { random, pipelineMax } = this.#options;
     this.#connect(server.handler);
@@ -170,7 +173,7 @@ export class SimulatedClient {
     }
   }
 
-  /** Asks again for what has an unknown outcome, for at most `requestsMax` of it. */
+  /** Retries at most `requestsMax` requests that have an unknown outcome. */
   resolve(server: Server, requestsMax: number = Number.POSITIVE_INFINITY): void {
     this.#connect(server.handler);
     if (this.#unorderedReads > 0) return;
@@ -219,7 +222,7 @@ export class SimulatedClient {
     else this.#sendRepeatable(handler, this.#requests.next(handler.stampNowMs()));
   }
 
-  /** Equal adds in a row, which fold into one run. */
+  /** Sends equal adds in a row, which fold into one run. */
   #sendBurst(handler: ReplicaHandler, count: number): void {
     const operation = this.#options.workload.burst();
     for (let i = 0; i < 2 * count; i++) this.#write(handler, operation, undefined, undefined, undefined);
@@ -281,7 +284,7 @@ export class SimulatedClient {
       this.#unorderedReads += 1;
       server.handler.submit(this.#caller, tag, { type: "read", operation });
     } else if (draw < 7) {
-      // Any position that exists; the client may have it from somebody else.
+      // Use any position that exists; the client may have got it from another client.
       const position = random.below(history.lastLsn + 1);
       const tag = this.#register({ kind: "readAfter", text, operation, sinceLsn: position });
       this.#unorderedReads += 1;
@@ -322,7 +325,7 @@ export class SimulatedClient {
     return this.#connection as Connection;
   }
 
-  // What connections report
+  // Callbacks of connections
 
   answered(from: Connection, tag: number, reply: () => string): void {
     if (from === this.#connection) this.#options.guard(() => this.#answered(tag, reply()));
@@ -364,7 +367,7 @@ export class SimulatedClient {
     const pending = this.#take(tag);
     const { kind, text, tally, repeatable, operation, sinceLsn, boundKey } = pending;
     const { handler } = this.#caller;
-    // 0: nothing was delivered in this life yet (its announcement was refused).
+    // `deliveringLsn` is 0 if this incarnation has delivered nothing yet (its announcement was refused).
     const lsn = handler.deliveringLsn === 0 ? handler.machine.appliedLsn : handler.deliveringLsn;
     trace.add(`  ${name} #${tag} ${text} -> ${reply} @${kind === "write" ? lsn : handler.machine.appliedLsn}`);
     if (kind === "write") {

@@ -1,6 +1,6 @@
 /**
- * The history of a log whose commands the naive model knows as well: what each command must have answered. What clients got is
- * compared with it.
+ * The history of a log that is also replayed through the naive model. It gives the correct reply to each command, with
+ * which the clients' replies are compared.
  */
 import { ByteReader, lsn as toLsn } from "@quipu/core";
 import { type Command, commandWasRun, firstFieldDatabase, type Position, readCommand } from "@quipu/state";
@@ -10,7 +10,7 @@ import { commandText, outcomeText } from "../text.ts";
 import { type NaiveHeader, NaiveModel, type Place } from "./naive-model.ts";
 import { RecordHistory } from "./record-history.ts";
 
-/** What one command of a record must have answered, and after which step of the record. */
+/** The correct reply to one command of a record, and the step of the record at which it took effect. */
 export interface ExpectedReply {
   readonly reply: string;
   readonly step: number;
@@ -22,18 +22,18 @@ const runOpcode = 1;
 export interface HistoryOptions {
   readonly latestStampMs: () => number;
   readonly effects: Effects;
-  /** Connections end while the process lives on. */
+  /** True if connections can end while the process keeps running. */
   readonly clientsLeave: boolean;
-  /** The limit of the machines in this run: their states depend on it. */
+  /** The retention of refusals in this run's state machines, whose states depend on it. */
   readonly refusalRetentionMs: number;
 }
 
 export class History extends RecordHistory {
   readonly model: NaiveModel;
-  /** By record and command text, in log order. */
+  /** The expected replies by record and command text, in log order. */
   readonly #expected = new Map<number, ReadonlyMap<string, ExpectedReply[]>>();
   readonly #applied = new Map<string, number>();
-  /** By command text, where it was first applied and not refused. */
+  /** The place where each command was first applied and not refused, by command text. */
   readonly #firstPlaces = new Map<string, Place>();
   readonly #clientsLeave: boolean;
   readonly #effects: Effects;
@@ -51,19 +51,19 @@ export class History extends RecordHistory {
     return { lsn: toLsn(lsn), index };
   }
 
-  /** How many times the command was applied or, where it is a retry, recognised. */
+  /** Returns the number of times that the command was applied or recognised as a retry. */
   appliedCount(text: string): number {
     return this.#applied.get(text) ?? 0;
   }
 
-  /** Where a command that is applied once, however often it is sent, took effect. */
+  /** Returns the place where a command that is applied only once, however often it is sent, took effect. */
   firstPlace(text: string): Place | undefined {
     return this.#firstPlaces.get(text);
   }
 
   /**
-   * The reply that the next caller with this command in this record must get; each is taken once. Where clients leave
-   * living nodes, some replies have nobody to hear them: then the first that is `reply` and stands above `aboveStep`.
+   * Removes and returns the next expected reply to this command in this record. If clients leave running nodes, some
+   * replies are never received; then it prefers the first one that equals `reply` and is above `aboveStep`.
    */
   takeReply(lsn: number, text: string, reply: string, aboveStep: number): ExpectedReply | undefined {
     const expected = this.#expected.get(lsn)?.get(text) ?? [];
@@ -122,7 +122,7 @@ export class History extends RecordHistory {
     );
   }
 
-  /** The value of `key` at the end of record `lsn`. */
+  /** Returns the place at the end of record `lsn`. */
   endOf(lsn: number): Place {
     return { lsn, step: Number.MAX_SAFE_INTEGER };
   }
@@ -131,11 +131,11 @@ export class History extends RecordHistory {
 interface Expanded {
   readonly command: Command;
   readonly text: string;
-  /** Which add of its run this is; 0 for anything else. */
+  /** The index of this add within its run; 0 for any other command. */
   readonly ordinal: number;
 }
 
-/** The commands of a record, runs taken apart into adds. */
+/** Yields the commands of a record, with runs expanded into single adds. */
 function* commandsOf(record: Uint8Array): Iterable<Expanded> {
   const count = new DataView(record.buffer, record.byteOffset).getUint32(28, true);
   const reader = new ByteReader();

@@ -1,6 +1,6 @@
 /**
- * The ledger: what clients know by themselves, without looking into the log. Per command how often it was sent,
- * acknowledged and surely refused; per tally counter how many increments that makes at least and at most.
+ * The clients' own record, kept without looking at the log. For each command it counts how often it was sent,
+ * acknowledged and definitely refused. For each tally counter, that gives the minimum and maximum number of increments.
  */
 import type { CounterMachine } from "@quipu/state";
 import { check } from "../failure.ts";
@@ -10,14 +10,14 @@ import type { History } from "./history.ts";
 interface Attempts {
   submitted: number;
   acknowledged: number;
-  /** Failed with a definite outcome: surely not in the log, now or later (promise P7). */
+  /** The number of definite failures. Such an attempt is not in the log, and never will be. */
   refused: number;
 }
 
-/** Something a client wants done once, however often it has to ask. */
+/** A request that must be applied at most once, however often the client sends it. */
 export interface Intent {
   readonly text: string;
-  /** The tally counter that it raises by one if it is done. */
+  /** The tally counter that the request increments by one, if any. */
   readonly tally: string | undefined;
   attempts: number;
   refusals: number;
@@ -29,7 +29,7 @@ export class Ledger {
   readonly #attempts = new Map<string, Attempts>();
   readonly #plainTallies = new Map<string, Attempts>();
   readonly #intents: Intent[] = [];
-  /** The highest position of which some client knows that a write took effect there. */
+  /** The highest position at which some client knows that a write took effect. */
   #acknowledgedLsn = 0;
 
   get acknowledgedLsn(): number {
@@ -60,7 +60,7 @@ export class Ledger {
     else if (tally !== undefined) this.#of(this.#plainTallies, tally).refused += 1;
   }
 
-  /** Nothing is in progress: the log and the state have what clients know. */
+  /** Checks that the log and the state match what the clients know. Call it when nothing is in progress. */
   check(history: History, machine: CounterMachine): void {
     this.#checkAttempts(history);
     this.#checkTallies((name) => {
@@ -69,7 +69,7 @@ export class Ledger {
     });
   }
 
-  /** Every acknowledged command is in the log exactly once per acknowledgement, no refused one at all. */
+  /** Checks that each command is in the log at least once per acknowledgement, and never for a refused attempt. */
   #checkAttempts(history: History): void {
     for (const [text, { submitted, acknowledged, refused }] of this.#attempts) {
       const applied = history.appliedCount(text);
@@ -86,7 +86,7 @@ export class Ledger {
     }
   }
 
-  /** The black-box check: counters that are only ever raised by one. */
+  /** The black-box check of the counters that are only ever incremented by one. */
   #checkTallies(valueOf: (key: string) => bigint): void {
     const least = new Map<string, number>();
     const most = new Map<string, number>();

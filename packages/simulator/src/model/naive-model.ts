@@ -1,6 +1,6 @@
 /**
- * The naive model of the state machine, and what every counter was after each step of the log, so that a read can be checked
- * at any place. Its replies are what clients must get.
+ * The naive model of the state machine, whose replies are the ones that clients must get. It also keeps the value of
+ * every counter after each step of the log, so that a read can be checked at any place.
  */
 import type { Command } from "@quipu/state";
 import { Model, replyText, type Value, valueReply } from "@quipu/state/testing";
@@ -14,7 +14,9 @@ export interface NaiveHeader {
   readonly clockMs: number;
 }
 
-/** A place in the log: after step `step` of record `lsn`. Step 0 is the expiry at its start; then each reply is a step. */
+/**
+ * A place in the log: after step `step` of record `lsn`. Step 0 is the expiry at its start; then each reply is a step.
+ */
 export interface Place {
   readonly lsn: number;
   readonly step: number;
@@ -26,7 +28,7 @@ interface Version extends Place {
 
 export class NaiveModel {
   readonly #model: Model;
-  /** By counter name (`database/key`), in the order of the log. */
+  /** The versions of each counter in log order, by its name (`database/key`). */
   readonly #versions = new Map<string, Version[]>();
   #place: Place = { lsn: 0, step: 0 };
 
@@ -38,12 +40,14 @@ export class NaiveModel {
     return this.#model.state.logTimeMs;
   }
 
-  /** How many replies of the present record there were. */
+  /** The number of replies of the current record so far. */
   get step(): number {
     return this.#place.step;
   }
 
-  /** True if the record is to be applied; then expired counters are removed. */
+  /**
+   * Begins a record and removes expired counters. Returns false, and does nothing, if the record must not be applied.
+   */
   beginRecord(lsn: number, header: NaiveHeader): boolean {
     if (!this.#model.admits(header)) return false;
     this.#place = { lsn, step: 0 };
@@ -60,7 +64,7 @@ export class NaiveModel {
     return reply;
   }
 
-  /** Of a key in database 0, as `lsn-index`. */
+  /** Returns the version of a key in database 0, as `lsn-index`. */
   versionOf(key: string): string {
     return this.#model.state.version(0, key);
   }

@@ -1,6 +1,6 @@
 /**
- * Every record that one log ever delivered, kept by the test and replayed through a machine of its own. A position is the
- * same record for every reader, and the state after it is the same on every node.
+ * Keeps every record that one log ever delivered, and replays it through a reference state machine. Checks that a
+ * position has the same record for every reader, and that the state after it is the same on every node.
  */
 import { invariant, lsn as toLsn } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -15,22 +15,22 @@ interface KnownRecord {
 }
 
 export interface RecordHistoryOptions {
-  /** No clock has shown a later time yet. */
+  /** Returns the latest time that any clock has shown. */
   readonly latestStampMs: () => number;
-  /** As those of the nodes: the state depends on them. */
+  /** The options of the nodes' state machines, on which the state depends. */
   readonly machine?: MachineOptions;
-  /** A record has split the shard: with this state the new one begins. */
+  /** Called when a record has split the shard, with the initial state of the split child. */
   readonly onSplit?: (child: number, state: CounterMachine) => void;
 }
 
 export class RecordHistory {
-  /** Never has a deliberate bug: the nodes' states are compared with this one. */
+  /** The machine with which the nodes' states are compared. It never has a failpoint. */
   protected reference: CounterMachine;
   readonly #records = new Map<number, KnownRecord>();
   readonly #latestStampMs: () => number;
   readonly #onSplit: RecordHistoryOptions["onSplit"];
   readonly #emptyHash: string;
-  /** Of the state before the first record. */
+  /** The hash of the state before the first record. */
   #firstHash: string;
   #firstLsn = 0;
   #lastLsn = 0;
@@ -44,7 +44,7 @@ export class RecordHistory {
     this.#emptyHash = this.#firstHash = this.reference.stateHash();
   }
 
-  /** The shard comes from a split, and begins with this state. */
+  /** Starts the history of a split child from its initial state. */
   begin(state: CounterMachine): void {
     check(this.#lastLsn === 0, "record-changed", () => `a new shard has ${this.#lastLsn} records before its birth`);
     this.reference = state;
@@ -52,7 +52,7 @@ export class RecordHistory {
     this.#firstLsn = this.#lastLsn = state.appliedLsn;
   }
 
-  /** Shards that records up to there have split off. */
+  /** Returns the shards that records up to `position` have split off. */
   childrenUpTo(position: number): readonly number[] {
     return this.#children.filter(({ at }) => at <= position).map(({ child }) => child);
   }
@@ -67,7 +67,7 @@ export class RecordHistory {
     return this.#firstLsn;
   }
 
-  /** Those that had a record, ascending. */
+  /** The positions that had a record, ascending. */
   get positions(): readonly number[] {
     return [...this.#records.keys()];
   }
@@ -84,16 +84,19 @@ export class RecordHistory {
   /** The state hash after every record up to `lsn`. */
   hashAt(lsn: number): string {
     if (lsn === this.#firstLsn) return this.#firstHash;
-    // A replica that waits for the state of a new shard.
+    // Position 0 is that of a replica which still waits for the state of a split child.
     if (lsn === 0) return this.#emptyHash;
     const record = this.#records.get(lsn);
     invariant(record !== undefined, `no record at ${lsn}`);
     return record.stateHash;
   }
 
-  /** The state is that of the whole history replayed from zero, with sessions, idempotency entries and transactions. */
+  /**
+   * Checks that the state of `machine`, including sessions, idempotency entries and transactions, equals the replay of
+   * the history up to its position.
+   */
   checkState(machine: CounterMachine): void {
-    // Its state changes without a record.
+    // During a split, the state changes without a record.
     if (machine.isDividing) return;
     const expected = this.hashAt(machine.appliedLsn);
     const hash = machine.stateHash();
@@ -104,7 +107,9 @@ export class RecordHistory {
     );
   }
 
-  /** A record was delivered: a known one must be unchanged, a new one is the next. */
+  /**
+   * Takes a delivered record. A known one must be unchanged; a new one must be above all known ones, and is replayed.
+   */
   observe(lsn: number, bytes: Uint8Array): void {
     const known = this.#records.get(lsn);
     if (known !== undefined) {
@@ -153,7 +158,7 @@ export function readHeader(bytes: Uint8Array): NaiveHeader {
   };
 }
 
-/** Of the keys that the record's commands name. */
+/** Returns the slots of the keys that the record's commands name. */
 function slotsOf(record: Uint8Array): ReadonlySet<number> {
   const slots = new Set<number>();
   for (const command of commandsOf(record)) {

@@ -1,6 +1,6 @@
 /**
- * What one client may be told: every reply against the history, in the client's own order, reads at a place that
- * is not before anything acknowledged when they began (promises P2, P4, P5).
+ * Checks the replies to one client. Each must match the history, replies must keep the order of the client's requests,
+ * and a read must see every write that was acknowledged before it began.
  */
 import type { ReadOperation } from "@quipu/state";
 import { counterName } from "@quipu/state/testing";
@@ -10,22 +10,22 @@ import { boundedMaximum } from "./workload.ts";
 
 export class ReplyChecker {
   readonly #history: History;
-  /** Where the client's replies stand: within record `#lsn`, everything up to `#floor` is before its next read. */
+  /** The record of the client's last reply. Within it, the client's next read must see all steps up to `#floor`. */
   #lsn = 0;
   #floor = 0;
-  /** The step that the client's last read in this record needs at least; its later writes stand above it. */
+  /** The lowest step that explains the client's last read in this record. Its later writes must be above it. */
   #readStep = -1;
 
   constructor(history: History) {
     this.#history = history;
   }
 
-  /** The client lost its connection: its order begins anew. */
+  /** Called when the client has lost its connection, which ends the order of its replies. */
   reset(): void {
     this.#lsn = 0;
   }
 
-  /** Returns the step of the record after which it took effect. */
+  /** Checks the reply to a write. Returns the step of the record at which the write took effect. */
   write(lsn: number, text: string, reply: string): number {
     this.#moveTo(lsn);
     const expected = this.#history.takeReply(lsn, text, reply, this.#readStep);
@@ -48,7 +48,7 @@ export class ReplyChecker {
     return expected.step;
   }
 
-  /** A read in a pipeline, at its place behind the client's writes. */
+  /** Checks a pipelined read, which must come after the client's earlier writes. */
   readInOrder(lsn: number, operation: ReadOperation, reply: string): void {
     this.#moveTo(lsn);
     const key = keyOf(operation);
@@ -65,7 +65,7 @@ export class ReplyChecker {
     this.#bounds(key, reply);
   }
 
-  /** A read at the state of record `appliedLsn`; `sinceLsn` was acknowledged when it began. */
+  /** Checks a read of the state after record `appliedLsn`. `sinceLsn` was acknowledged when the read began. */
   read(appliedLsn: number, sinceLsn: number, operation: ReadOperation, reply: string): void {
     const key = keyOf(operation);
     check(

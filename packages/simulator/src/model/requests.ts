@@ -1,4 +1,7 @@
-/** A client's repeatable requests: idempotency keys and session numbers, open ones and ones long answered. */
+/**
+ * A client's repeatable requests, which have an idempotency key or a session number: the open ones, and some that were
+ * answered long ago.
+ */
 import type { Random } from "@quipu/core";
 import type { Command, Operation } from "@quipu/state";
 import { isRefusal } from "@quipu/state/testing";
@@ -12,7 +15,7 @@ export interface Repeatable {
   readonly intent: Intent;
   readonly session: ClientSession | undefined;
   inFlight: boolean;
-  /** Nothing more will be learnt by asking again. */
+  /** True once a retry can tell nothing new. */
   settled: boolean;
 }
 
@@ -25,7 +28,7 @@ interface ClientSession {
   expired: boolean;
 }
 
-/** Answered requests kept for sending once more. */
+/** The number of answered requests that are kept to be sent again. */
 const answeredMax = 24;
 const dayMs = 86_400_000;
 /** Refusals by age: they tell nothing about whether an earlier attempt was applied. */
@@ -56,7 +59,10 @@ export class Requests {
     return this.#open.filter((repeatable) => !repeatable.inFlight);
   }
 
-  /** The next one to send: a retry where something is unknown, sometimes an old one, else a new one. */
+  /**
+   * Returns the next request to send: usually a retry if an outcome is unknown, sometimes an old request, otherwise a
+   * new one.
+   */
   next(nowMs: number): Repeatable {
     const random = this.#random;
     const unresolved = this.unresolved();
@@ -74,7 +80,7 @@ export class Requests {
   answered(repeatable: Repeatable, reply: string): void {
     repeatable.inFlight = false;
     const { intent, session } = repeatable;
-    // Whether a session's reply is a replay is the one thing in which the two may differ.
+    // The replay flag of a session's reply is the only part in which a retry may differ.
     const comparable = reply.replace(/^(\[b:\d+-\d+),i:1,/, "$1,i:0,");
     const isRefused = refusedByAge.includes(reply) || reply === "e:SESSION_NUMBER_USED";
     if (intent.reply === undefined) {
@@ -84,7 +90,7 @@ export class Requests {
     } else {
       const first = intent.reply;
       const { command } = repeatable;
-      // What was refused is tried again once that is forgotten. When it is, the naive model tells.
+      // A refused command is executed again once the refusal is forgotten. The naive model checks when that happens.
       if (command.type === "once" && isRefusal(command.command, first) && !refusedByAge.includes(reply)) {
         intent.reply = comparable;
       } else {

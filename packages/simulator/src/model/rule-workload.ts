@@ -1,16 +1,19 @@
 /**
- * Rules that change while clients write. Keys of the family `q` are quotas: they begin anew in every window, and clients only add to them,
- * set and read them.
+ * Rules that change while clients write. Keys of the family `q` are quotas: they begin anew in every window, and
+ * clients only add to them, set and read them.
  */
 import type { Random } from "@quipu/core";
 import type { Command, Operation, Rule, WriteOperation } from "@quipu/state";
 import { bytesOf } from "../text.ts";
 
 const quotaKeys = ["q0", "q1", "q2"] as const;
-/** Short, so that many end during a run. */
+/** The length of a quota's window: short, so that many end during a run. */
 const windowMs = 200;
 const quota = 12;
-/** A shard refuses some of the lists, so its version may be an earlier one than the last that was sent. */
+/**
+ * The number of recent rule versions that are settled together. A shard refuses some lists, so its version may be
+ * earlier than the last one sent.
+ */
 const versionsSettled = 8;
 
 export class RuleWorkload {
@@ -19,7 +22,7 @@ export class RuleWorkload {
   readonly #keys: readonly Uint8Array[];
   #version = 0;
 
-  /** `otherKeys`: of other clients, in database 0, whose rules change too. */
+  /** `otherKeys` are the keys of other workloads in database 0, whose rules change too. */
   constructor(random: Random, otherKeys: readonly string[]) {
     this.#random = random;
     this.#keys = [...quotaKeys, ...otherKeys].map(bytesOf);
@@ -30,7 +33,7 @@ export class RuleWorkload {
     const random = this.#random;
     const kind = random.below(10);
     if (kind === 0) return this.#change();
-    // What a node does after a change.
+    // A node sends this command after a change of the rules.
     if (kind === 1) return this.#settling();
     const on = { database: 0, key: bytesOf(quotaKeys[random.below(quotaKeys.length)] as string) } as const;
     if (kind > 2) return { type: "add", ...on, delta: 1 + random.below(3) };
@@ -38,7 +41,10 @@ export class RuleWorkload {
     return { type: "set", ...on, value, condition: "always", returnPrevious: true, expiry: { type: "in", ms: 5 } };
   }
 
-  /** Bounds for keys that other clients use, which have values already. The windows stay the same. */
+  /**
+   * Returns a new list of rules, with bounds for keys that other clients use and that already have values. The windows
+   * stay the same.
+   */
   #change(): WriteOperation {
     const random = this.#random;
     const offsets = [{ fromMs: 0, offsetMs: 0 }];
@@ -57,7 +63,10 @@ export class RuleWorkload {
     return { type: "adoptRules", database: null, list: { version: ++this.#version, rules } };
   }
 
-  /** Names all keys that may not have the end yet that their rule gives them, and says so in the same record. */
+  /**
+   * Returns one command that puts all keys into the windows of their rules, and marks the recent rule versions as
+   * settled.
+   */
   #settling(): Command {
     const first = Math.max(1, this.#version - versionsSettled + 1);
     const operations: Operation[] = [{ type: "enterWindows", database: 0, keys: this.#keys }];

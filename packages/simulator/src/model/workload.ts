@@ -1,7 +1,7 @@
 /**
- * What clients ask for. Keys come in families, each with rules that make it checkable from outside:
- * `t` tallies (only ever raised by one), `b` bounded (0..maximum, never deleted), `m` and `c` anything (hot and
- * cold), database 1 is flushed now and then.
+ * Generates the requests of the counter workload. Keys come in families, each with rules that make it checkable from
+ * outside: `t` tallies (only ever incremented by one), `b` bounded (0..maximum, never deleted), and `m` and `c` for any
+ * operation (hot and cold). Database 1 is sometimes flushed.
  */
 import type { Random } from "@quipu/core";
 import {
@@ -50,7 +50,7 @@ export class Workload {
   readonly #random: Random;
   readonly #swarm: WorkloadShape;
   readonly #versionOf: (key: string) => Position;
-  /** Undefined: there are no rules. */
+  /** Undefined if the run has no rules. */
   readonly rules: RuleWorkload | undefined;
   /** Bounded keys whose bounds some client knows to be set. */
   readonly bounded: Set<string> = new Set();
@@ -58,7 +58,7 @@ export class Workload {
   readonly #holds: string[] = [];
   #holdCount = 0;
 
-  /** `versionOf`: of a key in database 0, as a client may have read it just now. */
+  /** `versionOf` returns the version of a key in database 0, as a client may have just read it. */
   constructor(random: Random, swarm: WorkloadShape, versionOf: (key: string) => Position) {
     this.#versionOf = versionOf;
     this.#random = random;
@@ -66,7 +66,7 @@ export class Workload {
     this.rules = swarm.changesRules ? new RuleWorkload(random, mixedKeys(swarm)) : undefined;
   }
 
-  /** Sets up the bounds; asked again until acknowledged. */
+  /** Returns the commands that set the bounds. Clients repeat them until they are acknowledged. */
   static boundCommands(): readonly { readonly key: string; readonly operation: WriteOperation }[] {
     return Array.from({ length: boundedKeys }, (_, i) => ({
       key: `b${i}`,
@@ -81,7 +81,7 @@ export class Workload {
     }));
   }
 
-  /** All bounds are known to be set. */
+  /** True once all bounds are known to be set. */
   get isBounded(): boolean {
     return this.bounded.size === boundedKeys;
   }
@@ -129,7 +129,7 @@ export class Workload {
     }
   }
 
-  /** A new hold, or the end of one, also after its time or for the second time. */
+  /** Returns a new hold, or the end or extension of an earlier one, which may have expired or ended already. */
   #onHold(): WriteOperation {
     const random = this.#random;
     const database = 0;
@@ -140,7 +140,7 @@ export class Workload {
       if (this.#holds.length > holdsRemembered) this.#holds.shift();
       const counters = new Set([this.#heldKey(), this.#heldKey()]);
       const amounts = [...counters].map((name) => ({ key: bytesOf(name), delta: random.chance(1, 5) ? 2 : -3 }));
-      // In the order in which they are read from a record, because commands are compared as text.
+      // The properties are in the order in which a record is decoded, because commands are compared as text.
       const how = { lifetimeMs: this.#ttlMs(), owner: null, upTo: random.chance(1, 4) };
       return { type: "hold", database, key: bytesOf(id), ...how, amounts, spread: null };
     }
@@ -171,7 +171,9 @@ export class Workload {
     return fieldName(0, key, bytesOf(`f${this.#random.below(fieldsOfHash)}`));
   }
 
-  /** Mostly additions; and the hash goes now and then, as a whole or with its last field. */
+  /**
+   * Returns a write to a hash, mostly an addition. Sometimes the hash is deleted, as a whole or with its last field.
+   */
   #onHash(): WriteOperation {
     const random = this.#random;
     const key = this.#hashKey();
@@ -246,7 +248,7 @@ export class Workload {
     }
   }
 
-  /** On a key that may have changed since it was looked at. */
+  /** Returns a watch on a key, which may change before the transaction is applied. */
   #watch(): Watch {
     const key = this.#mixedKey();
     return { database: 0, key: bytesOf(key), version: this.#versionOf(key) };

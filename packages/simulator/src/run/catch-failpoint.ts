@@ -4,18 +4,18 @@ import type { CheckName } from "../failure.ts";
 import { ClusterSimulation } from "./simulation.ts";
 
 export interface FailpointResult {
-  /** The seed that caught it; undefined if none did. */
+  /** The seed that caught the failpoint; undefined if none did. */
   readonly seed: number | undefined;
-  /** What the check said, or what happened instead. */
+  /** The message of the check, or a description of what happened instead. */
   readonly message: string;
 }
 
-/** Broken settings would fail these checks too, so a run without the bug always has to pass. */
+/** The checks that broken settings would fail too. For these, a control run without the bug must always pass. */
 const unspecificChecks: ReadonlySet<CheckName> = new Set(["not-live", "fatal-without-fault", "start-refused", "threw"]);
 
 /**
- * Tries `storedSeed` and then the following ones, `seedsMax` in all. A seed that is new counts only if the same run
- * passes without the bug; the search ends without a seed if it does not.
+ * Tries `storedSeed` and then the following seeds, `seedsMax` in all. A new seed counts only if the same run passes
+ * without the bug; if it does not, the search ends without a seed.
  */
 export async function catchFailpoint(
   { failpoints, swarm, check }: ClusterFailpointCase,

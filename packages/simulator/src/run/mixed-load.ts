@@ -22,7 +22,10 @@ import { TallyWorkload } from "../workloads/tallies.ts";
 import { UserWorkload } from "../workloads/users.ts";
 import type { MixedWorkload, ReadState, WorkloadOptions } from "../workloads/workload.ts";
 
-/** A transaction over shards makes many events: another seed finds more than a longer run. */
+/**
+ * The virtual time after which clients stop; `eventsMax` limits the events. A cross-shard transaction causes many
+ * events, and another seed finds more than a longer run.
+ */
 const usMax = 12_000_000;
 const eventsMax = 40_000;
 const eventReaders = 2;
@@ -45,9 +48,9 @@ export class MixedLoad implements Load {
   readonly #options: LoadOptions;
   readonly #asker: Asker;
   readonly #workloads: readonly MixedWorkload[];
-  /** Those whose keys are prepared, until they finish. */
+  /** The workloads whose keys are prepared, and which have not finished. */
   readonly #open: MixedWorkload[] = [];
-  /** What clients are doing at present. */
+  /** The client tasks in progress. */
   readonly #tasks = new Set<{ name: string }>();
   #goesLeft: number;
 
@@ -66,7 +69,7 @@ export class MixedLoad implements Load {
     return Math.max(1 - this.#goesLeft / swarm.goes, scheduler.nowUs / usMax, scheduler.events / eventsMax);
   }
 
-  /** Clients begin nothing new any more. In a cluster that grows, they go on until the faults end. */
+  /** True once clients start no new requests. In a growing cluster, they continue until the faults end. */
   #isOver(): boolean {
     const { wanted, swarm } = this.#options;
     return wanted() !== "new" || (this.progress >= 1 && !swarm.grows);
@@ -138,7 +141,7 @@ export class MixedLoad implements Load {
     this.#asker.lost(incarnation);
   }
 
-  /** What was acknowledged shows in the state at the end. */
+  /** Checks nothing: a lost acknowledged write shows in the final state. */
   checkRecovered(): void {}
 
   isQuiet(machines: readonly CounterMachine[]): boolean {

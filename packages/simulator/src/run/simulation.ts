@@ -1,6 +1,6 @@
 /**
- * One run: a seed, a swarm configuration, a cluster of whole nodes under load and faults, then healing ({@link Healing}). The
- * workload, the faults and the checks are parts of their own; this file connects them.
+ * One run of the simulator: from a seed and a swarm configuration, a cluster of whole nodes runs under load and faults,
+ * and then heals ({@link Healing}). This file connects the workload, the faults and the checks.
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
@@ -46,7 +46,9 @@ export interface ClusterSimulationOptions {
   readonly coverage?: ClusterCoverage;
   /** Settings of the swarm to fix instead of drawing them. */
   readonly swarm?: Partial<ClusterSwarm>;
-  /** The states of the nodes are not compared with a replay of the log, so that other checks have to see a failpoint. */
+  /**
+   * True if the nodes' states are not compared with a replay of the log, so that other checks must catch a failpoint.
+   */
   readonly isBlind?: boolean;
 }
 
@@ -64,15 +66,16 @@ export interface ClusterResult {
   readonly frames: number;
 }
 
-/** A run is over at the latest after this many events: a loop that only waits is not progress. */
+/** The number of events after which a run fails as stuck: a loop that only waits is not progress. */
 const eventsMax = 3_000_000;
-/** Any number. */
+/** Arbitrary constants that derive separate random streams from a run's seed. */
 const serviceSeed = 0x5e41;
 const registrySeed = 0x7057;
 const growthSeed = 0x6207;
 const lossSeed = 0x1055;
 const placeSeed = 0x91ace;
 
+/** One simulated run. The same options always give the same trace. */
 export class ClusterSimulation {
   readonly #seed: number;
   readonly #trace: Trace;
@@ -80,7 +83,7 @@ export class ClusterSimulation {
   readonly #swarm: ClusterSwarm;
   readonly #random: Random;
   readonly #scheduler: Scheduler;
-  /** By shard. */
+  /** The history of each shard, indexed by shard. */
   readonly #histories: RecordHistory[];
   readonly #effects = new Effects();
   readonly #isBlind: boolean;
@@ -96,7 +99,7 @@ export class ClusterSimulation {
   readonly #standing: Standing;
   readonly #growth: Growth;
   readonly #healing: Healing;
-  /** Faults strike. */
+  /** True during the fault phase, false during healing. */
   #isFaulty = true;
   #failure: SimulationFailure | undefined;
 
@@ -164,7 +167,7 @@ export class ClusterSimulation {
     this.#healing = this.#makeHealing();
   }
 
-  /** Runs to the end. Never rejects: what goes wrong is in the result. */
+  /** Runs to the end. Never rejects: a failure is in the result. */
   async run(): Promise<ClusterResult> {
     this.#trace.add(`seed ${this.#seed} ${JSON.stringify(this.#swarm)}`);
     try {
@@ -233,7 +236,7 @@ export class ClusterSimulation {
     this.#trace.add(`${this.#scheduler.nowUs} ${text}`);
   }
 
-  /** Checks run inside the code under test: they are recorded, never thrown through it. */
+  /** Runs a check and records its failure. Checks run inside the code under test, and must not throw through it. */
   #guard(action: () => void): void {
     try {
       action();
@@ -303,7 +306,10 @@ export class ClusterSimulation {
     });
   }
 
-  /** Its own chance: runs without it are what they would be if there were none. */
+  /**
+   * Creates the external service, if the run needs one. It has its own random stream, so that it does not change other
+   * runs.
+   */
   #makeService(failpoint: ExternalFailpoint | undefined): ClusterService | undefined {
     if (!this.#swarm.engines.includes("external")) return undefined;
     const random = new SeededRandom((this.#seed ^ serviceSeed) >>> 0);
@@ -313,7 +319,7 @@ export class ClusterSimulation {
       failpoint,
       isHarsh: this.#swarm.isServiceHarsh,
       hasStandby: this.#swarm.losesBatches,
-      // A log that the chain names no more is gone, and who has not heard of that finds it damaged.
+      // A log is deleted once it leaves the chain. A node that does not know that yet finds it damaged.
       onDamage: (error) =>
         this.#guard(() => {
           const isExpected = this.#service?.hasLost === true || !this.#chains.names(error.message);
@@ -462,7 +468,7 @@ export class ClusterSimulation {
     });
   }
 
-  // What hosts report
+  // Callbacks of hosts
 
   #scheduleStart(host: ClusterHost, delayUs: number): void {
     this.#scheduler.schedule(delayUs, undefined, () => this.#guard(() => host.start()));
@@ -493,7 +499,7 @@ export class ClusterSimulation {
     this.#load.checkRecovered(host, shard);
   }
 
-  /** The states of all shards on a node that serves. */
+  /** Checks the states of all shards on a node that serves. */
   #checkStates(host: ClusterHost): void {
     this.#histories.forEach((_, shard) => this.#checkState(host, shard));
   }

@@ -1,6 +1,6 @@
 /**
- * Stored seeds: one line each, `seed name {settings}`, of runs that found a bug or cover something by name. The
- * settings are JSON and complete, so that the run stays the same when seeds begin to draw something else.
+ * The format of stored seeds: one line, `seed name {settings}`, for each run that found a bug or covers a named case.
+ * The settings are complete and in JSON, so that the run stays the same when the way of drawing them changes.
  */
 import { invariant } from "@quipu/core";
 import type { ClusterSwarm } from "../cluster/swarm.ts";
@@ -11,11 +11,12 @@ export interface StoredSeed {
   readonly swarm: Partial<ClusterSwarm>;
 }
 
+/** Formats a stored seed as one line, with its line break. */
 export function storedSeedLine({ seed, name, swarm }: StoredSeed): string {
   return `${seed} ${name} ${JSON.stringify(swarm)}\n`;
 }
 
-/** Lines that are empty or begin with # are comments. */
+/** Parses stored seeds. Skips lines that are empty or begin with #. */
 export function parseStoredSeeds(text: string): readonly StoredSeed[] {
   return text
     .split("\n")

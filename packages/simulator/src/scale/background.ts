@@ -1,21 +1,25 @@
-/** What a node does all the time, whether clients come or not: heartbeats, ticks of its groups, and reports to other nodes. */
+/**
+ * Models the background load of a node, which it has with or without clients: heartbeats, ticks of its groups, and
+ * reports to other nodes.
+ */
 import type { BackgroundCosts, ScaleCosts } from "./costs.ts";
 import type { Replicas } from "./model-node.ts";
 
-/** `tickMs` of packages/log: with each tick a leader sends heartbeats, and gets answers. */
+/** From `tickMs` of packages/log. At each tick, a leader sends heartbeats and gets answers. */
 const ticksPerSecond = 20;
-/** `reportMs` and `atOnceMax` of packages/server: a node tells eight others how it is. */
+/** From `reportMs` and `atOnceMax` of packages/server: a node reports its status to eight others. */
 const reportsPerSecond = 2;
 const reportAudience = 8;
 
-/** Of the core of an average node, that is left for commands. */
+/** Returns the share of an average node's core that is left for commands. */
 export function freeShareOf(
   placement: readonly Replicas[],
   nodes: number,
   { packetUs }: Pick<ScaleCosts, "packetUs">,
   { groupUs, reportUs, reportShardUs }: BackgroundCosts,
 ): number {
-  // All messages of one tick for one node share a packet. Each heartbeat has an answer, and both nodes of a pair lead shards.
+  // All messages of one tick for one node share a packet. Each heartbeat has an answer, and both nodes of a pair lead
+  // shards.
   const heartbeatsUs = 2 * ticksPerSecond * neighbours(placement, nodes) * packetUs;
   const groupsUs = (groupUs * placement.reduce((sum, each) => sum + each.length, 0)) / nodes;
   const reports = reportsPerSecond * Math.min(reportAudience, nodes - 1);
@@ -23,7 +27,7 @@ export function freeShareOf(
   return 1 - (heartbeatsUs + groupsUs + reportsUs) / 1e6;
 }
 
-/** Nodes with which an average node shares a group. */
+/** Returns the number of peers with which an average node shares a group. */
 function neighbours(placement: readonly Replicas[], nodes: number): number {
   const pairs = new Set<number>();
   for (const [leader, ...followers] of placement as readonly (readonly [number, ...number[]])[]) {

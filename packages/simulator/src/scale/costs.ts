@@ -1,21 +1,24 @@
 /**
- * What the parts of a write cost a node, in microseconds. Measured on real processes as processor time, which does not depend on what else the
- * machine does (docs/scale.md says how); only the times of disk and network are times of the clock.
+ * The costs of the parts of a write, in microseconds. They are measured on real processes as processor time, which does
+ * not depend on the machine's other load (see docs/scale.md). Only the times of disk and network are elapsed time.
  */
 export interface ScaleCosts {
   /** A command at the node that its client uses: read, count, answer. */
   readonly commandUs: number;
-  /** The same command at each other node with a replica: receive, write, apply. */
+  /** A command at each other node with a replica: receive, write, apply. */
   readonly copyUs: number;
   /** A record at the node that builds it: build, hand over, find its callers again. */
   readonly recordUs: number;
-  /** The same record at a node that is alone: write it to the log, apply it. */
+  /** A record at a single node: write it to the log, apply it. */
   readonly aloneUs: number;
   /** A record at each replica of a cluster: take it, write it to the log, apply it. */
   readonly replicaUs: number;
   /** A record at the leader for each other replica: send it, take the answer. */
   readonly followerUs: number;
-  /** A record at a node that appends it for one without a replica. It has all that a cluster of four costs more than the other figures explain. */
+  /**
+   * A record at a node that appends it for a forwarding node. It includes all the cost of a cluster of four that the
+   * other figures do not explain.
+   */
   readonly hostUs: number;
   /** A packet between two nodes, half of it at each. Messages that leave in one turn share it. */
   readonly packetUs: number;
@@ -23,24 +26,24 @@ export interface ScaleCosts {
   readonly turnUs: number;
   /** A sync of the write-ahead log, processor time. */
   readonly syncUs: number;
-  /** The event loop waits so long for the disk, and leaves the core to others. */
+  /** The time for which the event loop waits for the disk, and leaves the core to others. */
   readonly diskUs: number;
-  /** One way between two machines; between processes of one machine it is part of `packetUs`. */
+  /** The one-way latency between two machines. Between processes of one machine it is part of `packetUs`. */
   readonly networkUs: number;
   /** The load generator, for each command. */
   readonly clientUs: number;
 }
 
-/** What a node does all the time. */
+/** The costs of a node's background work, in microseconds. */
 export interface BackgroundCosts {
-  /** A group that is awake, for each second. */
+  /** One second of a group that is not quiesced. */
   readonly groupUs: number;
   /** A report that is received: a constant part, and one for each shard of the cluster. */
   readonly reportUs: number;
   readonly reportShardUs: number;
 }
 
-/** As `npm run bench -- --only scale` printed them on the machine of docs/scale.md. */
+/** The costs that `npm run bench -- --only scale` printed on the machine of docs/scale.md. */
 export const scaleCosts: ScaleCosts = {
   commandUs: 41,
   copyUs: 3,

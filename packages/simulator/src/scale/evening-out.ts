@@ -1,6 +1,6 @@
 /**
- * How long a cluster takes to be even again after it has lost a node for good: the real planner, with its real settings, looks at a modelled cluster
- * every second, and the copies that it asks for take their time.
+ * Models how long a cluster takes to rebalance after it has lost a node permanently. The real planner, with its real
+ * settings, runs on a modelled cluster every second, and the copies that it requests take time.
  */
 import { type ClusterPicture, defaultPlannerSettings, planCluster, type PlannerStep } from "@quipu/cluster";
 import { invariant } from "@quipu/core";
@@ -11,23 +11,23 @@ export interface EveningOutOptions {
   readonly nodes: number;
   readonly shards: number;
   readonly bytesPerShard: number;
-  /** What a node copies in a second, for all shards that it gets. */
+  /** The rate at which a node receives copies, for all its new shards together. */
   readonly copyBytesPerSecond: number;
 }
 
 export interface EveningOutResult {
-  /** From the loss until the planner gives up the node. */
+  /** The time from the loss until the planner gives up on the node. */
   readonly waitedSeconds: number;
-  /** From then until every shard has all its replicas again. */
+  /** The time from the end of that wait until every shard has all its replicas again. */
   readonly repairedSeconds: number;
-  /** And until no node has more than a fifth more replicas than the average. */
+  /** The time from the end of that wait until, in addition, no node has over a fifth more replicas than the average. */
   readonly evenSeconds: number;
   readonly copies: number;
 }
 
 interface ModelShard {
   placement: readonly number[];
-  /** By node: when it serves. */
+  /** The time from which each node serves the shard. */
   readonly servesFromMs: Map<number, number>;
   leader: number;
   movedMs: number;
@@ -38,6 +38,7 @@ const lookMs = 1_000;
 const looksMax = 10_000;
 const evenShare = 0.2;
 
+/** Runs the model until the cluster is balanced again. Throws if it is not after `looksMax` passes of the planner. */
 export function evenOutAfterLoss(options: EveningOutOptions): EveningOutResult {
   const cluster = new ShrunkCluster(options);
   const { lostMs } = defaultPlannerSettings;
@@ -56,11 +57,11 @@ export function evenOutAfterLoss(options: EveningOutOptions): EveningOutResult {
   throw new Error(`the cluster is not even after ${looksMax} looks`);
 }
 
-/** Its first node is gone, and the planner has waited for it. */
+/** A modelled cluster whose first node is lost, starting when the planner's wait for it has ended. */
 class ShrunkCluster {
   readonly #options: EveningOutOptions;
   readonly #shards: readonly ModelShard[];
-  /** By node: until when it copies. */
+  /** The time until which each node is busy copying. */
   readonly #copiesUntilMs: Map<number, number> = new Map();
   copies = 0;
 
@@ -138,7 +139,8 @@ class ShrunkCluster {
       shard.ledMs = nowMs;
     } else if (step.type === "place") {
       for (const node of step.nodes) if (!shard.servesFromMs.has(node)) this.#copy(shard, node, nowMs);
-      // The old replica is gone when the next plan is made; until the new one serves, the planner leaves the shard alone.
+      // The old replica is gone when the next plan is made; until the new one serves, the planner leaves the shard
+      // alone.
       for (const node of shard.servesFromMs.keys()) if (!step.nodes.includes(node)) shard.servesFromMs.delete(node);
       shard.placement = step.nodes;
       if (!step.nodes.includes(shard.leader)) shard.leader = step.nodes[0] as number;

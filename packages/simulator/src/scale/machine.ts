@@ -1,27 +1,27 @@
 /**
- * Processes that share the cores of a machine. A process is one event loop: when it gets a core, it takes everything that has arrived since its last
- * turn. So records grow by themselves when a node is busy, as they do in a real one.
+ * Models processes that share the cores of a machine. A process is one event loop: when it gets a core, it takes
+ * everything that has arrived since its last turn. So records grow when a node is busy, as they do in a real one.
  */
 import { invariant } from "@quipu/core";
 import type { Scheduler } from "../scheduler.ts";
 
 export interface Turn {
   readonly cpuUs: number;
-  /** Behind `cpuUs`. */
+  /** Called after `cpuUs` has passed. */
   readonly send: () => void;
-  /** Undefined: nothing was written. */
+  /** Undefined if nothing was written. */
   readonly sync: Sync | undefined;
 }
 
 export interface Sync {
   readonly cpuUs: number;
-  /** Then the process waits for the disk, and leaves its core to others. */
+  /** The time after `cpuUs` for which the process waits for the disk, and leaves its core to others. */
   readonly diskUs: number;
-  /** What must not leave before it is on disk. */
+  /** Sends the messages that must wait for the disk. */
   readonly send: () => void;
 }
 
-/** As long as there is work, a process keeps its core for so long: the usual time slice of Linux. */
+/** The longest time for which a busy process keeps its core: the usual time slice of Linux. */
 const sliceUs = 3_000;
 
 export class Machine {
@@ -72,14 +72,14 @@ export abstract class ModelProcess {
   protected abstract get hasWork(): boolean;
   protected abstract turn(): Turn;
 
-  /** Something has arrived. */
+  /** Asks for a core, because work has arrived. */
   protected wake(): void {
     if (!this.#isIdle) return;
     this.#isIdle = false;
     this.#machine.wants(this);
   }
 
-  /** The machine gives it a core. */
+  /** Called when the machine gives the process a core, with `leftUs` of its time slice left. */
   run(leftUs: number): void {
     const { scheduler } = this.#machine;
     const { cpuUs, send, sync } = this.turn();

@@ -1,4 +1,4 @@
-/** A cluster under a closed loop of callers who add to single counters: how many additions it makes, and how long each takes. */
+/** Models a cluster under a closed loop of callers that add to single counters, and measures throughput and latency. */
 import { invariant, type Random, SeededRandom } from "@quipu/core";
 import { Scheduler } from "../scheduler.ts";
 import type { ScaleCosts } from "./costs.ts";
@@ -9,20 +9,25 @@ import { placeEvenly } from "./placement.ts";
 export interface ModelClusterOptions {
   readonly nodes: number;
   readonly shards: number;
-  /** Of each shard but the first, which every node has. */
+  /** The number of replicas of each shard but the first, which every node has. */
   readonly replicas?: number;
   readonly costs: ScaleCosts;
-  /** In all, as many for each node that clients use; each waits for its reply before it calls again. */
+  /**
+   * The total number of callers, spread evenly over the entry nodes. Each waits for its reply before it calls again.
+   */
   readonly callers: number;
-  /** Nodes that clients use; default: all. */
+  /** The number of nodes that clients use; default: all. */
   readonly entryNodes?: number;
-  /** Cores that all nodes and the load generators share; undefined: each node has a core of its own, and callers cost nothing. */
+  /**
+   * The number of cores that all nodes and load generators share. If undefined, each node has its own core, and callers
+   * cost nothing.
+   */
   readonly sharedCores?: number;
-  /** Clients know which node leads a shard, and ask it. Otherwise they ask any node. */
+  /** True if clients know which node leads a shard, and ask it. Otherwise they ask their entry node. */
   readonly asksLeader?: boolean;
-  /** The counters of the first shard: false if none of the clients' are in it. */
+  /** False if none of the clients' counters are in the first shard. */
   readonly usesFirstShard?: boolean;
-  /** Of each core, that heartbeats and reports leave. */
+  /** The share of each core that heartbeats and reports leave free. */
   readonly freeShare?: number;
   readonly warmUpMs?: number;
   readonly measuredMs?: number;
@@ -33,12 +38,13 @@ export interface ModelClusterResult {
   readonly perSecond: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
-  /** For each addition; fewer than one, because additions that wait for the same record share the next. */
+  /** The number of records per addition. It is below one if additions wait for a record and then share the next. */
   readonly records: number;
   /** Processor time of all nodes for an addition. */
   readonly nodeUs: number;
 }
 
+/** Runs the model for `warmUpMs` of virtual time, and then measures it for `measuredMs`. */
 export function runModelCluster(options: ModelClusterOptions): ModelClusterResult {
   const { warmUpMs = 50, measuredMs = 200 } = options;
   return new ModelCluster(options).run(warmUpMs * 1000, measuredMs * 1000);
@@ -101,7 +107,7 @@ class ModelCluster {
     while (this.#scheduler.nowUs < us) invariant(this.#scheduler.step(), "callers never stop");
   }
 
-  /** Those of one node: a load generator on the same machine, or clients far away. */
+  /** Starts the callers of one node: a load generator on the same machine, or remote clients. */
   #startCallers(node: number, machine: Machine | undefined): void {
     const { callers, nodes, costs, entryNodes = nodes } = this.#options;
     const count = Math.floor(callers / entryNodes) + (node < callers % entryNodes ? 1 : 0);
@@ -119,7 +125,7 @@ class ModelCluster {
     };
     const generator = machine && new LoadGenerator(machine, costs.clientUs, () => call(generator));
     for (let caller = 0; caller < count; caller++) {
-      // Not all at the same moment.
+      // Stagger the starts of remote clients.
       if (generator === undefined)
         this.#scheduler.schedule(this.#random.below(1_000), undefined, () => call(undefined));
       else generator.reply();

@@ -1,6 +1,7 @@
 /**
- * The way of a write through the nodes of a cluster, as packages/cluster and packages/log carry it out: commands gather while a record of their
- * node and shard is in progress, and a busy node submits records together; the leader sends a record before it syncs; a majority has it on disk before anyone is answered.
+ * Models the path of a write through the nodes of a cluster, as packages/shard and packages/log implement it. Commands
+ * are batched while a record of their node and shard is in progress, and a busy node submits records together. The
+ * leader sends a record before it syncs, and a majority has it on disk before any caller is answered.
  */
 import type { ScaleCosts } from "./costs.ts";
 import { type Machine, ModelProcess, type Turn } from "./machine.ts";
@@ -9,7 +10,7 @@ import { type Machine, ModelProcess, type Turn } from "./machine.ts";
 export type Replicas = readonly number[];
 
 export interface ModelCaller {
-  /** The reply has arrived. */
+  /** Called when the reply arrives. */
   answered(): void;
 }
 
@@ -18,7 +19,7 @@ interface ModelRecord {
   readonly replicas: Replicas;
   readonly origin: number;
   readonly callers: readonly ModelCaller[];
-  /** Voters that have it on disk. */
+  /** The number of voters that have the record on disk. */
   stored: number;
 }
 
@@ -26,7 +27,7 @@ type PeerMessage = readonly [kind: "propose" | "append" | "stored" | "committed"
 
 interface WaitingShard {
   callers: ModelCaller[];
-  /** Records without an outcome. */
+  /** The number of records without an outcome. */
   inProgress: number;
 }
 
@@ -34,41 +35,53 @@ export interface ClusterSurroundings {
   readonly costs: ScaleCosts;
   readonly replicasOf: (shard: number) => Replicas;
   readonly nodeOf: (node: number) => ModelNode;
-  /** Carries something to another machine, or to another process of this one. */
+  /** Delivers a message to another machine, or to another process of this one. */
   readonly carry: (arrive: () => void) => void;
-  /** Of its core, that a node has left beside its heartbeats and reports. */
+  /** The share of its core that a node's heartbeats and reports leave free. */
   readonly freeShare: number;
 }
 
-/** As in packages/cluster: of a node that is alone or has no replica, two records are in progress, else one (limits.ts). */
+/**
+ * The maximum of records in progress, as in packages/shard (limits.ts): two on a single node or a forwarding node,
+ * otherwise one.
+ */
 const inProgressMax = { alone: 2, replica: 1, guest: 2 };
-/** `votersMax` of packages/log: other replicas learn what is committed, and do not count. */
+/** `votersMax` of packages/log. Further replicas are learners, and do not count for the majority. */
 const votersMax = 5;
-/** As in packages/cluster (group-commit.ts): with so many records in progress, the next ones wait for one another for so many turns. */
+/**
+ * The group commit, as in packages/shard (group-commit.ts): with `siblingsMin` records in progress, the next ones wait
+ * `delayTurns` turns for each other.
+ */
 const groupCommit = { siblingsMin: 4, delayTurns: 6 };
 
 export class ModelNode extends ModelProcess {
   readonly #node: number;
   readonly #around: ClusterSurroundings;
-  /** Built here so far. */
+  /** The number of records built on this node so far. */
   records = 0;
   #commands: (readonly [shard: number, caller: ModelCaller])[] = [];
   #packets: (readonly PeerMessage[])[] = [];
-  /** By shard: commands of this node's clients. */
+  /** The waiting commands of this node's clients, by shard. */
   readonly #waiting: Map<number, WaitingShard> = new Map();
   /** Shards whose next record may be due. */
   readonly #due: Set<number> = new Set();
   /** Shards that wait for the group commit, and the turns until then. */
   readonly #gathered: Set<number> = new Set();
   #turnsLeft = 0;
-  /** Records without an outcome, of all shards that have a replica here: guests take no part in the group commit. */
+  /**
+   * The number of records without an outcome, of all shards with a replica here. Remote shards take no part in the
+   * group commit.
+   */
   #inProgress = 0;
   /** Processor time of the present turn. */
   #spentUs = 0;
-  /** Leaves with the present turn. */
+  /** The callers whose replies leave with the current turn. */
   #answered: ModelCaller[] = [];
   #outbox: Map<number, PeerMessage[]> = new Map();
-  /** Written in the present turn. Behind the sync, the leader counts its own, and the others tell it. */
+  /**
+   * The records written in the current turn. After the sync, the leader counts its own copy, and followers report
+   * theirs.
+   */
   #written: ModelRecord[] = [];
 
   constructor(node: number, machine: Machine, around: ClusterSurroundings) {
@@ -120,7 +133,7 @@ export class ModelNode extends ModelProcess {
     this.#gathered.add(shard);
   }
 
-  /** A turn of the wait for the group commit. */
+  /** Spends one turn waiting for the group commit. */
   #gather(): void {
     this.#spentUs += this.#around.costs.turnUs;
     this.#turnsLeft -= 1;
@@ -152,7 +165,7 @@ export class ModelNode extends ModelProcess {
     }
   }
 
-  /** The next record of the shard, if there are commands and none is in its way. */
+  /** Submits the shard's next record, if there are commands and not too many records are in progress. */
   #submit(shard: number): void {
     const waiting = this.#waitingFor(shard);
     const replicas = this.#around.replicasOf(shard);
@@ -183,7 +196,7 @@ export class ModelNode extends ModelProcess {
     this.#written.push(record);
   }
 
-  /** One more voter has it on disk. */
+  /** Counts one more voter that has the record on disk. */
   #stored(record: ModelRecord): void {
     record.stored += 1;
     const voters = Math.min(votersMax, record.replicas.length);
@@ -212,7 +225,7 @@ export class ModelNode extends ModelProcess {
     else messages.push([kind, record]);
   }
 
-  /** Takes what is to leave together; what it returns sends it. */
+  /** Takes the replies and messages that leave together, and returns a function that sends them. */
   #flush(): () => void {
     const { costs, carry, nodeOf } = this.#around;
     const [answered, outbox] = [this.#answered, this.#outbox];

@@ -24,7 +24,7 @@ export class PlacedCluster extends TestCluster {
     this.#nodes = nodes;
   }
 
-  /** The first key of those with this prefix that belongs to the shard. */
+  /** Returns the first key of the form `prefix number` that belongs to the shard. */
   keyOf(shard: number, prefix = "key"): string {
     for (let number = 0; ; number++) {
       const key = `${prefix} ${number}`;
@@ -37,7 +37,7 @@ export class PlacedCluster extends TestCluster {
     return up?.up.shards.map.shardOf(keySlot(new TextEncoder().encode(key))) ?? 0;
   }
 
-  /** Adds 1 to a key through the door that node `number` has for its shard. */
+  /** Adds 1 to a key through the request handler that node `number` has for the key's shard. */
   async count(number: number, key: string): Promise<string> {
     const caller = new RecordingCaller();
     const bytes = new TextEncoder().encode(key);
@@ -48,7 +48,7 @@ export class PlacedCluster extends TestCluster {
     return caller.replies[0] as string;
   }
 
-  /** As an operator does it. */
+  /** Changes the placement of a shard through node `through`, as an operator does. */
   async place(shard: number, nodes: readonly number[], through = 1): Promise<void> {
     const clusterNodes = Array.from({ length: this.#nodes }, (_, i) => i + 1);
     let isPlaced = false;
@@ -65,14 +65,14 @@ export class PlacedCluster extends TestCluster {
     return this.host(number).up.placements?.of(shard);
   }
 
-  /** Nodes whose replica of the shard serves clients. */
+  /** Returns the nodes whose replica of the shard serves clients. */
   serving(shard: number): readonly number[] {
     const isServing = ({ node }: (typeof this.hosts)[number]): boolean =>
       node?.openShards?.hasReplica(shard) === true && node.openShards.find(shard)?.isServing === true;
     return this.hosts.filter(isServing).map(({ number }) => number);
   }
 
-  /** Nodes with anything of the shard on their disks: groups in the log, a state in the store. */
+  /** Returns the nodes with any data of the shard on their disks: groups in the log, or a state in the store. */
   remains(shard: number): readonly number[] {
     const ofShard = (group: number): boolean => group > 1 && Math.floor(group / 2 ** 21) === shard;
     return this.hosts
@@ -80,7 +80,7 @@ export class PlacedCluster extends TestCluster {
       .map(({ number }) => number);
   }
 
-  /** The replicas are where the placement wants them, and nowhere else. */
+  /** Waits until the shard's replicas are on `nodes` and nowhere else. */
   async untilMoved(shard: number, nodes: readonly number[]): Promise<void> {
     const isThere = (found: readonly number[]): boolean => found.join() === nodes.toSorted((a, b) => a - b).join();
     await this.until(() => isThere(this.serving(shard)) && isThere(this.remains(shard)));

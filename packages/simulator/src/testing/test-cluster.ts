@@ -8,14 +8,14 @@ import { ManualClock, RecordingCaller } from "@quipu/shard/testing";
 import { SimulatedDisk } from "../disk.ts";
 import { SimulatedKeyValueStore } from "../key-value-store.ts";
 
-/** Number of microtasks for each I/O operation, so that none completes within the call. */
+/** Completes each I/O operation in a microtask, so that none completes within the call. */
 const complete = (action: () => void): void => queueMicrotask(action);
 
 const networkMs = 1;
 
 /** Small files, because a simulated disk fills them with zeroes in memory. */
 const wal = { segmentBytes: 256 * 1024, frameBytesMax: 64 * 1024, groupsMax: 8 };
-/** Size of the data that fits into these frames. */
+/** Raft's size limits, chosen to fit into the small frames of `wal`. */
 const raft = { appendBytesMax: 32 * 1024, persistBytesMax: 32 * 1024, core: { messageBytesMax: 32 * 1024 } };
 
 export class TestHost {
@@ -27,7 +27,7 @@ export class TestHost {
   onFrame: ((from: number, frame: Uint8Array) => void) | undefined;
   /** Incarnation of the process that listens, or listened last. */
   incarnation: object | undefined;
-  /** The host neither receives nor sends anything. */
+  /** True if the host neither receives nor sends anything. */
   isCut = false;
   readonly fatal: unknown[] = [];
 
@@ -163,7 +163,7 @@ export class TestCluster {
     return this.#read(number, key, "read");
   }
 
-  /** As behind a command of the same connection. */
+  /** Reads a key as if the read were pipelined after a command of the same connection. */
   readInOrder(number: number, key: string): Promise<string> {
     return this.#read(number, key, "readInOrder");
   }

@@ -1,6 +1,6 @@
 /**
- * How simulated clients ask: one request at a time, at some node, under an idempotency key if the answer matters; then it is asked again,
- * anywhere, until it is known.
+ * Sends the requests of simulated clients, each to a random node. If the answer matters, the request has an idempotency
+ * key and is retried at any node until its outcome is known.
  */
 import { type Int64, InternalError, QuipuError, type Random } from "@quipu/core";
 import type { Caller, HandlerRequest } from "@quipu/shard";
@@ -27,7 +27,7 @@ export type Answer = OutcomeValue | QuipuError;
 
 export interface AskingUser {
   readonly name: string;
-  /** The `resourceBits` of which it gets no more. */
+  /** The `resourceBits` of the resources for which the user has reached its limit. */
   readonly exhausted: number;
 }
 
@@ -37,7 +37,7 @@ export interface AnsweredRequest {
   readonly user?: AskingUser | undefined;
   readonly command: OnceCommand["command"];
   readonly outcome: OutcomeValue;
-  /** How many shards had been split when the reply came. */
+  /** The number of splits that had happened when the reply came. */
   readonly splits: number;
 }
 
@@ -54,17 +54,22 @@ export interface AskerOptions {
 }
 
 const latencyUsMax = 300;
-/** Between two looks for a node that serves, or two attempts. */
+/** The longest pause between two attempts, or two searches for a node that serves. */
 const retryUsMax = 50_000;
-/** Without faults a client waits at least so long for an answer: time for the slowest draw of disks and links. */
+/**
+ * The minimum request timeout once the faults have ended: enough for the slowest disks and links that a seed can draw.
+ */
 const healedTimeoutUs = 8_000_000;
-/** Longer than clocks are wrong: log time may begin an hour late, and then catch up. */
+/**
+ * The retention of idempotency keys. It exceeds the errors of clocks: log time may begin an hour late, and then catch
+ * up.
+ */
 const retentionMs = 86_400_000;
 
 export class Asker {
   readonly #options: AskerOptions;
   readonly #waiting = new Map<ProcessIncarnation, Set<(error: QuipuError) => void>>();
-  /** By name: the last answer to each request whose outcome is not known yet. */
+  /** The last answer to each request whose outcome is not known yet, by the request's name. */
   readonly #unknown = new Map<string, string>();
   readonly answered: AnsweredRequest[] = [];
 
@@ -72,24 +77,24 @@ export class Asker {
     this.#options = options;
   }
 
-  /** The process behind these connections is gone. */
+  /** Fails all requests in progress at a process that has ended. */
   lost(incarnation: ProcessIncarnation): void {
     const waiting = this.#waiting.get(incarnation);
     this.#waiting.delete(incarnation);
     for (const fail of waiting ?? []) fail(new QuipuError("CONNECTION_LOST", "the node died"));
   }
 
-  /** For people, when a run is stuck. */
+  /** Describes the unresolved requests, for the message of a stuck run. */
   get waiting(): string {
     return [...this.#unknown].map(([name, answer]) => `${name} got ${answer}`).join(", ");
   }
 
-  /** Once, at any node. */
+  /** Sends a command once, to a random node. */
   ask(command: Command, user?: AskingUser): Promise<Answer> {
     return this.#ask({ type: "write", command }, user && senderOf(user.name, user.exhausted));
   }
 
-  /** A linearizable read that does not go through the log; once, at any node. */
+  /** Sends a linearizable read, which does not go through the log, once to a random node. */
   async read(operation: ReadOperation): Promise<Answer> {
     const ignoring = { type: "readInOrder", operation, ifReserved: "ignore" } as const;
     const answer = await this.#ask(
@@ -98,7 +103,9 @@ export class Asker {
     return answer instanceof QuipuError || !isRetriable(answer) ? answer : new QuipuError("CONFLICT", "not read");
   }
 
-  /** Until the outcome is known; the same request is done once. */
+  /**
+   * Sends a command with `name` as its idempotency key until its outcome is known, and records it in {@link answered}.
+   */
   async askUntilKnown(name: string, command: OnceCommand["command"], user?: AskingUser): Promise<OutcomeValue> {
     const { effects } = this.#options;
     const isOverShards = this.isOverShards(command);
@@ -124,12 +131,12 @@ export class Asker {
     }
   }
 
-  /** According to a node that serves; 0 if none does. */
+  /** Returns the shard of a key according to a node that serves, or 0 if none does. */
   shardOf(key: Uint8Array): number {
     return this.#options.hosts.find(({ isReachable }) => isReachable)?.process?.shardOf(key) ?? 0;
   }
 
-  /** Whether the command's keys are on several shards. Shards never merge, so they stay so. */
+  /** True if the command's keys are on several shards. Shards never merge, so that stays true. */
   isOverShards(command: Command): boolean {
     const shards = new Set<number>();
     for (const operation of operationsOf(command)) eachKey(operation, (_, key) => void shards.add(this.shardOf(key)));
@@ -183,18 +190,22 @@ export class Asker {
   }
 }
 
-/** The error as a reply, if the node refuses the request itself and will do so again. */
+/**
+ * Converts an error to a reply if the node itself refused the request and would refuse it again. Otherwise returns
+ * undefined.
+ */
 function refusalOf({ code }: QuipuError): OutcomeValue | undefined {
   return code === "CROSS_SLOT" || code === "INVALID_ARGUMENT" ? { type: "error", code } : undefined;
 }
 
-/** Nothing was done, and nothing is remembered of it. */
+/** True if the reply says that nothing was done and nothing was remembered, so that a retry may succeed. */
 function isRetriable(answer: OutcomeValue): boolean {
   return (
     answer.type === "error" && (answer.code === "OVERLOADED" || answer.code === "CONFLICT") && !isUserLimit(answer)
   );
 }
 
+/** True if the reply refuses a request because its user has reached a limit. */
 export function isUserLimit(answer: OutcomeValue): boolean {
   return answer.type === "error" && answer.detail?.type === "userLimit";
 }

@@ -1,6 +1,7 @@
 /**
- * Money between accounts on all shards, none of which may go below zero; audits of all of them in one transaction; deposits by plain adds
- * beside them. Every transfer goes under an idempotency key until it is known, so that a ledger says what each account must hold.
+ * The bank workload: transfers between accounts on all shards, none of which may go below zero; audits of all accounts
+ * in one transaction; and deposits by plain adds. Every transfer is retried under an idempotency key until its outcome
+ * is known, so that a ledger can say what each account must hold.
  */
 import type { Command, OutcomeValue } from "@quipu/state";
 import { QuipuError, type Random } from "@quipu/core";
@@ -17,10 +18,10 @@ export class BankWorkload implements MixedWorkload {
   readonly #asker: Asker;
   readonly #random: Random;
   readonly #accounts: readonly Uint8Array[];
-  /** What is sure. */
+  /** The balance of each account, from the operations that certainly happened. */
   readonly #ledger: number[];
   #transfers = 0;
-  /** Of all accounts: what was deposited surely, and what may have been. */
+  /** The total that is certainly in all accounts. `#doubtful` counts the deposits whose outcome is unknown. */
   #total = 0;
   #doubtful = 0;
   #isOpen = false;
@@ -34,7 +35,7 @@ export class BankWorkload implements MixedWorkload {
     this.#total = openingBalance * accounts;
   }
 
-  /** The accounts have their opening balance. */
+  /** True once the accounts have their opening balance. */
   get isOpen(): boolean {
     return this.#isOpen;
   }
@@ -81,7 +82,7 @@ export class BankWorkload implements MixedWorkload {
     this.#effects.count("transfer made");
   }
 
-  /** A plain add: beside transactions, and in line behind audits. Its own outcome may stay unknown. */
+  /** Deposits 1 with a plain add, which runs beside transfers but waits for audits. Its outcome may stay unknown. */
   async #deposit(): Promise<void> {
     const account = this.#random.below(this.#accounts.length);
     const key = this.#accounts[account] as Uint8Array;
@@ -102,7 +103,7 @@ export class BankWorkload implements MixedWorkload {
     checkSum(integersOf(answer), "an audit");
   }
 
-  /** Returns a check of all balances at one moment between now and its call. */
+  /** Returns a function that checks balances, which must all be from one moment between this call and that one. */
   beginAudit(): (found: readonly number[], who: string) => void {
     const least = this.#total;
     return (found, who) => {
@@ -114,7 +115,10 @@ export class BankWorkload implements MixedWorkload {
     };
   }
 
-  /** When nothing is in progress: each account holds what its transfers and sure deposits add up to. */
+  /**
+   * Checks that each account holds what its transfers and acknowledged deposits add up to. Call it when nothing is in
+   * progress.
+   */
   checkState(read: ReadState): void {
     let surplus = 0;
     for (const [number, expected] of this.#ledger.entries()) {

@@ -1,6 +1,7 @@
 /**
- * A client that reads the events of counters which only grow, and goes on at another node with its position: when the node dies, when it tells
- * nothing more, or for no reason. The values of each counter must come in order, and the last one must be what the counter has at the end.
+ * A client that reads the events of counters which only grow. It resumes from its position at another node when its
+ * node dies, when the stream ends, or at random. The values of each counter must come in order, and the last one must
+ * be the counter's final value.
  */
 import { QuipuError, type Random } from "@quipu/core";
 import { type EventReader, parsePositions, type ReadEvent } from "@quipu/shard";
@@ -11,9 +12,15 @@ import { bytesOf, textOf } from "../text.ts";
 
 const readUsMax = 40_000;
 const retryUsMax = 100_000;
-/** After the last request. Nodes may have to elect a leader first, and to copy their state. */
+/**
+ * The time after the last request within which all events must arrive. Nodes may have to elect a leader first, and to
+ * copy their state.
+ */
 const lateUsMax = 30_000_000;
-/** Only a node with a replica of every shard serves a prefix. If no node does for so long, the shards are placed like that. */
+/**
+ * The time after which the follower gives up if no node serves its prefix. Only a node with a replica of every shard
+ * does, and the placement may leave none.
+ */
 const unservedUsMax = 10_000_000;
 
 export interface EventFollowerOptions {
@@ -23,7 +30,7 @@ export interface EventFollowerOptions {
   readonly prefix: string;
   readonly nowUs: () => number;
   readonly pause: (usMax: number) => Promise<void>;
-  /** The counters at the end. Undefined: they may still change. */
+  /** Returns the final values of the counters, or undefined if they may still change. */
   readonly last: () => ReadonlyMap<string, number> | undefined;
 }
 
@@ -35,10 +42,10 @@ interface Seen {
 export class EventFollower {
   readonly #options: EventFollowerOptions;
   readonly #seen = new Map<string, Seen>();
-  /** Where to go on. */
+  /** The position from which to resume. */
   #position: string | undefined;
   #finalSinceUs: number | undefined;
-  /** Since when the nodes have refused for want of a replica, and none has accepted. */
+  /** The time since which nodes have refused for lack of a replica, and none has accepted. */
   #unservedSinceUs: number | undefined;
 
   constructor(options: EventFollowerOptions) {
@@ -56,7 +63,7 @@ export class EventFollower {
     }
   }
 
-  /** Undefined: the node cannot tell events at present. */
+  /** Opens a reader on a node. Returns undefined if the node cannot serve events at present. */
   #open({ process }: ClusterHost): EventReader | undefined {
     const query = { database: 0, key: bytesOf(this.#options.prefix), isPrefix: true } as const;
     try {
@@ -76,7 +83,7 @@ export class EventFollower {
     const { incarnation } = host;
     for (;;) {
       await pause(readUsMax);
-      // What has not come before the node died never comes.
+      // Events that were not read before the node died are lost with it.
       if (!incarnation.alive || reader.endedBecause !== undefined) return;
       if (host.isPaused) continue;
       for (const event of reader.take(1 + random.below(4))) this.#read(event);
@@ -93,7 +100,7 @@ export class EventFollower {
       const key = textOf(event.key);
       const value = Number(event.value ?? 0);
       const before = this.#seen.get(key) ?? { value: 0, position: 0 };
-      // A record of which it has got only a part is told again.
+      // A record whose events were read only in part is delivered again.
       const isAgain = value === before.value && event.position === before.position;
       check(
         value > before.value || isAgain,
@@ -108,7 +115,7 @@ export class EventFollower {
     this.#position = resumeAt ?? this.#position;
   }
 
-  /** It knows the last value of each counter, or no node can tell it. */
+  /** True if the follower has seen the last value of each counter, or no node can serve the events. */
   #isComplete(): boolean {
     const { nowUs, last } = this.#options;
     const counters = last();

@@ -7,12 +7,12 @@ import { named, scriptCall } from "./workload.ts";
 /** The content of the key. A hash without fields does not exist. */
 export interface HashModel {
   readonly fields: Map<string, number>;
-  /** The key holds a number instead of a hash. */
+  /** True if the key holds a number instead of a hash. */
   isNumber: boolean;
 }
 
 export interface HashAction {
-  /** For messages. */
+  /** A description of the action, for messages. */
   readonly text: string;
   readonly operation: Operation;
   /** Changes the model, and returns the reply as `outcomeText` writes it, or a pattern for that text. */
@@ -82,7 +82,7 @@ function drawCommand(random: Random, key: string): HashAction {
   return onKey("DEL", { type: "delete", database: 0, keys: [bytesOf(key)] }, (model) => `i:${Number(clear(model))}`);
 }
 
-/** A script of one to three calls. One that fails must leave nothing of them. */
+/** Draws a script of one to three calls. A script that fails must leave none of their effects. */
 function drawScript(random: Random, key: string, fails: boolean): HashAction {
   const calls = Array.from({ length: 1 + random.below(3) }, (): readonly [string, string?, number?] => {
     const [field, value] = [`f${random.below(fieldsCount)}`, 1 + random.below(3)];

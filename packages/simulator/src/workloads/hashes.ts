@@ -2,8 +2,8 @@
  * Clients change hashes in transactions, with commands and with scripts, some of which fail half way.
  *
  * Each transaction also writes its name into a register that belongs to the hash and lies in another slot, and gets the
- * name before. That gives the order of the transactions, and a model replays them in this order and compares the
- * replies. Refused transactions are not replayed, so the next replies show whatever they have left behind.
+ * previous name back. That gives the order of the transactions. A model replays them in this order and compares the
+ * replies. Refused transactions are not replayed, so any effect that they leave shows in the next replies.
  */
 import { QuipuError } from "@quipu/core";
 import type { OutcomeValue, TransactionCommand } from "@quipu/state";
@@ -41,7 +41,7 @@ class ReplayedHash {
   readonly #waiting = new Map<string, Committed>();
   #last = "nil";
 
-  /** `isFar`: the register is about half of all slots away from the hash, so that most divisions into shards separate them. */
+  /** If `isFar`, the register is about half of all slots away from the hash, so that most shard maps separate them. */
   constructor(number: number, isFar: boolean) {
     this.key = `hash${number}`;
     const distanceOf = (name: string): number => Math.abs(keySlot(bytesOf(name)) - keySlot(bytesOf(this.key)));
@@ -51,7 +51,9 @@ class ReplayedHash {
     this.register = register;
   }
 
-  /** `previous`: what the transaction found in the register. */
+  /**
+   * Records a committed transaction, which found `previous` in the register, and replays all that are next in order.
+   */
   committed(previous: string, committed: Committed): void {
     check(!this.#waiting.has(previous), "serializability", () => `two transactions on ${this.key} follow ${previous}`);
     this.#waiting.set(previous, committed);
@@ -89,13 +91,13 @@ class ReplayedHash {
 export class HashWorkload implements MixedWorkload {
   readonly #options: WorkloadOptions;
   readonly #hashes: readonly ReplayedHash[];
-  /** Plain reads. `from`: so many transactions were known to be done when the read began. */
+  /** The plain reads. `from` is the number of transactions that were known to be done when the read began. */
   readonly #reads: { readonly hash: ReplayedHash; readonly from: number; readonly reply: string }[] = [];
   #requests = 0;
 
   constructor(options: WorkloadOptions, separatesHashes: boolean) {
     this.#options = options;
-    // Other keys in each run: the hash is now on the shard that decides, and now on another one.
+    // Each run has other keys, so that the hash is sometimes on the primary shard and sometimes not.
     const first = options.random.below(1_000);
     this.#hashes = Array.from(
       { length: hashesCount },
@@ -131,7 +133,9 @@ export class HashWorkload implements MixedWorkload {
     if (isOverShards && actions.some(({ kind }) => kind === "script")) effects.count("script on a hash over shards");
   }
 
-  /** The same transaction with a condition that does not hold, or with a last command that fails, on any shard. */
+  /**
+   * Sends a transaction that must be refused: with a false condition, or with a last command that fails, on any shard.
+   */
   async #refused(name: string, command: TransactionCommand): Promise<void> {
     const { asker, random, effects } = this.#options;
     const absent = `absent ${name}`;

@@ -1,11 +1,12 @@
 /**
- * Clients that take turns. Each waits for a lock, writes its token into two registers, one of them on another shard
- * perhaps, and gives the lock back; or is paused while it has the lock, and writes when it continues; or is never heard
- * of again.
+ * Clients that take turns with locks. Each waits for a lock, writes its token into two registers that may be on
+ * different shards, and releases the lock. Some are paused while they have the lock and write afterwards; some never
+ * release it.
  *
- * Every write returns the token before it. So if somebody writes under a lock that others have got since, or two have
- * it at once, or a lower token gets it after a higher one, a register shows it. Before it writes, a holder reads both
- * with plain reads: if the write is accepted, it must replace what was read, or an update of the holder before is lost.
+ * Every write returns the previous token. So a register shows if a client writes under a lock that others have acquired
+ * since, if two have it at once, or if a lower token gets it after a higher one. Before it writes, a holder reads both
+ * registers with plain reads. An accepted write must replace the value that was read, or an update of the previous
+ * holder is lost.
  */
 import type { Condition, OutcomeValue } from "@quipu/state";
 import { QuipuError, type Random } from "@quipu/core";
@@ -27,7 +28,7 @@ import {
 const lockCount = 2;
 /** A write stores its token times this, plus a number of its own, so that every write changes the registers. */
 const tokenFactor = 1_000_000;
-/** Enough that a client is seldom paused for longer without meaning to. */
+/** The shortest lease: long enough that a client seldom loses its lock by accident. */
 const leaseMsMin = 200;
 
 interface Held {
@@ -40,9 +41,9 @@ export class LockWorkload implements MixedWorkload {
   readonly #asker: Asker;
   readonly #random: Random;
   readonly #isOver: () => boolean;
-  /** Tokens of each lock, whoever has got them. */
+  /** The tokens that each lock has issued to any client. */
   readonly #given: readonly Set<number>[] = Array.from({ length: lockCount }, () => new Set());
-  /** In all keys, so that they lie on other shards in each run. */
+  /** A random part of all keys, so that they lie on other shards in each run. */
   readonly #salt: number;
   #requests = 0;
 
@@ -84,7 +85,9 @@ export class LockWorkload implements MixedWorkload {
     return isHeld ? { lock, token } : undefined;
   }
 
-  /** Whoever is asked knows the place in line. */
+  /**
+   * Waits for a lock, and resolves to true if it is acquired. Any node can be asked about the place in the wait queue.
+   */
   async #wait({ lock, token }: Held): Promise<boolean> {
     for (;;) {
       const answer = await this.#asker.ask({ type: "awaitLock", ...this.#nameOf(lock), token });
@@ -92,7 +95,7 @@ export class LockWorkload implements MixedWorkload {
         if (answer.type === "nil") return false;
         if (answer.type === "integer" && answer.value === 1) return true;
       }
-      // At the end of the run, nobody waits for an owner that is never heard of again.
+      // At the end of the run, stop waiting for an owner that may never release the lock.
       if (this.#isOver()) {
         await this.#asker.ask({ type: "unlock", ...this.#nameOf(lock), token });
         return false;
@@ -102,7 +105,7 @@ export class LockWorkload implements MixedWorkload {
     }
   }
 
-  /** False: the lock is lost. */
+  /** Writes both registers under the lock's fencing token. Returns false if the lock is lost. */
   async #write({ lock, token }: Held): Promise<boolean> {
     const fence: Condition = { type: "locked", ...this.#nameOf(lock), value: token };
     const registers = this.#registersOf(lock);
@@ -136,7 +139,7 @@ export class LockWorkload implements MixedWorkload {
     return true;
   }
 
-  /** Gives the lock back, perhaps through another node, before it knows the outcome of its last write. */
+  /** Releases the lock, perhaps through another node, before the outcome of the last write is known. */
   async #leaveDuringWrite(held: Held): Promise<void> {
     const leave = async (): Promise<void> => {
       await this.#asker.pause(this.#random.chance(1, 2) ? 10_000 : 100_000);
@@ -145,7 +148,7 @@ export class LockWorkload implements MixedWorkload {
     await Promise.all([this.#write(held), leave()]);
   }
 
-  /** Once the lease is known to be over, no write may succeed, also if nobody else has the lock yet. */
+  /** Checks that no write succeeds once the lease is known to be over, even if no other client has the lock yet. */
   async #loseKnowingly(held: Held): Promise<void> {
     await this.#asker.pause(3_000 * leaseMsMin);
     const renewed = await this.#asker.ask({
@@ -166,12 +169,15 @@ export class LockWorkload implements MixedWorkload {
     }
   }
 
-  /** The two of each lock, which are always written together. */
+  /** Returns the two registers of a lock, which are always written together. */
   #registersOf(lock: number): readonly [string, string] {
     return [`first${lock} ${this.#salt}`, `second${lock} ${this.#salt}`];
   }
 
-  /** Lock 0 is in the slot that decides its transactions, where nothing stays claimed after the decision. */
+  /**
+   * Returns the key of a lock. Lock 0 is in the slot that decides its transactions, where no intent remains after the
+   * decision.
+   */
   #nameOf(lock: number): ReturnType<typeof named> {
     const [first, second] = this.#registersOf(lock);
     const primary = keySlot(bytesOf(first)) < keySlot(bytesOf(second)) ? first : second;

@@ -16,7 +16,7 @@ const retryUsMax = 50_000;
 export class QuotaWorkload implements MixedWorkload {
   readonly #options: WorkloadOptions;
   readonly #quotas = Array.from({ length: quotasCount }, (_, number) => new Tally(`${prefix}${number}`));
-  /** Version n of the rules allows n. This one was sent last, and that one is on every shard. */
+  /** The version of the rules that was sent last; `#adoptedVersion` is on every shard. Version n sets the maximum n. */
   #sentVersion = 0;
   #adoptedVersion = 0;
   #requests = 0;
@@ -34,7 +34,7 @@ export class QuotaWorkload implements MixedWorkload {
     return mayRaise && this.#options.random.chance(1, 4) ? this.#raise() : this.#add();
   }
 
-  /** As a server does it, the operator sends the rules again if a shard was split meanwhile. */
+  /** Raises the maximum by one. Like a server, it sends the rules again if a shard was split meanwhile. */
   async #raise(): Promise<void> {
     const { asker, effects } = this.#options;
     const version = ++this.#sentVersion;

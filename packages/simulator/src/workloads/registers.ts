@@ -1,7 +1,7 @@
 /**
- * Transactions that read some registers and replace others by values of their own; who saw what tells whether there was
- * one order of all of them ({@link findContradiction}). Single writes without a transaction take part: they stand in
- * line behind transactions. So do plain reads, one register after another: a read that begins after anybody has seen a
+ * Transactions that read some registers and replace others with unique values. The values that each saw tell whether
+ * there is one order of all of them ({@link findContradiction}). Single writes without a transaction take part, and
+ * wait for transactions. So do plain reads, one register after another: a read that begins after any client has seen a
  * part of a transaction must see all of it.
  */
 import type { Operation, OutcomeValue } from "@quipu/state";
@@ -29,7 +29,7 @@ export class RegisterWorkload implements MixedWorkload {
   readonly #registers: readonly string[];
   readonly #done: RegisterTransaction[] = [];
   #number = 0;
-  /** Transactions that have begun and not returned. */
+  /** The number of transactions that have begun and not returned. */
   #writing = 0;
 
   constructor({ asker, random, effects, nowUs }: WorkloadOptions, registers: number) {

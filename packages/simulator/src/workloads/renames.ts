@@ -39,7 +39,7 @@ export class RenameWorkload implements MixedWorkload {
     return choice < 2 ? this.#rename() : choice < 4 ? this.#add() : this.#audit();
   }
 
-  /** Sometimes in two steps of one transaction, of which the second needs the result of the first. */
+  /** Renames the counter, sometimes twice in one transaction, so that the second step needs the result of the first. */
   async #rename(): Promise<void> {
     const { asker, random, effects } = this.#options;
     const from = this.#name;

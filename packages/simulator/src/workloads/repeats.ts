@@ -25,7 +25,7 @@ export class RepeatWorkload implements MixedWorkload {
     return this.#options.random.chance(1, 3) ? this.#callOnPair() : this.#repeat();
   }
 
-  /** Many splits end only when the faults do. */
+  /** Repeats some last requests, because many splits finish only after the faults have ended. */
   async finish(): Promise<void> {
     await Promise.all(Array.from({ length: lastRepeats }, () => this.#repeat()));
   }

@@ -1,6 +1,6 @@
 /**
- * A sale: buyers hold seats on all shards, and pay, pay late, give up or are never heard of again. A ledger of what was
- * settled says how many seats each row must have left.
+ * A sale: buyers hold seats on all shards, and then pay, pay late, give up or vanish. A ledger of the settled holds
+ * says how many seats each row must have left.
  */
 import type { Operation, OutcomeValue } from "@quipu/state";
 import { QuipuError, type Random } from "@quipu/core";
@@ -23,7 +23,7 @@ const sold = encoder.encode("sold");
 
 type Hold = Extract<Operation, { readonly type: "hold" }>;
 
-/** Answers to a settle or release that come too late: the seats are with others, or the hold has ended. */
+/** The errors of a settle or release that comes too late: others have the seats, or the hold has ended. */
 const tooLate: ReadonlySet<string> = new Set(["OUT_OF_BOUNDS", "HOLD_ENDED"]);
 
 export class SaleWorkload implements MixedWorkload {
@@ -52,7 +52,7 @@ export class SaleWorkload implements MixedWorkload {
     }
   }
 
-  /** One buyer, or somebody who counts the seats. */
+  /** Runs one buyer or one audit. */
   async step(): Promise<void> {
     if (this.#random.chance(1, 8)) return await this.#audit();
     const hold = this.#newHold();
@@ -79,7 +79,10 @@ export class SaleWorkload implements MixedWorkload {
     };
   }
 
-  /** A hold needs no idempotency key: it can be asked for again until the answer is known. False: sold out. */
+  /**
+   * Makes a hold, and returns false if the seats are sold out. A hold needs no idempotency key: it can be retried until
+   * the answer is known.
+   */
   async #hold(hold: Hold): Promise<boolean> {
     for (;;) {
       const answer = await this.#asker.ask(hold);
@@ -87,7 +90,7 @@ export class SaleWorkload implements MixedWorkload {
         if (answer.type === "array") return true;
         check(answer.type === "error", "reply-differs", () => `a hold answered ${answer.type}`);
         if (answer.type === "error" && answer.code === "OUT_OF_BOUNDS") return false;
-        // The first request was done, and its time is over.
+        // An earlier attempt made the hold, and it has expired.
         if (answer.type === "error" && answer.code === "HOLD_ENDED") return true;
         const isTemporary = answer.type === "error" && (answer.code === "CONFLICT" || answer.code === "OVERLOADED");
         check(isTemporary, "reply-differs", () => `a hold answered ${JSON.stringify(answer)}`);
@@ -122,7 +125,7 @@ export class SaleWorkload implements MixedWorkload {
     check(isExpected, "reply-differs", () => `a release answered ${JSON.stringify(outcome)}`);
   }
 
-  /** No moment has a seat that is both sold and left, or neither. */
+  /** Checks that every seat is either sold or left, never both or neither. */
   async #audit(): Promise<void> {
     const answer = await this.#asker.ask({ type: "getMany", database: 0, keys: [...this.#rows, sold] });
     if (answer instanceof QuipuError || answer.type !== "array") return;
@@ -131,7 +134,7 @@ export class SaleWorkload implements MixedWorkload {
     check(sum === rows * seatsOfRow, "transaction-torn", () => `an audit found ${counts.join("+")} seats`);
   }
 
-  /** Nothing is held any more. */
+  /** Checks the seats of each row against the ledger, and that none is still held. */
   checkState(read: ReadState): void {
     const valueOf = (key: Uint8Array): number => numberOf(read({ type: "get", database: 0, key }));
     for (const [row, key] of this.#rows.entries()) {

@@ -26,9 +26,9 @@ const counterPrefix = "counter ";
 const retryUsMax = 50_000;
 
 const tokens = 5;
-/** So long that no clock in a run brings one back. */
+/** The time after which a limiter regains a token: longer than any clock advances in a run. */
 const tokenSeconds = 100_000_000;
-/** Then there is a new limiter. */
+/** The number of requests after which a new limiter is used. */
 const requestsPerLimiter = 12;
 
 const increment = "return redis.call('INCR', KEYS[1])";

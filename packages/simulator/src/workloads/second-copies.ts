@@ -1,6 +1,6 @@
 /**
- * What is kept beside a cluster while clients transfer money in it: backups, and another cluster that follows it. Whatever is restored from them must
- * be the state at one moment.
+ * Runs backups and standby clusters while clients transfer money in the cluster. Everything that is restored from them
+ * must be the state at one moment.
  */
 import type { RestoredMachine, StoredBackup } from "@quipu/backup";
 import { SeededRandom } from "@quipu/core";
@@ -12,13 +12,13 @@ import type { Asker } from "./asker.ts";
 import type { BankWorkload } from "./bank.ts";
 import { numberOf } from "./workload.ts";
 
-/** Between two backups, and two standby clusters. */
+/** The longest pause between two backups, or two standby clusters. */
 const pauseUs = 100_000;
 const backupUsMax = 3_000_000;
 const followUsMax = 2_000_000;
-/** Between two checks of a standby cluster that follows. */
+/** The longest pause between two checks of a standby cluster. */
 const lookUsMax = 20_000;
-/** Any: runs without copies are what they would be if there were none. */
+/** Arbitrary constants that derive separate random streams, so that the copies do not change other runs. */
 const backupSeed = 0xbac1;
 const replicaSeed = 0xf011;
 
@@ -37,7 +37,7 @@ export class SecondCopies {
     this.#options = options;
   }
 
-  /** One backup after another. */
+  /** Takes, restores and checks one backup after another. */
   async backUp(): Promise<void> {
     const { bank, failpoints, seed } = this.#options;
     const random = new SeededRandom((seed ^ backupSeed) >>> 0);
@@ -50,7 +50,7 @@ export class SecondCopies {
     }
   }
 
-  /** One standby cluster after another: each follows for a while, and takes over. */
+  /** Runs one standby cluster after another. Each follows for a while, and is then promoted and checked. */
   async follow(): Promise<void> {
     const { bank, hosts, failpoints, scheduler, seed, asker, guard, effects } = this.#options;
     const random = new SeededRandom((seed ^ replicaSeed) >>> 0);
@@ -88,7 +88,7 @@ export class SecondCopies {
     return !isOver();
   }
 
-  /** Undefined: a node that was asked has died, say, and the answer never comes. */
+  /** Takes a backup. Returns undefined if that fails or times out, for example because a node died. */
   #backup(random: SeededRandom): Promise<StoredBackup | undefined> {
     const { hosts, asker } = this.#options;
     const late = asker.pause(backupUsMax).then(() => undefined);

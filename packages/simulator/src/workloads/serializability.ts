@@ -1,13 +1,13 @@
 /**
- * Are these transactions strictly serializable: is there one order of all of them, which heeds the time between them, in which each
- * saw what those before it had left? Every write replaces a value by one that nobody else ever writes and tells what it replaced, so
- * who depends on whom is known (Adya 1999; Elle, VLDB 2020), and the answer is whether the dependencies go round in a circle.
+ * Checks that transactions are strictly serializable: that there is one order of all of them, consistent with real
+ * time, in which each saw the results of those before it. Every write stores a unique value and returns the one that it
+ * replaced, so all dependencies are known (Adya 1999; Elle, VLDB 2020). The check searches for a cycle among them.
  */
 
 export interface RegisterWrite {
   readonly key: string;
   readonly value: string;
-  /** What it replaced; null: nothing. */
+  /** The value that the write replaced; null if the key was absent. */
   readonly previous: string | null;
 }
 
@@ -16,7 +16,7 @@ export interface RegisterRead {
   readonly value: string | null;
 }
 
-/** One that was done. */
+/** A committed transaction. */
 export interface RegisterTransaction {
   readonly name: string;
   readonly invokedAt: number;
@@ -25,17 +25,18 @@ export interface RegisterTransaction {
   readonly writes: readonly RegisterWrite[];
 }
 
-/** Why `to` comes behind `from`. */
+/** An edge of the dependency graph: `to` must come later, for the reason `why`. */
 interface Dependency {
   readonly to: number;
   readonly why: string;
 }
 
-/** Undefined: they are. Else what contradicts it, in words. */
+/** Returns a description of a contradiction, or undefined if the transactions are strictly serializable. */
 export function findContradiction(transactions: readonly RegisterTransaction[]): string | undefined {
   const versions = new Versions(transactions);
   if (versions.contradiction !== undefined) return versions.contradiction;
-  // Behind the transactions there is a node for each moment at which one has returned, so that time takes a few edges and not n².
+  // After the transactions, the graph has a node for each moment at which one returned, so that real time needs O(n)
+  // edges and not n².
   const returns = transactions
     .map(({ returnedAt }, index) => ({ returnedAt, index }))
     .sort((left, right) => left.returnedAt - right.returnedAt);
@@ -56,12 +57,12 @@ export function findContradiction(transactions: readonly RegisterTransaction[]):
   return circle.map(({ from, why }) => `${nameOf(from)} [${why}]`).join(" → ");
 }
 
-/** Who wrote what, who came next on the same key, and who read it. */
+/** Indexes each value of each key by the transactions that wrote, replaced and read it. */
 class Versions {
   contradiction: string | undefined;
   readonly #transactions: readonly RegisterTransaction[];
   readonly #writers = new Map<string, number>();
-  /** By key and value replaced. */
+  /** The transaction that replaced each value, by key and value. */
   readonly #successors = new Map<string, number>();
   readonly #readers = new Map<string, number[]>();
 
@@ -91,7 +92,7 @@ class Versions {
     }
   }
 
-  /** Whoever must come later than this one. */
+  /** Yields the transactions that must come after transaction `index`. */
   *behind(index: number): Generator<Dependency> {
     const { reads, writes } = this.#transactions[index] as RegisterTransaction;
     for (const { key, value } of writes) {
@@ -112,7 +113,7 @@ class Versions {
     for (const to of targets) if (to !== undefined && to !== from) yield { to, why };
   }
 
-  /** What was never written, or by one that was not done, must not be seen. */
+  /** Records a contradiction if no committed transaction wrote the value that `name` saw. */
   #mustExist(name: string, key: string, value: string | null): void {
     if (value === null || this.#writers.has(placeOf(key, value))) return;
     this.contradiction ??= `${name} saw ${key}=${value}, which nobody wrote who was done`;
@@ -138,7 +139,7 @@ interface Edge {
   readonly why: string;
 }
 
-/** The shortest circle through some node that is on one; undefined: there is none. */
+/** Returns the shortest cycle of the graph, or undefined if there is none. */
 function findCircle(graph: readonly (readonly Dependency[])[]): readonly Edge[] | undefined {
   const left = withoutEnds(graph);
   let shortest: readonly Edge[] | undefined;
@@ -149,7 +150,7 @@ function findCircle(graph: readonly (readonly Dependency[])[]): readonly Edge[] 
   return shortest;
 }
 
-/** What is left when whoever depends on nobody is taken away, again and again. */
+/** Returns the nodes that remain after repeatedly removing those without incoming edges. */
 function withoutEnds(graph: readonly (readonly Dependency[])[]): ReadonlySet<number> {
   const incoming = graph.map(() => 0);
   for (const edges of graph) for (const { to } of edges) incoming[to] = (incoming[to] ?? 0) + 1;

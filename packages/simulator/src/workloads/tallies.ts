@@ -7,13 +7,13 @@ import { check } from "../failure.ts";
 import { outcomeText } from "../text.ts";
 import { type MixedWorkload, named, numberOf, type ReadState, type WorkloadOptions } from "./workload.ts";
 
-/** Enough that every shard has some. */
+/** The number of counters: enough that every shard has some. */
 const talliesCount = 9;
 
 /** A counter that only grows by one, as its clients know it. */
 export class Tally {
   readonly key: string;
-  /** Additions that clients have begun, and those that were acknowledged. */
+  /** The number of additions that clients have begun. */
   begun = 0;
   acknowledged = 0;
 
@@ -21,7 +21,7 @@ export class Tally {
     this.key = key;
   }
 
-  /** An addition was acknowledged with this value. */
+  /** Records an addition that was acknowledged with this value. */
   raisedTo(value: number): void {
     check(value <= this.begun, "applied-too-often", () => `${this.key} is ${value} after ${this.begun} additions`);
     this.acknowledged += 1;

@@ -1,7 +1,7 @@
 /**
- * Clients of several users. Two users choose the same idempotency keys, and each request counts. A user at its limits gets no new key, but
- * can go on counting and gets its stored replies. An admin ends the sessions of one user after another, and no late copy of a batch counts
- * twice.
+ * Clients of several users. Two users choose the same idempotency keys, and each request counts. A user at its limits
+ * gets no new key, but can go on counting and gets its stored replies. An admin ends the sessions of one user after
+ * another, and no late copy of a batch counts twice.
  */
 import { QuipuError } from "@quipu/core";
 import {
@@ -32,7 +32,7 @@ const shops = ["ann", "bob"] as const;
 const talliesCount = 3;
 const lastCopies = 4;
 const retryUsMax = 50_000;
-/** Later than any clock gets in a run. */
+/** The expiry of sessions: later than any clock gets in a run. */
 const expiresAtMs = wallOriginMs + 3 * 86_400_000;
 
 /** A user with one session. */
@@ -42,12 +42,12 @@ interface SessionUser {
   end: "not asked" | "asked" | "done";
 }
 
-/** Adds one to counters of its own. */
+/** A batch of a session. It adds one to counters that only it uses. */
 interface Batch {
   readonly user: SessionUser;
   readonly keys: readonly string[];
   readonly command: SessionCommand;
-  /** It was acknowledged before anybody asked to end its session. */
+  /** True if the batch was acknowledged before the end of its session was requested. */
   isAcknowledged: boolean;
 }
 
@@ -60,7 +60,7 @@ export class UserWorkload implements MixedWorkload {
   readonly #stored: Omit<AnsweredRequest, "splits">[] = [];
   /** Keys that a user at its limit has tried to create. */
   readonly #refusedKeys: string[] = [];
-  /** The last one is in use. */
+  /** The users with a session. The last one is in use. */
   readonly #sessionUsers: SessionUser[] = [];
   #requests = 0;
 
@@ -78,7 +78,7 @@ export class UserWorkload implements MixedWorkload {
     return draw < 11 ? this.#sendLateCopy() : this.#endSessions();
   }
 
-  /** The latest copies come after all restarts, moves and splits. */
+  /** Ends the sessions and sends the last late copies, after all restarts, moves and splits. */
   async finish(): Promise<void> {
     await this.#endSessions();
     await Promise.all(Array.from({ length: lastCopies }, () => this.#sendLateCopy()));
@@ -111,7 +111,10 @@ export class UserWorkload implements MixedWorkload {
     effects.count("idempotency key of two users");
   }
 
-  /** The new key is in the slot of a counter that the request reads, so it may have to wait for a transaction, or in another slot. */
+  /**
+   * Checks that a user at its limit cannot create a key. The key is either in the slot of a counter that the request
+   * reads, so that it may have to wait for a transaction, or in another slot.
+   */
   async #tryNewKey(): Promise<void> {
     const { asker, random, effects } = this.#options;
     const name = `new${this.#requests++}`;
@@ -161,9 +164,10 @@ export class UserWorkload implements MixedWorkload {
     this.#options.effects.count("ended session refused");
   }
 
-  /** False: the session has been ended. */
+  /** Sends a batch until it is answered. Returns false if its session has been ended. */
   async #isApplied({ user, command, isAcknowledged }: Batch): Promise<boolean> {
-    // A shard that the session had not used does not know of its end, and then the batch stays in doubt. A server refuses it before the log.
+    // A shard that the session had not used does not know of its end, and then the batch stays in doubt. A server
+    // refuses it before the log.
     const outcome = await this.#untilAnswered(command, () => user.end === "done" && !isAcknowledged);
     if (outcome === undefined) return false;
     const text = (): string => `batch ${command.number} of ${user.name} answered ${outcomeText(outcome)}`;
@@ -186,7 +190,7 @@ export class UserWorkload implements MixedWorkload {
     user.end = "done";
   }
 
-  /** Undefined: it has given up. */
+  /** Sends a command until it is answered. Returns undefined if `givesUp` returns true first. */
   async #untilAnswered(
     command: SessionCommand | Operation,
     givesUp?: () => boolean,
@@ -213,7 +217,9 @@ export class UserWorkload implements MixedWorkload {
     this.#checkUsage(machines);
   }
 
-  /** The counts of users are not stored, so every start, snapshot and split has to work them out again. */
+  /**
+   * Checks the usage counts of users. They are not stored, so every start, snapshot and split must compute them again.
+   */
   #checkUsage(machines: readonly CounterMachine[]): void {
     for (const name of shops) {
       let counted = 0;

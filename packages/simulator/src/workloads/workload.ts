@@ -11,22 +11,25 @@ export interface WorkloadOptions {
   readonly random: Random;
   readonly effects: Effects;
   readonly nowUs: () => number;
-  /** Clients begin nothing new any more. */
+  /** True once clients start no new requests. */
   readonly isOver: () => boolean;
 }
 
 /** Reads one key from the state of the shard that has it. */
 export type ReadState = (operation: ReadOperation & { readonly key: Uint8Array }) => OutcomeValue;
 
-/** Each workload has keys of its own, and checks the replies to its requests. */
+/** One workload of a mixed run. It has its own keys, and checks the replies to its requests. */
 export interface MixedWorkload {
   /** Prepares its keys. No step begins before that. */
   open?(): Promise<void>;
   /** One turn of one client. Several clients take turns at the same time. */
   step(): Promise<void>;
-  /** Last requests, when the cluster has healed and all splits and moves are over. */
+  /** Sends last requests, once the cluster has healed and all splits and moves are over. */
   finish?(): Promise<void>;
-  /** Checks the state of the cluster, when all outcomes are known and no transaction is in progress. `machines`: one of each shard. */
+  /**
+   * Checks the state of the cluster, once all outcomes are known and no transaction is in progress. `machines` has one
+   * for each shard.
+   */
   checkState?(read: ReadState, machines: readonly CounterMachine[]): void;
   /** Checks all replies together, at the end of the run. */
   checkHistory?(): void;
@@ -41,17 +44,18 @@ export function transaction(atomicity: "all" | "each", operations: readonly Oper
   return { type: "transaction", watches: [], conditions: [], atomicity, operations };
 }
 
-/** `SET key value GET`: the reply is the value before. */
+/** Returns `SET key value GET`, whose reply is the previous value. */
 export function replace(key: string, value: string | number): Operation {
   const how = { condition: "always", returnPrevious: true, expiry: { type: "clear" } } as const;
   return { type: "set", ...named(key), value: bytesOf(String(value)), ...how };
 }
 
-/** 0 for anything but an integer, as for a key that does not exist. */
+/** Returns the value of an integer reply, or 0 for any other, such as that for an absent key. */
 export function numberOf(outcome: OutcomeValue | undefined): number {
   return outcome?.type === "integer" ? Number(outcome.value) : 0;
 }
 
+/** Returns the items of an array reply, or none for any other reply. */
 export function itemsOf(outcome: OutcomeValue): readonly OutcomeValue[] {
   return outcome.type === "array" ? outcome.items : [];
 }

@@ -9,26 +9,31 @@ import { isInWindow } from "./windows.ts";
 export const keepExpiry = -2;
 export const clearExpiry = -1;
 
-/** The absolute time of a change, keepExpiry, clearExpiry, or undefined if it is out of range. */
+/**
+ * Returns the absolute time in ms that a change sets, or keepExpiry or clearExpiry. Undefined if the time is out of
+ * range.
+ */
 export function resolveExpiry(state: State, change: ExpiryChange): number | undefined {
   if (change.type === "keep") return keepExpiry;
   if (change.type === "clear") return clearExpiry;
-  // Times in the past count from log time, whatever a clock shows.
+  // A duration that is not positive counts from log time, whatever the writer's clock shows.
   const fromMs = change.type === "at" ? 0 : change.ms > 0 ? state.clockMs : state.logTimeMs;
   const timeMs = fromMs + change.ms;
   if (!Number.isSafeInteger(timeMs)) return undefined;
-  return Math.max(0, timeMs); // Log time is never negative, so a time before the epoch has passed like the epoch itself.
+  return Math.max(0, timeMs); // Log time is never negative, so a time before the Unix epoch has passed, like time 0.
 }
 
-/** The error if the change would delete a counter with open holds. `id`: -1 for a key that does not exist yet. */
+/**
+ * Returns an error if the change would delete a counter with open holds. `id` is -1 for a key that does not exist yet.
+ */
 export function refusalOfExpiry(state: State, id: number, resolved: number): OutcomeValue | undefined {
   if (id >= 0 && isInWindow(state, id)) return undefined;
   return resolved >= 0 && resolved <= state.logTimeMs ? refusalOfRemoval(state.counters, id) : undefined;
 }
 
 /**
- * Sets the resolved expiry of a live key. If this time has come, deletes the key, as Redis does. Leaves the expiry alone if it
- * belongs to a rule.
+ * Sets the resolved expiry of a live key. If this time has come, deletes the key, as Redis does. Leaves the expiry
+ * alone if it belongs to a rule.
  */
 export function changeExpiry(state: State, id: number, resolved: number): void {
   if (resolved === keepExpiry || isInWindow(state, id)) return;

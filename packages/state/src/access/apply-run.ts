@@ -27,7 +27,9 @@ export function applyEncodedRun(state: State, reader: ByteReader, run: RunOutcom
   applyRun(state, database, reader.source, reader.position - length, reader.position, delta, count, run, hash);
 }
 
-/** Applies `count` additions of `delta` to the key `bytes[start, end)`. `hash`: that of the key, if known. */
+/**
+ * Applies `count` additions of `delta` to the key `bytes[start, end)`. `hash` is the hash code of the key, if known.
+ */
 export function applyRun(
   state: State,
   database: number,
@@ -80,14 +82,17 @@ export function applyRun(
   if (admitted < count) explain(state, run, id);
 }
 
-/** Whether the field can be created. The table inserts only the key that it has looked for last, so this looks for it again. */
+/**
+ * True if the field can be created. The table can insert only the key that it looked up last, so this looks the field
+ * up again.
+ */
 function mayCreate(state: State, database: number, bytes: Uint8Array, start: number, end: number): boolean {
   if (!mayHaveField(state, database, bytes, start, end)) return false;
   state.counters.lookup(database, bytes, start, end);
   return true;
 }
 
-/** `id`: that of the key, live or not, or -1. */
+/** Returns the rule of a key. `id` is the id of the key, live or not, or -1 if it has none. */
 function ruleAt(
   { counters }: State,
   id: number,
@@ -99,7 +104,7 @@ function ruleAt(
   return id >= 0 ? counters.ruleOf(id) : counters.rules.find(database, bytes, start, end);
 }
 
-/** How many of `count` additions the rule, the key's own bounds and reservations allow. */
+/** Returns how many of `count` additions fit the rule, the key's own bounds and the reservations. */
 function admittedWithin(
   { counters, failpoint }: State,
   rule: EffectiveRule,
@@ -115,19 +120,19 @@ function admittedWithin(
     minimum = ignoresReserved ? counters.bound(id, minimumEnd) : counters.limit(id, minimumEnd);
     maximum = ignoresReserved ? counters.bound(id, maximumEnd) : counters.limit(id, maximumEnd);
   }
-  // The first addition creates the counter, which must not be outside.
+  // The first addition creates the counter, and a new counter must be within its bounds.
   if ((id < 0 || !counters.isPresent(id)) && isOutside(delta, minimum, maximum)) return 0;
   const admitted = admittedOf(value, delta, count, minimum, maximum);
   return failpoint === "fold-past-bound" && admitted > 0 ? count : admitted;
 }
 
-/** Says why, if holds have a part in the refusal. */
+/** Adds a detail to a refusal at a bound, if the counter has open holds. */
 function explain({ counters }: State, run: RunOutcome, id: number): void {
   if (id < 0 || run.rejection !== "OUT_OF_BOUNDS" || counters.held.holds(id) === 0) return;
   run.detail = detailOfRefusal(counters, id, counters.key(id), run.delta);
 }
 
-/** Why the other additions are refused. */
+/** Returns the error code for the additions that were not admitted. */
 function refusalWithin({ counters }: State, rule: EffectiveRule, id: number, delta: Int64, admitted = 0): ErrorCode {
   if (rule.onlyUp && delta < 0) return "ONLY_UP";
   if (id < 0 || !counters.isPresent(id)) {
@@ -138,7 +143,10 @@ function refusalWithin({ counters }: State, rule: EffectiveRule, id: number, del
   return refusalOf(delta, counters.bound(id, minimumEnd), counters.bound(id, maximumEnd));
 }
 
-/** Why a single addition would be refused now; null if it would not. `id`: that of the key, live or not, or -1. */
+/**
+ * Returns the error code that a single addition would get, or null if it would succeed. `id` is the id of the key, live
+ * or not, or -1.
+ */
 export function refusalOfAdd(
   state: State,
   id: number,

@@ -1,9 +1,9 @@
 /**
  * Checks the bounds of counters for every way to write one value.
  *
- * Bounds come from the counter itself or from its rule ({@link CounterStore.bound}); what is reserved narrows them
- * ({@link CounterStore.limit}). A value that is outside, because bounds were forced around it, may only come back. A new
- * counter is never outside.
+ * Bounds come from the counter itself or from its rule ({@link CounterStore.bound}); reservations narrow them ({@link
+ * CounterStore.limit}). A value can be outside its bounds if they were forced on it; it may then only move towards
+ * them. A new counter is always within its bounds.
  */
 import type { ErrorCode, Int64 } from "@quipu/core";
 import { type BoundEnd, type CounterContent, isUnbounded, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
@@ -16,13 +16,18 @@ export function isOutside(value: Int64, minimum: Int64 | null, maximum: Int64 | 
   return (minimum !== null && value < minimum) || (maximum !== null && value > maximum);
 }
 
-/** The place of the key in the table if holds may have taken from its name, otherwise -1. Most of the time there are no such holds. */
+/**
+ * Returns the id of a missing key if holds may have reserved amounts under its name, otherwise -1. Such holds are rare.
+ */
 function heldPlace(store: CounterStore, { database, key }: KeyName): number {
   const id = store.heldNames.keys === 0 ? -1 : store.lookup(database, key, 0, key.length);
   return id >= 0 && store.isLimitedItself(id) ? id : -1;
 }
 
-/** Why the key cannot take the value `next`; null if it can. `id`: of the live key, or -1 for a new one. */
+/**
+ * Returns the error code if the key cannot take the value `next`, otherwise null. `id` is that of the live key, or -1
+ * for a new one.
+ */
 export function refusalOfStep(
   store: CounterStore,
   name: KeyName,
@@ -45,7 +50,7 @@ export function refusalOfStep(
   if (minimum === null && maximum === null) return null;
   if (typeof next === "object") return "NOT_AN_INTEGER";
   const value = store.value(id);
-  // The text is older than its rule.
+  // The key got its string value before the rule existed.
   if (typeof value === "object") return isOutside(next, minimum, maximum) ? "OUT_OF_BOUNDS" : null;
   if (maximum !== null && next > maximum && next > value) return "OUT_OF_BOUNDS";
   if (minimum !== null && next < minimum && next < value) return "OUT_OF_BOUNDS";
@@ -61,7 +66,7 @@ function refusalOfNew(
   return isOutside(next, minimum, maximum) ? "OUT_OF_BOUNDS" : null;
 }
 
-/** The same, and also checks the limits of memory. */
+/** Like {@link refusalOfStep}, but also checks the memory limits. */
 export function refusalOfWrite(state: State, name: KeyName, id: number, next: Int64 | Uint8Array): ErrorCode | null {
   return (
     refusalOfStep(state.counters, name, id, next) ?? state.refusalOfStoring(id, name.database, name.key.length, next)
@@ -76,8 +81,9 @@ export function goesPast(own: Int64, rule: EffectiveRule, end: BoundEnd): boolea
 }
 
 /**
- * The own bounds with which an entry comes to this key. An exception from a rule belongs to one counter, so it does not come along:
- * otherwise each user who may rename could take it to any counter.
+ * Returns the own bounds that an entry keeps when it moves to this key. A bound that goes past the key's rule is
+ * dropped: such an exception belongs to one counter, and otherwise any user who may rename could move it to any
+ * counter.
  */
 export function ownBoundsAt(
   store: CounterStore,
@@ -92,8 +98,8 @@ export function ownBoundsAt(
 }
 
 /**
- * Why a whole entry cannot come to this key, where another rule may hold than where it was. Bounds that come with the entry do not
- * matter: its value may have been outside them.
+ * Returns the error code if a whole entry cannot move to this key, whose rule may differ from that of its old key;
+ * otherwise null. The entry's own bounds are not checked, because its value may already have been outside them.
  */
 export function refusalOfEntry(
   store: CounterStore,
@@ -105,7 +111,7 @@ export function refusalOfEntry(
   return refusalOfNew({ minimum: atEnd(minimum, rule.minimum), maximum: atEnd(maximum, rule.maximum) }, value);
 }
 
-/** The end that holds for a key with its own bound `own`. */
+/** Returns the bound in force at one end, given the key's rule and its own bound `own`. Null if there is none. */
 export function effectiveBound(rule: EffectiveRule, end: BoundEnd, own: Int64 | null): Int64 | null {
   if (own !== null) return isUnbounded(own, end) ? null : own;
   return end === minimumEnd ? rule.minimum : rule.maximum;

@@ -1,4 +1,4 @@
-/** Refusals that say what is missing. */
+/** Builds error outcomes with details about a counter and its holds. */
 import type { ErrorCode, Int64 } from "@quipu/core";
 import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
 import type { KeyName } from "../common/keys.ts";
@@ -9,12 +9,15 @@ import { amountHeld } from "../tables/counters/held-counters.ts";
 import type { Amount } from "../tables/holds/hold.ts";
 import type { State } from "../tables/state.ts";
 
-/** Why `delta` cannot be added to counter `id`, live or not, or -1. */
+/** Returns the error outcome for a refused addition of `delta`. `id` is the id of the counter, live or not, or -1. */
 export function refusalOfAmount(state: State, id: number, { key, delta }: Amount, code: ErrorCode): OutcomeValue {
   return failure(code, code === "OUT_OF_BOUNDS" ? detailOfRefusal(state.counters, id, key, delta) : undefined);
 }
 
-/** What counter `id` has, of which `delta` is too much. `id`: -1 if the key was never used. */
+/**
+ * Returns the error detail for a `delta` that does not fit counter `id`: its value and the amount held. `id` is -1 if
+ * the key was never used.
+ */
 export function detailOfRefusal(counters: CounterStore, id: number, key: Uint8Array, delta: Int64): ErrorDetail {
   const isPresent = id >= 0 && counters.isPresent(id);
   const end = delta > 0 ? maximumEnd : minimumEnd;
@@ -28,7 +31,10 @@ export function detailOfRefusal(counters: CounterStore, id: number, key: Uint8Ar
   };
 }
 
-/** The error for a command that would give the counter the value `next`. It says what is held, if holds have a part in it. */
+/**
+ * Returns the error outcome for a refused write of the value `next`. If the counter has open holds, the detail has the
+ * amount held.
+ */
 export function refusalOfValue(
   counters: CounterStore,
   { database, key }: KeyName,
@@ -43,8 +49,8 @@ export function refusalOfValue(
 }
 
 /**
- * The error for a command that would delete or replace counter `id`, if it has open holds; or that would put an entry of another key
- * there, if holds have taken from the name. `id`: -1 if the key was never used.
+ * Returns HELD if key `id` has open holds. Such a counter must not be deleted or replaced, and no entry may move to a
+ * missing key under whose name holds have reserved. `id` is -1 if the key was never used.
  */
 export function refusalOfRemoval(counters: CounterStore, id: number): OutcomeValue | undefined {
   const count = id < 0 ? 0 : counters.held.holds(id);

@@ -15,11 +15,14 @@ import { isOverdue } from "./overdue.ts";
  */
 export const slotPageKeys: number = listKeysMax;
 
-/** Steps to look at a key or a field, and to sort it into a reply, besides those for its length and a pattern. */
+/**
+ * Steps charged to check a key or a field (`lookSteps`) and to sort it into a reply (`listSteps`). Its length and a
+ * pattern cost extra.
+ */
 export const lookSteps = 3;
 export const listSteps = 6;
 
-/** One for each length of a short key. */
+/** Reusable buffers, one for each length of a short key. */
 const scratches: readonly Uint8Array[] = Array.from({ length: 128 }, (_, length) => new Uint8Array(length));
 
 /** The keys that one SCAN or KEYS has found. */
@@ -35,7 +38,7 @@ export class Search {
   /** The keys that match, by slot. They are copied only if the search succeeds. */
   readonly #matching: (readonly number[])[] = [];
 
-  /** `of`: only hashes, or only counters and strings. */
+  /** `of` restricts the search to hashes, or to counters and strings. */
   constructor(state: State, pattern: Uint8Array | null, bytesMax: number, of?: "hash" | "string") {
     this.#of = of;
     this.#state = state;
@@ -43,7 +46,7 @@ export class Search {
     this.#bytesLeft = bytesMax;
   }
 
-  /** Checks the keys of one slot. False: the reply would be too long. Throws OutOfSteps. */
+  /** Checks the keys of one slot. Returns false if the reply would be too long. Throws OutOfSteps. */
   take(ids: readonly number[]): boolean {
     const { counters, budget } = this.#state;
     const matching: number[] = [];
@@ -59,7 +62,7 @@ export class Search {
       budget.spend(listSteps + (length >> 5));
       matching.push(id);
     }
-    // Only now: the steps that were spent must not depend on the order of `ids`.
+    // Checked only after the loop, because the steps spent must not depend on the order of `ids`.
     if (this.#bytesLeft < 0) return false;
     if (matching.length > 0) this.#matching.push(matching);
     return true;
@@ -74,7 +77,10 @@ export class Search {
     return found;
   }
 
-  /** The key, valid until the next call. A new array for each key would take longer than the pattern. */
+  /**
+   * Returns the key in a buffer that is valid until the next call. Allocating an array for each key would cost more
+   * than matching the pattern.
+   */
   #shown(id: number, length: number): Uint8Array {
     const { counters } = this.#state;
     if (length >= scratches.length) return counters.key(id);
@@ -84,7 +90,7 @@ export class Search {
   }
 }
 
-/** How much of a slot a page may still take. */
+/** The number of keys and bytes that a page still has room for. */
 export interface Room {
   readonly keys: number;
   readonly bytes: number;
@@ -97,14 +103,14 @@ export interface Room {
 
 export interface Page {
   readonly ids: readonly number[];
-  /** Where the next page begins. {@link positionEnd}: the slot has no more keys. */
+  /** The position at which the next page begins, or {@link positionEnd} if the slot has no more keys. */
   readonly end: number;
 }
 
 /** Steps to find the end of a page in a large slot. */
 export const pageEndSteps = 15_000;
 
-/** The first keys from `start` on, in the order of positions, as many as there is room for. Throws OutOfSteps. */
+/** Returns the keys of a slot from position `start` on, as many as fit in `room`. Throws OutOfSteps. */
 export function pageOf({ counters, budget }: State, lists: SlotLists, slot: number, start: number, room: Room): Page {
   if (lists.sizeOf(slot) > slotPageKeys) budget.spend(pageEndSteps);
   const ids: number[] = [];

@@ -1,8 +1,11 @@
-/** Whether a field can be created: its hash exists, or can exist. */
+/** Checks that a field can be created: its hash must exist, or be possible to create. */
 import { clientDatabaseOf, hashKeyEnd, hashKeyStart } from "../common/field-name.ts";
 import type { State } from "../tables/state.ts";
 
-/** False: the key of the hash is a counter or string, or is kept for a counter by a hold. `bytes[start, end)`: the key of the field. */
+/**
+ * False if the key of the hash is a counter or a string, or if a hold has reserved that name for a counter.
+ * `bytes[start, end)` is the key of the field.
+ */
 export function mayHaveField(
   { counters }: State,
   database: number,

@@ -1,11 +1,12 @@
 /**
- * Expired keys that are still in the tables, because more expired at once than one record ends (end-due.ts).
+ * Handles overdue keys: expired keys that are still in the tables, because more expired at once than one record removes
+ * (end-due.ts).
  *
- * For every command such a key does not exist. A command first removes the expired keys that it names, and reads ignore
+ * Commands treat an overdue key as missing. A write first removes the overdue keys that it names, and reads ignore
  * them. So the first INCR after midnight starts at 1, however many keys expire at midnight.
  *
- * A key that a transaction over shards claims stays until the transaction is complete, and commands that need it wait
- * (stall.ts).
+ * A key with an intent of a cross-shard transaction stays until the transaction is complete, and commands that need it
+ * wait (stall.ts).
  */
 import type { ByteReader } from "@quipu/core";
 import { clientDatabaseOf, clientKeyOf, firstFieldDatabase } from "../common/field-name.ts";
@@ -14,8 +15,8 @@ import { enterWindow, hasEnded } from "../tables/rules/window-entry.ts";
 import type { State } from "../tables/state.ts";
 
 /**
- * True if the live key `id` has expired and no transaction claims it; or if it is a field, and that is so for its hash, or the hash was
- * deleted. Only useful while {@link State.hasOverdue}.
+ * True if the live key `id` has expired and has no intent. A field is overdue if its hash is overdue or was deleted.
+ * Only useful while {@link State.hasOverdue}.
  */
 export function isOverdue(state: State, id: number): boolean {
   const { fields } = state.counters;
@@ -24,7 +25,7 @@ export function isOverdue(state: State, id: number): boolean {
   return hasEnded(state, id) && !state.isClaimed(id);
 }
 
-/** The id of a live key for reads, or -1. */
+/** Returns the id of a live key, or -1 if the key is missing or overdue. */
 export function findForRead(
   state: State,
   database: number,
@@ -36,7 +37,10 @@ export function findForRead(
   return state.hasOverdue && id >= 0 && isOverdue(state, id) ? -1 : id;
 }
 
-/** Removes the key if it has expired, and gives it its window if a rule has come since. Call this before an operation uses the key. */
+/**
+ * Removes the key if it has expired; otherwise gives it its window if a newer rule requires one. Call this before an
+ * operation uses the key.
+ */
 export function removeOverdueKey(
   state: State,
   database: number,
@@ -55,8 +59,8 @@ export function removeOverdueKey(
 }
 
 /**
- * The same for a run whose opcode was just read. It is separate from applying the run, because that is hot and this is
- * rare.
+ * Calls {@link removeOverdueKey} for a run whose opcode was just read. It is separate from applying the run to keep
+ * this rare case out of the hot path.
  */
 export function removeOverdueOfRun(state: State, reader: ByteReader): void {
   const start = reader.position;

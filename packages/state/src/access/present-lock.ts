@@ -4,10 +4,13 @@ import type { OutcomeValue } from "../common/outcome.ts";
 import type { Holder, Lock } from "../tables/locks/lock.ts";
 import type { State } from "../tables/state.ts";
 
-/** A command looks at all holders and waiters of its lock. So many take no steps, so that no request is refused for them. */
+/**
+ * The number of holders and waiters up to which a lock costs no steps, so that requests for ordinary locks are never
+ * refused. A command looks at all of them.
+ */
 const fewPlacesMax = 256;
 
-/** As {@link presentLock}, for a client's command. Throws OutOfSteps. */
+/** Like {@link presentLock}, but charges steps to a client's command. Throws OutOfSteps. */
 export function lockOfCommand(state: State, name: KeyName): Lock | undefined {
   const lock = presentLock(state, name);
   const places = lock === undefined ? 0 : lock.holders.length + lock.waiters.length;
@@ -15,7 +18,10 @@ export function lockOfCommand(state: State, name: KeyName): Lock | undefined {
   return lock;
 }
 
-/** Undefined: nobody holds the lock, or waits for it. If many entries end at once, this one may still have to be ended. */
+/**
+ * Returns the lock, or undefined if it has no holders or waiters. First ends its expired leases and waits, which may be
+ * left over if many entries expired at once.
+ */
 export function presentLock(state: State, name: KeyName): Lock | undefined {
   const lock = state.locks.find(name);
   if (lock === undefined || state.isNameClaimed(name.database, name.key)) return lock;
@@ -23,12 +29,12 @@ export function presentLock(state: State, name: KeyName): Lock | undefined {
   return state.locks.find(name);
 }
 
-/** Undefined: the token does not hold the lock, or not any more. */
+/** Returns the holder with this token, or undefined if the token does not hold the lock. */
 export function holderOf(lock: Lock | undefined, token: number): Holder | undefined {
   return lock?.holders.find((holder) => holder.token === token && !holder.isLost);
 }
 
-/** The error for whoever relies on a lock that the token does not hold. */
+/** Returns the FENCED error for a request whose token does not hold the lock. */
 export function fenced({ key }: KeyName, token: number | bigint): Extract<OutcomeValue, { readonly type: "error" }> {
   return { type: "error", code: "FENCED", detail: { type: "lock", name: key.slice(), token } };
 }

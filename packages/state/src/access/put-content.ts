@@ -18,7 +18,10 @@ export function putContent(
   counters.setExpiry(id, content.expiresAtMs);
 }
 
-/** The same for an entry that comes from another key. If a rule has windows for the new one, it ends with the present window. */
+/**
+ * Like {@link putContent}, for an entry that comes from another key. If the new key's rule has windows, the entry
+ * expires with the current window.
+ */
 export function putEntryIn(
   state: State,
   database: number,

@@ -1,4 +1,7 @@
-/** The fields of a hash in alphabetical order. Their names lie in one buffer: an object for each would take longer than sorting. */
+/**
+ * The fields of a hash in alphabetical order. Their names share one buffer, because creating an object for each would
+ * cost more than sorting.
+ */
 import { fieldStartOf } from "../common/field-name.ts";
 import { orderOf, type PackedStrings } from "../common/sort-bytes.ts";
 import type { CounterStore } from "../tables/counters/counter-store.ts";
@@ -6,11 +9,11 @@ import type { CounterStore } from "../tables/counters/counter-store.ts";
 export class SortedFields {
   readonly #ids: Int32Array;
   readonly #names: PackedStrings;
-  /** That of the names. Asking them for it each time would be slow. */
+  /** The buffer of the names, cached because reading `.buffer` each time is slow. */
   readonly #buffer: ArrayBuffer;
   readonly #order: Uint32Array;
 
-  /** `ids`: fields of a hash whose key has `hashKeyLength` bytes, in any order. */
+  /** `ids` are the fields, in any order, of a hash whose key has `hashKeyLength` bytes. */
   constructor(counters: CounterStore, ids: Int32Array, hashKeyLength: number) {
     const from = fieldStartOf(hashKeyLength);
     const starts = new Uint32Array(ids.length + 1);
@@ -31,12 +34,12 @@ export class SortedFields {
     return this.#ids.length;
   }
 
-  /** The entry of field number `index`. */
+  /** Returns the entry id of field number `index`. */
   id(index: number): number {
     return this.#ids[this.#order[index] as number] as number;
   }
 
-  /** Its name: a view of a buffer that does not change. */
+  /** Returns the name of field number `index`, as a view of a buffer that does not change. */
   name(index: number): Uint8Array {
     const { starts } = this.#names;
     const place = this.#order[index] as number;

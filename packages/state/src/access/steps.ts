@@ -9,7 +9,7 @@ import { refusalOfWrite } from "./bounds.ts";
 import { refusalOfValue } from "./hold-refusal.ts";
 import { ensureCounter } from "./windows.ts";
 
-/** `next` undefined: the value does not change. */
+/** The next value and the outcome of a step. `next` is undefined if the value does not change. */
 export interface Step {
   readonly next: Int64 | Uint8Array | undefined;
   readonly outcome: OutcomeValue;
@@ -18,8 +18,8 @@ export interface Step {
 export const stay = (outcome: OutcomeValue): Step => ({ next: undefined, outcome });
 
 /**
- * Applies a step to the present value, or to 0, if bounds and limits allow it. `objection`: why `afterwards` is not
- * possible for a present key.
+ * Applies a step to the current value, or to 0 for a missing key, if bounds and limits allow it. `afterwards` runs
+ * after the write; `objection` returns an error if `afterwards` is not possible for an existing key.
  */
 export function takeStep(
   state: State,
@@ -45,26 +45,27 @@ export function takeStep(
 }
 
 /**
- * The error, if there is one. As in Redis, a text that is not a number comes before an infinite number, whatever their
- * order.
+ * Returns the failure among parsed decimals, or null. As in Redis, NOT_A_FLOAT takes precedence over NOT_FINITE,
+ * whatever their order.
  */
 export function failureOf(parsed: readonly (Decimal | DecimalFailure | null)[]): DecimalFailure | null {
   if (parsed.includes("NOT_A_FLOAT")) return "NOT_A_FLOAT";
   return parsed.includes("NOT_FINITE") ? "NOT_FINITE" : null;
 }
 
-/** Call this before these values are read as decimals. Throws OutOfSteps. */
+/** Charges the steps for reading these values as decimals. Call it before they are parsed. Throws OutOfSteps. */
 export function spendOnDecimals({ budget }: State, ...values: readonly (Int64 | Uint8Array | null)[]): void {
   for (const value of values) {
     if (typeof value !== "object" || value === null) continue;
-    // The steps for the length first: without steps, thousands of commands would still search a long text for its exponent.
+    // Charge for the length first. Otherwise thousands of commands with no steps left would each still search a long
+    // text for its exponent.
     const least = stepsOfDigits(value, value.length);
     budget.spend(least);
     budget.spend(stepsOfDecimal(value) - least);
   }
 }
 
-/** Any value as a decimal. */
+/** Converts an integer or a string value to a decimal. */
 export function decimalOf(value: Int64 | Uint8Array): Decimal | DecimalFailure {
   return typeof value === "object" ? parseDecimal(value) : { digits: BigInt(value), scale: 0 };
 }

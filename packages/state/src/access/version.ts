@@ -6,8 +6,8 @@ import type { State } from "../tables/state.ts";
 import { findForRead } from "./overdue.ts";
 
 /**
- * The position of the last change of a live key. For other keys, that of the last removal at their place (see {@link
- * Removals}).
+ * Returns the position of the last change of a live key. For a missing key, returns the position of the last removal at
+ * its place in {@link Removals}.
  */
 export function versionAt(state: State, name: KeyName): Position {
   const id = findForRead(state, name.database, name.key);

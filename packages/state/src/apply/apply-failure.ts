@@ -6,23 +6,26 @@ import { eachKey } from "../operations/operations.ts";
 import { type Command, operationsOf } from "../record/command.ts";
 import { isStep } from "../record/opcodes.ts";
 
-/** Kinds of operations that are named for a command that contains many. */
+/** The most operation types that the description of one command lists. */
 const kindsShownMax = 5;
 const keyBytesShownMax = 100;
 
-/** What the machine was doing: a command, or in words its own work. */
+/** The work that failed: a command, or a description of the machine's own work. */
 export type FailedWork = { readonly place: LinePlace; readonly command: Command } | string;
 
+/**
+ * The error for an exception while a record is applied. It names the failed command, so that an operator can void it.
+ */
 export class ApplyFailure extends Error {
   override readonly name = "ApplyFailure";
   /** The record that was being applied. */
   readonly position: Lsn;
   /**
-   * The command, if it can be voided. One that has waited for a transaction is from an earlier record. Undefined for
-   * steps of transactions, splits and expiries: other shards, or later commands, rely on them.
+   * The place of the command, if it can be voided. A command that waited for a transaction is from an earlier record.
+   * Undefined for transaction steps, splits and expiries, because other shards or later commands rely on them.
    */
   readonly place: LinePlace | undefined;
-  /** For people, without keys: "command 12/3 (once: add)". */
+  /** A description of the failed work that contains no keys: "command 12/3 (once: add)". */
   readonly what: string;
   /** The beginning of the command's first key, for admins only. */
   readonly key: Uint8Array | undefined;
@@ -40,7 +43,7 @@ export class ApplyFailure extends Error {
   }
 }
 
-/** "12/3": the position of the command's record, and its index there. */
+/** Formats a place as "12/3": the LSN of the command's record, and its index in that record. */
 export function linePlaceText({ lsn, command }: LinePlace): string {
   return `${lsn}/${command}`;
 }

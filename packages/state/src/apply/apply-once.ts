@@ -1,4 +1,7 @@
-/** Commands under an idempotency key (Q.ONCE, Idempotency-Key): a repetition gets the first outcome. */
+/**
+ * Applies commands under an idempotency key (Q.ONCE, Idempotency-Key). A repeated request gets the outcome of the
+ * first.
+ */
 import { type ByteReader, DecodeError, type ErrorCode } from "@quipu/core";
 import { keySlot, slotCount } from "@quipu/routing";
 import { applyEncodedRun } from "../access/apply-run.ts";
@@ -29,12 +32,15 @@ const fingerprint = new ContentHash();
 const innerRun = new RunOutcome();
 
 /**
- * The idempotency key's place in the record, its terms (once-terms.ts), and its id in the table. `givenMs`: the retention
- * that it has without a rule. Reused.
+ * The idempotency key being applied: its place in the record, its terms (once-terms.ts), and its id in the table.
+ * `givenMs` is its retention without a rule. The object is reused.
  */
 const head = { idStart: 0, idEnd: 0, retentionMs: 0, givenMs: 0, refusalMs: 0, bornAtMs: -1, terms: 0, found: -1 };
 
-/** Applies the once whose opcode was just read. For a single addition it creates only one object, the outcome. */
+/**
+ * Applies the `once` command whose opcode was just read. For a single addition it allocates only one object, the
+ * outcome.
+ */
 export function applyEncodedOnce(state: State, reader: ByteReader): OutcomeValue {
   const idLength = reader.skipBytes();
   head.idEnd = reader.position;
@@ -55,7 +61,10 @@ function setTerms(state: State, retentionMs: number, bornAtMs: number, terms: nu
   head.terms = terms;
 }
 
-/** The rule of the first key in the lowest slot decides, where the reply is stored. Requests of SDK sessions end with them. */
+/**
+ * Takes the retention from the rule of the command's scope (the first key in the lowest slot), where the reply is
+ * stored. Rules do not apply to requests of SDK sessions, which end with their session.
+ */
 function followRule(state: State, database: number, bytes: Uint8Array, start: number, end: number): void {
   const { rules } = state.counters;
   if (!rules.hasRetention || (head.terms & termForgetsRefusals) === 0) return;
@@ -103,14 +112,18 @@ function onceAroundCommand(state: State, reader: ByteReader, commandStart: numbe
   return description === undefined ? outcome : array([outcome, description, zero]);
 }
 
-/** The answer to a repetition, with a description if the request asks for one. */
+/** Returns the reply to a repeated request, with a description if the request asks for one. */
 function repeated(state: State, answer: OutcomeValue, name: KeyName | undefined): OutcomeValue {
   if (!takesDescription(answer)) return answer;
-  // If the first request has stored no description, as over the Redis protocol, this is how the counter is now.
+  // If the first request stored no description (over the Redis protocol, for example), describe the counter's current
+  // state.
   return array([answer, state.idempotency.description(head.found) ?? describe(state, name), one]);
 }
 
-/** Refusals have no description. All other outcomes have an entry in the table, whose id is `head.found`. */
+/**
+ * True if the reply includes a description. Refusals have none; every other outcome has an entry in the table, with the
+ * id `head.found`.
+ */
 function takesDescription(outcome: OutcomeValue): boolean {
   return (head.terms & termDescribes) !== 0 && outcome.type !== "error" && outcome.type !== "nil";
 }
@@ -120,7 +133,7 @@ function describe(state: State, name: KeyName | undefined): OutcomeValue {
   return name === undefined ? nil : evaluateRead(state, { type: "describe", ...name }, state.outcomeBytesLeft);
 }
 
-/** The first key in the lowest slot, which is the scope of the idempotency key. */
+/** Returns the scope of the idempotency key: the command's first key in its lowest slot. */
 export function scopeOf(command: OnceCommand["command"]): KeyName | undefined {
   let scope: KeyName | undefined;
   let lowest: number = slotCount;
@@ -135,7 +148,7 @@ export function scopeOf(command: OnceCommand["command"]): KeyName | undefined {
   return scope;
 }
 
-/** The counter that a once command describes. */
+/** Returns the key that a `once` command describes: its first key. */
 export function firstKeyOf(command: OnceCommand["command"]): KeyName | undefined {
   let first: KeyName | undefined;
   for (const operation of operationsOf(command)) {
@@ -158,19 +171,19 @@ function setFingerprint({ low, high }: TransactionOnce["fingerprint"]): void {
   fingerprint.high = high | 0;
 }
 
-/** The stored outcome, or a refusal. Null: apply the command. */
+/** Returns the stored outcome or a refusal, or null if the command must be applied. */
 function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): OutcomeValue | null {
   const { idempotency, limits, logTimeMs, clockMs } = state;
   const { idStart, idEnd, retentionMs, bornAtMs } = head;
   const length = idEnd - idStart;
   const givenLength = length - ownerBytesOf(bytes, idStart, idEnd);
   if (givenLength === 0 || givenLength > limits.idempotencyIdBytesMax) return failure("INVALID_ARGUMENT");
-  // The entry is kept from the later of the two, and its end must be an exact integer.
+  // The retention counts from the later of the clock and the request's own time, and its end must be a safe integer.
   if (!Number.isSafeInteger(Math.max(clockMs, bornAtMs) + retentionMs)) return failure("INVALID_ARGUMENT");
   const pending = state.pendingReplies.get(slot, bytes, idStart, idEnd);
   if (pending !== undefined) {
-    // An incomplete transaction over several shards has this key. So this is another request, or the shards have
-    // changed since.
+    // An incomplete cross-shard transaction uses this idempotency key. So either this is a different request, or the
+    // shards have changed since it was first sent.
     const { low, high } = pending.once.fingerprint;
     return failure(low === fingerprint.low && high === fingerprint.high ? "OVERLOADED" : "IDEMPOTENCY_MISMATCH");
   }
@@ -194,13 +207,17 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
   return lacking === 0 && state.shardHasRoom(0, length) ? null : failure("OVERLOADED");
 }
 
-/** Clocks that differ by less are right, and the time of a key counts as it is. */
+/**
+ * The smallest clock lag that is corrected for. Below it, the clocks count as right, and the time in a key is used
+ * unchanged.
+ */
 const lagMsMin = 60_000;
 
 /**
- * How much later the time in a client's key is in log time, if that began with a clock that was ahead (decision 0075).
- * The writer's clock alone may be wrong too. But every stored key was at least `keyLagMs` behind the log time at which it was
- * stored, so with no more than that added, a key whose entry has expired is still too old.
+ * Returns the ms to add to the time in a client's key to get log time, if log time started from a clock that was ahead
+ * (decision 0075). The writer's clock alone is not trusted, since it may be wrong too. Every stored key was at least
+ * `keyLagMs` behind the log time at which it was stored, so if no more than that is added, a key whose entry has
+ * expired is still too old.
  */
 function lagOfClients({ clockLagMs, keyLagMs }: State): number {
   const lagMs = Math.min(clockLagMs, keyLagMs);
@@ -216,7 +233,8 @@ function storeOutcome(
   description?: OutcomeValue,
 ): void {
   if (state.failpoint === "once-entry-not-stored") return;
-  // If one of these were stored, every retry would get it, also that of the next holder of the lock, or one that brings its script.
+  // These errors are not stored, because every retry would then get them: even a retry by the next holder of the lock,
+  // or one that brings the missing script.
   if (outcome.type === "error" && unstoredCodes.includes(outcome.code)) return;
   const { idStart, idEnd, found, retentionMs, bornAtMs } = head;
   // The times of sessions come from the log, not from clients.
@@ -227,21 +245,27 @@ function storeOutcome(
     (isRefused || state.failpoint === "success-forgotten-as-refusal") && (head.terms & termForgetsRefusals) !== 0;
   const expiresAtMs = isForgotten
     ? state.clockMs + Math.min(retentionMs, head.refusalMs)
-    : // If its time is ahead of log time, the entry stays until that time is older than the retention. Otherwise a late retry would be applied again.
+    : // If the request's time is ahead of log time, the entry stays until that time is older than the retention. Otherwise a late retry would be applied again.
       Math.max(state.clockMs, bornAtMs) + retentionMs;
   const { low, high } = fingerprint;
   const id = state.idempotency.add(slot, bytes, idStart, idEnd, found, low, high, expiresAtMs);
   state.idempotency.setOutcome(id, outcome, description);
 }
 
-/** The same for a transaction over shards. */
+/**
+ * Checks the idempotency key of a cross-shard transaction. Returns the stored reply or a refusal, or null if the
+ * transaction must run.
+ */
 export function answerOnce(state: State, slot: number, once: TransactionOnce): OutcomeValue | null {
   takeHead(state, once);
   const answer = answerWithoutApplying(state, once.id, slot);
   return answer === null ? null : repeated(state, answer, once.first);
 }
 
-/** Stores the reply, unless there is one. `isRefused`: nothing was done, whatever the reply looks like. */
+/**
+ * Stores the reply to a cross-shard transaction, unless one is stored already. `isRefused` is true if nothing was done,
+ * whatever the reply looks like.
+ */
 export function storeOnce(
   state: State,
   slot: number,
@@ -253,7 +277,7 @@ export function storeOnce(
   head.found = state.idempotency.lookup(slot, once.id, 0, once.id.length);
   if (head.found >= 0 && state.idempotency.isPresent(head.found)) return;
   const isRefusing = isRefused || isRefusal(undefined, reply);
-  // The key is stored in any case, so that a repetition is not applied.
+  // Even without room for the reply, the key is stored, so that a repeated request is not applied.
   const isKept = isRefusing || hasRoomForLateReply(state, ownerOf(once.id));
   storeOutcome(state, once.id, slot, isKept ? reply : failure("INDOUBT"), isRefusing);
 }
@@ -273,15 +297,15 @@ function takeHead(state: State, once: TransactionOnce): void {
 }
 
 /**
- * True if a bound or a condition prevented the command, so that nothing was done. Such a request may soon be tried
- * again. Everything else must be remembered, also what is in doubt. `command` undefined: a transaction over several
- * shards, of which only the reply is known.
+ * True if a bound or a condition prevented the command, so that nothing was done and the request may soon be tried
+ * again. All other outcomes must be remembered, including those in doubt. `command` is undefined for a cross-shard
+ * transaction, of which only the reply is known.
  */
 function isRefusal(command: OnceCommand["command"] | undefined, outcome: OutcomeValue): boolean {
-  // INDOUBT: it was done, but its reply was too long to store.
+  // INDOUBT means that the command was applied, but its reply was too long to store.
   if (outcome.type === "error") return outcome.code !== "INDOUBT";
   if (command !== undefined && command.type !== "transaction") return isRefusedOperation(command, outcome);
-  // nil: a watched key has changed. Otherwise each operation has its own outcome.
+  // Nil means that a watched key has changed. In an array, each operation has its own outcome.
   if (outcome.type !== "array") return outcome.type === "nil";
   return outcome.items.length > 0 && outcome.items.every(({ type }) => type === "error");
 }

@@ -38,7 +38,7 @@ function admit(state: State, command: SessionCommand): OutcomeValue {
   if (command.number < sessions.lowestOpen(found)) return failure("SESSION_NUMBER_USED");
   const reply = sessions.reply(found, command.number);
   if (reply !== undefined) return repeatReply(reply, command.operations);
-  // Also if the batch is then refused, because only acknowledged replies make room.
+  // Acknowledge even if the batch is then refused, because only acknowledging replies makes room.
   sessions.acknowledge(found, command.lowestOpen);
   if (!sessions.hasRoom(found, limits.sessionRepliesMax, limits.sessionReplyBytesMax)) return failure("OVERLOADED");
   return hasRoomForReply(state, owner) ? execute(state, command, found) : noRoom(owner, "replyBytes");

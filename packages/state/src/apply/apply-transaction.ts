@@ -35,7 +35,7 @@ function attempt(state: State, command: TransactionCommand): OutcomeValue {
   return failedAt < 0 ? array(outcomes) : (outcomes[failedAt] as OutcomeValue);
 }
 
-/** As {@link runOperations}; if that stops at an error, takes back what the operations before it have changed. */
+/** Like {@link runOperations}, but if an error stops it, rolls back the changes of the earlier operations. */
 export function runOrUndo(
   state: State,
   operations: readonly Operation[],
@@ -50,7 +50,10 @@ export function runOrUndo(
   return result;
 }
 
-/** Applies operations in order. With "all" it stops at the first error, `failedAt`; otherwise that is -1. */
+/**
+ * Applies operations in order. With "all" it stops at the first error and returns its index as `failedAt`; otherwise
+ * `failedAt` is -1.
+ */
 export function runOperations(
   state: State,
   operations: readonly Operation[],
@@ -78,7 +81,7 @@ export function isUnchanged(state: State, watch: Watch): boolean {
   return samePosition(versionAt(state, watch), watch.version);
 }
 
-/** A counter that does not exist counts as 0. A byte string is not a number, so it meets no such condition. */
+/** True if the condition is met. A missing counter counts as 0. A byte string meets no numeric condition. */
 export function isMet(state: State, condition: Condition): boolean {
   if (condition.type === "locked") return state.locks.isHeldBy(condition, condition.value, state);
   const id = state.counters.find(condition.database, condition.key);
@@ -97,7 +100,7 @@ export function isMet(state: State, condition: Condition): boolean {
   }
 }
 
-/** The error if it is not met. */
+/** Returns the error for a condition that is not met. */
 export function refusalOfCondition(condition: Condition): Extract<OutcomeValue, { readonly type: "error" }> {
   if (condition.type === "locked") return fenced(condition, condition.value);
   return { type: "error", code: "PRECONDITION_FAILED" };

@@ -14,7 +14,7 @@ const fingerprintKind = 0x66; // f
 
 const noLock = { type: "locked", database: 0, key: new Uint8Array(0), value: 0 } as const;
 
-/** True if the fingerprint is not that of the command's bytes. */
+/** True if the fingerprint ignores parts of the command, so that it cannot be computed from the encoded bytes. */
 export function hasIgnoredParts(command: OnceCommand["command"]): boolean {
   return isFenced(command) || operationsOf(command).some((operation) => asAsked(operation) !== operation);
 }
@@ -35,9 +35,10 @@ function isFenced(command: OnceCommand["command"]): boolean {
 }
 
 /**
- * Without locks and their tokens: the next holder of a lock repeats a request of the last one, who may have failed before it had the reply. It has to
- * be the same request under another token, and under another lock, too: the name of a lock can say where the requests are stored, and a restored
- * database is elsewhere.
+ * Replaces lock conditions with a constant. The next holder of a lock may repeat a request of the previous holder,
+ * which failed before it got the reply, so the request must be the same under another token. It must also be the same
+ * under another lock: the name of a lock can identify the database that stores the requests, and a restored database is
+ * in a different place.
  */
 function withoutLocks(command: OnceCommand["command"]): OnceCommand["command"] {
   if (command.type !== "transaction" || !isFenced(command)) return command;
@@ -45,7 +46,10 @@ function withoutLocks(command: OnceCommand["command"]): OnceCommand["command"] {
   return { ...command, conditions };
 }
 
-/** Equals what the state machine computes for the command inside a `once`, unless it is a single addition. */
+/**
+ * Returns the fingerprint that the state machine computes for this command inside a `once`. A single addition is the
+ * exception.
+ */
 export function fingerprintOf(command: OnceCommand["command"]): TransactionOnce["fingerprint"] {
   const writer = new ByteWriter();
   writeCommand(writer, commandAsAsked(withoutLocks(command)));

@@ -16,7 +16,10 @@ const noSlot = 0xffff;
 const writer = new ByteWriter(256);
 const reader = new ByteReader();
 
-/** The slot of the first key, by which clients of a cluster with several shards get to the reply. */
+/**
+ * Returns the slot of the operation's first key. In a cluster with several shards, this slot routes a repeated request
+ * to the stored reply.
+ */
 function slotOf(operation: Operation): number {
   if ("key" in operation) return keySlot(operation.key);
   let slot: number | undefined;
@@ -54,7 +57,10 @@ export function repeatReply(reply: Uint8Array, operations: readonly Operation[])
   return array([bytes(position), one, array(outcomes.map(({ outcome }) => outcome))]);
 }
 
-/** The outcomes in slots that `has` wants, as a reply. Undefined: there are none. `reply` itself: it wants all. */
+/**
+ * Returns a reply with only the outcomes whose slots `has` accepts: `reply` itself if it accepts all, undefined if it
+ * accepts none.
+ */
 export function cutReply(reply: Uint8Array, has: (slot: number | undefined) => boolean): Uint8Array | undefined {
   const { position, outcomes } = read(reply);
   const own = outcomes.filter(({ slot }) => has(slot === noSlot ? undefined : slot));

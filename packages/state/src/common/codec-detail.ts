@@ -1,8 +1,8 @@
-/** Encodes what an error says besides its code, for another node that answers the client. It is never stored. */
+/** Encodes the detail of an error, for another node that replies to the client. Details are never stored. */
 import { type ByteReader, type ByteWriter, DecodeError, unreachable } from "@quipu/core";
 import type { ErrorDetail } from "./outcome.ts";
 
-/** First byte, by position in this table. 0: no detail. */
+/** The types of details; the index is the first byte of the encoding. 0 means no detail. */
 const types: readonly (ErrorDetail["type"] | undefined)[] = [
   undefined,
   "counter",
@@ -106,7 +106,7 @@ function readEnding(reader: ByteReader): (typeof endings)[number] {
   return ending;
 }
 
-/** The detail outlives the bytes that are read. */
+/** Copies the bytes, because the detail outlives the reader's buffer. */
 function readCopy(reader: ByteReader): Uint8Array {
   return reader.bytes().slice();
 }

@@ -19,12 +19,12 @@ export const databaseCount = 17;
 /** Data of the cluster itself, such as its nodes. Clients cannot SELECT it, and FLUSHALL does not delete it. */
 export const systemDatabase = 16;
 /**
- * Limit for the keys of a command, the operations of a transaction and others. Redis has the same for the words of a
- * command.
+ * The most keys in a command, operations in a transaction, or items in any other list. Redis has the same limit for the
+ * arguments of a command.
  */
 export const itemsMax: number = 1024 * 1024;
 
-/** True for a database of clients, that of the cluster, and those of the fields of hashes. */
+/** True for a client database, the system database, and the databases that store the fields of hashes. */
 export function isDatabase(database: number): boolean {
   return Number.isInteger(database) && database >= 0 && (database < databaseCount || isFieldDatabase(database));
 }
@@ -74,11 +74,11 @@ export function writePosition(writer: ByteWriter, position: Position): void {
 }
 
 export function readPosition(reader: ByteReader): Position {
-  const lsn = reader.varint() as Lsn; // A varint is a safe integer >= 0: that is all an Lsn asks for.
+  const lsn = reader.varint() as Lsn; // A varint is a safe integer >= 0, which is all that an Lsn requires.
   return { lsn, index: reader.varint() };
 }
 
-/** How a write changes the expiry of its key. */
+/** The change that a write makes to the expiry of its key. */
 export type ExpiryChange =
   | { readonly type: "clear" }
   | { readonly type: "keep" }

@@ -1,6 +1,6 @@
 /**
- * Encodes outcomes: for the entries of idempotency keys and sessions, and with the details of their errors for nodes that answer clients
- * without a replica.
+ * Encodes outcomes. They are stored in the entries of idempotency keys and sessions, and sent, with the details of
+ * errors, to forwarding nodes.
  */
 import { type ByteReader, type ByteWriter, DecodeError, type ErrorCode, unreachable } from "@quipu/core";
 import { readDetail, writeDetail } from "./codec-detail.ts";
@@ -86,12 +86,17 @@ function indexByNumber(): (ErrorCode | undefined)[] {
   return byNumber;
 }
 
-/** Deepest nesting of arrays. In use are 4: a session's reply, its outcomes, the reply to a scan, its keys. */
+/**
+ * The deepest nesting of arrays. Four levels are in use: a session's reply, its outcomes, the reply to a scan, and its
+ * keys.
+ */
 const outcomeDepthMax = 8;
-/** No limit of its own: the number of bytes limits the items. */
+/** The items of an array have no limit of their own; the number of bytes limits them. */
 const outcomeItemsMax = Number.MAX_SAFE_INTEGER;
 
-/** Uses each tag by its name. Looking it up by the type of the outcome would take longer than everything else here. */
+/**
+ * Encodes an outcome. Each case names its tag, because looking the tag up by type would take longer than all the rest.
+ */
 export function writeOutcome(writer: ByteWriter, outcome: OutcomeValue, withDetails: boolean = false): void {
   switch (outcome.type) {
     case "ok":

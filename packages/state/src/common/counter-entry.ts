@@ -12,26 +12,27 @@ export const maximumEnd = 1;
 /** Stored as a counter's own bound: no bound at this end, whatever the rule says. */
 export const unbounded: readonly [minimum: Int64, maximum: Int64] = [int64Min, int64Max];
 
+/** True if a counter's own bound is the {@link unbounded} value for this end. */
 export function isUnbounded(bound: Int64 | null, end: BoundEnd): boolean {
   return bound === unbounded[end];
 }
 
 export interface CounterContent {
-  /** `hashValue`: it is a hash, whose fields are counters of their own. */
+  /** The value, or `hashValue` for a hash, whose fields are separate counters. */
   readonly value: Int64 | Uint8Array;
   readonly versionLsn: number;
   readonly versionIndex: number;
-  /** -1: does not expire. */
+  /** The expiry time, or -1 if the key does not expire. */
   readonly expiresAtMs: number;
-  /** The counter's own bounds. Null: the rule holds. */
+  /** The counter's own bounds. Null if the rule's bound applies. */
   readonly minimum: Int64 | null;
   readonly maximum: Int64 | null;
   /**
-   * The mark by which holds know the counter (held-counters.ts), or null if it was never held. Of a hash: when it began to exist, by which
-   * it knows its fields.
+   * The mark by which holds identify the counter (held-counters.ts), or null if it was never held. For a hash, the
+   * position at which it was created, by which it recognizes its fields.
    */
   readonly heldMark: Position | null;
-  /** Marks of warnings (watch/crossing-watch.ts). 0: none. */
+  /** The warning marks of the counter (watch/crossing-watch.ts); 0 if it has none. */
   readonly warned: number;
 }
 
@@ -41,7 +42,7 @@ const hasMinimum = 4;
 const hasMaximum = 8;
 const hasHeldMark = 16;
 const isHash = 32;
-/** The two bits above the others. */
+/** The warning marks use the two bits above the other flags. */
 const warnedShift = 6;
 
 export function writeContent(writer: ByteWriter, content: CounterContent): void {

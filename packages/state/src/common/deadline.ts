@@ -1,24 +1,25 @@
 /**
- * The end of a lease, a wait or a hold. After a start, log time may be behind the clock for a minute, until it is put right (decision 0025). An end
- * by the clock alone would come only then, and one in log time alone would come too early when log time is put right. So it comes when both
- * have gone on for long enough: within that minute as well as later, and never early.
+ * The deadline of a lease, a wait or a hold. After a start, log time may lag the clock for a minute, until it is
+ * corrected (decision 0025). A deadline by the clock alone would be reached only after the correction, and one in log
+ * time alone would be reached too early when log time jumps. So a deadline is reached when both have advanced far
+ * enough. This works within that minute as well as later, and is never early.
  */
 import type { ByteReader, ByteWriter } from "@quipu/core";
 
-/** Log time, and the clock of whoever has written the record; it is log time unless it is ahead. */
+/** Log time, and the clock of the record's writer. `clockMs` equals log time unless that clock is ahead. */
 export interface Now {
   readonly logTimeMs: number;
   readonly clockMs: number;
 }
 
-/** Both have to be reached. */
+/** A log time and a clock time. The deadline is reached when both are. */
 export type Deadline = Now;
 
 export function deadlineIn(ms: number, { logTimeMs, clockMs }: Now): Deadline {
   return { logTimeMs: logTimeMs + ms, clockMs: clockMs + ms };
 }
 
-/** So much after another. */
+/** Returns the deadline that is `ms` after `deadline`. */
 export const deadlineAfter = (deadline: Deadline, ms: number): Deadline => deadlineIn(ms, deadline);
 
 export function laterOf(left: Deadline, right: Deadline): Deadline {
@@ -32,8 +33,9 @@ export const isReached = (deadline: Deadline, now: Now): boolean =>
   deadline.logTimeMs <= now.logTimeMs && deadline.clockMs <= now.clockMs;
 
 /**
- * The same deadline, to be looked at again when its log time comes, which is later than now unless it is reached. `msMax`: what it was given at
- * most. If the clock says that more is left, it was set back, and does not count.
+ * Reschedules a deadline whose log time has come but whose clock time has not. The log time of the result is in the
+ * future unless the deadline is reached. `msMax` is the longest duration that it can have been given: if the clock says
+ * that more is left, the clock has gone backwards, and `msMax` counts.
  */
 export function adjusted(deadline: Deadline, msMax: number, now: Now): Deadline {
   if (deadline.logTimeMs > now.logTimeMs || isReached(deadline, now)) return deadline;

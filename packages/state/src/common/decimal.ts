@@ -1,10 +1,10 @@
 /**
  * Exact decimal arithmetic for INCRBYFLOAT and INCREX BYFLOAT.
  *
- * Redis adds in the C compiler's `long double` (19 significant digits on x86) and prints 17 digits after the
- * point, so 84.9 + 7456.7 is 7541.60000000000000009 there. We add exactly and round once, half to even: the
- * same as Redis where its answer is exact, right beyond, and equal on every machine.
- * Accepted text is Redis' (strtold) without hexadecimal.
+ * Redis adds in the C compiler's `long double` (19 significant digits on x86) and prints 17 digits after the point, so
+ * 84.9 + 7456.7 is 7541.60000000000000009 there. We add exactly and round once, half to even. The result equals that of
+ * Redis where Redis is exact, is correct elsewhere, and is the same on every machine. The accepted syntax is that of
+ * Redis (strtold), without hexadecimal.
  */
 
 /** `digits / 10^scale`, scale >= 0. */
@@ -13,18 +13,21 @@ export interface Decimal {
   readonly scale: number;
 }
 
-/** NOT_A_FLOAT: no number, or one out of range. NOT_FINITE: infinity, or a sum out of range. As Redis answers. */
+/**
+ * The errors of decimals, as in Redis. NOT_A_FLOAT: the text is not a number, or is out of range. NOT_FINITE: it is
+ * infinity, or a sum is out of range.
+ */
 export type DecimalFailure = "NOT_A_FLOAT" | "NOT_FINITE";
 
 /** Digits after the point that a sum keeps (Redis' ld2string). */
 const fractionDigitsMax = 17;
 /** Longest text that is read: Redis' MAX_LONG_DOUBLE_CHARS, 5 KiB with the closing zero. */
 const textBytesMax = 5 * 1024 - 1;
-/** Numbers of more digits before the point are out of range, as for `long double`, whose largest is 1.19e4932. */
+/** The most digits before the point, as for `long double`, whose largest value is 1.19e4932. */
 const integerDigitsMax = 4932;
-/** A first significant digit further after the point than this is out of range, as for `long double`. */
+/** The most zeros between the point and the first significant digit, as for `long double`. */
 const leadingZerosMax = 4950;
-/** Larger exponents count as this: with any text of `textBytesMax` the number is out of range. */
+/** Larger exponents are clamped to this one, which puts any text of up to `textBytesMax` out of range. */
 const exponentCeiling = 20_000;
 
 const usualDigitsMax = 64;
@@ -69,17 +72,20 @@ export function parseDecimal(text: Uint8Array): Decimal | DecimalFailure {
   return fromParts(negative, digits, fractionDigits - exponent);
 }
 
-/** The most steps of {@link stepsOfDecimal}. */
+/** The largest result of {@link stepsOfDecimal}. */
 export const decimalStepsMax: number = 4 * textBytesMax;
 
-/** Steps to compute with this number. Usual ones take none, so that no transaction is refused for them. */
+/**
+ * Returns the steps charged for computing with this number. Ordinary numbers cost none, so that no transaction is
+ * refused because of them.
+ */
 export function stepsOfDecimal(text: Uint8Array): number {
   if (text.length > textBytesMax) return 0;
   const at = Math.max(text.indexOf(codeE), text.indexOf(codeE - lowerCaseBit));
   return stepsOfDigits(text, text.length + (at < 0 ? 0 : Math.abs(parseExponent(text, at) ?? 0)));
 }
 
-/** Steps for a text that stands for a number with so many digits. */
+/** Returns the steps charged for a text that stands for a number with `digits` digits. */
 export function stepsOfDigits(text: Uint8Array, digits: number): number {
   return digits <= usualDigitsMax || text.length > textBytesMax ? 0 : Math.min(4 * digits, decimalStepsMax);
 }
@@ -149,7 +155,7 @@ function digitsAt(value: Decimal, scale: number): bigint {
   return scale === value.scale ? value.digits : value.digits * 10n ** BigInt(scale - value.scale);
 }
 
-/** At most 17 digits after the point, a tie to the even neighbour. */
+/** Rounds to at most 17 digits after the point, half to even. */
 export function roundDecimal(value: Decimal): Decimal {
   if (value.scale <= fractionDigitsMax) return value;
   const divisor = 10n ** BigInt(value.scale - fractionDigitsMax);

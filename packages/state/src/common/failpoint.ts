@@ -19,41 +19,41 @@ export type CounterFailpoint =
   | "rules-ignore-absent-keys"
   | ScriptFailpoint
   | SplitFailpoint
-  /** Counters do not look for their rule again when the list has changed. */
+  /** Counters do not look up their rule again after the rules have changed. */
   | "counters-remember-old-rules"
   | TransactionFailpoint
   | UserFailpoint;
 
-/** Bugs in what keeps users apart. */
+/** Bugs in the isolation of users. */
 export type UserFailpoint =
-  /** A session that an admin has ended begins anew with its next batch. */
+  /** A session that an admin has ended starts again with its next batch. */
   | "ended-session-reregistered"
   /** A command that has waited for a transaction runs without the limits of its user. */
   | "waiting-command-loses-limits";
 
 /** Bugs in holds. */
 export type HoldFailpoint =
-  /** Others can take what is held. */
+  /** Other commands can take a held amount. */
   | "held-amount-not-reserved"
-  /** What an expired hold has taken never comes back. */
+  /** An expired hold never returns its amounts. */
   | "expired-hold-keeps-amounts"
-  /** What is booked stays held too. */
+  /** A settled hold's amounts are added to the values, but also stay held. */
   | "settled-hold-keeps-amounts"
-  /** A hold has a part in a later counter with the same key. */
+  /** A hold affects a later counter with the same key. */
   | "hold-knows-only-the-key"
-  /** Settling an expired hold does not look whether there is room. */
+  /** Settling an expired hold does not check that its amounts still fit. */
   | "late-settle-without-room"
   | "snapshot-without-holds";
 
 /** Bugs in locks. */
 export type LockFailpoint =
-  /** A lock is given to the next before its holder has lost it. */
+  /** A lock is granted to the next waiter before its holder has lost it. */
   | "lock-with-two-owners"
   | "last-waiter-first"
-  /** A request that waits gets the token of the one before it. */
+  /** A waiting request gets the same token as the request before it. */
   | "token-given-twice"
   | "fence-accepts-any-token"
-  /** A token is accepted until somebody else has the lock. */
+  /** An expired token is accepted until another client has the lock. */
   | "fence-ignores-lost-leases"
   | "no-lock-delay"
   | "snapshot-without-tokens"
@@ -71,7 +71,7 @@ export type TransactionFailpoint =
   /** A participant aborts by itself when the deadline has passed. */
   | "participant-aborts-alone"
   | "snapshot-without-reservations"
-  /** A command runs when the claims allow it, before others that wait. */
+  /** A command runs as soon as the intents allow it, ahead of others in the wait queue. */
   | "line-overtaken"
   | "reserved-key-expires";
 
@@ -79,9 +79,9 @@ export type TransactionFailpoint =
 export type SplitFailpoint =
   /** A record that was sent before the split is applied after it. */
   | "older-epoch-applied"
-  /** The new shard does not know which requests were done. */
+  /** The new shard does not know which requests were already applied. */
   | "split-forgets-requests"
-  /** An entry that changes after it was copied ahead is not copied again. */
+  /** An entry that changes after its early copy is not copied again. */
   | "split-misses-changes"
   /** Reservations of transactions stay in the old shard. */
   | "split-keeps-reservations";
@@ -91,5 +91,5 @@ export type ScriptFailpoint =
   | "snapshot-without-scripts"
   /** The new shard does not know the scripts of the old one. */
   | "split-forgets-scripts"
-  /** A rate limiter lets one request more through. */
+  /** A rate limiter admits one request too many. */
   | "throttle-admits-one-more";

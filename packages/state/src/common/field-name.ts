@@ -1,9 +1,10 @@
 /**
- * Names of the fields of hashes. A field is a counter of its own, in a database that clients cannot select, under the key
+ * Names of the fields of hashes. A field is a counter of its own, in a database that clients cannot select, under the
+ * key
  *
  *   `{` tag `}` length of the hash's key | the hash's key | field
  *
- * The tag has two bytes and puts the field into the slot of its hash. So everything that goes by slots (routing, splits,
+ * The tag has two bytes and puts the field into the slot of its hash. So all code that works by slot (routing, splits,
  * idempotency keys, snapshots) treats fields like other counters.
  */
 import { ByteWriter } from "@quipu/core";
@@ -14,16 +15,16 @@ import type { KeyName, Position } from "./keys.ts";
 const clientDatabases = 16;
 /** The fields of database `n` are in database 32 + n. */
 export const firstFieldDatabase = 32;
-/** What is left of deleted hashes of database `n` is in database 64 + n: see {@link HashFields}. */
+/** The leftovers of deleted hashes of database `n` are in database 64 + n: see {@link HashFields}. */
 const firstLeftoverDatabase = 64;
-/** All databases of entries are below this. */
+/** Every database number in use is below this one. */
 export const databaseEnd: number = firstLeftoverDatabase + clientDatabases;
 
 const openBrace = 0x7b;
 const closeBrace = 0x7d;
-/** Braces, tag, and the longest form of the length. */
+/** The most bytes before the hash's key in the name of a field: braces, tag, and the long form of the length. */
 export const fieldNameBytes = 7;
-/** In place of a length: two bytes with the length follow. */
+/** A length byte with this value means that the length follows in two bytes. */
 const longLength = 255;
 
 export function isFieldDatabase(database: number): boolean {
@@ -39,15 +40,15 @@ export function clientDatabaseOf(database: number): number {
   return database < firstFieldDatabase ? database : database % clientDatabases;
 }
 
-/** The databases that have the entries of one that clients see. */
+/** Returns the databases that store the entries of a client database: itself, its fields and its leftovers. */
 export function databasesBehind(database: number): readonly number[] {
   return [database, firstFieldDatabase + database, firstLeftoverDatabase + database];
 }
 
-/** By slot: two bytes that hash to it. */
+/** For each slot, two bytes that hash to it. */
 let tags: Uint16Array | undefined;
 
-/** Of the four pairs of bytes that hash to a slot, the last one that does not close the tag too early. */
+/** Builds the tags. Four pairs of bytes hash to each slot; this picks the last one without a closing brace. */
 function makeTags(): Uint16Array {
   const made = new Uint16Array(slotCount);
   const pair = new Uint8Array(2);
@@ -59,7 +60,9 @@ function makeTags(): Uint16Array {
   return made;
 }
 
-/** Writes what comes before the hash's key, which has `length` bytes, and returns where that begins. */
+/**
+ * Writes the bytes before the hash's key, which has `length` bytes, and returns the offset at which that key begins.
+ */
 function writeHead(target: Uint8Array, slot: number, length: number): number {
   tags ??= makeTags();
   const tag = tags[slot] as number;
@@ -92,7 +95,7 @@ export function writeFieldKey(
   return end;
 }
 
-/** The name under which the field of a hash is a counter. `database`: that of the hash. */
+/** Returns the name under which the field of a hash is stored as a counter. `database` is that of the hash. */
 export function fieldName(database: number, key: Uint8Array, field: Uint8Array): KeyName {
   const target = new Uint8Array(fieldStartOf(key.length) + field.length);
   const start = writeHead(target, keySlot(key), key.length);
@@ -101,19 +104,21 @@ export function fieldName(database: number, key: Uint8Array, field: Uint8Array):
   return { database: firstFieldDatabase + database, key: target };
 }
 
-/** Where the key of the hash begins in that of a field. */
+/** Returns the offset at which the hash's key begins within the key of a field. */
 export function hashKeyStart(bytes: Uint8Array, start: number): number {
   return start + (bytes[start + 4] === longLength ? fieldNameBytes : 5);
 }
 
-/** Where it ends. Never past `end`, whatever the bytes are. */
+/**
+ * Returns the offset at which the hash's key ends within the key of a field. Never past `end`, even for invalid bytes.
+ */
 export function hashKeyEnd(bytes: Uint8Array, start: number, end: number): number {
   const short = bytes[start + 4] ?? 0;
   const length = short === longLength ? ((bytes[start + 5] ?? 0) << 8) | (bytes[start + 6] ?? 0) : short;
   return Math.min(end, hashKeyStart(bytes, start) + length);
 }
 
-/** The key that clients know: for a field, that of its hash. A view. */
+/** Returns a view of the key that clients know. For a field, this is the key of its hash. */
 export function clientKeyOf(
   database: number,
   bytes: Uint8Array,
@@ -129,12 +134,12 @@ export function hashNameOf({ database, key }: KeyName): KeyName {
   return { database: clientDatabaseOf(database), key: clientKeyOf(database, key) };
 }
 
-/** Where the field begins in its name, if the key of its hash has this length. */
+/** Returns the offset at which the field begins in its name, given the length of its hash's key. */
 export function fieldStartOf(hashKeyLength: number): number {
   return (hashKeyLength < longLength ? 5 : fieldNameBytes) + hashKeyLength;
 }
 
-/** The field in its name. A view. */
+/** Returns a view of the field within its name. */
 export function fieldOf(key: Uint8Array): Uint8Array {
   return key.subarray(hashKeyEnd(key, 0, key.length));
 }
@@ -149,7 +154,7 @@ export function shownKey({ database, key }: KeyName): Uint8Array {
   return shown;
 }
 
-/** The name of what is left of a hash that began to exist at `birth`. */
+/** Returns the name of the leftover of a deleted hash that was created at `birth`. */
 export function leftoverName({ database, key }: KeyName, birth: Position): KeyName {
   const writer = new ByteWriter(16);
   writer.varint(birth.lsn);

@@ -1,13 +1,13 @@
-/** Finds the first items of an order among many, without sorting all of them. */
+/** Finds the first `count` of many items in a given order, without sorting all of them. */
 
-/** Items that are sorted together besides those that are wanted. */
+/** The number of extra items that are collected before each sort, so that sorts are rare. */
 const sortedAtLeast = 1_000;
 
 export class FirstOf<Item> {
   readonly #count: number;
   readonly #order: (left: Item, right: Item) => number;
   #items: Item[] = [];
-  /** There are `count` items up to this one, so later ones are not wanted. */
+  /** The last of the first `count` items at the latest sort. Later items are dropped. */
   #last: Item | undefined;
 
   constructor(count: number, order: (left: Item, right: Item) => number) {
@@ -15,7 +15,7 @@ export class FirstOf<Item> {
     this.#order = order;
   }
 
-  /** No later item is wanted. Undefined: not known yet. */
+  /** An item such that all later ones are dropped. Undefined if none is known yet. */
   get last(): Item | undefined {
     return this.#last;
   }

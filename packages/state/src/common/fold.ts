@@ -1,13 +1,16 @@
 /**
- * Runs in closed form: how many of `count` equal adds go through, as if they were made one by one.
+ * Computes a run in closed form: how many of `count` equal additions succeed, as if they were applied one by one.
  *
- * For a step v -> v' (promise P5): v' above the maximum is refused unless v' <= v, v' below the minimum unless
- * v' >= v, so out of a range that was forced around a value only moves towards it pass. All steps of a run go in one
- * direction, so only the bound in that direction counts, and the first refusal refuses the rest.
+ * For a step v -> v': v' above the maximum is refused unless v' <= v, and v' below the minimum unless v' >= v. So a
+ * value that is outside forced bounds can only move towards them. All steps of a run go in one direction, so only the
+ * bound in that direction counts, and after the first refusal all others are refused too.
  */
 import { type ErrorCode, type Int64, int64Add, int64FromBigInt, int64Max, int64Min, invariant } from "@quipu/core";
 
-/** How many of `count` additions of `delta` to `value` are allowed. Null: no bound in this direction but 64 bits. */
+/**
+ * Returns how many of `count` additions of `delta` to `value` are allowed. With a null bound, only the range of int64
+ * limits that direction.
+ */
 export function admittedOf(
   value: Int64,
   delta: Int64,
@@ -45,7 +48,10 @@ function admittedOfBig(value: bigint, delta: bigint, count: number, bound: Int64
   return fitting >= BigInt(count) ? count : Number(fitting);
 }
 
-/** Why an addition of `delta` is refused. The value reaches a bound before the limit of 64 bits. */
+/**
+ * Returns the error code for a refused addition of `delta`. If there is a bound, the value reaches it before the limit
+ * of 64 bits.
+ */
 export function refusalOf(delta: Int64, minimum: Int64 | null, maximum: Int64 | null): ErrorCode {
   return (delta > 0 ? maximum : minimum) === null ? "OVERFLOW" : "OUT_OF_BOUNDS";
 }

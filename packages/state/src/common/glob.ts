@@ -1,12 +1,12 @@
 /**
  * Glob patterns of KEYS and SCAN MATCH, by Redis' rules (stringmatchlen): `*`, `?`, `[a-c]`, `[^x]`, `\` to escape.
  *
- * Bytes, not characters. Time is at most pattern length × string length whatever the pattern: every token but `*`
- * eats exactly one byte, so on a mismatch only the last `*` need try again, one byte further on.
+ * Patterns match bytes, not characters. Any match takes at most pattern length × string length: every token but `*`
+ * consumes exactly one byte, so on a mismatch only the last `*` has to try again, one byte further on.
  */
 import type { Budget } from "@quipu/core";
 
-/** So many bytes of a pattern are compared in one step. */
+/** The number of pattern bytes whose comparison costs one step. */
 const comparisonsPerStep = 6;
 
 const codeStar = 42;
@@ -38,7 +38,7 @@ export function globMatches(pattern: Uint8Array, text: Uint8Array, budget?: Budg
     }
     const isInside = patternAt < pattern.length;
     const next = isInside ? matchToken(pattern, patternAt, text[textAt] as number) : -1;
-    // The end of a class that does not match is not known.
+    // If a class does not match, its end is not known, so the rest of the pattern is charged.
     if (isInside && pattern[patternAt] === codeOpen) comparisons += (next >= 0 ? next : pattern.length) - patternAt;
     if (next >= 0) {
       patternAt = next;
@@ -55,7 +55,7 @@ export function globMatches(pattern: Uint8Array, text: Uint8Array, budget?: Budg
   return textAt === text.length && patternAt === pattern.length;
 }
 
-/** Where the pattern continues if the token at `at`, which is not `*`, matches `byte`; otherwise -1. */
+/** Returns the next position in the pattern if the token at `at`, which is not `*`, matches `byte`; otherwise -1. */
 function matchToken(pattern: Uint8Array, at: number, byte: number): number {
   const token = pattern[at];
   if (token === codeQuestion) return at + 1;
@@ -65,7 +65,10 @@ function matchToken(pattern: Uint8Array, at: number, byte: number): number {
   return pattern[literal] === byte ? literal + 1 : -1;
 }
 
-/** The same for a class. `start`: after the bracket. A class without a closing bracket ends with the pattern. */
+/**
+ * Like {@link matchToken}, for a class. `start` is the position after the opening bracket. A class without a closing
+ * bracket ends with the pattern.
+ */
 function matchClass(pattern: Uint8Array, start: number, byte: number): number {
   const negated = pattern[start] === codeCaret;
   let at = negated ? start + 1 : start;

@@ -1,2 +1,4 @@
-/** Stands for the value of a hash. It is recognized by identity, so no byte string of a client is this one. */
+/**
+ * The placeholder value of a hash. It is compared by identity, so no byte string of a client can be mistaken for it.
+ */
 export const hashValue: Uint8Array = new Uint8Array(0);

@@ -1,10 +1,10 @@
 /**
- * Two hashes with two purposes, never mixed up.
+ * Two hash functions with separate purposes.
  *
- * {@link KeyHasher} places keys in hash tables: HalfSipHash-1-3 (Aumasson and Bernstein, 2012; the 32-bit member that
+ * {@link KeyHasher} places keys in hash tables: HalfSipHash-1-3 (Aumasson and Bernstein, 2012; the 32-bit variant that
  * Linux uses for its hash tables) under a seed that clients do not know, so that nobody can choose keys that collide.
- * The seed differs from process to process and influences no result.
- * {@link ContentHash} is fixed for ever: state hashes and idempotency fingerprints, equal on every replica.
+ * The seed differs from process to process and influences no result. {@link ContentHash} never changes: it gives state
+ * hashes and idempotency fingerprints, which are equal on every replica.
  */
 
 const rotate = (value: number, by: number): number => (value << by) | (value >>> (32 - by));
@@ -116,7 +116,7 @@ export class ContentHash {
     this.high = Math.imul((rotate(this.high, 13) + word) | 0, 0x85ebca77);
   }
 
-  /** The same as `word` for each of `words[from, to)`, but faster. */
+  /** Equivalent to calling `word` for each of `words[from, to)`, but faster. */
   words(words: Int32Array, from: number, to: number): void {
     let { low, high } = this;
     for (let index = from; index < to; index++) {
@@ -128,14 +128,14 @@ export class ContentHash {
     this.high = high;
   }
 
-  /** A double by its bits. */
+  /** Adds the bits of a double to the hash. */
   double(value: number): void {
     doubleView[0] = value;
     this.word(doubleWords[0] as number);
     this.word(doubleWords[1] as number);
   }
 
-  /** An integer of 64 bits. */
+  /** Adds a 64-bit integer to the hash. */
   bigint(value: bigint): void {
     this.word(Number(BigInt.asIntN(32, value)));
     this.word(Number(BigInt.asIntN(32, value >> 32n)));
@@ -184,7 +184,7 @@ export class HashSum {
     this.high = (this.high - hash.high) | 0;
   }
 
-  /** 16 hexadecimal digits. */
+  /** Returns the sum as 16 hexadecimal digits. */
   text(): string {
     const hex = (lane: number): string => (lane >>> 0).toString(16).padStart(8, "0");
     return hex(this.high) + hex(this.low);

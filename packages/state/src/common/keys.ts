@@ -9,7 +9,10 @@ export interface KeyName {
   readonly key: Uint8Array;
 }
 
-/** Where a value was last changed: the record, and the index of the operation in it. Text form `lsn-index`. */
+/**
+ * The place of an operation in the log: its record, and its index in that record. Written `lsn-index`. The version of a
+ * value is the position of its last change.
+ */
 export interface Position {
   readonly lsn: Lsn;
   readonly index: number;
@@ -19,7 +22,7 @@ export function samePosition(left: Position, right: Position): boolean {
   return left.lsn === right.lsn && left.index === right.index;
 }
 
-/** `lsn-index`. */
+/** Formats a position as `lsn-index`. */
 export function positionText(lsn: number, index: number): string {
   return `${lsn}-${index}`;
 }

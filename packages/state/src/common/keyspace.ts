@@ -1,4 +1,7 @@
-/** Counts for each database how many keys expire, and the mean time, because INFO cannot check every key. */
+/**
+ * Keeps, for each database, the number of keys with an expiry and their mean expiry time, because INFO cannot check
+ * every key.
+ */
 
 export interface DatabaseStatistics {
   readonly database: number;
@@ -13,7 +16,7 @@ export class ExpiryMeans {
   /** Sums past 2^53 are rounded. With a million keys that moves the mean by less than a millisecond. */
   readonly #sumsMs: number[] = [];
 
-  /** Moves a key's expiry. -1: none. */
+  /** Records that a key's expiry has changed. -1 means no expiry. */
   moved(database: number, fromMs: number, toMs: number): void {
     const count = this.count(database) + Number(toMs >= 0) - Number(fromMs >= 0);
     this.#counts[database] = count;

@@ -13,7 +13,10 @@ export interface MachineLimits {
    * end the rest.
    */
   readonly expiriesPerRecordMax: number;
-  /** Entries that a small FLUSHDB removes from memory itself. The replica sweeps the others later. This limit decides no outcome. */
+  /**
+   * Entries that a small FLUSHDB removes from memory itself. The replica sweeps the others later. This limit decides no
+   * outcome.
+   */
   readonly flushedAtOnceMax: number;
   /** Longest key in bytes. A longer one gets KEY_TOO_LARGE. */
   readonly keyBytesMax: number;
@@ -23,9 +26,15 @@ export interface MachineLimits {
   readonly outcomeBytesMax: number;
   /** Size of the reply to a read that is not logged. A larger one gets VALUE_TOO_LARGE. */
   readonly readBytesMax: number;
-  /** Fields of a hash that HGETALL, HKEYS and HVALS read. For a larger hash they get VALUE_TOO_LARGE, and HSCAN reads it. */
+  /**
+   * Fields of a hash that HGETALL, HKEYS and HVALS read. For a larger hash they get VALUE_TOO_LARGE, and HSCAN reads
+   * it.
+   */
   readonly hashFieldsReadMax: number;
-  /** Steps of one request, with all its scripts and patterns: see budget.ts. More get TOO_MANY_STEPS. */
+  /**
+   * Steps of one request, with all its scripts and patterns: see budget.ts. A request that needs more gets
+   * TOO_MANY_STEPS.
+   */
   readonly requestStepsMax: number;
   /** Live idempotency entries. */
   readonly idempotencyEntriesMax: number;
@@ -33,19 +42,21 @@ export interface MachineLimits {
   readonly idempotencyOutcomeBytesMax: number;
   /** Longest idempotency key in bytes. */
   readonly idempotencyIdBytesMax: number;
-  /** How long a refusal is stored, if the command allows to forget it. */
+  /** The retention of a refusal, if the command allows refusals to be forgotten. */
   readonly idempotencyRefusalRetentionMs: number;
-  /** How far the time of an idempotency key may be ahead of log time. The entry is stored longer by this. */
+  /**
+   * The most that the time in an idempotency key may be ahead of log time. Its entry is kept longer by the same amount.
+   */
   readonly idempotencyBornAheadMaxMs: number;
-  /** Holds that are open, or ended so shortly ago that their ids are remembered. One more gets OVERLOADED. */
+  /** Holds that are open, or ended so recently that their ids are still remembered. One more gets OVERLOADED. */
   readonly holdsMax: number;
   /** Longest id and longest owner of a hold, in bytes. */
   readonly holdNameBytesMax: number;
   /** Counters of one hold. */
   readonly holdCountersMax: number;
-  /** How far ahead the end of a hold may be. */
+  /** The longest lifetime of a hold. */
   readonly holdLifetimeMaxMs: number;
-  /** How long the id of a hold is remembered after its end, and how long an expired one can still be settled. */
+  /** The time after the end of a hold during which its id is remembered, and an expired hold can still be settled. */
   readonly holdRetentionMs: number;
   /** Longest name and longest owner of a lock, in bytes. */
   readonly lockNameBytesMax: number;
@@ -57,30 +68,32 @@ export interface MachineLimits {
   readonly lockWaitersMax: number;
   /** Holders and waiters of all locks. */
   readonly lockPlacesMax: number;
-  /** How long a command waits for a lock before it is told to ask again. */
+  /** The time for which a command waits for a lock before it is told to ask again. */
   readonly lockAnswerMs: number;
-  /** How long a waiter keeps its place while its client's node does not ask. */
+  /** The time for which a waiter keeps its place while its client's node does not ask again. */
   readonly lockAbsenceMs: number;
   /** Live sessions. */
   readonly sessionsMax: number;
   readonly sessionIdBytesMax: number;
-  /** How far ahead a session's expiry may be. */
+  /** The longest lifetime of a session. */
   readonly sessionLifetimeMaxMs: number;
   /** Replies of one session that the client has not acknowledged. */
   readonly sessionRepliesMax: number;
-  /** Size of these replies of one session. One reply may exceed it. */
+  /** Total size of the unacknowledged replies of one session. One reply may exceed it. */
   readonly sessionReplyBytesMax: number;
-  /** Size of these replies of all sessions. One reply may exceed it. */
+  /** Total size of the unacknowledged replies of all sessions. One reply may exceed it. */
   readonly sessionsReplyBytesMax: number;
   /** Nodes that have ever written a record. */
   readonly writersMax: number;
-  /** Transactions over shards with reservations, outcomes or decisions here. */
+  /** Cross-shard transactions with reservations, outcomes or decisions on this shard. */
   readonly transactionsMax: number;
-  /** Size of their outcomes. One transaction may exceed it. */
+  /** Total size of the outcomes of cross-shard transactions. One transaction may exceed it. */
   readonly transactionBytesMax: number;
-  /** How far the deadline of a transaction may be ahead of log time. Its end is remembered until then. */
+  /**
+   * The most that the deadline of a transaction may be ahead of log time. Its result is remembered until that deadline.
+   */
   readonly transactionLifetimeMaxMs: number;
-  /** How long a command waits for keys that transactions claim, in log time. Then it gets CONFLICT. */
+  /** The longest time, in log time, that a command waits for keys with intents. After that it gets CONFLICT. */
   readonly waitingMsMax: number;
   /** Commands that wait at the same time. One more gets OVERLOADED. */
   readonly waitingCommandsMax: number;
@@ -94,7 +107,7 @@ export const defaultLimits: MachineLimits = {
   keysMax: 20_000_000, // About 2 GB of memory with short keys. A shard of this size should be split.
   storedBytesMax: 8 * 1024 ** 3, // 400 bytes for each of keysMax. Without it, long keys and texts could need 21 TB.
   expiriesPerRecordMax: 50_000, // About 50 ms for keys, up to 300 ms for holds. If a million keys expire at once, other commands continue in between.
-  flushedAtOnceMax: 10_000, // Some milliseconds.
+  flushedAtOnceMax: 10_000, // A few milliseconds.
   keyBytesMax: 65_535, // The name of a field has two bytes for the length of its key. A longer key is a mistake.
   valueBytesMax: 1024 * 1024, // Values are counters and small strings.
   outcomeBytesMax: 64 * 1024 * 1024, // An outcome is in memory, and may be stored, as a whole.
@@ -109,15 +122,15 @@ export const defaultLimits: MachineLimits = {
   holdsMax: 10_000_000, // 2,700 a second, each remembered for an hour. About 2 GB.
   holdNameBytesMax: 255, // As idempotencyIdBytesMax.
   holdCountersMax: 128, // The lines of a large basket.
-  holdLifetimeMaxMs: 366 * 24 * hourMs, // A reservation for next year. A forgotten hold comes back at all.
-  holdRetentionMs: hourMs, // Payments arrive within minutes after the customer has been sent away.
+  holdLifetimeMaxMs: 366 * 24 * hourMs, // Allows booking for next year; a forgotten hold still expires.
+  holdRetentionMs: hourMs, // A late payment arrives within minutes after the customer's hold has expired.
   lockNameBytesMax: 255, // As holdNameBytesMax.
   lockTimeMaxMs: 24 * hourMs, // A lock that nobody renews for a day is forgotten.
   lockHoldersMax: 10_000, // The processes of a large service. A change of the lock looks at all of them.
-  lockWaitersMax: 10_000, // The same.
+  lockWaitersMax: 10_000, // As lockHoldersMax.
   lockPlacesMax: 1_000_000, // About 300 MB.
-  lockAnswerMs: 2_000, // Less than a replica lets its callers wait; and a server that stops waits for its commands.
-  lockAbsenceMs: 3_000, // A client finds another node in this time. Longer, and a lock would often go to clients that have died.
+  lockAnswerMs: 2_000, // Below a replica's timeout for callers; also, a stopping server waits for its commands.
+  lockAbsenceMs: 3_000, // Enough to find another node. If longer, locks would often go to clients that have died.
   sessionsMax: 100_000, // One per client process, a week each.
   sessionIdBytesMax: 255,
   sessionLifetimeMaxMs: 7 * 24 * hourMs,
@@ -127,9 +140,10 @@ export const defaultLimits: MachineLimits = {
   writersMax: 65_536, // Nodes are numbered by the cluster, not by clients.
   transactionsMax: 200_000, // 10,000 a second, each remembered until a deadline of some seconds has passed.
   transactionBytesMax: 256 * 1024 * 1024, // Four of the longest possible replies.
-  // More than any coordinator needs. The time of a shard that a node with a wrong clock has bootstrapped is behind at first.
+  // More than any coordinator needs, because a shard's log time lags at first if a node with a wrong clock bootstrapped
+  // it.
   transactionLifetimeMaxMs: 24 * hourMs,
   waitingMsMax: 5_000, // If a coordinator dies, its transactions end earlier: 2 s after their deadline.
-  waitingCommandsMax: 100_000, // The writes of some seconds to one key.
+  waitingCommandsMax: 100_000, // A few seconds of writes to one key.
   waitingBytesMax: 64 * 1024 * 1024, // As much as a replica queues before it refuses commands.
 };

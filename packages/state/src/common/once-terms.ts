@@ -1,6 +1,6 @@
 /**
- * Encodes how long an idempotency key is stored, and how: `varint retention | u8 terms | varint born`, the last one
- * only if the key has a time.
+ * Encodes the terms of an idempotency key, that is its retention and its options: `varint retention | u8 terms | varint
+ * born`. The last field is present only if the key has a time.
  */
 import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
 
@@ -25,7 +25,7 @@ export function writeTerms(writer: ByteWriter, retentionMs: number, bornAtMs: nu
 }
 
 /** The result of the last read. Reused, because idempotency keys are frequent. */
-export const termsRead = { retentionMs: 0, /** -1: none. */ bornAtMs: -1, terms: 0 };
+export const termsRead = { retentionMs: 0, /** The time in the key, or -1 if it has none. */ bornAtMs: -1, terms: 0 };
 
 export function readTerms(reader: ByteReader): typeof termsRead {
   termsRead.retentionMs = reader.varint();
@@ -36,7 +36,7 @@ export function readTerms(reader: ByteReader): typeof termsRead {
   return termsRead;
 }
 
-/** As the fields of a command. */
+/** Reads the terms as the fields of a command. */
 export function readTermFields(
   reader: ByteReader,
 ): { readonly retentionMs: number; readonly bornAtMs: number | null } & OnceTerms {

@@ -1,17 +1,22 @@
 /**
- * What a command answers. One mutable register per machine on the hot path: no object per command.
+ * The outcomes of commands. On the hot path each machine reuses one mutable {@link RunOutcome}, so that no object is
+ * allocated per command.
  *
- * The same shape, frozen as {@link OutcomeValue}, is what idempotency and session entries store and replay.
+ * Other commands return an immutable {@link OutcomeValue}, which is also what idempotency and session entries store and
+ * replay.
  */
 import type { ErrorCode, Int64 } from "@quipu/core";
 import type { BoundEnd } from "./counter-entry.ts";
 
 /**
- * What an error message can say besides the code. It is not part of the state: a reply that is stored and repeated has
- * only the code.
+ * Information for an error message, besides the code. It is not part of the state: a reply that is stored and repeated
+ * has only the code.
  */
 export type ErrorDetail =
-  /** The counter has too little left (`end` 0) or is too full (1). `held`: the part that open holds have taken. */
+  /**
+   * The counter has too little left (`end` 0) or is too full (`end` 1). `held` is the amount that open holds have
+   * reserved.
+   */
   | {
       readonly type: "counter";
       readonly key: Uint8Array;
@@ -28,7 +33,7 @@ export type ErrorDetail =
   | { readonly type: "lock"; readonly name: Uint8Array; readonly token: Int64 }
   /** The hash has more than `max` fields, the most that one command returns. */
   | { readonly type: "largeHash"; readonly key: Uint8Array; readonly max: number }
-  /** The user gets no more of these `resourceBits`. */
+  /** The user has reached the limit of these resources (`resourceBits`). */
   | { readonly type: "userLimit"; readonly resources: number }
   | { readonly type: "openHolds"; readonly key: Uint8Array; readonly count: number }
   | { readonly type: "hold" | "spreadHold" | "forbiddenHold"; readonly id: Uint8Array }
@@ -39,7 +44,7 @@ export type ErrorDetail =
       readonly atMs: number;
     };
 
-/** An outcome that refers to nothing else: its byte strings are never views of a buffer that changes. */
+/** A self-contained outcome: its byte strings are never views of a buffer that changes. */
 export type OutcomeValue =
   | { readonly type: "ok" }
   | { readonly type: "nil" }
@@ -60,6 +65,6 @@ export class RunOutcome {
   /** 0 <= admitted <= count. */
   admitted = 0;
   rejection: ErrorCode = "OUT_OF_BOUNDS";
-  /** More about the rejection, if holds have a part in it. */
+  /** The detail of the rejection, if the counter has open holds. */
   detail: ErrorDetail | undefined = undefined;
 }

@@ -31,7 +31,7 @@ export function isZero(outcome: OutcomeValue | undefined): boolean {
   return outcome?.type === "integer" && outcome.value === 0;
 }
 
-/** False: an integer in it does not fit into 64 bits. Such an outcome cannot be stored or sent. */
+/** False if the outcome has an integer that does not fit into 64 bits. Such an outcome cannot be stored or sent. */
 export function isEncodable(outcome: OutcomeValue): boolean {
   if (outcome.type === "integer") return isInt64(outcome.value);
   return outcome.type !== "array" || outcome.items.every(isEncodable);

@@ -1,7 +1,8 @@
 /**
- * Idempotency keys, sessions and cached scripts belong to the user who made them (decision 0077). The protocol server puts the name of the
- * user before an id: `0 | length of the name | name | id`. So two users never mean the same entry, and a table can count what each has.
- * The ids of the user admin, and of a server without users, have no owner.
+ * The owners of idempotency keys, sessions and cached scripts: each belongs to the user who created it (decision 0077).
+ * The protocol server puts the name of the user before an id: `0 | length of the name | name | id`. So two users never
+ * share an entry, and a table can count the entries of each. The ids of the user admin, and of a server without users,
+ * have no owner.
  */
 
 const ownedMark = 0;
@@ -9,7 +10,10 @@ const headBytes = 2;
 /** The longest name of a user, with the two bytes before it. */
 export const ownerBytesMax: number = headBytes + 63;
 
-/** The id as the state has it. `owner`: ASCII. Without an owner, an id is changed only if it looks as if it had one. */
+/**
+ * Returns the id as the state stores it, prefixed with `owner` (ASCII). Without an owner, the id is changed only if it
+ * could be mistaken for an owned one.
+ */
 export function ownedId(owner: string | undefined, id: Uint8Array): Uint8Array {
   if (owner === undefined && id[0] !== ownedMark) return id;
   const name = owner ?? "";
@@ -20,7 +24,7 @@ export function ownedId(owner: string | undefined, id: Uint8Array): Uint8Array {
   return owned;
 }
 
-/** How many bytes of `bytes[start, end)` stand before the id that the client gave. */
+/** Returns the length of the owner prefix of the id `bytes[start, end)`. */
 export function ownerBytesOf(bytes: Uint8Array, start: number, end: number): number {
   if (bytes[start] !== ownedMark || end - start < headBytes) return 0;
   const length = headBytes + (bytes[start + 1] as number);
@@ -32,10 +36,10 @@ export function withoutOwner(id: Uint8Array): Uint8Array {
   return id.slice(ownerBytesOf(id, 0, id.length));
 }
 
-/** Most requests have the owner of the one before. */
+/** The last decoded owner, cached because most requests have the same owner as the previous one. */
 let lastOwner = "";
 
-/** The owner of the id `bytes[start, end)`. Undefined: it has none. */
+/** Returns the owner of the id `bytes[start, end)`, or undefined if it has none. */
 export function ownerOf(bytes: Uint8Array, start: number = 0, end: number = bytes.length): string | undefined {
   const length = ownerBytesOf(bytes, start, end) - headBytes;
   if (length <= 0) return undefined;
@@ -46,27 +50,28 @@ export function ownerOf(bytes: Uint8Array, start: number = 0, end: number = byte
   return lastOwner;
 }
 
-/** A user may have this many times as much as is still free. */
+/** A user's share of a pool is this multiple of the pool's free space. */
 const shareOfFree = 3;
 
 /**
- * True if a user that has `own` of a pool may take more. `total`: of all users together. So one user can fill three quarters of
- * the pool, the next one three quarters of the rest, and a user who has little always finds room (dynamic thresholds: Choudhury and
- * Hahne, IEEE/ACM Transactions on Networking 6(2), 1998). With `own` 0, this is whether the pool has room.
+ * True if a user that has `own` of a pool may take more. `total` is the usage of all users together. One user can fill
+ * three quarters of the pool, the next one three quarters of the rest, and a user who has little always finds room
+ * (dynamic thresholds: Choudhury and Hahne, IEEE/ACM Transactions on Networking 6(2), 1998). With `own` 0, true if the
+ * pool has any room.
  */
 export function isWithinShare(own: number, total: number, max: number): boolean {
   return own < shareOfFree * (max - total);
 }
 
 /**
- * True if less than an eighth of a pool is free: half of what the share of one user leaves. Where a user may pass its share, so that it can
- * complete what it has begun, this is the end.
+ * True if at most an eighth of a pool is free, which is half of what one user's full share leaves. This is the hard
+ * limit where a user may exceed its share to complete work that it has begun.
  */
 export function isNearlyFull(total: number, max: number): boolean {
   return 8 * (max - total) <= max;
 }
 
-/** How many entries of a table each owner has, and their size in bytes. What has no owner is not counted. */
+/** Counts the entries of a table and their size in bytes for each owner. Entries without an owner are not counted. */
 export class OwnerUsage {
   readonly #all = new Map<string, { count: number; bytes: number }>();
 

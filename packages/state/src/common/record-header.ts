@@ -1,9 +1,12 @@
 /**
- * The header of a record, 36 bytes, little-endian: `u8 format | u8 flags | u16 feature level | u32 node | u32 incarnation | f64 number |
- * f64 stamp in ms | u32 command count | u32 epoch`. With the flag `hasClock`, behind the commands: `f64 what the writer's clock shows, in ms`;
- * with `isHeard` too, what those of other nodes show. With the flag `hasUsers`, between the commands and the clock:
- * `marks of users (record-users.ts) | u32 their length`. With the flag `hasVoided`, at the very end: `(f64 position | u32 index) of each
- * voided command | u32 their number`. No log has this flag: a node adds it when it reads the record (decision 0064).
+ * The header of a record, 36 bytes, little-endian: `u8 format | u8 flags | u16 feature level | u32 node | u32
+ * incarnation | f64 number | f64 timestamp in ms | u32 command count | u32 epoch`.
+ *
+ * Flags add trailers after the commands, in this order:
+ * - `hasUsers`: `marks of users (record-users.ts) | u32 their length`.
+ * - `hasClock`: `f64 the writer's clock in ms`; with `isHeard` too, the time by the clocks of other nodes.
+ * - `hasVoided`: `(f64 position | u32 index) of each voided command | u32 their number`. No log contains this flag: a
+ *   node adds it when it reads the record (decision 0064).
  */
 import { ByteReader, ByteWriter, type Lsn } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
@@ -22,7 +25,7 @@ const ofForwarder = 4;
 const hasUsers = 8;
 /** An operator has voided commands that this record would apply. */
 const hasVoided = 16;
-/** One of these users has exhausted a resource (decision 0077). */
+/** One of the users who sent the commands has exhausted a resource (decision 0077). */
 const ofExhausted = 32;
 const voidedBytes = 12;
 const voidedCountBytes = 4;
@@ -35,7 +38,7 @@ const featureLevelOffset = 2;
 const commandCountOffset = 28;
 const epochOffset = 32;
 
-/** Identifies a record for ever: its node, the node's incarnation, and a number from 1 on. */
+/** The permanently unique id of a record: its node, the node's incarnation, and a number that starts at 1. */
 export interface RecordId {
   readonly node: number;
   readonly incarnation: number;
@@ -44,9 +47,9 @@ export interface RecordId {
   readonly isRemote?: boolean;
 }
 
-/** What the writer of a record says of it. */
+/** The fields of a record's header that its writer supplies. */
 export interface RecordOrigin extends RecordId {
-  /** Since when the shard had its slots when the commands were sent to it. Default: since the cluster was bootstrapped. */
+  /** The epoch of the shard when the commands were sent to it. Defaults to the first epoch. */
   readonly epoch?: number;
 }
 
@@ -56,20 +59,23 @@ export class RecordHeader {
   incarnation = 0;
   number = 0;
   stampMs = 0;
-  /** 0: the stamp is the writer's time. */
+  /** The writer's clock in ms, or 0 if the timestamp is the writer's time. */
   clockMs = 0;
-  /** True if this time comes from other nodes. */
+  /** True if `clockMs` comes from the clocks of other nodes. */
   isClockHeard = false;
   isRemote = false;
   commandCount = 0;
-  /** The shard's slots may have changed since: then the record is void (decision 0041). */
+  /**
+   * The shard's epoch as the writer knew it. If the shard's slots have changed since, the record is void (decision
+   * 0041).
+   */
   epoch: number = firstEpoch;
   featureLevel: number = firstFeatureLevel;
-  /** The length of the marks of users, which begin where the commands end. 0: there are none. */
+  /** The length of the marks of users, which begin where the commands end; 0 if there are none. */
   usersBytes = 0;
   /** True if the marks of users can change outcomes. */
   hasExhausted = false;
-  /** Commands that do nothing while this record is applied: its own, or earlier ones that have waited until now. */
+  /** The commands to skip while this record is applied: its own, or earlier ones that resume during it. */
   voided: readonly LinePlace[] = noneVoided;
 
   /**
@@ -160,8 +166,8 @@ export function readRecordId(
 }
 
 /**
- * The same record without its commands. If the log cannot store the commands, this one takes their number, so that the
- * next records are valid.
+ * Returns a copy of the record without its commands. If the log cannot store the commands, this copy uses up the
+ * record's number, so that the next records are valid.
  */
 export function withoutCommands(record: Uint8Array): Uint8Array {
   const empty = record.slice(0, recordHeaderBytes);
@@ -170,7 +176,10 @@ export function withoutCommands(record: Uint8Array): Uint8Array {
   return empty;
 }
 
-/** A copy of a record from a log, with a mark that makes every machine skip these commands. There is at least one. */
+/**
+ * Returns a copy of a record from a log, marked so that every machine skips the commands in `voided`, which must not be
+ * empty.
+ */
 export function withVoided(record: Uint8Array, voided: readonly LinePlace[]): Uint8Array {
   const writer = new ByteWriter(record.length + voided.length * voidedBytes + voidedCountBytes);
   writer.raw(record);
@@ -184,7 +193,7 @@ export function withVoided(record: Uint8Array, voided: readonly LinePlace[]): Ui
   return marked;
 }
 
-/** The feature level that a reader needs. Undefined: not a record of this format. */
+/** Returns the feature level needed to read the record, or undefined if it is not a record of this format. */
 export function recordFeatureLevel(record: Uint8Array): number | undefined {
   if (record.length < recordHeaderBytes || record[0] !== recordFormat) return undefined;
   if (!areFlags(record[flagsOffset] as number)) return undefined;

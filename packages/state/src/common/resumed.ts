@@ -1,11 +1,11 @@
-/** Outcomes of commands that waited for a transaction. They come later than their records. */
+/** Outcomes of commands that waited for a transaction. A later record produces them. */
 import type { Lsn } from "@quipu/core";
 import type { OutcomeValue, RunOutcome } from "./outcome.ts";
 
 /** The place of a waiting command: its record, and its index there. */
 export interface LinePlace {
   readonly lsn: Lsn;
-  /** Its index in that record. */
+  /** The index of the command in its record. */
   readonly command: number;
 }
 
@@ -15,6 +15,8 @@ export type Resumed = LinePlace &
     | { readonly type: "outcome"; readonly outcome: OutcomeValue }
     /** A run of additions. Reused: read it before the next command is applied. */
     | { readonly type: "run"; readonly run: RunOutcome }
-    /** Nothing was done, because the shard was split. Its writer sends it again, perhaps to the new shard. */
+    /**
+     * The command was not applied, because the shard was split. Its writer sends it again, perhaps to the new shard.
+     */
     | { readonly type: "returned"; readonly bytes: Uint8Array }
   );

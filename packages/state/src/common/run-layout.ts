@@ -1,6 +1,6 @@
 /**
- * A run of equal adds as bytes: `u8 opcode | u8 database | u32 count | int64 delta | varint key length | key`. The layout is fixed, so that
- * a record builder can raise the count in place.
+ * A run of equal adds as bytes: `u8 opcode | u8 database | u32 count | int64 delta | varint key length | key`. The
+ * layout is fixed, so that a record builder can raise the count in place.
  */
 import type { ByteReader, ByteWriter, Int64 } from "@quipu/core";
 import { readDatabase, writeDatabase } from "./codec-fields.ts";

@@ -1,17 +1,17 @@
 /**
  * Sorts byte strings. Hundreds of thousands of keys may begin with the same hash tag, and comparing them byte by byte
- * would take most of the time of KEYS. So it skips the common beginning, and makes one number of the next bytes and the
- * place of the string. Numbers are sorted without a function that compares them, which is many times faster. Only
- * strings that are equal in these bytes are compared again.
+ * would take most of the time of KEYS. So the sort skips the common prefix, and packs the next bytes and the index of
+ * each string into one number. Numbers sort without a comparison function, which is many times faster. Only strings
+ * that are equal in these bytes are compared again.
  */
 import { compareBytes } from "./store-key.ts";
 
-/** Shorter lists are compared directly. */
+/** Lists with fewer strings than this are sorted by direct comparison. */
 const numberedMin = 24;
-/** Bits of an exact number. The place of a string takes some, and its bytes the rest. */
+/** The bits of a safe integer. The index of a string takes some, and its bytes the rest. */
 const numberBits = 53;
 const placeBits = 20;
-/** For lists with more than 2 ** 20 strings. */
+/** The bits for the index in lists with more than 2 ** 20 strings. */
 const longPlaceBits = 28;
 
 /** Strings one after another: number `i` is `bytes[starts[i], starts[i + 1])`. */
@@ -20,7 +20,7 @@ export interface PackedStrings {
   readonly starts: Uint32Array;
 }
 
-/** Places of strings that are equal up to `common`. */
+/** A range of the order whose strings are equal in their first `common` bytes. */
 interface Range {
   readonly start: number;
   readonly end: number;
@@ -42,7 +42,7 @@ export function sortBytes(strings: Uint8Array[]): Uint8Array[] {
   return strings;
 }
 
-/** The numbers of the strings in the order of {@link compareBytes}. */
+/** Returns the indexes of the strings in the order of {@link compareBytes}. */
 export function orderOf(strings: PackedStrings): Uint32Array {
   const count = strings.starts.length - 1;
   const order = new Uint32Array(count);
@@ -82,7 +82,7 @@ function compare({ bytes, starts }: PackedStrings, left: number, right: number, 
   return (bytes[leftAt] as number) - (bytes[rightAt] as number);
 }
 
-/** Sorts one range, `order`, and adds to `ranges` what is left to sort. */
+/** Sorts one range, `order`, and adds the subranges that still need sorting to `ranges`. */
 function sortRange(
   strings: PackedStrings,
   order: Uint32Array,
@@ -93,7 +93,7 @@ function sortRange(
   const from = commonLength(strings, order, common);
   const { low, high } = bytesBehind(strings, order, from);
   if (high < low) return; // All of them are equal.
-  // 0 is the end of a string.
+  // The digit 0 marks the end of a string.
   const digitValues = high - low + 2;
   const bitsOfPlace = order.length <= 2 ** placeBits ? placeBits : longPlaceBits;
   const places = 2 ** bitsOfPlace;

@@ -1,6 +1,6 @@
 /**
- * The command that splits a shard (decision 0041): some of its slots go to a new shard. It is alone in its record. From
- * there on the two shards have nothing to do with each other.
+ * The command that splits a shard (decision 0041): some of its slots go to a new shard. It is alone in its record.
+ * After it, the two shards are independent.
  */
 import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
 import { isRange, type Slots, SlotSet, slotCount } from "@quipu/routing";
@@ -9,11 +9,11 @@ export interface SplitCommand {
   readonly type: "split";
   /** The number of the new shard. */
   readonly child: number;
-  /** Both have their slots since then. One more than the present epoch. */
+  /** The epoch of both shards after the split: one more than the current epoch. */
   readonly epoch: number;
   /**
-   * The last position before the log of the new shard, higher than any that this one has reached. So the versions of a
-   * counter still grow after it has left.
+   * The last position before the log of the new shard, higher than any that the old shard has reached. So the versions
+   * of a counter still grow after it has moved.
    */
   readonly base: number;
   readonly leaving: SlotSet;

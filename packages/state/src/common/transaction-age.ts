@@ -20,7 +20,7 @@ export function isOlder(left: Age, right: Age): boolean {
   return order < 0;
 }
 
-/** The older of two; null stands for none. */
+/** Returns the older of two ages. Null stands for no transaction. */
 export function oldestOf(left: Age | null, right: Age | null): Age | null {
   if (left === null || right === null) return left ?? right;
   return isOlder(right, left) ? right : left;

@@ -6,8 +6,8 @@ import type { KeyName } from "./keys.ts";
 import { readTermFields, termsOf, writeTerms } from "./once-terms.ts";
 
 /**
- * Unique for ever: the node and incarnation that began the transaction, and a number. It also has the lowest slot among
- * the keys, by which the primary is found.
+ * The permanently unique id of a transaction: the node and incarnation that began it, and a number. It also has the
+ * lowest slot among the keys, which identifies the primary shard.
  */
 export interface TransactionId {
   readonly primarySlot: number;
@@ -19,21 +19,21 @@ export interface TransactionId {
 /** `two`: prepare, decide. `three`: prepare, pre-commit at a majority of the participants (quorum-terminated). */
 export type CommitProtocol = "two" | "three";
 
-/** The idempotency key of the whole transaction, which the primary stores. */
+/** The idempotency key of the whole transaction, which the primary shard stores. */
 export interface TransactionOnce {
   readonly id: Uint8Array;
   readonly retentionMs: number;
   readonly bornAtMs: number | null;
-  /** As in a once command, like the next one. */
+  /** `forgetsRefusals` and `describes` mean the same as in a `once` command. */
   readonly forgetsRefusals?: true;
   readonly describes?: true;
-  /** The first key in the primary's slot, whose rule decides how long the reply is remembered. */
+  /** The first key in the primary slot. Its rule decides how long the reply is remembered. */
   readonly first: KeyName;
   /** Fingerprint of the whole request. */
   readonly fingerprint: { readonly low: number; readonly high: number };
 }
 
-/** The shortest id of a transaction: a slot and three numbers. */
+/** The shortest encoding of a transaction id, in bytes: a slot and three varints. */
 export const transactionIdBytesMin = 5;
 
 export function readProtocol(reader: ByteReader): "two" | "three" {
@@ -85,7 +85,7 @@ export function writeOnce(writer: ByteWriter, once: TransactionOnce | null): voi
   writer.u32(once.fingerprint.high);
 }
 
-/** Id and key are views of what is read. */
+/** Reads a transaction's idempotency key, if any. Its id and first key are views of the reader's buffer. */
 export function readOnce(reader: ByteReader): TransactionOnce | null {
   if (!readFlag(reader)) return null;
   const id = reader.bytes();

@@ -11,19 +11,22 @@ import { isStep } from "../record/opcodes.ts";
 
 export interface HoldName {
   readonly id: Uint8Array;
-  /** Null: it has none, or it was taken before the history begins. */
+  /** Null if the hold has no owner, or was opened before the history begins. */
   readonly owner: Uint8Array | null;
 }
 
 export interface ChangeCause {
-  /** The operation on the key. "end": a time has come, which was set before. "unknown": records are missing. */
+  /**
+   * The operation on the key. "end" means that an expiry or a deadline was reached; "unknown" means that records are
+   * missing.
+   */
   readonly type: Operation["type"] | "transaction" | "end" | "unknown";
-  /** Who sent the request. Null: no user did, or the log does not say. */
+  /** The user who sent the request. Null if no user did, or the log does not say. */
   readonly user: string | null;
   /** The idempotency key of the request. */
   readonly request: Uint8Array | null;
   readonly session: Pick<SessionCommand, "session" | "number"> | null;
-  /** Over several shards. */
+  /** The id of the cross-shard transaction, or null. */
   readonly transaction: string | null;
   readonly holds: readonly HoldName[];
 }
@@ -35,12 +38,15 @@ export interface KeyChange {
   /** The node that wrote the record. */
   readonly node: number;
   readonly cause: ChangeCause;
-  /** Equal additions of one user without an idempotency key that came together. */
+  /**
+   * The number of requests in this change. Additions of one user without an idempotency key are merged if they came
+   * together.
+   */
   readonly requests: number;
-  /** Null: the key did not exist. */
+  /** The values before and after the change. Null if the key did not exist. */
   readonly before: Int64 | Uint8Array | null;
   readonly after: Int64 | Uint8Array | null;
-  /** Of the value after it, what open holds have taken. */
+  /** The part of the value that open holds have reserved after the change. */
   readonly held: bigint;
 }
 
@@ -50,8 +56,8 @@ export const ofAddition: ChangeCause = { type: "add", ...nobody };
 export const ofGap: ChangeCause = { type: "unknown", ...nobody };
 
 /**
- * Copies what it needs: the byte strings of commands are views. `user` counts only if the command can change the key: the key may also expire
- * during a command on other keys.
+ * Returns the cause of a change by `command`, with copies of its byte strings, which are views. `user` counts only if
+ * the command can change the key, because the key may also expire during a command on other keys.
  */
 export function causeOf(command: Command, name: KeyName, user: string | null): ChangeCause {
   const isByUser = user !== null && operationsOf(command).some((operation) => mayChange(operation, name));
@@ -82,7 +88,10 @@ function causeIn(command: Command, name: KeyName): ChangeCause {
 
 const ofTransaction: ChangeCause = { type: "transaction", ...nobody };
 
-/** The first operation that names the key, or the hash of a field. A hold may be settled without that. */
+/**
+ * Returns the cause from the first operation that names the key, or the hash of a field. Falls back to the first
+ * operation, since a hold can be settled without naming its counters.
+ */
 function causeOfAll(operations: readonly Operation[], name: KeyName): ChangeCause {
   const found =
     operations.find((operation) => doesName(operation, name)) ??

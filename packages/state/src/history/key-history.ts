@@ -1,6 +1,6 @@
 /**
- * Finds all changes of one key in a log, by replaying it (decision 0047). It leaves out the commands on keys in other slots, as long as
- * nothing ties them to this one.
+ * Finds all changes of one key in a log, by replaying it (decision 0047). It leaves out the commands on keys in other
+ * slots, as long as nothing ties them to this one.
  */
 import { ByteReader, DecodeError, type Int64, type Lsn } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -20,25 +20,26 @@ import { type ChangeCause, causeOf, type HoldName, type KeyChange, ofAddition, o
 import { passAdditions } from "./pass-additions.ts";
 import { relationTo } from "./relation.ts";
 
-/** Open holds that are looked at, to see whether one takes from counters in several slots. */
+/** The most open holds that are checked for counters in several slots. */
 const holdsLookedAtMax = 1_000;
-/** Entries moved at a time when a shard is split. */
+/** The number of entries moved at a time when a shard is split. */
 const splitStep = 100_000;
 
 export interface KeyHistoryOptions {
   readonly name: KeyName;
-  /** Replays everything: slower, and needs the memory of a replica, but is always possible. */
+  /** True to replay all commands. This is slower and needs as much memory as a replica, but always works. */
   readonly isWhole: boolean;
   readonly take: (change: KeyChange) => void;
 }
 
+/** Replays records on its own machine, and reports each change of one key to `options.take`. */
 export class KeyHistory {
   readonly #options: KeyHistoryOptions;
   readonly #slot: number;
   #machine: CounterMachine;
   readonly #reader = new ByteReader();
   readonly #header = new RecordHeader();
-  /** By command of the present record. Read when the first one is needed. */
+  /** The sender of each command of the current record. Decoded on first use. */
   #users: readonly (string | null)[] | undefined;
   #isTied = false;
   #position = 0 as Lsn;
@@ -46,14 +47,14 @@ export class KeyHistory {
   #held = 0n;
   /** The last change, while more additions may join it. */
   #open: KeyChange | undefined;
-  /** Commands that wait, and prepared transactions: what they will have done. */
+  /** The causes of waiting commands and prepared transactions, kept until they take effect. */
   readonly #later = new Map<string, ChangeCause>();
   /** The places of those waiting commands that prepare a transaction. */
   readonly #waitingPrepares = new Set<string>();
-  /** That have taken of the key, by their ids. */
+  /** The holds that have reserved amounts of the key, by id. */
   readonly #holds = new Map<string, HoldName>();
 
-  /** `machine`: without entries. */
+  /** `machine` must be empty. */
   constructor(machine: CounterMachine, options: KeyHistoryOptions) {
     this.#machine = machine;
     this.#options = options;
@@ -64,7 +65,7 @@ export class KeyHistory {
     return this.#machine;
   }
 
-  /** Keys in other slots have a part in what happened: begin again with `isWhole`. */
+  /** True if keys in other slots affect this history. The caller must start again with `isWhole`. */
   get isTied(): boolean {
     return this.#isTied;
   }
@@ -73,7 +74,7 @@ export class KeyHistory {
     return this.#value;
   }
 
-  /** The changes of a hash are those of its fields. */
+  /** True if the key is a hash. A hash has no changes of its own, only those of its fields. */
   get isHash(): boolean {
     return this.#find() === hashValue;
   }
@@ -98,7 +99,7 @@ export class KeyHistory {
     this.#held = this.#machine.heldOf(name);
   }
 
-  /** Applies a record; nothing once the history is tied. */
+  /** Applies a record. Does nothing once the history is tied. */
   apply(position: Lsn, record: Uint8Array): void {
     if (this.#isTied) return;
     const machine = this.#machine;
@@ -118,7 +119,10 @@ export class KeyHistory {
     this.#flush();
   }
 
-  /** After a record that has split the shard. Returns the new shard if the key is there now. */
+  /**
+   * Completes a split; call it after the record that has split the shard. Returns the number of the new shard if the
+   * key has moved there.
+   */
   followSplit(): number | undefined {
     const { stateSplit } = this.#machine;
     if (stateSplit === undefined) return undefined;
@@ -128,7 +132,10 @@ export class KeyHistory {
     return stateSplit.split.child;
   }
 
-  /** False: the record cannot be read from here on, which the machine answers for. */
+  /**
+   * Applies the next command. Returns false if the rest of the record cannot be decoded; the machine then handles the
+   * rest.
+   */
   #applyNext(): boolean {
     const reader = this.#reader;
     const machine = this.#machine;
@@ -168,20 +175,23 @@ export class KeyHistory {
       const batch = command.type === "session" ? command : undefined;
       return machine.pass(this.#reader.position, 1, operationsOf(command).length, batch);
     }
-    // The record is applied to its end, as the machine wants it, but nothing of it counts.
+    // The machine requires the record to be applied to its end, but none of its changes are reported.
     if (relation === "tied" || this.#watchesAbsentKey(command)) this.#isTied = true;
     // Only steps of transactions move log time within a record.
     const expiresAtMs = isStep(command) ? this.#expiresAtMs() : Infinity;
     if (machine.applyNext() === commandWaits) this.#noteWaiting(command);
     else if (command.type === "prepare") this.#notePrepared(this.#causeOf(command));
     else if (command.type === "finish") {
-      // An aborted transaction changes nothing, but what it has reserved may end now.
+      // An aborted transaction changes nothing, but the keys that it reserved may expire at this point.
       const cause = this.#takeLater(this.#causeOf(command).transaction ?? "");
       this.#compareNearExpiry(command.commit ? cause : { ...cause, user: null }, expiresAtMs);
     } else if (this.#hasChanged()) this.#compareNearExpiry(this.#causeOf(command), expiresAtMs);
   }
 
-  /** The version of a key that does not exist depends on what was removed in other slots (removals.ts). */
+  /**
+   * True if the command watches a missing key in this slot. The version of such a key depends on removals in other
+   * slots (removals.ts).
+   */
   #watchesAbsentKey(command: Command): boolean {
     if (this.#options.isWhole) return false;
     const inner = command.type === "once" ? command.command : command;
@@ -199,12 +209,12 @@ export class KeyHistory {
   }
 
   #notePrepared(cause: ChangeCause): void {
-    // It only reserves, so the user has changed nothing yet.
+    // A prepare only reserves, so the user has changed nothing yet.
     this.#compare({ ...cause, user: null });
     if (cause.transaction !== null) this.#later.set(cause.transaction, cause);
   }
 
-  /** False: no waiting command may run. */
+  /** Resumes the next waiting command. Returns false if none can run. */
   #resumeNext(): boolean {
     const expiresAtMs = this.#later.size > 0 ? this.#expiresAtMs() : Infinity;
     const resumed = this.#machine.resumeNext();
@@ -216,12 +226,14 @@ export class KeyHistory {
     return true;
   }
 
-  /** Of the command that was just applied. */
+  /** The index in its record of the command that was just applied. */
   get #index(): number {
     return this.#header.commandCount - this.#machine.remainingCommands - 1;
   }
 
-  /** Of the same, as the machine names it when it resumes it. */
+  /**
+   * Returns the place of the command that was just applied, in the form that the machine reports when it resumes it.
+   */
   #place(): string {
     return `${this.#position}/${this.#index}`;
   }
@@ -245,13 +257,16 @@ export class KeyHistory {
     return cause ?? { ...ofTime, type: "transaction", transaction: place };
   }
 
-  /** A field expires with its hash. */
+  /** Returns the expiry time of the key. A field expires with its hash. */
   #expiresAtMs(): number {
     const { name } = this.#options;
     return Math.min(this.#machine.expiresAtMsOf(name), this.#machine.expiresAtMsOf(hashNameOf(name)));
   }
 
-  /** `expiresAtMs`: of the key before the command. If that time has come, the expiry may be a part of the change, so it has no user. */
+  /**
+   * Reports a change, if any. `expiresAtMs` is the key's expiry before the command. If that time has come, the expiry
+   * may be part of the change, so no user is named.
+   */
   #compareNearExpiry(cause: ChangeCause, expiresAtMs: number): void {
     this.#compare(expiresAtMs <= this.#machine.logTimeMs ? { ...cause, user: null } : cause);
   }
@@ -301,7 +316,7 @@ export class KeyHistory {
     this.#open = undefined;
   }
 
-  /** Completes the owners of holds, and finds those that have ended by themselves. */
+  /** Fills in the owners of holds, and finds the holds that have expired. */
   #noteHolds({ type, holds }: ChangeCause, held: bigint): readonly HoldName[] {
     if (type === "end") return held === this.#held ? [] : this.#endedHolds();
     return holds.map((hold) => {
@@ -326,7 +341,7 @@ export class KeyHistory {
     return ended;
   }
 
-  /** Whether an open hold takes from this slot, and belongs to another one too. */
+  /** True if an open hold has a counter in this slot, and its id or another counter in a different slot. */
   #hasSharedHolds(): boolean {
     const isHere = (key: Uint8Array): boolean => keySlot(key) === this.#slot;
     for (let database = 0; database < databaseCount; database++) {
@@ -340,7 +355,7 @@ export class KeyHistory {
     return false;
   }
 
-  /** Undefined: there are too many. */
+  /** Lists open holds. Undefined if there are too many. */
   #openHolds(
     database: number,
     counter: Uint8Array | null,
@@ -367,7 +382,10 @@ export class KeyHistory {
   }
 }
 
-/** Additions without a name of their own, of one user, in one record and in one direction, are one change. */
+/**
+ * Merges two additions into one change if they are of one user, in one record and in one direction, and have no
+ * idempotency key, session or transaction.
+ */
 function joinedTo(open: KeyChange | undefined, next: KeyChange): KeyChange | undefined {
   if (open === undefined || open.cause.type !== "add" || next.cause.type !== "add") return undefined;
   if (open.cause.user !== next.cause.user) return undefined;

@@ -1,6 +1,6 @@
 /**
- * Passes over additions to keys in other slots. A history consists of little else, so this reads their bytes directly, without an object for
- * each. What is not usual (long keys, large numbers, other commands) it leaves to the caller.
+ * Skips additions to keys in other slots. They are most of a log, so this reads their bytes directly, without an object
+ * for each. Unusual cases (long keys, large numbers, other commands) are left to the caller.
  */
 import { type ByteReader, int64Narrow } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -14,11 +14,11 @@ const databaseOffset = 1;
 const widthOffset = 6;
 const lengthOffset = 11;
 const keyOffset = 12;
-/** From here on, a varint has several bytes. */
+/** A varint of this value or more has several bytes. */
 const longVarint = 128;
 
 /** The result of {@link passAdditions}. Reused. */
-const passed = { commands: 0, /** Additions, which may be fewer commands. */ additions: 0 };
+const passed = { commands: 0, /** Can exceed `commands`: a run is one command. */ additions: 0 };
 
 /** Leaves the reader at the first command that may concern the slot, or after `commandsMax` commands. */
 export function passAdditions(reader: ByteReader, slot: number, commandsMax: number): Readonly<typeof passed> {
@@ -47,7 +47,7 @@ function countOf(bytes: Uint8Array, at: number): number {
   return low + (bytes[at + 3] as number) * 2 ** 24;
 }
 
-/** Where the command under an idempotency key begins, or `end`. */
+/** Returns the offset of the command under an idempotency key, or `end` if the head is unusual. */
 function afterOnceHead(bytes: Uint8Array, at: number, end: number): number {
   const idLength = bytes[at + 1] as number;
   if (at + 1 >= end || idLength >= longVarint) return end;

@@ -1,6 +1,6 @@
 /**
- * Whether a command matters for one slot. A shard can have any slots (decision 0041), so a machine that has only this one comes to the
- * same values, unless a command ties keys of the slot to keys of others.
+ * Decides if a command matters for one slot. A shard can have any set of slots (decision 0041), so a machine with only
+ * this slot computes the same values, unless a command ties keys of the slot to keys of other slots.
  */
 import { keySlot } from "@quipu/routing";
 import { systemDatabase } from "../common/codec-fields.ts";
@@ -9,7 +9,7 @@ import { eachKey, isRead, type Operation } from "../operations/operations.ts";
 import type { Command } from "../record/command.ts";
 import { isStep } from "../record/opcodes.ts";
 
-/** "tied": what it does here depends on keys in other slots, or may do so. */
+/** The relation of a command to a slot. "tied" means that its effect on the slot may depend on keys in other slots. */
 export type Relation = "none" | "concerns" | "tied";
 
 export function relationTo(slot: number, command: Command): Relation {
@@ -37,7 +37,7 @@ function strongest(relations: readonly Relation[]): Relation {
   return relations.includes("concerns") ? "concerns" : "none";
 }
 
-/** Of operations that are done together or not at all. */
+/** Returns the relation of operations that are applied together or not at all. */
 function relationOfAll(slot: number, operations: readonly Operation[], names: readonly KeyName[]): Relation {
   let [isHere, isElsewhere] = [false, false];
   const take = (database: number, key: Uint8Array): void => {

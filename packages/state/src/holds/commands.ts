@@ -1,31 +1,36 @@
-/** The operations that make and settle a hold; their encodings are in `operations/`. */
+/** The operations that open and settle a hold; their encodings are in `operations/`. */
 import type { KeyName } from "../common/keys.ts";
 import type { Amount, SharedRequest, Spread } from "../tables/holds/hold.ts";
 import type { MayBeInBatch } from "./known-hold.ts";
 import type { LimitedToWritable } from "./writable.ts";
 
-/** `key`: the id of the hold. */
+/** Opens a hold. `key` is the id of the hold. */
 export interface Hold extends KeyName {
   readonly type: "hold";
   readonly lifetimeMs: number;
   readonly owner: Uint8Array | null;
-  /** Less is held where a counter has less, but not nothing. */
+  /** If true, a counter with less than the wanted amount gives what it has, as long as that is not zero. */
   readonly upTo: boolean;
-  /** Each counter once. */
+  /** The amounts to hold; each counter appears once. */
   readonly amounts: readonly Amount[];
-  /** If this is a share of a request over several shards. */
+  /** Set if this is one shard's share of a cross-shard request; otherwise null. */
   readonly spread: (Spread & { readonly request: SharedRequest }) | null;
 }
 
-/** `key`: the id of the hold. */
+/** Settles a hold. `key` is the id of the hold. */
 export interface Settle extends KeyName, LimitedToWritable, MayBeInBatch {
   readonly type: "settle";
-  /** Null: exactly what was held. Otherwise the rest of the hold comes back. Each counter once. */
+  /**
+   * The amounts to add; each counter appears once, and the rest of the hold is released. Null means exactly the held
+   * amounts.
+   */
   readonly amounts: readonly Amount[] | null;
-  /** The counters that the hold took from, if a transaction over shards has to claim them. */
+  /** The counters of the hold, if a cross-shard transaction must put intents on them. */
   readonly counters: readonly Uint8Array[];
-  /** The places of the amounts in the client's request. If there are any, the outcome has each place before its value. */
+  /**
+   * The indexes of the amounts in the client's request. If there are any, the outcome has each index before its value.
+   */
   readonly places: readonly number[];
-  /** Parts of the hold that get the same command in the same transaction. */
+  /** The number of parts of the hold that get the same command in the same transaction. */
   readonly parts: number;
 }

@@ -60,7 +60,7 @@ export function openHold(state: State, operation: Hold): OutcomeValue {
   return outcome;
 }
 
-/** How much can be held of the counter, whose entry is `id`; or an error. */
+/** Returns the counter's entry id and the amount that can be held, or an error. */
 function tryAmount(
   state: State,
   { database, upTo: isUpTo }: Hold,
@@ -72,19 +72,25 @@ function tryAmount(
   return refusal === null ? { id, delta } : refusalOfAmount(state, id, { key, delta: wanted }, refusal);
 }
 
-/** Several shards find the refusals share by share, so one shard reports the first in that order too. */
+/**
+ * Returns the first refusal in the order of shares. Several shards find refusals in this order, so a single shard must
+ * report the same one.
+ */
 function firstRefusal(state: State, operation: Hold): OutcomeValue | undefined {
   if (operation.amounts.length === 1) return undefined;
   const inOrder = sharesOfHold(operation.key, operation.amounts).flatMap(({ amounts }) => amounts);
   return inOrder.map((amount) => tryAmount(state, operation, amount)).find((tried) => "type" in tried);
 }
 
-/** What is held of each counter. With UPTO it may be less than was asked for. */
+/** The reply: the amount held of each counter. With UPTO it may be less than was asked for. */
 function outcomeOf(amounts: readonly Amount[]): OutcomeValue {
   return array(amounts.map(({ delta }) => integer(delta)));
 }
 
-/** While the hold is open, the same request gets the same reply, unless a counter is gone: then its amount is not held any more. */
+/**
+ * Answers a repeated request. While the hold is open, the same request gets the same reply, unless a counter is gone
+ * and its amount is no longer held.
+ */
 function answerAgain(state: State, id: number, fingerprint: SharedRequest): OutcomeValue {
   const { holds } = state;
   if (holds.state(id) !== holdOpen) return endedHold(state, id);
@@ -119,7 +125,7 @@ export function areDistinct(amounts: readonly Amount[]): boolean {
   return keys.every((key, at) => at === 0 || compareBytes(keys[at - 1] as Uint8Array, key) !== 0);
 }
 
-/** Recognizes a repeated request. */
+/** Returns the fingerprint by which a repeated request for a hold is recognized. */
 export function holdFingerprint({ lifetimeMs, owner, upTo: isUpTo, amounts }: Omit<Hold, "spread">): SharedRequest {
   const hash = new ContentHash();
   hash.start(fingerprintKind);
@@ -147,7 +153,10 @@ function upTo({ counters }: State, { database, key }: KeyName, id: number, wante
   return (wanted > 0 ? room <= 0n : room >= 0n) ? 0 : (int64FromBigInt(room) as Int64);
 }
 
-/** The amount with the mark of its counter, or for the name if there is no counter. */
+/**
+ * Returns the amount with the mark of its counter. If the counter does not exist, the mark is null and the amount is
+ * held under the name.
+ */
 function marked({ counters, lsn, index }: State, database: number, { key, delta }: Amount): HeldAmount {
   const id = counters.find(database, key);
   if (id < 0) return { key, delta, mark: null };

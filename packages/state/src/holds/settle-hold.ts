@@ -1,7 +1,7 @@
 /**
- * Settles a hold: the amounts become part of the values. What was held always fits, whatever was done to the counter
- * meanwhile. Everything else needs room: more than was held, counters that the hold did not name, and a hold that has
- * expired.
+ * Settles a hold: its amounts are added to the values. A held amount always fits, whatever happened to the counter
+ * meanwhile. Everything else must fit the bounds: more than was held, counters that the hold did not name, and the
+ * amounts of an expired hold.
  */
 import type { ErrorCode, Int64 } from "@quipu/core";
 import { refusalOfAdd } from "../access/apply-run.ts";
@@ -35,7 +35,7 @@ import {
 import { areDistinct } from "./open-hold.ts";
 import { mayChangeAll } from "./writable.ts";
 
-/** An addition to a counter. Undefined `next`: the counter from which the hold took is gone, so there is none. */
+/** An addition to a counter. `next` is undefined if the held counter is gone, so that nothing is added. */
 interface Booking extends Amount {
   readonly next: Int64 | undefined;
 }
@@ -74,8 +74,8 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
 }
 
 /**
- * If several counters refuse a command, the first one in this order gives the error, on any number of shards: share by share of the hold `id`,
- * which takes `held`, and then the counters that it does not hold.
+ * Orders amounts by the shares of hold `id`, whose amounts are `held`; counters that it does not hold come last. If
+ * several counters refuse a command, the first in this order gives the error, on any number of shards.
  */
 function inOrderOfShares(id: Uint8Array, held: readonly Amount[], amounts: readonly Amount[]): readonly Amount[] {
   const shares = sharesOfHold(id, held);
@@ -96,8 +96,8 @@ export function bookAmount(state: State, database: number, amount: Amount): Outc
 }
 
 /**
- * [SETTLED, LATE if the hold had expired, or GONE if one of its counters does not exist any more; the new value of each counter, nil if
- * it is gone].
+ * [SETTLED, LATE if the hold had expired, or GONE if one of its counters does not exist any more; the new value of each
+ * counter, nil if it is gone].
  */
 function outcomeOf(isLate: boolean, bookings: readonly Booking[], places: readonly number[]): OutcomeValue {
   const values = bookings.flatMap(({ next }, at) => {
@@ -109,7 +109,10 @@ function outcomeOf(isLate: boolean, bookings: readonly Booking[], places: readon
   return array([textOutcome(isGone ? "GONE" : isLate ? "LATE" : "SETTLED"), ...values]);
 }
 
-/** The amounts of the hold are given back already. Returns an error if one of the additions is not possible. */
+/**
+ * Computes the additions, or returns an error if one is not possible. The caller has already given back the held
+ * amounts.
+ */
 function plan(
   state: State,
   database: number,
@@ -147,8 +150,8 @@ function plan(
 }
 
 /**
- * What is used is used: a rule with OVERDRAFT lets it be booked past the bounds, as far as there is room in 64 bits besides what is
- * reserved.
+ * True if a rule with OVERDRAFT allows the amount to be booked past the bounds, because it has already been consumed.
+ * The value and its reservations must still fit into 64 bits.
  */
 function mayOverdraw(
   { counters }: State,
@@ -169,8 +172,9 @@ function isWithin(delta: Int64, held: Int64): boolean {
 }
 
 /**
- * A transaction over shards has prepared a new value for the counter, and would overwrite this addition. The command has waited for such
- * transactions ({@link Needs.implied}), unless the hold itself came while it waited.
+ * Returns CONFLICT if a cross-shard transaction has prepared a new value for the counter, and would overwrite this
+ * addition. The command has waited for such transactions ({@link Needs.implied}), unless the hold itself was opened
+ * while it waited.
  */
 function refusalOfIntent({ intents }: State, { key }: Amount, database: number): "CONFLICT" | null {
   return intents.find(database, key)?.admits("add") === false ? "CONFLICT" : null;

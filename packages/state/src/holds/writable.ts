@@ -1,6 +1,7 @@
 /**
- * Commands that end or extend a hold name its id, and change what others can take of its counters. Which counters these are is known only
- * when the command is applied. So for a user who may not change all keys, the command has the prefixes of those that the user may change.
+ * Checks a user's right to end or extend a hold. Such a command names only the hold's id, but changes how much others
+ * can take of its counters, which are known only when it is applied. So if the user may not change all keys, the
+ * command carries the prefixes that the user may change.
  */
 import type { ByteReader, ByteWriter } from "@quipu/core";
 import { readFlag, readKeys, writeFlag, writeKeys } from "../common/codec-fields.ts";
@@ -8,7 +9,7 @@ import { beginsWith } from "../common/store-key.ts";
 import type { State } from "../tables/state.ts";
 
 export interface LimitedToWritable {
-  /** Prefixes of the keys that the user may change. Undefined: all keys. */
+  /** Prefixes of the keys that the user may change. Undefined if the user may change all keys. */
   readonly writable?: readonly Uint8Array[];
 }
 

@@ -1,9 +1,9 @@
 /**
- * Snapshots and checkpoints: the whole state, or what changed, as keys and values of the state store.
+ * Snapshots and checkpoints: the whole state, or its changed entries, as keys and values of the state store.
  *
- * A checkpoint is a frozen set: the entries dirty at one position, written in slices while later records are applied
- * (entries that change before their turn are copied first). Log time and position are always part of it, so that
- * one batch in the store is the state at one position.
+ * A checkpoint is a frozen set: the entries that are dirty at one position, written in slices while later records are
+ * applied. An entry that changes before it is written is copied first. Log time and position are always included, so
+ * that one batch in the store is the state at one position.
  */
 import { type ByteReader, DecodeError, invariant, type Lsn, QuipuError } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
@@ -24,17 +24,20 @@ export interface StoreEntry {
 /** The changes up to one position, to write as one batch. */
 export interface FrozenChanges {
   readonly position: Lsn;
-  /** Number of entries, at most. */
+  /** An upper bound on the number of entries. */
   readonly total: number;
   /** Gives up to `count` entries to the sink. True if there are more. */
   next(count: number, sink: ChangeSink): boolean;
   /** Ends the freeze. If `written` is false, or entries are left, all of them are dirty again. */
   release(written?: boolean): void;
-  /** After that, and before the next freeze: frees the memory of some more deleted entries, for about a millisecond. True if there are more. */
+  /**
+   * Frees the memory of more deleted entries, for about a millisecond. Call it after `release` and before the next
+   * freeze. True if there are more.
+   */
   freeDeleted(): boolean;
 }
 
-/** Deliberate bugs: tables that are forgotten. */
+/** Failpoints that omit a table from snapshots and checkpoints. */
 const forgotten: Readonly<Partial<Record<CounterFailpoint, (state: State) => StateTable>>> = {
   "snapshot-without-idempotency": (state) => state.idempotency,
   "snapshot-without-sessions": (state) => state.sessions,
@@ -60,9 +63,10 @@ export function dirtyCountOf(state: State): number {
   return count;
 }
 
-/** A million keys may have expired, or left in a split. */
+/** The number of deleted entries freed at a time. A million keys may have expired, or moved away in a split. */
 const freedPerSlice = 2_000;
 
+/** The dirty entries of all tables at one position, preceded by the meta entry. */
 export class FrozenSet implements FrozenChanges {
   readonly position: Lsn;
   readonly total: number;
@@ -156,7 +160,10 @@ export function beginLoad(state: State): void {
   for (const tracker of trackersOf(state)) tracker.beginLoad();
 }
 
-/** `inStore`: the entries come from this machine's own store, so none has to be written. */
+/**
+ * Completes a load. `inStore` is true if the entries come from this machine's own store, so that none has to be
+ * written.
+ */
 export function finishLoad(state: State, inStore: boolean): void {
   try {
     for (const table of state.tables) table.finishLoad?.(needsOfBytes);
@@ -174,7 +181,7 @@ export function hasBacklog(state: State): boolean {
   return trackersOf(state).some((tracker) => tracker.hasBacklog);
 }
 
-/** Does as much of that as hashing `count` entries takes. */
+/** Works on the backlog for as long as hashing `count` entries takes. */
 export function workOffBacklog(state: State, count: number): void {
   let left = count;
   for (const tracker of trackersOf(state)) left = tracker.workOffBacklog(left);
@@ -190,7 +197,7 @@ export function hashPendingCountOf(state: State): number {
   return trackersOf(state).reduce((sum, tracker) => sum + tracker.hashPendingCount, 0);
 }
 
-/** 16 hexadecimal digits over all entries, log time and slots; not over the position. */
+/** Returns the state hash as 16 hexadecimal digits. It covers all entries, log time and slots, but not the position. */
 export function stateHashOf(state: State): string {
   for (const { entries } of state.tables) entries.tracker.hashPending();
   const total = new HashSum();

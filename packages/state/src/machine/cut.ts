@@ -1,6 +1,6 @@
 /**
- * The state at one moment in log time, for restores (decision 0045). Log time moves within a record too: a transaction
- * over several shards brings along the time of another shard.
+ * Cuts the log at one moment in log time, for restores (decision 0045). Log time can also advance within a record,
+ * because a cross-shard transaction carries the time of another shard.
  */
 import { type ByteReader, DecodeError } from "@quipu/core";
 import { readStep } from "../record/codec-steps.ts";
@@ -9,7 +9,9 @@ import { opcodes } from "../record/opcodes.ts";
 import { commandsOf } from "../record/sent-commands.ts";
 import type { FinishCommand } from "../record/step-commands.ts";
 
-/** The log time that the next command brings along; 0: none, or it cannot be read. Leaves the reader where it is. */
+/**
+ * Returns the log time that the next command carries, or 0 if it has none or cannot be read. Does not move the reader.
+ */
 export function timeBroughtBy(reader: ByteReader): number {
   const { source, position, end } = reader;
   const opcode = source[position];
@@ -26,14 +28,14 @@ export function timeBroughtBy(reader: ByteReader): number {
   }
 }
 
-/** What a restore needs to know of a record behind the cut. */
+/** The facts that a restore needs about a record after the cut. */
 export interface BehindCut {
   /**
-   * Commands that finish transactions whose decision is within the cut. The primary may have forgotten the decision by the
-   * cut, so without them half of the transaction would be missing.
+   * Commands that finish transactions whose decision is before the cut. The primary shard may have forgotten the
+   * decision by the time of the cut, so without them half of the transaction would be missing.
    */
   readonly finishes: readonly FinishCommand[];
-  /** It has a list of rules with ONLYUP. */
+  /** True if the record adopts a list of rules with ONLYUP. */
   readonly bringsOnlyUp: boolean;
 }
 

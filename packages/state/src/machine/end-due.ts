@@ -1,14 +1,15 @@
-/** Ends entries whose time has come, at the start of each record: all replicas do it at the same place. */
+/** Ends the entries that are due, at the start of each record, so that all replicas do it at the same position. */
 import { isLeftoverDatabase } from "../common/field-name.ts";
 import type { Ending } from "../storage/state-table.ts";
 import type { State } from "../tables/state.ts";
 import { applyFinish } from "../transactions/finish.ts";
 
 /**
- * The earliest first, whatever table they are in, and at most `expiriesPerRecordMax`, so that no record takes long (decision 0006). The
- * others stay due, and so the replica writes the next tick at once.
+ * Ends due entries of all tables, the earliest first, and at most `expiriesPerRecordMax`, so that no record takes long
+ * (decision 0006). The others stay due, so the replica writes the next tick at once.
  *
- * Entries that stay do not count: a replica that has just loaded its state meets them again, and has to end the same ones as the others.
+ * Due entries that have to stay do not count against the limit: a replica that has just loaded its state meets them
+ * again, and must end the same entries as the other replicas.
  */
 export function endDue(state: State): void {
   if (state.failpoint === "participant-aborts-alone") abortOverdueBranches(state);
@@ -22,8 +23,8 @@ export function endDue(state: State): void {
 }
 
 /**
- * At the end of a record: removes fields of hashes that it has deleted, so that only large ones need further records. Leftovers are due before
- * all other entries.
+ * Removes, at the end of a record, the fields of the hashes that it has deleted, so that only large hashes need further
+ * records. Leftovers are due before all other entries.
  */
 export function endLeftovers(state: State): void {
   const { counters } = state;
@@ -45,14 +46,17 @@ function earliest(endings: readonly Ending[]): Ending {
   return first;
 }
 
-/** When the replica has to write a record, so that log time moves on and something ends. Infinity: nothing will end. */
+/**
+ * Returns the log time at which the replica must write a record, so that the next entry ends. Infinity if nothing will
+ * end.
+ */
 export function nextTickMs(state: State): number {
   let next = Infinity;
   for (const { expiry, table } of state.endings) next = Math.min(next, expiry.nextMs + (table.tickDelayMs ?? 0));
   return next;
 }
 
-/** Deliberate bug. */
+/** Failpoint: a participant aborts its overdue branches by itself. */
 function abortOverdueBranches(state: State): void {
   for (const { head, state: decided } of [...state.branches.all()]) {
     const { transaction, deadlineMs } = head;
@@ -61,7 +65,7 @@ function abortOverdueBranches(state: State): void {
   }
 }
 
-/** Deliberate bug: a read removes what is due by now. */
+/** Failpoint: a read removes the keys that are due. */
 export function removeDueKeys(state: State): void {
   const { counters } = state;
   while (counters.expiry.nextMs <= state.logTimeMs) counters.end(counters.expiry.nextId, state);

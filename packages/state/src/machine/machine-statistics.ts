@@ -1,4 +1,4 @@
-/** Figures of a shard, for status and metrics. */
+/** Statistics of a shard, for status and metrics. */
 import { systemDatabase } from "../common/codec-fields.ts";
 import { databaseEnd } from "../common/field-name.ts";
 import type { DatabaseStatistics } from "../common/keyspace.ts";
@@ -14,14 +14,17 @@ export interface MachineStatistics {
   readonly openHolds: number;
   /** Open holds, and ended ones that are remembered. */
   readonly holds: number;
-  /** Locks that somebody holds or waits for. */
+  /** Locks with holders or waiters. */
   readonly locks: number;
-  /** Their holders and waiters. */
+  /** The holders and waiters of all locks. */
   readonly lockPlaces: number;
   readonly writers: number;
   /** Bytes of keys, byte strings and idempotency keys. */
   readonly storedBytes: number;
-  /** What counts against the limits of the shard: also the room that holds and prepared transactions have reserved. */
+  /**
+   * The keys and bytes that count against the limits of the shard, including the room that holds and prepared
+   * transactions have reserved.
+   */
   readonly takenKeys: number;
   readonly takenBytes: number;
 }
@@ -49,7 +52,7 @@ export function statisticsOf(state: State): MachineStatistics {
   };
 }
 
-/** Databases that have keys, without that of the system. */
+/** Returns statistics of the databases that have keys, except the system database. */
 export function databasesOf({ counters }: State): readonly DatabaseStatistics[] {
   const { expiryMeans, departed } = counters;
   const numbers = Array.from({ length: systemDatabase }, (_, database) => database);

@@ -1,4 +1,4 @@
-/** What a machine shows of its state. Nothing here changes it. */
+/** The read-only interface of a state machine. */
 import type { Int64 } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
 import { findForRead } from "../access/overdue.ts";
@@ -39,34 +39,37 @@ export abstract class MachineView {
     return this.state.logTimeMs;
   }
 
-  /** The work of all commands and reads so far, in steps (budget.ts). Who runs many of them pauses by it. */
+  /**
+   * The work of all commands and reads so far, in steps (budget.ts). A caller that runs many of them uses it to decide
+   * when to pause.
+   */
   get spentSteps(): number {
     return this.state.budget.spent;
   }
 
-  /** Applies from the record on that raised it. */
+  /** The feature level in force. It applies from the record that raised it. */
   get featureLevel(): number {
     return this.state.featureLevel;
   }
 
-  /** Since when the shard has its slots. Records that were sent to it before are void. */
+  /** The epoch of the shard's slots. Records of another epoch are void. */
   get epoch(): number {
     return this.state.epoch;
   }
 
-  /** The shard was split, and its state is not divided yet. */
+  /** True if the shard was split, and its entries have not all been moved to the new shard yet. */
   get isDividing(): boolean {
     return this.state.split !== undefined;
   }
 
-  /** The slots of the shard. Undefined: those that it got when the cluster was bootstrapped. */
+  /** The slots of the shard. Undefined if it still has those that it got when the cluster was bootstrapped. */
   get slots(): SlotSet | undefined {
     return this.state.slots;
   }
 
   /**
-   * When log time has to move on, so that something ends. Infinity: nothing will end. In the past: more is due than one
-   * record takes.
+   * The log time at which the next entry ends, or Infinity if none will. It is in the past if more entries are due than
+   * one record ends.
    */
   get nextDueMs(): number {
     return nextTickMs(this.state);
@@ -76,39 +79,54 @@ export abstract class MachineView {
     return statisticsOf(this.state);
   }
 
-  /** Databases that have keys, without that of the system. */
+  /** Statistics of the databases that have keys, except the system database. */
   get databases(): readonly DatabaseStatistics[] {
     return databasesOf(this.state);
   }
 
-  /** 0 if this incarnation of the node has written no record, or is not the present one. */
+  /**
+   * Returns the number of the last record of this incarnation of the node; 0 if it has written none, or is not the
+   * current incarnation.
+   */
   lastNumber(node: number, incarnation: number, isRemote: boolean = false): number {
     return this.state.writers.lastNumber(node, incarnation, isRemote);
   }
 
-  /** The present incarnation of the node. Records of lower incarnations are void. 0: it has written no record. */
+  /**
+   * Returns the current incarnation of the node, or 0 if it has written no record. Records of lower incarnations are
+   * void.
+   */
   currentIncarnation(node: number, isRemote: boolean = false): number {
     return this.state.writers.currentIncarnation(node, isRemote);
   }
 
-  /** The last waiting command for each key that the read names. A caller that has commands there reads after them. */
+  /**
+   * Returns the last waiting command for each key that the read names. A caller with commands in these wait queues
+   * reads after them.
+   */
   lineBefore(operation: ReadOperation): readonly LinePlace[] {
     return lineBefore(this.state.intents, operation);
   }
 
-  /** The number of transactions over shards that this replica has prepared. It only grows, and is not a part of the state. */
+  /**
+   * The number of transactions over shards that this replica has prepared. It only grows, and is not a part of the
+   * state.
+   */
   get preparedCount(): number {
     return this.state.branches.preparedCount;
   }
 
-  /** The same for those that it has committed or aborted. */
+  /**
+   * The number of cross-shard transactions that this replica has committed or aborted. It only grows, and is not part
+   * of the state.
+   */
   get finishedCount(): number {
     return this.state.branches.finishedCount;
   }
 
   /**
-   * True if a prepared transaction would change what the read sees. `preparedCount`: an earlier {@link MachineView.preparedCount}; transactions
-   * that were prepared since then are ignored.
+   * True if a prepared transaction would change the result of the read. `preparedCount` is an earlier
+   * {@link MachineView.preparedCount}; transactions prepared since then are ignored.
    */
   hasPreparedChange(operation: ReadOperation, preparedCount: number = Infinity): boolean {
     return hasPreparedChange(this.state, operation, preparedCount);
@@ -120,65 +138,77 @@ export abstract class MachineView {
     return scripts.hasRoomForEval && scripts.get(hash) === undefined;
   }
 
-  /** About the most steps that the script has taken lately on this replica. Undefined: it has not run here, or long ago. */
+  /**
+   * Returns roughly the most steps that the script has recently taken on this replica. Undefined if it has not run here
+   * recently.
+   */
   stepsOfScript(hash: Uint8Array): number | undefined {
     return this.state.scripts.runner?.stepsOf(hash);
   }
 
-  /** Whether a machine that follows only this slot needs an entry of a state. The large tables have their entries by slot. */
+  /**
+   * True if a machine that replays only this slot needs the entry with this store key. Only the entries of the large
+   * tables are filtered by slot.
+   */
   needsEntry(slot: number, storeKey: Uint8Array): boolean {
     const { counters, idempotency } = this.state;
     const isBySlot = storeKey[0] === counters.prefix || storeKey[0] === idempotency.prefix;
     return !isBySlot || storeKeySlot(storeKey) === slot || storeKey[3] === systemDatabase;
   }
 
-  /** Commands wait for a transaction. */
+  /** True if commands wait for a transaction. */
   get hasWaiting(): boolean {
     return this.state.line.entries.idLimit > 0;
   }
 
-  /** How much open holds have taken of the counter, which its value still has. */
+  /** Returns the amount of the counter that open holds have reserved. Its value still includes this amount. */
   heldOf({ database, key }: KeyName): bigint {
     const { counters } = this.state;
     const id = counters.find(database, key);
     return id < 0 || counters.held.holds(id) === 0 ? 0n : -BigInt(counters.held.sum(id, minimumEnd));
   }
 
-  /** When the key expires, in log time. Infinity: never, or it does not exist. */
+  /** Returns the expiry of the key in log time. Infinity if it never expires or does not exist. */
   expiresAtMsOf({ database, key }: KeyName): number {
     const { counters } = this.state;
     const id = counters.find(database, key);
     return id < 0 || counters.expiresAt(id) < 0 ? Infinity : counters.expiresAt(id);
   }
 
-  /** Parts of holds over several shards whose primaries have to be asked whether they have ended. */
+  /** The parts of cross-shard holds whose primary shards must be asked if the hold has ended. */
   get overdueHoldParts(): Iterable<{ readonly name: KeyName; readonly primary: KeyName }> {
     return this.state.holds.overdueParts();
   }
 
-  /** The last ones that rules have given, as this replica has them. */
+  /** The latest warnings that rules have raised, as this replica has them. */
   get warnings(): Pick<WarningStore, "after" | "afterRecord" | "deliveredUpTo" | "size"> {
     return this.state.warnings;
   }
 
-  /** As this replica has them, which may be behind. */
+  /** The rules as this replica has them; they may be out of date. */
   get rules(): Pick<RuleTable, "list" | "areWindowsSettled"> {
     return this.state.counters.rules;
   }
 
-  /** Looks at the next slice of counters or holds. False: there are no more. */
+  /** Lets a search check the next slice of counters or holds. Returns false if there are no more. */
   search(search: { look(state: State): boolean }): boolean {
     return search.look(this.state);
   }
 
-  /** The value of a key, and when it has changed. If the key does not exist, the position may be too late (removals.ts). */
+  /**
+   * Returns the value of a key and the position of its last change. For a missing key, the position may be later than
+   * its removal (removals.ts).
+   */
   lastChangeOf(name: KeyName): FoundChange {
     const { database, key } = name;
     const value = watchedValue(this.state.counters, findForRead(this.state, database, key));
     return { database, key, value, position: versionAt(this.state, name) };
   }
 
-  /** Keys that were removed after the position and do not exist. Undefined: that is too long ago for this replica to know. */
+  /**
+   * Returns the keys that were removed after the position and do not exist. Undefined if this replica no longer
+   * remembers removals that far back.
+   */
   removedAfter(lsn: number): readonly Removal[] | undefined {
     const { counters } = this.state;
     const { recent } = counters.removals;
@@ -186,12 +216,12 @@ export abstract class MachineView {
     return recent.after(lsn).filter(({ database, key }) => counters.find(database, key) < 0);
   }
 
-  /** Keys that transactions claim, or that commands wait for. */
+  /** The number of keys that have intents, or that commands wait for. */
   get claimedKeys(): number {
     return this.state.intents.size;
   }
 
-  /** True if {@link CounterMachine.transactions} has any. */
+  /** True if {@link CounterMachine.transactions} is not empty. */
   get hasTransactions(): boolean {
     return this.state.branches.size > 0 || this.state.decisions.size > 0;
   }
@@ -209,7 +239,7 @@ export abstract class MachineView {
     const nowMs = operation.type === "timeToLive" || operation.type === "readScript" ? this.presentMs : state.logTimeMs;
     state.budget.begin();
     const outcome = evaluateRead(state, operation, state.limits.readBytesMax, nowMs);
-    // The cluster's own documents are looked at all the time.
+    // Reads of the system database do not count, because the cluster reads its own documents all the time.
     if (operation.database !== systemDatabase) this.lookups.count(operation, outcome);
     return outcome;
   }
@@ -232,7 +262,7 @@ export abstract class MachineView {
     return this.state.counters.slotLists(database)?.sizeOf(slot) ?? 0;
   }
 
-  /** GET without objects: -1 if absent, else a handle for valueOf, valid until the next change. */
+  /** GET without allocation. Returns a handle for valueOf, valid until the next change, or -1 if the key is missing. */
   find(database: number, bytes: Uint8Array, start: number, end: number): number {
     if (this.state.expiresLazily) removeDueKeys(this.state);
     const handle = findForRead(this.state, database, bytes, start, end);
@@ -241,12 +271,12 @@ export abstract class MachineView {
     return handle;
   }
 
-  /** Do not change the returned bytes: they are the stored ones. */
+  /** Returns the value for a handle from `find`. Do not change the returned bytes: they are the stored ones. */
   valueOf(handle: number): Int64 | Uint8Array {
     return this.state.counters.value(handle);
   }
 
-  /** 16 hexadecimal digits, equal on replicas at the same position. */
+  /** Returns a hash of the state as 16 hexadecimal digits. It is equal on replicas at the same position. */
   stateHash(): string {
     return stateHashOf(this.state);
   }
@@ -259,7 +289,7 @@ export abstract class MachineView {
     return hashPendingCountOf(this.state);
   }
 
-  /** Hashes up to `count` of them, so that {@link CounterMachine.stateHash} takes less time. */
+  /** Hashes up to `count` changed entries in advance, so that {@link CounterMachine.stateHash} takes less time. */
   hashChanges(count: number): void {
     hashChanges(this.state, count);
   }

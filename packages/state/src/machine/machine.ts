@@ -1,12 +1,12 @@
 /**
  * The replicated state machine: applies records and returns outcomes. It is deterministic and accepts any bytes, so
- * every replica comes to the same state and the same outcomes.
+ * every replica reaches the same state and the same outcomes.
  *
  * The node that wrote a record applies it command by command, so that it can answer each caller: beginRecord, applyNext
  * until remainingCommands is 0, endRecord. Replay uses apply.
  *
- * An exception in any of them is a bug. It comes as an {@link ApplyFailure}, and the machine applies and stores nothing
- * after it.
+ * An exception in any of these methods is a bug. It is thrown as an {@link ApplyFailure}, and the machine applies and
+ * stores nothing after it.
  */
 import { ByteReader, DecodeError, invariant, type Lsn, QuipuError } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
@@ -68,19 +68,26 @@ import { MachineView } from "./machine-view.ts";
 export const commandWasRun = 0;
 export const commandHasOutcome = 1;
 /**
- * The command waits for a transaction or a lock. Its outcome comes with a later record, from {@link CounterMachine.resumeNext}.
+ * The command waits for a transaction or a lock. Its outcome comes with a later record, from
+ * {@link CounterMachine.resumeNext}.
  */
 export const commandWaits = 2;
 
-/** More than any lock can have had since a backup: a thousand in a second, for thirty years. */
+/**
+ * The fewest fencing tokens that a restore skips. No lock can have used more since a backup: a thousand a second, for
+ * thirty years.
+ */
 const tokensSkippedMin = 1_000_000_000_000;
-/** A date that is centuries ahead must not use up the tokens. */
+/** The most fencing tokens that a restore skips, so that a clock that is centuries ahead does not use them up. */
 const tokensSkippedMax = 4 * tokensSkippedMin;
 
-/** What the machine does before the first command of a record, and after the last one. */
+/**
+ * Describes, in an {@link ApplyFailure}, the machine's work before the first command of a record and after the last
+ * one.
+ */
 const endingWork = "the removal of expired entries";
 
-/** Must be equal on all replicas, because limits decide outcomes. */
+/** The options of a machine. The limits must be equal on all replicas, because they decide outcomes. */
 export interface MachineOptions extends Partial<MachineLimits> {
   /** Seed of the hash tables, which clients do not know. It influences only speed. */
   readonly seed?: number;
@@ -92,6 +99,10 @@ export interface MachineOptions extends Partial<MachineLimits> {
   readonly beforeApply?: (command: Command) => void;
 }
 
+/**
+ * The state machine of one shard. The same records give the same state and outcomes on every replica. Throws
+ * {@link ApplyFailure} on a bug, after which it must not be used.
+ */
 export class CounterMachine extends MachineView {
   readonly #options: MachineOptions;
   readonly featureLevelMax: number;
@@ -100,10 +111,10 @@ export class CounterMachine extends MachineView {
   #remaining = 0;
   #inRecord = false;
   readonly #lookahead = new Lookahead();
-  /** Number of next commands that the lookahead has seen. Infinity: it does not look. */
+  /** The number of upcoming commands that the lookahead has seen. Infinity if lookahead is off. */
   #looked = 0;
   #looksAhead = true;
-  /** A command could not be read, so it is unknown where the next ones begin. */
+  /** True after a command that could not be decoded, because the start of the next commands is then unknown. */
   #broken = false;
   #appliedLsn = 0 as Lsn;
   #frozen: FrozenSet | undefined;
@@ -121,7 +132,7 @@ export class CounterMachine extends MachineView {
   readonly #crossings: CrossingWatch;
   readonly #beforeApply: MachineOptions["beforeApply"];
   #failure: ApplyFailure | undefined;
-  /** {@link State.exhausted} for each command of the record. Undefined: 0 for all. */
+  /** {@link State.exhausted} for each command of the record. Undefined if it is 0 for all. */
   #exhausted: readonly number[] | undefined;
 
   constructor(options: MachineOptions = {}) {
@@ -154,7 +165,7 @@ export class CounterMachine extends MachineView {
     return commandHasOutcome;
   }
 
-  /** Set once applying has thrown. The state is half changed then: do not show it to clients. */
+  /** The failure, once applying has thrown. The state is then half changed, and must not be shown to clients. */
   get failure(): ApplyFailure | undefined {
     return this.#failure;
   }
@@ -171,7 +182,7 @@ export class CounterMachine extends MachineView {
     try {
       return this.failed({ place, command: commandOf(bytes) }, cause);
     } catch {
-      // Without its end, the next commands cannot be found either.
+      // The command cannot be voided: its end is unknown, so the next commands cannot be found.
       return this.failed("a command that cannot be read", cause);
     }
   }
@@ -186,10 +197,10 @@ export class CounterMachine extends MachineView {
   }
 
   /**
-   * Begins a record. "duplicate": the record was applied before. "void": a number is missing before it, its writer has
-   * a newer incarnation, its header is not understood, or the shard was split since its commands were sent here. Both
-   * change nothing. After "apply", log time has moved,
-   * entries that are due have ended, and applyNext follows.
+   * Begins a record, and returns its admission. "duplicate": the record was applied before. "void": a number is missing
+   * before it, its writer has a newer incarnation, its header is not understood, or the shard was split since its
+   * commands were sent here. Neither changes anything. After "apply", log time has advanced and due entries have ended;
+   * call applyNext next.
    */
   beginRecord(position: Lsn, record: Uint8Array): Admission {
     invariant(!this.#inRecord, `record ${position} begins inside another`);
@@ -207,7 +218,7 @@ export class CounterMachine extends MachineView {
     this.#reader.reset(record);
     if (!this.#header.read(this.#reader, this.featureLevelMax)) return "void";
     const state = this.state;
-    // Before its number is looked at, which its writer gives to another record then.
+    // Check the epoch before the record's number, because the writer reuses the number of such a record.
     const isVoid = this.#header.epoch !== state.epoch && state.failpoint !== "older-epoch-applied";
     if (isVoid) return "void";
     const admission = state.writers.admit(this.#header);
@@ -265,8 +276,9 @@ export class CounterMachine extends MachineView {
   }
 
   /**
-   * Instead of applyNext, on a machine that follows only some slots: leaves out the next commands, which end at `end` and have
-   * `indexes` operations. All of their keys are in other slots. Of a batch, the session remembers that it was there.
+   * Skips the next commands, which end at `end` and have `indexes` operations. A machine that replays only some slots
+   * calls this instead of applyNext, for commands whose keys are all in other slots. If the command is a `batch`, its
+   * session still records its number.
    */
   pass(end: number, commands: number, indexes: number, batch?: SessionCommand): void {
     invariant(commands <= this.#remaining, `${commands} commands passed, ${this.#remaining} left in the record`);
@@ -290,7 +302,9 @@ export class CounterMachine extends MachineView {
     return result;
   }
 
-  /** The command takes its indexes, so that a history that passes over it counts the same. */
+  /**
+   * Skips a voided command. It still uses up its indexes, so that a history that skips it computes the same positions.
+   */
   #skipVoided(): 0 | 1 {
     const reader = this.#reader;
     if (reader.source[reader.position] !== opcodeRun) {
@@ -311,8 +325,8 @@ export class CounterMachine extends MachineView {
     state.budget.begin();
     const start = reader.position;
     const opcode = reader.u8();
-    // If no transaction claims the key, commands have no other cost for transactions than this line.
-    // The hash is that of a field; its hash may be claimed too.
+    // If the key has no intent, this check is all that transactions cost a command. For a field, `hash` is the hash
+    // code of the field's name, but the key of its hash may have an intent too.
     const isContended =
       state.intents.size > 0 &&
       (state.intents.mayConcern(hash) || (reader.source[start + 1] as number) >= firstFieldDatabase) &&
@@ -369,7 +383,7 @@ export class CounterMachine extends MachineView {
     return this.#header.commandCount - this.#remaining - 1;
   }
 
-  /** Puts the command that was just read in line, if there is room. */
+  /** Adds the command that was just read to the wait queue, if there is room. */
   #wait(stall: Stall, start: number, step: TransactionStep | null): 1 | 2 {
     const reader = this.#reader;
     if (standInLine(this.state, stall, this.#commandIndex, reader.source.slice(start, reader.position), step))
@@ -399,8 +413,8 @@ export class CounterMachine extends MachineView {
   }
 
   /**
-   * After the last command of a record: runs the next waiting command that may run, and returns its outcome. Undefined:
-   * there is none. The caller can read the state between them; endRecord runs the others.
+   * Runs the next waiting command that may run, and returns its outcome; undefined if there is none. Call it after the
+   * last command of a record. The caller can read the state between calls; endRecord runs the remaining commands.
    */
   resumeNext(): Resumed | undefined {
     invariant(this.#inRecord && this.#remaining === 0, `resumed with ${this.#remaining} commands left`);
@@ -436,7 +450,7 @@ export class CounterMachine extends MachineView {
     }
   }
 
-  /** Tells `watcher` of changes from the next record on, in place of an earlier one. Undefined: no more. */
+  /** Reports changes to `watcher` from the next record on, replacing any earlier watcher. Undefined stops watching. */
   watch(watcher: KeyWatcher | undefined): void {
     if (this.#failure !== undefined) return;
     invariant(!this.#inRecord, "keys are watched from the middle of a record on");
@@ -445,8 +459,9 @@ export class CounterMachine extends MachineView {
   }
 
   /**
-   * Before a split that will take these slots away: copies about `count` entries to the new shard, so that the split is a short pause. It
-   * changes nothing that a command sees. True: there are more. Later records make new work; the division does what is left.
+   * Copies about `count` entries to the new shard before a split that will move the slots `leaving`, so that the split
+   * is only a short pause. Commands see no change. Returns true if there are more entries. Later records create new
+   * work; the split itself copies what is left.
    */
   prepareSplit(leaving: SlotSet, count: number): boolean {
     invariant(!this.#inRecord && this.state.split === undefined, "a split is prepared inside a record, or a split");
@@ -462,8 +477,8 @@ export class CounterMachine extends MachineView {
   }
 
   /**
-   * After a record that has split the shard: divides the state, and makes that of the new shard. No record can be applied
-   * before it is complete.
+   * The split in progress, after a record that has split the shard; otherwise undefined. It divides the state and
+   * builds that of the new shard. No record can be applied until it is complete.
    */
   get stateSplit(): StateSplit<CounterMachine> | undefined {
     const { split } = this.state;
@@ -489,8 +504,8 @@ export class CounterMachine extends MachineView {
   }
 
   /**
-   * Applies those commands of a record that are not later in log time than `untilMs`. False: it has later ones, or is later
-   * itself. Then nothing after it may be applied.
+   * Applies the commands of a record up to the log time `untilMs`. Returns false if the record, or one of its commands,
+   * is later; nothing after it may then be applied.
    */
   applyUntil(position: Lsn, record: Uint8Array, untilMs: number): boolean {
     const id = readRecordId(record, this.featureLevelMax);
@@ -505,8 +520,8 @@ export class CounterMachine extends MachineView {
   }
 
   /**
-   * Moves the ends of idempotency keys and holds: the cluster did not run for this time, so nobody could repeat a request or settle a
-   * hold (decision 0045).
+   * Postpones the ends of idempotency keys and holds by `byMs`. The cluster did not run for this time, so nobody could
+   * repeat a request or settle a hold (decision 0045).
    */
   postponeEnds(byMs: number): void {
     invariant(!this.#inRecord && byMs >= 0, `ends move by ${byMs} ms`);
@@ -515,9 +530,10 @@ export class CounterMachine extends MachineView {
   }
 
   /**
-   * Forgets all locks and skips fencing tokens: others may have held the locks after the moment to which the state was restored
-   * (decision 0049). New tokens are far above `highestToken`, the highest that any cluster is known to have given out. The skip is the date `nowMs`:
-   * so a second restore stays ahead of a first one of which nothing is known, unless that gave out more than a token per ms in one slot.
+   * Forgets all locks and skips fencing tokens, because other clients may have held the locks after the moment to which
+   * the state was restored (decision 0049). New tokens are far above `highestToken`, the highest that any cluster is
+   * known to have issued. The number skipped is the date `nowMs`, so a second restore stays ahead of an unknown first
+   * one, unless that issued more than one token per ms in one slot.
    */
   forgetLocks(highestToken: number = 0, nowMs: number = 0): void {
     invariant(!this.#inRecord, "locks forgotten inside a record");
@@ -527,7 +543,7 @@ export class CounterMachine extends MachineView {
     if (this.state.failpoint !== "restore-repeats-tokens") fencingTokens.skip(highestToken, skipped);
   }
 
-  /** The highest fencing token of any lock; 0: there was none. */
+  /** The highest fencing token of any lock, or 0 if none was issued. */
   get highestToken(): number {
     return this.state.fencingTokens.highestOfAll;
   }
@@ -556,7 +572,10 @@ export class CounterMachine extends MachineView {
     this.#metaLoaded = true;
   }
 
-  /** `from`: "store" if the entries come from this machine's own state store, so that none has to be written there. */
+  /**
+   * Completes a load. `from` is "store" if the entries come from this machine's own state store, so that none has to be
+   * written there.
+   */
   finishLoad(from: "store" | "snapshot" = "store"): void {
     if (this.#loadedEntries > 0 && !this.#metaLoaded) {
       throw new QuipuError("STORE_CORRUPT", `${this.#loadedEntries} entries, but none that says at which position`);
@@ -566,12 +585,18 @@ export class CounterMachine extends MachineView {
     this.state.noteOverdue();
   }
 
-  /** True for some time after a load, a split or a large flush: a state hash or a freeze would then take time in proportion to the entries. */
+  /**
+   * True for some time after a load, a split or a large flush: a state hash or a freeze would then take time in
+   * proportion to the entries.
+   */
   get hasBacklog(): boolean {
     return hasBacklog(this.state);
   }
 
-  /** Does as much of that as hashing `count` entries takes (about 0.1 µs each). Call it from time to time while there is a backlog. */
+  /**
+   * Works on the backlog for as long as hashing `count` entries takes (about 0.1 µs each). Call it from time to time
+   * while there is a backlog.
+   */
   workOffBacklog(count: number): void {
     workOffBacklog(this.state, count);
   }

@@ -20,7 +20,7 @@ export const adoptRules: WriteKind<AdoptRules> = {
   type: "adoptRules",
   opcode: 32,
   level: 1,
-  // It is on a whole database, so it waits for all transactions that were promised a change under the old rules.
+  // It covers a whole database, so it waits for all transactions that were prepared under the old rules.
   mode: "write",
   keys: null,
   write(writer, { database, list }) {

@@ -15,7 +15,10 @@ export interface Append extends KeyName {
   readonly value: Uint8Array;
 }
 
-/** The present value is copied. A short one takes no steps, so that no transaction is refused for it. */
+/**
+ * The length in bytes up to which copying the current value costs no steps, so that no transaction is refused for a
+ * short value.
+ */
 const shortBytesMax = 4_096;
 
 export const append: WriteKind<Append> = {

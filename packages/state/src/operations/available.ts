@@ -37,23 +37,26 @@ export const available: ReadKind<Available> = {
   },
 };
 
-/** How much can be taken of a counter that does not exist: the rule may have a minimum below 0, and holds may have taken from the name. */
+/**
+ * Returns the available amount of a missing counter. The rule may have a minimum below 0, and holds may have reserved
+ * under the name.
+ */
 function availableOfNone(counters: CounterStore, { database, key }: KeyName): Int64 {
   const id = counters.lookup(database, key, 0, key.length);
   const held = id < 0 ? 0 : counters.heldNames.amounts.sum(id, minimumEnd);
   return int64Saturate(BigInt(held) - BigInt(counters.rules.find(database, key).minimum ?? 0));
 }
 
-/** Null: it is not an integer. */
+/** Returns the available amount of a live counter, or null if its value is not an integer. */
 export function availableOf(counters: CounterStore, id: number): Int64 | null {
   const value = counters.value(id);
   if (typeof value === "object") return null;
-  // What is held towards the minimum is negative.
+  // The sum held towards the minimum is negative.
   const left = BigInt(value) + BigInt(counters.held.sum(id, minimumEnd));
   return int64Saturate(left - BigInt(counters.bound(id, minimumEnd) ?? 0));
 }
 
-/** How much can be added. Null: the counter has no maximum. */
+/** Returns how much can be added to a live counter, or null if it has no maximum. */
 export function roomOf(counters: CounterStore, id: number): Int64 | null {
   const maximum = counters.bound(id, maximumEnd);
   if (maximum === null) return null;

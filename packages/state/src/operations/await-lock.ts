@@ -1,9 +1,10 @@
 /**
- * Asks whether a request in line has got its lock. integer 1: it holds the lock | integer 0: it waits | nil: neither; its time in line or
- * its lease is over.
+ * Asks if a waiting request has got its lock. integer 1: it holds the lock | integer 0: it waits | nil: neither,
+ * because its wait or its lease has ended.
  *
- * As a command of its own it is answered when the lock comes, or after a short time with 0 (see {@link MachineLimits.lockAnswerMs}). Then
- * the client's node asks again. So a node that fails leaves no waiters behind.
+ * As a standalone command it is answered when the lock is granted, or after a short time with 0 (see
+ * {@link MachineLimits.lockAnswerMs}). The client's node then asks again. So a node that fails leaves no waiters
+ * behind.
  */
 import { holderOf, lockOfCommand } from "../access/present-lock.ts";
 import type { KeyName } from "../common/keys.ts";

@@ -1,7 +1,7 @@
 /**
- * Q.BOUND: sets, keeps or clears each end. array [min | nil, max | nil], as they hold then | error BOUND_EXCLUDES_VALUE
- * unless force, NOT_PERMITTED past the rule with `withinRule`. A bound is an exception from the rule for this counter, until it is deleted. Creates the key with value 0
- * if there is an exception.
+ * Q.BOUND: sets, keeps or clears each end. array [min | nil, max | nil], the bounds in force afterwards | error
+ * BOUND_EXCLUDES_VALUE unless `force`, NOT_PERMITTED past the rule with `withinRule`. A counter's own bound overrides
+ * the rule until the counter is deleted. Creates the key with value 0 if it gets a bound of its own.
  */
 import { type ByteReader, type ByteWriter, DecodeError, type Int64, int64Compare } from "@quipu/core";
 import { effectiveBound, goesPast } from "../access/bounds.ts";
@@ -13,7 +13,7 @@ import type { EffectiveRule } from "../tables/rules/rule-set.ts";
 import { boundsOutcome } from "./describe.ts";
 import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 
-/** "clear": no bound, also if the rule has one. "rule": what the rule says. */
+/** The change to one bound. "clear": no bound, even if the rule has one. "rule": use the rule's bound. */
 type Change = Int64 | "keep" | "clear" | "rule";
 
 export interface Bound extends KeyName {
@@ -21,7 +21,7 @@ export interface Bound extends KeyName {
   readonly minimum: Change;
   readonly maximum: Change;
   readonly force: boolean;
-  /** The user is no admin, so the bounds that it sets may only be narrower than those of the rule. */
+  /** Set if the user is not an admin, and so may only set bounds within those of the rule. */
   readonly withinRule?: true;
 }
 
@@ -82,7 +82,7 @@ export const bound: WriteKind<Bound> = {
     const bounds = array(boundsOutcome(minimum, maximum));
     if (operation.minimum === "keep" && operation.maximum === "keep") return bounds;
     if (minimum !== null && maximum !== null && int64Compare(minimum, maximum) > 0) return failure("INVALID_ARGUMENT");
-    // What is held must fit too.
+    // The held amounts must fit too.
     const place = counters.lookup(database, key, 0, key.length);
     const lowest = place < 0 ? value : withHeld(value, counters.held.sum(place, minimumEnd));
     const highest = place < 0 ? value : withHeld(value, counters.held.sum(place, maximumEnd));
@@ -108,16 +108,17 @@ function isPast(change: Change, rule: EffectiveRule, end: BoundEnd): boolean {
   return goesPast(change === "clear" ? (unbounded[end] as Int64) : change, rule, end);
 }
 
-/** The counter's own bound after the change. Null: none, so the rule holds. */
+/** Returns the counter's own bound after the change. Null if it has none, so that the rule applies. */
 function ownAfter(change: Change, present: Int64 | null, rule: EffectiveRule, end: BoundEnd): Int64 | null {
   if (change === "keep") return present;
   if (change === "rule") return null;
   if (change !== "clear") return change;
-  // Only an exception from a rule is remembered: a later rule holds for this counter, too.
+  // "No bound" is stored only to override a rule. Otherwise nothing is stored, so that a later rule applies to this
+  // counter too.
   return effectiveBound(rule, end, null) === null ? null : (unbounded[end] as Int64);
 }
 
-/** By tag. Undefined: a number follows. */
+/** The changes by tag. Undefined means that a number follows. */
 const changes = ["keep", "clear", undefined, "rule"] as const;
 
 function writeChange(writer: ByteWriter, change: Change): void {

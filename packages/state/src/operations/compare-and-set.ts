@@ -69,7 +69,7 @@ function isExpected(state: State, { expected, ...name }: CompareAndSet, id: numb
   }
 }
 
-/** By number. */
+/** The kinds of expectation, by their tag in the encoding. */
 const expectations: readonly Expectation["type"][] = ["absent", "value", "version"];
 
 function writeExpectation(writer: ByteWriter, expected: Expectation): void {

@@ -12,7 +12,7 @@ import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 export interface DeleteIf extends KeyName {
   readonly type: "deleteIf";
   readonly value: Uint8Array;
-  /** True: the key must hold this value. False: it must hold another one. */
+  /** True if the key must have this value; false if it must have a different one. */
   readonly isEqual: boolean;
 }
 

@@ -1,10 +1,10 @@
-/** Says that the webhook has got all warnings of the shard up to a position: ok. Nodes send it, not clients. */
+/** Records that the webhook has received all warnings of the shard up to a position: ok. Nodes send it, not clients. */
 import { readPosition, writePosition } from "../common/codec-fields.ts";
 import type { KeyName, Position } from "../common/keys.ts";
 import { ok } from "../common/outcomes.ts";
 import { oneKey, readName, type WriteKind, writeName } from "./kind.ts";
 
-/** `key`: any of the shard. */
+/** `key` is any key of the shard; it only routes the command. */
 export interface DeliverWarnings extends KeyName {
   readonly type: "deliverWarnings";
   readonly upTo: Position;

@@ -1,6 +1,7 @@
 /**
- * Value, version, bounds and expiry at once: nil, or array [value, position text, min | nil, max | nil, expiry ms or -1,
- * own min | nil, own max | nil]. Its own bounds are exceptions from the rule, as `putEntry` takes them.
+ * Reads value, version, bounds and expiry at once: nil, or array [value, position text, min | nil, max | nil, expiry ms
+ * or -1, own min | nil, own max | nil]. The own bounds are those that override the rule, in the form that `putEntry`
+ * takes.
  */
 import type { Int64 } from "@quipu/core";
 import { findForRead } from "../access/overdue.ts";
@@ -41,7 +42,7 @@ export const describe: ReadKind<Describe> = {
   hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
 };
 
-/** min | nil, max | nil. */
+/** Returns the two items of a reply for a pair of bounds: min | nil, max | nil. */
 export function boundsOutcome(minimum: Int64 | null, maximum: Int64 | null): readonly OutcomeValue[] {
   return [minimum, maximum].map((bound) => (bound === null ? nil : integer(bound)));
 }

@@ -1,6 +1,7 @@
 /**
- * Ends all sessions of a user: ok. Their stored replies are dropped, and they no longer count. Each stays refused until its own expiry,
- * so a late copy of a batch is not applied again. Nodes send it to every shard when an admin asks for it.
+ * Ends all sessions of a user: ok. Their stored replies are dropped, and they no longer count. Each stays refused until
+ * its own expiry, so a late copy of a batch is not applied again. Nodes send it to every shard when an admin asks for
+ * it.
  */
 import { DecodeError } from "@quipu/core";
 import { readDatabaseOrAll, readUserName, writeDatabaseOrAll, writeUserName } from "../common/codec-fields.ts";

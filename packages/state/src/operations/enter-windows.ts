@@ -1,6 +1,6 @@
 /**
- * Counters that are older than the windows of their rules (`access/windows.ts`): integer, how many of them are live. Nodes send it, not
- * clients.
+ * Gives their windows to counters that are older than their rules (`access/windows.ts`): integer, the number of them
+ * that are live. Nodes send it, not clients.
  */
 import { integer } from "../common/outcomes.ts";
 import { allKeys, type KeyNames, readNames, writeNames, type WriteKind } from "./kind.ts";
@@ -22,6 +22,6 @@ export const enterWindows: WriteKind<EnterWindows> = {
     const { database, keys } = readNames(reader);
     return { type: "enterWindows", database, keys };
   },
-  // They got their windows before this, like the keys of every command.
+  // Nothing is left to do: like the keys of every command, these got their windows before `apply`.
   apply: ({ counters }, { database, keys }) => integer(keys.filter((key) => counters.find(database, key) >= 0).length),
 };

@@ -65,7 +65,10 @@ export const expire: WriteKind<Expire> = {
   },
 };
 
-/** `present`: -1 if the key does not expire, which counts as later than any time. */
+/**
+ * True if the conditions allow the new expiry. `present` is -1 if the key does not expire, which counts as later than
+ * any time.
+ */
 function conditionsHold(conditions: ExpireConditions, present: number, timeMs: number): boolean {
   if (conditions.ifNone && present >= 0) return false;
   if (conditions.ifSome && present < 0) return false;

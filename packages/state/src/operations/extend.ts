@@ -1,4 +1,7 @@
-/** Q.EXTEND: integer, when the hold ends now (Unix time in ms) | error. Never shortens it, so a retry is harmless. */
+/**
+ * Q.EXTEND: integer, the new end of the hold (Unix time in ms) | error. Never shortens the hold, so a retry is
+ * harmless.
+ */
 import type { KeyName } from "../common/keys.ts";
 import { failure, integer } from "../common/outcomes.ts";
 import {
@@ -15,10 +18,10 @@ import { endIn } from "../tables/holds/hold-ends.ts";
 import { holdOpen } from "../tables/holds/hold.ts";
 import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 
-/** `key`: the id of the hold. */
+/** Extends a hold. `key` is the id of the hold. */
 export interface Extend extends KeyName, LimitedToWritable, MayBeInBatch {
   readonly type: "extend";
-  /** From now. */
+  /** The new lifetime, counted from the time at which the command is applied. */
   readonly lifetimeMs: number;
 }
 

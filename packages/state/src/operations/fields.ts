@@ -15,7 +15,10 @@ export interface Fields extends KeyName {
   readonly what: "all" | "names" | "values";
 }
 
-/** The size of the items in the outcome, and the steps for long names. `start`: where the fields begin in their names. */
+/**
+ * Returns the size of the items in the outcome, and the steps for long names. `start` is the offset at which each field
+ * begins in its name.
+ */
 function measure(
   counters: CounterStore,
   ids: Int32Array,
@@ -34,7 +37,7 @@ function measure(
   return { size, steps };
 }
 
-/** By number. */
+/** The values of `what`, by their tag in the encoding. */
 const whats: readonly Fields["what"][] = ["all", "names", "values"];
 
 export const fields: ReadKind<Fields> = {
@@ -63,10 +66,10 @@ export const fields: ReadKind<Fields> = {
     if (count > state.limits.hashFieldsReadMax) {
       return failure("VALUE_TOO_LARGE", { type: "largeHash", key: key.slice(), max: state.limits.hashFieldsReadMax });
     }
-    // Known before the fields are looked at.
+    // This check needs no access to the fields.
     if (count * itemBytes > bytesMax) return failure("VALUE_TOO_LARGE");
     state.budget.spend(count * (lookSteps + listSteps));
-    // In the order of their memory, because they are read several times.
+    // Sort the ids into memory order, because the entries are read several times.
     const ids = new Int32Array(counters.fields.lists.idsOf(counters.fields.listOf(hash))).sort();
     const { size, steps } = measure(counters, ids, fieldStartOf(key.length), what);
     state.budget.spend(steps);

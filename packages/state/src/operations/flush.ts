@@ -18,8 +18,8 @@ export interface Flush {
 }
 
 /**
- * Up to so many keys, of so many bytes, are noted as removed one by one, which takes some milliseconds. After a larger flush, every
- * key that does not exist looks as if it was just removed.
+ * The most keys, and bytes, that a flush records as removed one by one, which takes a few milliseconds. After a larger
+ * flush, every missing key looks as if it was just removed.
  */
 export const notedKeysMax = 10_000;
 const notedBytesMax = 16 * 1024 * 1024;
@@ -52,7 +52,7 @@ export const flush: WriteKind<Flush> = {
   },
 };
 
-/** Tells those who watch the keys of the database that they go. Returns their ids. */
+/** Records the removal of every key of the database, for watchers. Returns the ids of the keys. */
 function noteRemovals({ counters, lsn, index }: State, database: number): readonly number[] {
   const lists = counters.slotLists(database);
   const ids: number[] = [];
@@ -67,8 +67,8 @@ function noteRemovals({ counters, lsn, index }: State, database: number): readon
 }
 
 /**
- * Removes hidden keys with their fields, up to `count` entries. So a small flush leaves nothing to sweep: a sweep goes through the whole
- * table, and checkpoints wait for it.
+ * Removes hidden keys with their fields, up to `count` entries, so that a small flush leaves nothing to sweep. A sweep
+ * visits the whole table, and checkpoints wait for it.
  */
 function removeSome(counters: CounterStore, ids: readonly number[], count: number): void {
   const { fields } = counters;

@@ -1,5 +1,5 @@
 /**
- * What the primary of a hold has answered to the shard of a part: the hold has ended, or will end later. ok, also if the
+ * Applies to a part of a hold the answer of its primary shard: the hold has ended, or will end later. ok, even if the
  * part has ended meanwhile.
  */
 import { readFlag, writeFlag } from "../common/codec-fields.ts";
@@ -9,11 +9,14 @@ import { endAt } from "../tables/holds/hold-ends.ts";
 import { holdExpired, holdOpen } from "../tables/holds/hold.ts";
 import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 
-/** `key`: the name of the part. */
+/** `key` is the name of the part. */
 export interface FollowPrimary extends KeyName {
   readonly type: "followPrimary";
   readonly isOpen: boolean;
-  /** When to ask again, or when the hold has ended: the part is forgotten together with its primary. 0: that is forgotten already. */
+  /**
+   * If the hold is open, the time to ask again. Otherwise the time at which it ended, so that the part is forgotten
+   * together with its primary; 0 if the primary is forgotten already.
+   */
   readonly endsAtMs: number;
 }
 

@@ -26,7 +26,7 @@ export const getMany: ReadKind<GetMany> = {
     let bytesLeft = bytesMax;
     for (const key of keys) {
       const found = get.evaluate(state, { type: "get", database, key }, bytesLeft, nowMs);
-      // As in Redis, there is no string.
+      // As in Redis, MGET returns nil for a hash.
       const item = found.type === "bytes" && found.value === hashValue ? nil : found;
       bytesLeft -= outcomeBytes(item);
       if (bytesLeft < 0) return failure("VALUE_TOO_LARGE");

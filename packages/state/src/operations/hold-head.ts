@@ -1,6 +1,7 @@
 /**
- * What other shards ask the primary of a hold: nil if it is forgotten, or array [1 if it is open, else 0; the log time
- * before which it does not end; its counters; their places in the request, if it has parts; array of its parts, each [name, counters, places]].
+ * Reads the state of a hold on its primary shard, for other shards: nil if it is forgotten, or array [1 if it is open,
+ * else 0; the log time before which it does not end; its counters; their places in the request, if it has parts; array
+ * of its parts, each [name, counters, places]].
  */
 import type { KeyName } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
@@ -12,7 +13,7 @@ function keysOutcome(keys: readonly Uint8Array[]): OutcomeValue {
   return array(keys.map((key) => bytes(key.slice())));
 }
 
-/** `key`: the id of the hold. */
+/** `key` is the id of the hold. */
 export interface HoldHead extends KeyName {
   readonly type: "holdHead";
 }

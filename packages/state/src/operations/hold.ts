@@ -1,6 +1,6 @@
 /**
- * Q.HOLD: takes amounts of counters for a while. array of the held amounts | error. While the hold is open, the same
- * request gets the same reply.
+ * Q.HOLD: reserves amounts of counters for a limited time. array of the held amounts | error. While the hold is open,
+ * the same request gets the same reply.
  */
 import type { ByteReader, ByteWriter } from "@quipu/core";
 import {

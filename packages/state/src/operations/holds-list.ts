@@ -1,7 +1,7 @@
 /**
- * Q.HOLDS: open holds of a database, the oldest first, then by id. array of arrays [id, owner | nil, opened at, ends at, counter,
- * amount, counter, amount, …], with the counters in the order of their keys. Each part of a hold over shards has an array of its own. It looks
- * at every hold.
+ * Q.HOLDS: open holds of a database, the oldest first, then by id. array of arrays [id, owner | nil, opened at, ends
+ * at, counter, amount, counter, amount, …], with the counters in the order of their keys. Each part of a hold over
+ * shards has an array of its own. It looks at every hold.
  */
 import { tableWalkSteps } from "@quipu/core";
 import { readDatabase, readOptionalBytes, writeDatabase, writeOptionalBytes } from "../common/codec-fields.ts";
@@ -18,10 +18,13 @@ import type { ReadKind } from "./kind.ts";
 export interface HoldsList {
   readonly type: "holdsList";
   readonly database: Database;
-  /** Only those on this counter, and only their amount of it: the part of a hold on its shard knows no others. */
+  /**
+   * If set, lists only holds on this counter, and only their amount of it, because the part of a hold on one shard does
+   * not know the other counters.
+   */
   readonly counter: Uint8Array | null;
   readonly owner: Uint8Array | null;
-  /** Only those that have been open for at least this long. */
+  /** Lists only holds that have been open for at least this many ms. */
   readonly olderMs: number;
   /** The most holds in the reply. */
   readonly count: number;
@@ -65,7 +68,9 @@ export const holdsList: ReadKind<HoldsList> = {
 /** Steps to sort a hold among the oldest, and to decode it. */
 const candidateSteps = 20;
 
-/** The first `count` holds that are wanted. Decodes only the oldest that may be; more if too few of them are. */
+/**
+ * Returns the `count` oldest holds that match. Decodes only the oldest candidates, and more if too few of them match.
+ */
 function oldest(state: State, operation: HoldsList, nowMs: number): readonly number[] {
   const { holds, budget } = state;
   const { count, counter, owner } = operation;
@@ -123,7 +128,7 @@ function isWanted({ owner, amounts }: HoldContent, operation: HoldsList): boolea
   return counter === null || amounts.some(({ key }) => compareBytes(key, counter) === 0);
 }
 
-/** An item of the reply. `counter`: the only one to show. */
+/** Returns the item of the reply for one hold. If `counter` is set, only its amount is shown. */
 export function describeHold({ holds }: State, id: number, counter: Uint8Array | null = null): OutcomeValue {
   const { owner, amounts: all, spread } = holds.content(id);
   const amounts = all

@@ -1,7 +1,7 @@
 /**
- * Q.INFO: nil if the counter does not exist, or array [value, version text, min | nil, max | nil, expiry ms or -1, held,
- * available, amount that open holds will add, room below the maximum | nil, open holds]. The amounts are nil for a byte
- * string.
+ * Q.INFO: nil if the counter does not exist, or array [value, version text, min | nil, max | nil, expiry ms or -1,
+ * held, available, amount that open holds will add, room below the maximum | nil, open holds]. The amounts are nil for
+ * a byte string.
  */
 import { findForRead } from "../access/overdue.ts";
 import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";

@@ -1,6 +1,6 @@
 /**
- * What the file of an operation has to define. Everything else (encoding, claims, slots and shards, the feature level
- * of a record) follows from the table in `../operations.ts`.
+ * The interface that the file of each operation implements. Everything else (encoding, intents, slots and shards, the
+ * feature level of a record) is derived from the table in `operations.ts`.
  */
 import type { ByteReader, ByteWriter } from "@quipu/core";
 import { readDatabase, readKeys, writeDatabase, writeKeys } from "../common/codec-fields.ts";
@@ -9,7 +9,10 @@ import type { OutcomeValue } from "../common/outcome.ts";
 import type { IntentMode } from "../storage/intents.ts";
 import type { State } from "../tables/state.ts";
 
-/** `mode`: how the operation uses this key, if not as its kind says. */
+/**
+ * Receives one key of an operation. `mode` is set if the key is used differently from the `mode` of the operation's
+ * kind.
+ */
 export type TakeKey = (key: Uint8Array, mode?: IntentMode) => void;
 
 interface Kind<Operation extends { readonly type: string }> {
@@ -19,16 +22,17 @@ interface Kind<Operation extends { readonly type: string }> {
   /** The feature level that a reader needs (decision 0012). A new operation raises `featureLevelMax`. */
   readonly level: number;
   /**
-   * What its keys may be, if they exist. Others get WRONG_TYPE. Default: counters and strings. "anything" is also for operations whose keys
-   * are names of holds and locks.
+   * The type that its keys must have if they exist; others get WRONG_TYPE. Default: counters and strings. "anything" is
+   * also for operations whose keys are names of holds and locks.
    */
   readonly on?: "hashes" | "anything";
   /**
-   * Set if the length of the operation does not limit its work: the most steps that it spends of `state.budget`, before it
-   * changes anything. Infinity: all that a request has. Protocol servers pace such operations.
+   * The most steps that the operation spends of `state.budget`, which it does before it changes anything. Infinity
+   * means all the steps of a request. Set only if the operation's length does not limit its work. Protocol servers pace
+   * such operations.
    */
   readonly stepsMax?: number;
-  /** Calls `take` with each key of the operation. Null: it is on a whole database. */
+  /** Calls `take` with each key of the operation. Null if it covers a whole database. */
   readonly keys: ((operation: Operation, take: TakeKey) => void) | null;
   /** Writes everything after the opcode. */
   write(writer: ByteWriter, operation: Operation): void;
@@ -37,20 +41,20 @@ interface Kind<Operation extends { readonly type: string }> {
 }
 
 export interface WriteKind<Operation extends { readonly type: string }> extends Kind<Operation> {
-  /** "add": it only adds to its key, so it waits for other additions only if it does not fit. */
+  /** "add" if the operation only adds to its key. It then waits for other additions only if it does not fit. */
   readonly mode: "add" | "write";
-  /** `state.index` is the index of this operation. After an error, nothing may be changed. */
+  /** Applies the operation, whose index is `state.index`. If it returns an error, it must have changed nothing. */
   apply(state: State, operation: Operation): OutcomeValue;
   /** Calls `take` with each key that the operation changes and does not name. */
   impliedKeys?(state: State, operation: Operation, take: (key: Uint8Array) => void): void;
   /**
-   * True: the operation is possible where a rule says that counters may only grow. Its value is checked where it is written.
-   * Without this function, it is refused.
+   * True if the operation is allowed under a rule with ONLYUP; the new value is still checked when it is written.
+   * Without this function, the operation is refused there.
    */
   growsOnly?(operation: Operation): boolean;
   /**
-   * True: it cannot be taken back, because others may have heard of it. So it is in no transaction that is all or nothing, or over several
-   * shards.
+   * Set if the operation cannot be rolled back, because other clients may have seen its effect. It is then not allowed
+   * in all-or-nothing or cross-shard transactions.
    */
   readonly isFinal?: true;
   /** True if a condition was not met, so that nothing was done. Not called for errors. */
@@ -61,9 +65,9 @@ export interface WriteKind<Operation extends { readonly type: string }> extends 
 export interface ReadKind<Operation extends { readonly type: string }> extends Kind<Operation> {
   readonly mode: "read";
   /**
-   * Returns VALUE_TOO_LARGE, and no other error but that of steps, if the outcome would have more than `bytesMax` bytes; this must be
-   * known before it is built. The outcome must not depend on the order or layout of tables. `nowMs`: the present, for
-   * the remaining time of keys.
+   * Returns the outcome of the read. If that would have more than `bytesMax` bytes, returns VALUE_TOO_LARGE without
+   * building it; the only other errors are TOO_MANY_STEPS and NO_SCRIPT. The outcome must not depend on the order or
+   * layout of tables. `nowMs` is the current time, for the remaining time of keys.
    */
   evaluate(state: State, operation: Operation, bytesMax: number, nowMs: number): OutcomeValue;
   /**

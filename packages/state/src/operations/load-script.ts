@@ -1,6 +1,6 @@
 /**
- * SCRIPT LOAD: ok | bytes, an error in the notation of RESP2 | error OVERLOADED. SCRIPT FLUSH (`script` null): ok. It goes to every shard,
- * because a script can be called for any key.
+ * SCRIPT LOAD: ok | bytes, an error in the notation of RESP2 | error OVERLOADED. SCRIPT FLUSH (`script` null): ok. It
+ * goes to every shard, because a script can be called for any key.
  */
 import { DecodeError } from "@quipu/core";
 import {
@@ -18,9 +18,12 @@ import { runnerOf } from "./run-script.ts";
 export interface LoadScript {
   readonly type: "loadScript";
   readonly database: null;
-  /** `isFromEval`: a client has sent it with EVAL, so there is less room for it. */
+  /**
+   * The script to load, or null for SCRIPT FLUSH. `isFromEval` is set if a client sent it with EVAL; the cache has less
+   * room for such scripts.
+   */
   readonly script: { readonly hash: Uint8Array; readonly source: Uint8Array; readonly isFromEval?: true } | null;
-  /** The user whose share of the room the script takes. */
+  /** The user against whose share of the cache the script counts. */
   readonly owner?: string;
 }
 

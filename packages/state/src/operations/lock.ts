@@ -1,6 +1,6 @@
 /**
- * Q.LOCK: asks for a lock. integer: the fencing token, and the lock is held | array [token]: it waits in line, see await-lock.ts | nil: the
- * lock is taken, and the client does not want to wait | error.
+ * Q.LOCK: asks for a lock. integer: the fencing token, and the lock is held | array [token]: the request waits, see
+ * await-lock.ts | nil: the lock is taken, and the client does not want to wait | error.
  */
 import { keySlot } from "@quipu/routing";
 import { lockOfCommand } from "../access/present-lock.ts";
@@ -12,16 +12,18 @@ import { hasPlace } from "../tables/locks/lock.ts";
 import type { State } from "../tables/state.ts";
 import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 
-/** `key`: the name of the lock. It is no counter, and there may be one with the same name. */
+/** `key` is the name of the lock. A lock is not a counter, and a counter may have the same name. */
 export interface TakeLock extends KeyName {
   readonly type: "lock";
   /** The lock is lost after this time, unless it is renewed. */
   readonly leaseMs: number;
-  /** 0: do not wait. */
+  /** The longest time to wait for the lock; 0 means not to wait. */
   readonly waitMs: number;
-  /** How many may hold the lock at once. 1: exclusive. 0: any number, which is a shared lock. */
+  /**
+   * The number of clients that may hold the lock at once: 1 for an exclusive lock, 0 for a shared lock with any number.
+   */
   readonly permits: number;
-  /** How long nobody gets the lock after its lease was lost. */
+  /** The time for which nobody gets the lock after its lease was lost. */
   readonly delayMs: number;
   readonly owner: Uint8Array | null;
 }

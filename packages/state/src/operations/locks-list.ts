@@ -1,6 +1,7 @@
 /**
- * Q.LOCKS: who holds the locks of a database, and who waits for them. array of arrays [name, token, "held" | "waiting" | "lost", permits
- * or 0 for a shared lock, owner | nil, since | nil, ends at], by name and token. It looks at every lock.
+ * Q.LOCKS: lists the holders and waiters of the locks of a database. array of arrays [name, token, "held" | "waiting" |
+ * "lost", permits or 0 for a shared lock, owner | nil, since | nil, ends at], by name and token. It looks at every
+ * lock.
  */
 import { tableWalkSteps } from "@quipu/core";
 import { readDatabase, readOptionalBytes, writeDatabase, writeOptionalBytes } from "../common/codec-fields.ts";
@@ -18,7 +19,7 @@ import type { ReadKind } from "./kind.ts";
 export interface LocksList {
   readonly type: "locksList";
   readonly database: Database;
-  /** Only locks with such names. */
+  /** If set, lists only locks whose names match this glob. */
   readonly pattern: Uint8Array | null;
   readonly owner: Uint8Array | null;
   /** The most holders and waiters in the reply. */
@@ -62,7 +63,7 @@ export const locksList: ReadKind<LocksList> = {
 /** Steps to sort a holder or waiter into the reply. */
 const placeSteps = 40;
 
-/** The first `count` locks with a wanted place. */
+/** Returns the first `count` locks with a matching holder or waiter. */
 function wanted({ locks, budget }: State, { database, pattern, owner, count }: LocksList): readonly Lock[] {
   budget.spend(tableWalkSteps);
   const first = new FirstOf<Lock>(count, (left, right) => compareBytes(left.name.key, right.name.key));
@@ -76,7 +77,7 @@ function wanted({ locks, budget }: State, { database, pattern, owner, count }: L
   return first.sorted();
 }
 
-/** `owner` null: of anyone. */
+/** True if the holder or waiter has this owner. A null `owner` matches all. */
 function isOf(place: Holder | Waiter, owner: Uint8Array | null): boolean {
   return owner === null || (place.owner !== null && compareBytes(place.owner, owner) === 0);
 }

@@ -1,6 +1,7 @@
 /**
- * How large a value is, for tools that search for large keys: nil, or array [kind, fields, measured fields, their bytes, the longest]. Kind 0 is
- * an integer, 1 a string, of which only the bytes are told, and 2 a hash. Of a large hash, not all fields are measured.
+ * Measures the size of a value, for tools that search for large keys: nil, or array [kind, fields, measured fields,
+ * their bytes, the longest]. Kind 0 is an integer, 1 a string (only its bytes are reported), and 2 a hash. Only some
+ * fields of a large hash are measured.
  */
 import { listSteps, pageEndSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
 import { findForRead } from "../access/overdue.ts";

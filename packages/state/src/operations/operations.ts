@@ -215,8 +215,8 @@ const table: Table = {
 
 type AnyKind = WriteKind<Operation> | ReadKind<Operation>;
 
-// The types are not tied to each other any more. But a kind that was found by an operation's type, or has read it, fits
-// it.
+// The cast loses the link between an operation's type and its kind. It is safe, because a kind is only used for
+// operations of the type by which it was found, or that it has decoded.
 const kinds = table as Readonly<Record<Operation["type"], AnyKind>>;
 
 const kindsByOpcode: (AnyKind | undefined)[] = [];
@@ -242,18 +242,21 @@ export function isOnDatabase(command: { readonly type: string }): command is Dat
   return kinds[command.type as Operation["type"]]?.keys === null;
 }
 
-/** How the operation uses its keys. */
+/** Returns the mode in which the operation uses its keys. */
 export function modeOf(operation: Operation): AnyKind["mode"] {
   return kinds[operation.type].mode;
 }
 
-/** False: it is final, or on a whole database. Then it is in no transaction that is all or nothing, or over several shards. */
+/**
+ * False if the operation is final or covers a whole database. It is then not allowed in all-or-nothing or cross-shard
+ * transactions.
+ */
 export function canBeUndone(operation: Operation): boolean {
   const kind = kinds[operation.type];
   return kind.keys !== null && (kind.mode === "read" || kind.isFinal !== true);
 }
 
-/** The most steps that the operation can spend. Infinity: all that a request has. */
+/** Returns the most steps that the operation can spend. Infinity means all the steps of a request. */
 export function stepsMaxOf(operation: Operation): number {
   return kinds[operation.type].stepsMax ?? 0;
 }
@@ -264,8 +267,8 @@ export function levelOf(operation: Operation): number {
 }
 
 /**
- * Calls `take` with each key of the operation, and how it is used if not as {@link modeOf} says. Before a field comes its hash, whose claim
- * stands for all its fields. False: the operation is on a whole database.
+ * Calls `take` with each key of the operation, and with its mode if that differs from {@link modeOf}. A field is
+ * preceded by its hash, whose intent covers all its fields. Returns false if the operation covers a whole database.
  */
 export function eachKey(
   operation: Operation,
@@ -321,8 +324,8 @@ export function readOperation(reader: ByteReader, opcode: number = reader.u8()):
 /**
  * Applies an operation, alone or in another command. It takes the next index of the record.
  *
- * An outcome that cannot be encoded would be a bug. But an exception here would come again with each replay of the log, and no replica
- * could start any more. So the command gets an error: INDOUBT if it may have changed something.
+ * An outcome that cannot be encoded is a bug. But an exception here would recur with each replay of the log, so that no
+ * replica could start. Instead the command gets an error: INDOUBT if it may have changed something.
  */
 export function applyOperation(state: State, operation: Operation): OutcomeValue {
   let outcome: OutcomeValue;
@@ -338,7 +341,10 @@ export function applyOperation(state: State, operation: Operation): OutcomeValue
   return isEncodable(outcome) ? outcome : failure(isRead(operation) ? "OVERFLOW" : "INDOUBT");
 }
 
-/** Operations spend their steps before they change anything. */
+/**
+ * Turns OutOfSteps into an error outcome. This is safe, because operations spend their steps before they change
+ * anything.
+ */
 function refusalOfSteps(error: unknown): OutcomeValue {
   if (error instanceof OutOfSteps) return failure("TOO_MANY_STEPS");
   throw error;
@@ -348,7 +354,7 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
   if (state.hasOverdue) removeOverdueOf(state, operation);
   state.index++;
   const kind = kinds[operation.type];
-  // Without an exception, which takes long if thousands of them follow.
+  // Refuse without throwing OutOfSteps: exceptions are slow, and thousands of such operations may follow.
   if (kind.stepsMax === Infinity && state.budget.isUsedUp) return failure("TOO_MANY_STEPS");
   if (hasWrongType(state, operation, kind)) return failure("WRONG_TYPE");
   if (kind.mode !== "read") {
@@ -366,13 +372,16 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
   return failure("VALUE_TOO_LARGE");
 }
 
-/** SET NX and MSETNX look only whether there is a key. With GET, they return the value. */
+/**
+ * True for SET NX and MSETNX, which only check that a key exists, whatever its type. SET NX with GET is excluded,
+ * because it returns the value.
+ */
 function isIfAbsent(operation: Operation): boolean {
   if (operation.type === "setMany") return operation.ifNoneExists;
   return operation.type === "set" && operation.condition === "ifAbsent" && !operation.returnPrevious;
 }
 
-/** True if a key of the operation has a value that it is not for. */
+/** True if a key of the operation has a type that the operation does not accept. */
 function hasWrongType(state: State, operation: Operation, { on, keys, mode }: AnyKind): boolean {
   const { fields } = state.counters;
   const { database } = operation;

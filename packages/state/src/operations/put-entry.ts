@@ -17,10 +17,10 @@ import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 export interface PutEntry extends KeyName {
   readonly type: "putEntry";
   readonly value: Int64 | Uint8Array;
-  /** Null: the rule of the new key holds. */
+  /** The entry's own bounds. Null if the rule of the new key applies. */
   readonly minimum: Int64 | null;
   readonly maximum: Int64 | null;
-  /** Absolute; -1: does not expire. */
+  /** The absolute expiry time, or -1 if the entry does not expire. */
   readonly expiresAtMs: number;
 }
 
@@ -72,7 +72,7 @@ export const putEntry: WriteKind<PutEntry> = {
       refusalOfEntry(counters, operation, { value, ...own }) ??
       state.exempt(exemptionsOfRename(state, key), () => state.refusalOfStoring(present, database, key.length, value));
     if (refusal !== null) return failure(refusal);
-    // Ended holds that took from the replaced counter have no part in this one.
+    // Ended holds on the replaced counter must not affect the new one.
     if (present >= 0) counters.setHeldMark(present, null);
     putEntryIn(state, database, key, { value, ...own, expiresAtMs: Math.max(-1, expiresAtMs) });
     return ok;

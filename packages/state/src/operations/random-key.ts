@@ -17,7 +17,7 @@ export interface RandomKey {
   readonly choice: number;
 }
 
-/** Slots to try if all their keys have expired. Redis tries as often. */
+/** The most slots that are tried while all their keys have expired. Redis tries as often. */
 const randomKeyTriesMax = 100;
 
 export const randomKey: ReadKind<RandomKey> = {

@@ -1,6 +1,6 @@
 /**
- * Q.RELEASE: gives back what a hold has taken, and ends it for good: one whose time is over can no longer be settled late. integer, the
- * number of counters that got something back | error.
+ * Q.RELEASE: gives back the amounts of a hold and ends it for good, so that an expired hold can no longer be settled
+ * late. integer, the number of counters that got something back | error.
  */
 import type { KeyName } from "../common/keys.ts";
 import { failure, integer } from "../common/outcomes.ts";
@@ -18,10 +18,10 @@ import { type LimitedToWritable, mayChangeAll, readWritable, writeWritable } fro
 import { holdExpired, holdReleased, partsOf } from "../tables/holds/hold.ts";
 import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 
-/** `key`: the id of the hold. */
+/** Releases a hold. `key` is the id of the hold. */
 export interface Release extends KeyName, LimitedToWritable, MayBeInBatch {
   readonly type: "release";
-  /** Parts of the hold that get the same command in the same transaction. */
+  /** The number of parts of the hold that get the same command in the same transaction. */
   readonly parts: number;
 }
 
@@ -54,7 +54,7 @@ export const release: WriteKind<Release> = {
     const { amounts, spread } = holds.content(id);
     if (isTooWideForBatch(state, id, operation)) return failure("CROSS_SLOT");
     if (partsOf(spread) !== parts) return spreadHold(key);
-    // A counter that has gone meanwhile gets nothing back.
+    // A counter that was removed meanwhile gets nothing back.
     const count = isOpen ? holds.giveBack(id, amounts) : 0;
     holds.close(id, holdReleased, state.clockMs);
     return integer(count);

@@ -1,6 +1,6 @@
 /**
  * RENAME: ok | error NOT_FOUND, HELD. RENAMENX (ifAbsent): integer 1, or 0 if `target` exists. Moves value, own bounds
- * and expiry, and replaces those of the target. The rule of the target holds for the value.
+ * and expiry, and replaces those of the target. The value must satisfy the rule of the target.
  */
 import { ownBoundsAt, refusalOfEntry } from "../access/bounds.ts";
 import { refusalOfRemoval } from "../access/hold-refusal.ts";
@@ -58,7 +58,7 @@ export const rename: WriteKind<Rename> = {
     const refusal = refusalOfEntry(counters, { database, key: target }, content);
     if (refusal !== null) return failure(refusal);
     counters.remove(source, state.lsn, state.index);
-    // Ended holds that took from the replaced counter have no part in this one.
+    // Ended holds on the replaced counter must not affect the new one.
     if (replaced >= 0) counters.setHeldMark(replaced, null);
     putEntryIn(state, database, target, content);
     return ifAbsent ? one : ok;

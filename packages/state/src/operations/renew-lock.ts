@@ -1,4 +1,7 @@
-/** Q.RENEW: the lease of a lock ends later, counted from now; never earlier. integer, when it ends | error FENCED: the lock is lost. */
+/**
+ * Q.RENEW: extends the lease of a lock, counted from now; never shortens it. integer, the new end of the lease | error
+ * FENCED if the lock is lost.
+ */
 import { fenced, holderOf, lockOfCommand } from "../access/present-lock.ts";
 import type { KeyName } from "../common/keys.ts";
 import { failure, integer } from "../common/outcomes.ts";

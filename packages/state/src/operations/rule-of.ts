@@ -1,6 +1,6 @@
 /**
- * Q.RULE SHOW: what holds for a key, and why. array of [property, value, prefix of the rule | nil: the counter's own
- * exception]. The value of EVERY is a window that `decodeWindow` reads.
+ * Q.RULE SHOW: the settings that apply to a key, and their sources. array of [property, value, prefix of the rule | nil
+ * for the counter's own bound]. The value of EVERY is a window that `decodeWindow` reads.
  */
 import { int64Format } from "@quipu/core";
 import { effectiveBound } from "../access/bounds.ts";

@@ -22,7 +22,7 @@ export const runScript: WriteKind<RunScript> = {
   write: writeCall,
   read: (reader) => ({ type: "runScript", ...readCall(reader) }),
   apply: (state, operation) => runnerOf(state).run(operation),
-  /** It replied with an error, or failed and changed nothing. */
+  /** The script replied with an error, or failed and changed nothing. */
   isRefusal: (_, outcome) => outcome.type === "bytes" && outcome.value[0] === minus,
 };
 

@@ -1,4 +1,6 @@
-/** SCAN: array [next cursor (integer, 0 = done), array of keys]. Walks slots, in each by position: see scan-cursor.ts. */
+/**
+ * SCAN: array [next cursor (integer, 0 = done), array of keys]. Walks slots, in each by position: see scan-cursor.ts.
+ */
 import { DecodeError } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import { pageOf, type Room, Search, slotPageKeys } from "../access/key-search.ts";
@@ -17,11 +19,11 @@ export interface Scan {
   readonly cursor: number;
   readonly count: number;
   readonly pattern: Uint8Array | null;
-  /** Only hashes, or only counters and strings. */
+  /** If set, lists only hashes, or only counters and strings. */
   readonly of?: "hash" | "string";
 }
 
-/** By number. 0: all. */
+/** The values of `of`, by their tag in the encoding. 0 means all types. */
 const types: readonly Scan["of"][] = [undefined, "hash", "string"];
 
 /**
@@ -31,7 +33,9 @@ export const pageBytesMax: number = 1024 * 1024;
 
 /** Steps to look into a slot, which may be empty. */
 const slotSteps = 2;
-/** Steps to find a key of a page. Unlike KEYS, SCAN follows one list at a time, and waits for the memory of each key. */
+/**
+ * Steps to find a key of a page. Unlike KEYS, SCAN follows one list at a time, and waits for the memory of each key.
+ */
 const pageKeySteps = 12;
 
 export const scan: ReadKind<Scan> = {

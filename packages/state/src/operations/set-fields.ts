@@ -1,4 +1,7 @@
-/** HSET: integer, how many fields are new | error. All or nothing, as MSET. Its keys are those of fields (common/field-name.ts), all of one hash. */
+/**
+ * HSET: integer, how many fields are new | error. All or nothing, as MSET. Its keys are those of fields
+ * (common/field-name.ts), all of one hash.
+ */
 import { hashNameOf } from "../common/field-name.ts";
 import { integer } from "../common/outcomes.ts";
 import type { State } from "../tables/state.ts";

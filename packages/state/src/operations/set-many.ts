@@ -24,7 +24,8 @@ export const setMany: WriteKind<SetMany> = {
   level: 1,
   mode: "write",
   keys: ({ pairs }, take) => pairs.forEach(({ key }) => take(key)),
-  // MSETNX checks this itself, after it has looked for the keys: that is the order on several shards.
+  // MSETNX checks ONLYUP itself, after it has checked that the keys are missing, because that is the order on several
+  // shards.
   growsOnly: ({ ifNoneExists }) => ifNoneExists,
   write(writer, { database, pairs, ifNoneExists }) {
     writeDatabase(writer, database);
@@ -50,7 +51,7 @@ export const setMany: WriteKind<SetMany> = {
     if (ifNoneExists && pairs.some(({ key }) => counters.rules.find(database, key).onlyUp)) return failure("ONLY_UP");
     const refusal = refusalOf(state, operation);
     if (refusal !== null) return refusal;
-    // Each pair was checked against the value before. If a key comes twice, the last value counts.
+    // Each pair was checked against the key's old value. If a key appears twice, the last value counts.
     for (const { key, value } of pairs) {
       const id = ensureCounter(state, database, key);
       counters.write(id, storedForm(value), state.lsn, state.index);
@@ -61,7 +62,7 @@ export const setMany: WriteKind<SetMany> = {
   isRefusal: ({ ifNoneExists }, outcome) => ifNoneExists && isZero(outcome),
 };
 
-/** Checks each pair alone, without memory that other pairs free. */
+/** Checks each pair separately. Memory that other pairs free is not counted. */
 function refusalOf(state: State, { database, pairs }: SetMany): OutcomeValue | null {
   const { counters } = state;
   let created = 0;

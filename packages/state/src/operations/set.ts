@@ -1,4 +1,6 @@
-/** SET with all options, SETNX, SETEX, GETSET. returnPrevious: bytes/integer | nil; else ok | nil (condition failed). */
+/**
+ * SET with all options, SETNX, SETEX, GETSET. returnPrevious: bytes/integer | nil; else ok | nil (condition failed).
+ */
 import { DecodeError } from "@quipu/core";
 import { changeExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
 import { refusalOfWrite } from "../access/bounds.ts";
@@ -19,7 +21,7 @@ export interface SetValue extends KeyName {
   readonly expiry: ExpiryChange;
 }
 
-/** By number. */
+/** The conditions, by their tag in the encoding. */
 const conditions: readonly SetValue["condition"][] = ["always", "ifAbsent", "ifPresent"];
 
 export const set: WriteKind<SetValue> = {
@@ -67,7 +69,7 @@ export const set: WriteKind<SetValue> = {
     changeExpiry(state, id, expiresAtMs);
     return returnPrevious ? previous : ok;
   },
-  // SET NX GET returns the existing value, SET XX GET nil.
+  // When the condition fails, SET NX GET returns the existing value, and SET XX GET returns nil.
   isRefusal: ({ condition, returnPrevious }, { type }) =>
     returnPrevious && condition === "ifAbsent" ? type !== "nil" : condition !== "always" && type === "nil",
 };

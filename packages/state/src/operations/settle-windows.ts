@@ -1,4 +1,4 @@
-/** Says that all counters have got the windows of the rules in `version`: ok. Nodes send it, not clients. */
+/** Records that all counters have the windows of the rules in `version`: ok. Nodes send it, not clients. */
 import { readDatabaseOrAll, writeDatabaseOrAll } from "../common/codec-fields.ts";
 import type { Database } from "../common/keys.ts";
 import { ok } from "../common/outcomes.ts";

@@ -1,6 +1,6 @@
 /**
- * Q.SETTLE: books a hold. array [SETTLED | LATE | GONE, new value of each counter or nil if it is gone] | error, and the hold
- * stays as it is.
+ * Q.SETTLE: settles a hold. array [SETTLED | LATE | GONE, new value of each counter or nil if it is gone] | error,
+ * which leaves the hold unchanged.
  */
 import { readFlag, readKeys, writeFlag, writeKeys } from "../common/codec-fields.ts";
 import type { Settle } from "../holds/commands.ts";

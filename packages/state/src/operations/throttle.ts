@@ -1,8 +1,9 @@
 /**
- * CL.THROTTLE of redis-cell, a token bucket: array [1 if it was limited, limit, remaining, retry after, reset after], in seconds.
+ * CL.THROTTLE of redis-cell, a token bucket: array [1 if it was limited, limit, remaining, retry after, reset after],
+ * in seconds.
  *
- * The generic cell rate algorithm stores one time: when the bucket will be full again. It is an integer value in nanoseconds, as in
- * redis-cell, and the key expires then, because a full bucket and no bucket are the same.
+ * The generic cell rate algorithm stores one time: when the bucket will be full again. It is an integer value in
+ * nanoseconds, as in redis-cell, and the key expires then, because a full bucket and no bucket are the same.
  */
 import { type Int64, int64FromBigInt } from "@quipu/core";
 import { changeExpiry, refusalOfExpiry } from "../access/apply-expiry.ts";
@@ -21,23 +22,26 @@ export interface ThrottleRate {
 
 export interface Throttle extends KeyName, ThrottleRate {
   readonly type: "throttle";
-  /** Tokens to take. 0 only looks, and a negative number gives tokens back. */
+  /** The number of tokens to take. 0 only reads the bucket, and a negative number gives tokens back. */
   readonly quantity: Int64;
 }
 
 const secondNs = 1_000_000_000n;
 const millisecondNs = 1_000_000n;
-/** How long an empty bucket may need to be full: a hundred years. Times up to the year 2160 fit into 64 bits with it. */
+/**
+ * The longest time that an empty bucket may need to fill: a hundred years. Added to any date up to the year 2160, it
+ * fits into 64 bits.
+ */
 const fillTimeMaxNs = 100n * 366n * 86_400n * secondNs;
 
 interface Bucket {
-  /** In which one token comes back. */
+  /** The time in which one token comes back. */
   readonly intervalNs: bigint;
-  /** In which an empty bucket is full. */
+  /** The time in which an empty bucket fills. */
   readonly fillTimeNs: bigint;
 }
 
-/** Undefined: no bucket has such a rate. */
+/** Returns the bucket for a rate, or undefined if the rate is invalid. */
 function bucketOf({ maxBurst, count, periodSeconds }: ThrottleRate): Bucket | undefined {
   if (count <= 0 || periodSeconds <= 0 || maxBurst < -1) return undefined;
   const intervalNs = (BigInt(periodSeconds) * secondNs) / BigInt(count);
@@ -88,7 +92,7 @@ export const throttle: WriteKind<Throttle> = {
   isRefusal: (_, outcome) => outcome.type === "array" && !isZero(outcome.items[0]),
 };
 
-/** `extraNs`: a deliberate bug. */
+/** Takes tokens from a bucket. `extraNs` is 0 unless a failpoint is on. */
 function throttleStep(
   current: Int64 | Uint8Array,
   bucket: Bucket,
@@ -113,7 +117,7 @@ function throttleStep(
   return next === undefined ? stay(failure("OVERFLOW")) : { next, outcome };
 }
 
-/** `retryNs` undefined: there is nothing to wait for, or it would be for ever. */
+/** Builds the reply. `retryNs` is undefined if there is nothing to wait for, or if the request can never succeed. */
 function replyOf(
   { intervalNs, fillTimeNs }: Bucket,
   resetNs: bigint,

@@ -1,6 +1,6 @@
 /**
- * TTL, PTTL (remaining), EXPIRETIME, PEXPIRETIME (absolute): integer ms or s; -2 no key, -1 no expiry. Seconds round as Redis rounds
- * them: half up.
+ * TTL, PTTL (remaining), EXPIRETIME, PEXPIRETIME (absolute): integer ms or s; -2 no key, -1 no expiry. Seconds round as
+ * Redis rounds them: half up.
  */
 import { findForRead } from "../access/overdue.ts";
 import { readFlag, writeFlag } from "../common/codec-fields.ts";
@@ -40,8 +40,8 @@ export const timeToLive: ReadKind<TimeToLive> = {
     if (id < 0) return integer(noKey);
     const timeMs = expiresAt(state, id);
     if (timeMs < 0) return integer(noExpiry);
-    // An expired key may still exist until the next record, or while a transaction claims it. It returns 0, because
-    // negative numbers have other meanings.
+    // An expired key may still exist until the next record, or while it has an intent. Its remaining time is then 0,
+    // because negative numbers have other meanings.
     const ms = absolute ? timeMs : Math.max(0, timeMs - nowMs);
     return integer(unit === "ms" ? ms : Math.floor((ms + 500) / 1000));
   },

@@ -1,4 +1,7 @@
-/** Q.UNLOCK: gives a lock back, or leaves the line. integer 1; 0 if the token neither holds the lock nor waits for it. */
+/**
+ * Q.UNLOCK: releases a lock, or leaves its wait queue. integer 1; 0 if the token neither holds the lock nor waits for
+ * it.
+ */
 import { lockOfCommand } from "../access/present-lock.ts";
 import type { KeyName } from "../common/keys.ts";
 import { one, zero } from "../common/outcomes.ts";

@@ -1,4 +1,7 @@
-/** For WATCH, bytes: the version of the key as `lsn-index`; of an absent key, its last removal (removals.ts). */
+/**
+ * Reads the version of a key for WATCH: bytes, `lsn-index`. The version of a missing key is the position of its last
+ * removal (removals.ts).
+ */
 import { versionAt } from "../access/version.ts";
 import { type KeyName, positionText } from "../common/keys.ts";
 import { textOutcome } from "../common/outcomes.ts";

@@ -1,4 +1,4 @@
-/** The steps of a transaction as bytes: opcode, transaction, then what each needs. */
+/** Encodes the steps of a transaction: opcode, transaction id, then the fields of the step. */
 import { type ByteReader, type ByteWriter, DecodeError, unreachable } from "@quipu/core";
 import { itemsMax, readFlag, writeFlag, writeItemCount } from "../common/codec-fields.ts";
 import { readOutcome, writeOutcome } from "../common/codec-outcome.ts";
@@ -65,8 +65,8 @@ export function writeStep(writer: ByteWriter, step: TransactionStep): void {
 }
 
 /**
- * Reads a step whose opcode is already read. Undefined: it is not the opcode of a step. Uses no spreads, because every
- * replica reads every step.
+ * Reads a step whose opcode is already read. Undefined if the opcode is not that of a step. Avoids object spreads,
+ * which are slow, because every replica reads every step.
  */
 export function readStep(reader: ByteReader, opcode: number): TransactionStep | undefined {
   if (opcode === opcodes.complete) return readComplete(reader);

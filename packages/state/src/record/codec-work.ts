@@ -20,7 +20,7 @@ const watchBytesMin = 4;
 /** The shortest condition: a kind, a database, a length and a flag. */
 const conditionBytesMin = 4;
 
-/** Everything that is done at one position. */
+/** The watches, conditions and operations that are applied together, at one position. */
 type Together = Omit<BranchWork, "places">;
 
 export function writeWork(writer: ByteWriter, work: BranchWork): void {
@@ -77,7 +77,7 @@ export function readOperations(reader: ByteReader): Operation[] {
   return readList(reader, operationBytesMin, (from) => readOperation(from));
 }
 
-/** By number. */
+/** The types of conditions, by their tag in the encoding. */
 const conditionTypes: readonly Condition["type"][] = ["exists", "equals", "atLeast", "atMost", "locked"];
 
 function readWatch(reader: ByteReader): Watch {

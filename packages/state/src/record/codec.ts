@@ -32,7 +32,7 @@ export function writeCommand(writer: ByteWriter, command: Command): void {
   }
 }
 
-/** Writes the fields of a once command before the command in it. */
+/** Writes the fields of a `once` command that precede its inner command. */
 export function writeOnceHead(
   writer: ByteWriter,
   id: Uint8Array,
@@ -69,7 +69,7 @@ export function readCommand(reader: ByteReader): Command {
   return readStep(reader, opcode) ?? readOperation(reader, opcode);
 }
 
-/** Reads the command in a once. */
+/** Reads the inner command of a `once`. */
 export function readOnceCommand(reader: ByteReader): OnceCommand["command"] {
   const opcode = reader.u8();
   return opcode === opcodes.transaction

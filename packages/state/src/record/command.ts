@@ -10,9 +10,9 @@ import { isStep } from "./opcodes.ts";
 import type { Condition, TransactionStep, Watch } from "./step-commands.ts";
 
 /**
- * Array of outcomes; nil if a watched key changed; error PRECONDITION_FAILED if a condition does not hold, and nothing is done.
- * `atomicity` "each", as in MULTI … EXEC: one operation's error does not undo the others. "all": nothing is done, and the first
- * error is the outcome.
+ * Several operations that are applied at one position. Returns an array of outcomes; nil if a watched key changed;
+ * error PRECONDITION_FAILED if a condition is not met, and nothing is done. With `atomicity` "each", as in MULTI …
+ * EXEC, one operation's error does not undo the others. With "all", an error undoes everything and is the outcome.
  */
 export interface TransactionCommand {
   readonly type: "transaction";
@@ -20,7 +20,7 @@ export interface TransactionCommand {
   readonly conditions: readonly Condition[];
   readonly atomicity: "all" | "each";
   readonly operations: readonly Operation[];
-  /** Commit protocol over several shards, instead of the node's. Not logged. */
+  /** The commit protocol to use over several shards, instead of the node's default. Not logged. */
   readonly protocol?: CommitProtocol;
 }
 
@@ -31,24 +31,27 @@ export interface OnceCommand {
   readonly id: Uint8Array;
   readonly retentionMs: number;
   /**
-   * When the client created the id (UUIDv7, `AT ms`), or null. If that is longer ago than the retention:
-   * IDEMPOTENCY_EXPIRED.
+   * The time at which the client created the id (UUIDv7, `AT ms`), or null. If that is longer ago than the retention,
+   * the command gets IDEMPOTENCY_EXPIRED.
    */
   readonly bornAtMs: number | null;
   /**
-   * Keeps refusals only for `idempotencyRefusalRetentionMs`; then the same request is tried again. SDK sessions do not
-   * set this: they tell their users that nothing was done, so a late copy of the request must not be applied.
+   * If set, refusals are kept only for `idempotencyRefusalRetentionMs`; after that, the same request is applied again.
+   * SDK sessions do not set this: they tell their users that nothing was done, so a late copy of the request must not
+   * be applied.
    */
   readonly forgetsRefusals?: true;
   /**
-   * The reply also describes the counter right after the change: array [outcome, description, replayed 0 | 1]. A
-   * refusal has no description. This does not belong to the request, so a repetition may differ in it.
+   * If set, the reply also describes the counter right after the change: array [outcome, description, replayed 0 | 1].
+   * A refusal has no description. The flag is not part of the request's identity, so a repetition may differ in it.
    */
   readonly describes?: true;
   readonly command: Operation | TransactionCommand;
 }
 
-/** Q.BATCH: one numbered batch of an SDK session (RIFL). array [position text, replayed 0|1, array of outcomes] | error. */
+/**
+ * Q.BATCH: one numbered batch of an SDK session (RIFL). array [position text, replayed 0|1, array of outcomes] | error.
+ */
 export interface SessionCommand {
   readonly type: "session";
   readonly session: Uint8Array;
@@ -62,11 +65,14 @@ export interface SessionCommand {
 
 export type Command = Operation | TransactionCommand | OnceCommand | SessionCommand | SplitCommand | TransactionStep;
 
-/** Keys spend no steps, but each takes as long as so many. Fewer than `costlyKeysMin` are not worth counting. */
+/**
+ * The time that one key takes, in steps, although keys are not charged to the budget. Commands with fewer than
+ * `costlyKeysMin` keys are not worth counting.
+ */
 const keySteps = 60;
 const costlyKeysMin = 1_024;
 
-/** How long the command may take, from 0 to 1 for all steps of a request. */
+/** Estimates the longest time that the command may take, from 0 to 1, where 1 is all the steps of a request. */
 export function costOf(command: Command): number {
   let steps = 0;
   for (const operation of operationsOf(command)) steps += stepsMaxOf(operation);
@@ -82,7 +88,7 @@ export function costOfKeys(command: Command): number {
   return keys < costlyKeysMin ? 0 : (keys * keySteps) / defaultLimits.requestStepsMax;
 }
 
-/** About how many keys the operation names. */
+/** Returns roughly the number of keys that the operation names. */
 function keyCountOf(operation: Operation): number {
   if ("keys" in operation) return operation.keys.length;
   if ("pairs" in operation) return operation.pairs.length;

@@ -24,7 +24,7 @@ export const opcodes: Readonly<Record<"once" | "session" | "transaction" | "spli
     refuse: 14,
   };
 
-/** Whether a command is a step of a transaction over shards. */
+/** True if the command is a step of a cross-shard transaction. */
 export function isStep(command: { readonly type: string }): command is TransactionStep {
   return command.type in opcodes && opcodes[command.type as keyof typeof opcodes] >= opcodes.prepare;
 }

@@ -6,13 +6,16 @@
 import type { Int64 } from "@quipu/core";
 import { KeyHasher, shortKeyBytesMax } from "../common/hash.ts";
 
-/** Grows quickly for busy batches. A node may have thousands of shards with almost empty ones. */
+/**
+ * The initial number of places. The table grows quickly for busy batches, but starts small because a node may have
+ * thousands of shards with almost empty ones.
+ */
 const firstPlaces = 64;
-/** After this many additions it is known whether folding is worth its time. */
+/** The number of additions after which a batch decides if folding is worth its time. */
 const sampleAdds = 256;
 /**
- * If fewer were folded, the rest of the batch is not folded: with random keys, looking takes a tenth of the time of an
- * addition.
+ * The fewest additions of the sample that must have been folded for folding to continue. With random keys, the lookup
+ * takes a tenth of the time of an addition.
  */
 const sampleFoldedMin = 16;
 
@@ -24,20 +27,20 @@ const fieldGeneration = 0;
 const fieldHash = 1;
 /** Length of the key << 16 | database. */
 const fieldShape = 2;
-/** Where the words of the key begin in the pool. */
+/** The offset of the key's words in the pool. */
 const fieldKey = 3;
 const fieldCount = 4;
-/** Where the run begins in the record. */
+/** The offset of the run in the record. */
 const fieldOffset = 5;
 const fieldCommand = 6;
-/** The number that the user has in the record. */
+/** The number of the sending user within the record. */
 const fieldUser = 7;
 const fieldBits = 3;
 
 export class OpenRuns {
   readonly #hasher: KeyHasher;
   #generation: number;
-  /** Places of this generation in use: at most half. */
+  /** The number of places of this generation in use; at most half of all places. */
   #used = 0;
   #placeMask = firstPlaces - 1;
   #places = new Int32Array(firstPlaces << fieldBits);
@@ -54,7 +57,7 @@ export class OpenRuns {
   #sought = 0;
   #folded = 0;
 
-  /** `firstGeneration`: tests only. */
+  /** `firstGeneration` is for tests only. */
   constructor(seed: number, firstGeneration: number = 1) {
     this.#generation = firstGeneration;
     this.#hasher = new KeyHasher(seed);
@@ -97,7 +100,7 @@ export class OpenRuns {
     this.#hash = hash;
     this.#shape = shape;
     if (length > shortKeyBytesMax) {
-      this.#place = -1; // Too few additions could be folded.
+      this.#place = -1; // Such long keys are too rare to be worth folding.
       return -1;
     }
     const places = this.#places;
@@ -116,7 +119,10 @@ export class OpenRuns {
     return -1;
   }
 
-  /** If folding is given up, all runs end. Otherwise a later addition could be applied before an earlier one. */
+  /**
+   * True if folding is still worthwhile. If not, ends all runs, because otherwise a later addition could be applied
+   * before an earlier one.
+   */
   #foldingPays(): boolean {
     if (this.#folded >= sampleFoldedMin) return true;
     this.end();
@@ -139,7 +145,7 @@ export class OpenRuns {
     return this.#places[(place << fieldBits) + fieldUser] as number;
   }
 
-  /** Adds one more addition to the run. Returns their number. */
+  /** Adds one more addition to the run. Returns the new count. */
   raise(place: number): number {
     this.#folded++;
     const at = (place << fieldBits) + fieldCount;
@@ -169,7 +175,7 @@ export class OpenRuns {
     if (this.#used * 2 > this.#placeMask) this.#grow();
   }
 
-  /** Compares from the end, where keys usually differ. */
+  /** True if the key is that of the last run. Compares from the end, where keys usually differ. */
   #isLast(shape: number, bytes: Uint8Array, start: number, length: number): boolean {
     const at = this.#lastPlace << fieldBits;
     if (this.#places[at + fieldShape] !== shape || length > shortKeyBytesMax) return false;

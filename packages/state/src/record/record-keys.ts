@@ -1,4 +1,4 @@
-/** The keys that the commands of a record name, for samples of which keys are busy. */
+/** Lists the keys that the commands of a record name, for sampling busy keys. */
 import { ByteReader, DecodeError } from "@quipu/core";
 import { systemDatabase } from "../common/codec-fields.ts";
 import { featureLevelMax } from "../common/feature-level.ts";
@@ -10,12 +10,16 @@ import { eachKey, type Operation } from "../operations/operations.ts";
 import { readCommand } from "./codec.ts";
 import { operationsOf } from "./command.ts";
 
-/** Of operations other than runs. One MSET may have thousands, and other clients wait for the sample. */
+/**
+ * The most keys sampled from operations other than runs. One MSET may have thousands, and other clients wait while the
+ * sample is taken.
+ */
 const keysMax = 256;
 
 /**
- * Calls `take` with each key, and how many equal additions there are for it, in the first `operationsMax` operations of a record. `key` is
- * valid only during the call; `isCounter` is false for names of holds and locks. Stops at what cannot be read.
+ * Calls `take` with each key in the first `operationsMax` operations of a record, and the number of equal additions to
+ * it. `key` is valid only during the call; `isCounter` is false for names of holds and locks. Stops at the first
+ * command that cannot be read.
  */
 export function eachKeyIn(
   record: Uint8Array,
@@ -44,7 +48,7 @@ export function eachKeyIn(
       for (const operation of operations) {
         const otherName = otherNames.has(operation.type) && "key" in operation ? operation.key : undefined;
         eachKey(operation, (database, key) => {
-          // A field comes after its hash.
+          // Skip fields: their hash has been reported just before.
           if (database < systemDatabase && keysLeft-- > 0) take(key, 1, database, key !== otherName);
         });
       }

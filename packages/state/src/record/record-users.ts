@@ -1,9 +1,11 @@
 /**
- * Which user sent each command of a record (decision 0047), and which resources that user had exhausted then (decision 0077). The state
- * machine reads the marks only if the header says that some user had exhausted one.
+ * Encodes the user who sent each command of a record (decision 0047), and the resources that this user had exhausted at
+ * the time (decision 0077). The state machine reads these marks only if the header says that some user had exhausted
+ * one.
  *
- * There is a mark wherever the user changes: `varint commands since the last mark | varint user`. User 0 is nobody, as before the first
- * mark. The others are numbered from 1 on in their record, and the first mark of each has its {@link senderOf} behind it, in ASCII with its length.
+ * There is a mark wherever the user changes: `varint commands since the last mark | varint user`. User 0 means no user,
+ * as before the first mark. The others are numbered from 1 in their record, and the first mark of each is followed by
+ * its {@link senderOf}, in ASCII with its length.
  */
 import { ByteReader, ByteWriter, DecodeError, invariant } from "@quipu/core";
 import { readUserName, writeUserName } from "../common/codec-fields.ts";
@@ -12,7 +14,9 @@ const nobody = 0;
 /** Printable ASCII, because a history prints names to terminals. The names of users are no longer than this. */
 const senderPattern = /^[!-~]{1,63}(?: [1-9][0-9]{0,2})?$/;
 
-/** A user as the log has it: the name, and after a space the `resourceBits` of which its commands may take no more. */
+/**
+ * Returns a user as the log stores it: the name, followed by a space and the exhausted `resourceBits` if there are any.
+ */
 export function senderOf(name: string, exhausted: number): string {
   return exhausted === 0 ? name : `${name} ${exhausted}`;
 }
@@ -29,19 +33,19 @@ export function exhaustedOfSender(sender: string | null): number {
 export class UserMarks {
   readonly #writer = new ByteWriter(0);
   readonly #numbers = new Map<string, number>();
-  // Of the last mark.
+  // The user of the last mark.
   #user: string | undefined = undefined;
   #number = nobody;
   #command = 0;
-  /** Some sender has exhausted a resource. */
+  /** True if some sender has exhausted a resource. */
   hasExhausted = false;
 
-  /** 0: no command has a user. */
+  /** The length of the encoded marks; 0 if no command has a user. */
   get byteLength(): number {
     return this.#writer.length;
   }
 
-  /** Valid until the next mark. */
+  /** The encoded marks, valid until the next mark. */
   get bytes(): Uint8Array {
     return this.#writer.bytes();
   }
@@ -56,13 +60,13 @@ export class UserMarks {
     this.hasExhausted = false;
   }
 
-  /** -1: the record has no command of this user yet. */
+  /** Returns the number of the user in this record, or -1 if the record has no command of this user yet. */
   numberOf(user: string | undefined): number {
     if (user === this.#user) return this.#number;
     return user === undefined ? nobody : (this.#numbers.get(user) ?? -1);
   }
 
-  /** Notes who sent the next command, whose index is `command`. Returns the number of the user. */
+  /** Records the sender of the next command, whose index is `command`. Returns the number of the user. */
   note(command: number, user: string | undefined): number {
     if (user !== this.#user) this.#mark(command, user);
     return this.#number;
@@ -70,7 +74,7 @@ export class UserMarks {
 
   #mark(command: number, user: string | undefined): void {
     const known = this.numberOf(user);
-    // Before anything is written, so that the marks of other commands stay readable.
+    // Check before anything is written, so that the marks of other commands stay readable.
     if (known < 0) invariant(senderPattern.test(user ?? ""), `not the name of a user: ${user}`);
     const number = known < 0 ? this.#numbers.size + 1 : known;
     this.#writer.varint(command - this.#command);
@@ -86,7 +90,7 @@ export class UserMarks {
   }
 }
 
-/** The sender of each command; null: it has none. If the marks cannot be read, no command has one. */
+/** Returns the sender of each command, or null for a command without one. If the marks cannot be read, all are null. */
 export function readUsers(marks: Uint8Array, commandCount: number): readonly (string | null)[] {
   const reader = new ByteReader();
   reader.reset(marks);

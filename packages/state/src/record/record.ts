@@ -1,4 +1,7 @@
-/** Builds records, which a replica appends to the log: a header (record-header.ts), the commands, and who sent them (record-users.ts). */
+/**
+ * Builds records, which a replica appends to the log: a header (record-header.ts), the commands, and their senders
+ * (record-users.ts).
+ */
 import { ByteWriter, type Int64 } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
 import { firstFeatureLevel } from "../common/feature-level.ts";
@@ -18,15 +21,15 @@ export function featureLevelOf(command: Command): number {
 }
 
 /**
- * The open batch of a replica. It folds additions into runs. `user` is the name of who sent a command, if a user did.
- * If adding a command throws, call {@link RecordBuilder.dropUnfinished}.
+ * The open batch of a replica. It folds additions into runs. The parameter `user` names the sender of a command, if a
+ * user sent it. If adding a command throws, call {@link RecordBuilder.dropUnfinished}.
  */
 export class RecordBuilder {
   readonly #writer = new ByteWriter(1024);
   readonly #runs: OpenRuns;
   readonly #users = new UserMarks();
   #commandCount = 0;
-  /** Where the last whole command ends. */
+  /** The offset at which the last complete command ends. */
   #wholeBytes = recordHeaderBytes;
   /** The highest level of the commands. */
   #featureLevel: number = firstFeatureLevel;
@@ -57,8 +60,8 @@ export class RecordBuilder {
   }
 
   /**
-   * Adds an addition to the key `bytes[start, end)`. Folds it into the open run of the key if delta and user are the same.
-   * Returns the index of the command in the record.
+   * Adds an addition to the key `bytes[start, end)`. Folds it into the open run of the key if delta and user are the
+   * same. Returns the index of the command in the record.
    */
   add(database: Database, bytes: Uint8Array, start: number, end: number, delta: Int64, user?: string): number {
     const runs = this.#runs;
@@ -91,7 +94,7 @@ export class RecordBuilder {
     return this.#count();
   }
 
-  /** The same as command() for a once with a single addition that forgets refusals, but without objects. */
+  /** Like command() for a `once` that has a single addition and forgets refusals, but allocates no objects. */
   onceAdd(
     id: Uint8Array,
     idStart: number,
@@ -113,7 +116,7 @@ export class RecordBuilder {
     return this.#count();
   }
 
-  /** The command is written. Returns its index. */
+  /** Counts the command that was just written, and returns its index. */
   #count(): number {
     this.#wholeBytes = this.#writer.length;
     return this.#commandCount++;
@@ -130,8 +133,8 @@ export class RecordBuilder {
   }
 
   /**
-   * Returns the finished record, and resets the builder. `level`: the feature level, if higher than that of the
-   * commands; it raises the one in force. `clockMs`, `isClockHeard`: see {@link RecordHeader}.
+   * Returns the finished record, and resets the builder. A `level` above that of the commands raises the feature level
+   * in force. For `clockMs` and `isClockHeard`, see {@link RecordHeader}.
    */
   finish(
     { node, incarnation, number, epoch = firstEpoch, isRemote = false }: RecordOrigin,

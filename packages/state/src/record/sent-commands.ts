@@ -5,7 +5,10 @@ import { opcodeRun, readRun } from "../common/run-layout.ts";
 import { readCommand } from "./codec.ts";
 import type { Command } from "./command.ts";
 
-/** The next command. A run is a single addition: each client that is in it sends its own. Its byte strings are views. */
+/**
+ * Reads the next command. A run is read as a single addition, because each client in it sends its own again. Byte
+ * strings are views.
+ */
 export function readSent(reader: ByteReader): Command {
   const start = reader.position;
   if (reader.u8() === opcodeRun) {
@@ -16,7 +19,7 @@ export function readSent(reader: ByteReader): Command {
   return readCommand(reader);
 }
 
-/** The commands of a record that this node has written, by their places. */
+/** Returns the commands of a record that this node has written, in order. */
 export function commandsOf(record: Uint8Array): readonly Command[] {
   const [header, reader] = [new RecordHeader(), new ByteReader()];
   reader.reset(record);
@@ -24,7 +27,7 @@ export function commandsOf(record: Uint8Array): readonly Command[] {
   return Array.from({ length: header.commandCount }, () => readSent(reader));
 }
 
-/** A single command as it is in its record. */
+/** Decodes a single command from its bytes in a record. */
 export function commandOf(bytes: Uint8Array): Command {
   const reader = new ByteReader();
   reader.reset(bytes);

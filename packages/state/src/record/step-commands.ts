@@ -1,14 +1,14 @@
 /**
- * The commands of a transaction over several shards (decision 0018): what its coordinator, whoever that is at the moment, appends
- * to the logs of the shards that take part. Each may come any number of times, from anybody, in any order: none of them does its
- * work twice. What each answers is in `answers.ts`.
+ * The commands of a transaction over several shards (decision 0018). Its current coordinator appends them to the logs
+ * of the participating shards. Each may come any number of times, from any node, in any order; none takes effect twice.
+ * Their answers are in `answers.ts`.
  *
  *   two-phase      participants   prepare ───────────── finish ── forget
- *                  primary                    decide ───────────── complete
- *                                            resolve, by whoever finds that a deadline has passed
+ *                  primary shard             decide ───────────── complete
+ *                                            resolve, by any node that finds the deadline passed
  *
  *   three-phase    participants   prepare ── preCommit ── finish ── forget
- *                  (the primary is one)  attempt, preCommit: by whoever takes over
+ *                  (the primary shard is one)  attempt, preCommit: by a new coordinator
  */
 import type { Int64 } from "@quipu/core";
 import type { KeyName, Position } from "../common/keys.ts";
@@ -22,8 +22,8 @@ export interface Watch extends KeyName {
 }
 
 /**
- * What must be true of a key; otherwise nothing of the transaction is done. Checked before the operations. A counter
- * that does not exist counts as 0. A byte string meets only `exists`.
+ * A condition on a key. If it is not met, nothing of the transaction is done. Conditions are checked before the
+ * operations. A missing counter counts as 0. A byte string meets only `exists`.
  */
 export type Condition = KeyName &
   (
@@ -35,7 +35,7 @@ export type Condition = KeyName &
     | { readonly type: "locked"; readonly value: Int64 }
   );
 
-/** What a transaction asks of one shard. */
+/** The work of a transaction on one shard. */
 export interface BranchWork {
   readonly watches: readonly Watch[];
   readonly conditions: readonly Condition[];
@@ -65,40 +65,42 @@ interface Timed extends OfTransaction {
   readonly deadlineMs: number;
 }
 
-/** Asks a participant to vote, and to reserve what it votes for. */
+/** Asks a participant to vote, and to reserve its keys if it votes yes. */
 export interface PrepareCommand extends Timed {
   readonly type: "prepare";
   readonly work: BranchWork;
   readonly protocol: CommitProtocol;
-  /** A slot of each participant, the primary's first. Other nodes need them if the coordinator dies. */
+  /** A slot of each participant, that of the primary shard first. Other nodes need them if the coordinator dies. */
   readonly participants: readonly number[];
   /**
-   * True: the branch keeps its outcomes after the finish, until `forget`, because another node may need them for the
+   * If true, the branch keeps its outcomes after the finish, until `forget`, because another node may need them for the
    * reply.
    */
   readonly remembers: boolean;
-  /** Only for the primary of a three-phase transaction, which gets no `decide`. */
+  /** The idempotency key. Set only for the primary shard of a three-phase transaction, which gets no `decide`. */
   readonly once: TransactionOnce | null;
 }
 
-/** Two-phase: the primary does its work and decides, in one record. */
+/** Two-phase: the primary shard does its work and decides, in one record. */
 export interface DecideCommand extends Timed {
   readonly type: "decide";
   readonly work: BranchWork;
-  /** As in `prepare`. */
+  /** A slot of each participant, as in {@link PrepareCommand}. */
   readonly participants: readonly number[];
   readonly once: TransactionOnce | null;
   /**
-   * Log time at which all others had prepared. The primary's log time moves at least to it. So if all logs are cut at
-   * one moment, each decision in them has its votes there too. 0: there are no others.
+   * The log time at which all other participants had prepared; 0 if there are none. The primary shard's log time
+   * advances at least to it. So if all logs are cut at one moment, each decision before the cut has its votes there
+   * too.
    */
   readonly preparedAtMs: number;
 }
 
 /**
- * A participant has said no to a transaction under an idempotency key. That is a reply like any other: the primary remembers it,
- * unless there is one already, and answers `replied` with what it remembers (or `pending`). So a repeated request hears what the
- * first one did, also where its watches or conditions do not hold any more because that one was done.
+ * Reports that a participant has refused a transaction under an idempotency key. The refusal is a reply like any other:
+ * the primary shard stores it unless it already has one, and answers `replied` with the stored reply (or `pending`). So
+ * a repeated request gets the reply of the first one, even if its watches or conditions now fail because the first one
+ * was applied.
  */
 export interface RefuseCommand extends OfTransaction {
   readonly type: "refuse";
@@ -108,7 +110,7 @@ export interface RefuseCommand extends OfTransaction {
 }
 
 /**
- * Asks the primary for its decision. If there is none, the primary aborts the transaction now, and so rejects a late
+ * Asks the primary shard for its decision. If there is none, the shard aborts the transaction, and so rejects a late
  * `decide`.
  */
 export interface ResolveCommand extends OfTransaction {
@@ -116,10 +118,10 @@ export interface ResolveCommand extends OfTransaction {
   readonly deadlineMs: number;
 }
 
-/** Three-phase: a node that takes over asks what was pre-committed, and for a promise to ignore lower attempts. */
+/** Three-phase: a new coordinator asks what was pre-committed, and for a promise to ignore lower attempts. */
 export interface AttemptCommand extends OfTransaction {
   readonly type: "attempt";
-  /** Higher for each node that takes over. The first coordinator has 0. */
+  /** The attempt number, which is higher for each new coordinator. The first coordinator has 0. */
   readonly attempt: number;
   readonly deadlineMs: number;
 }
@@ -134,30 +136,36 @@ export interface PreCommitCommand extends OfTransaction {
   readonly commit: boolean;
   readonly deadlineMs: number;
   /**
-   * The time for `finish`; 0 with an abort. It is a part of the decision, so that every node that finishes the transaction names
-   * the same one: a restore relies on that.
+   * The time for `finish`; 0 for an abort. It is part of the decision, so that every node that finishes the transaction
+   * uses the same time. A restore relies on that.
    */
   readonly decidedAtMs: number;
 }
 
-/** The decision reaches a participant. Reservations become values, or go. */
+/** Delivers the decision to a participant, whose reservations become values or are dropped. */
 export interface FinishCommand extends OfTransaction {
   readonly type: "finish";
   readonly commit: boolean;
-  /** Log time of the decision: a participant's goes at least so far. */
+  /** The log time of the decision. The participant's log time advances at least to it. */
   readonly decidedAtMs: number;
-  /** An abort that comes before its prepare is remembered until then, and refuses it. */
+  /**
+   * The transaction's deadline. An abort that arrives before its prepare is remembered until then, and refuses the
+   * prepare.
+   */
   readonly deadlineMs: number;
 }
 
-/** Every finish is durable: the primary keeps the reply under the idempotency key, and nothing else of the transaction. */
+/**
+ * Tells the primary shard that every finish is durable. It keeps the reply under the idempotency key, and nothing else
+ * of the transaction.
+ */
 export interface CompleteCommand {
   readonly type: "complete";
-  /** `reply`: of the whole transaction, an array of outcomes by place; null where there is no idempotency key. */
+  /** `reply` is that of the whole transaction, an array of outcomes by place; null if there is no idempotency key. */
   readonly transactions: readonly (OfTransaction & { readonly reply: OutcomeValue | null })[];
 }
 
-/** The primary has completed them: a participant need not remember the outcomes any more. */
+/** Tells a participant that the primary shard has completed these transactions, so that it can drop their outcomes. */
 export interface ForgetCommand {
   readonly type: "forget";
   readonly transactions: readonly TransactionId[];

@@ -1,6 +1,7 @@
 /**
- * The commands that scripts can call: their words, the operation that they stand for, and what the script gets. A test holds them to the
- * command table of the server. They are here because every replica has to read them alike, whatever version of the server it runs.
+ * The commands that scripts can call: their words, the operation that they stand for, and the value that the script
+ * gets. A test compares them with the command table of the server. They are defined here because every replica must
+ * parse them alike, whatever version of the server it runs.
  */
 import { type Int64, int64Negate } from "@quipu/core";
 import type { ExpiryChange } from "../common/codec-fields.ts";
@@ -183,7 +184,7 @@ const rows: Readonly<Record<string, Row>> = {
   ...hashRows,
 };
 
-/** Commands that Redis has, and that are no part of scripts there or here. */
+/** Redis commands that scripts may not call, neither in Redis nor here. */
 const refused: ReadonlySet<string> = new Set(
   (
     "acl auth client cluster config debug discard eval eval_ro evalsha evalsha_ro exec fcall flushall flushdb hello info " +

@@ -1,4 +1,4 @@
-/** Expiries in the words of a command that a script calls. */
+/** Parses the expiry options of commands that a script calls. */
 import type { ExpiryChange } from "../common/codec-fields.ts";
 import type { ExpireConditions } from "../operations/expire.ts";
 import { CallError, syntaxError, type Words } from "./words.ts";
@@ -6,7 +6,7 @@ import { CallError, syntaxError, type Words } from "./words.ts";
 type Unit = "EX" | "PX" | "EXAT" | "PXAT";
 type TimedExpiry = Extract<ExpiryChange, { readonly ms: number }>;
 
-/** As for clients: the sum with log time is still exact in a double. */
+/** The longest expiry in ms, as for clients. Its sum with log time is still exact in a double. */
 const expiryMsMax = 2 ** 52;
 
 export function isUnit(keyword: string): keyword is Unit {
@@ -17,21 +17,21 @@ function invalid(command: string): CallError {
   return new CallError(`ERR invalid expire time in '${command}' command`);
 }
 
-/** A time in the past deletes the key. */
+/** Parses an expiry that may be in the past, which deletes the key. */
 export function expiryAt(words: Words, at: number, unit: Unit, command: string): TimedExpiry {
   const ms = Number(words.int64(at)) * (unit === "EX" || unit === "EXAT" ? 1000 : 1);
   if (Math.abs(ms) > expiryMsMax) throw invalid(command);
   return unit === "EX" || unit === "PX" ? { type: "in", ms } : { type: "at", ms };
 }
 
-/** A time in the future. */
+/** Parses an expiry that must be positive. */
 export function expiryAfter(words: Words, at: number, unit: Unit, command: string): TimedExpiry {
   const expiry = expiryAt(words, at, unit, command);
   if (expiry.ms <= 0) throw invalid(command);
   return expiry;
 }
 
-/** The options at `places`, of which there may be one kind. `other`: the one without a time. */
+/** Parses the expiry options at `places`, which must all be of one kind. `other` is the option that takes no time. */
 export function expiryOptions(
   words: Words,
   places: readonly number[],

@@ -12,7 +12,7 @@ function field(words: Words, database: Database, at: number = 2): KeyName {
   return fieldName(database, words.key(1), words.bytes(at));
 }
 
-/** The fields from `at` on: all words, or every second one. */
+/** Returns the fields among the words after the key: all words, or every second one. */
 function fieldsFrom(words: Words, database: Database, step: 1 | 2): readonly KeyName[] {
   const names: KeyName[] = [];
   for (let at = 2; at < words.count; at += step) names.push(field(words, database, at));

@@ -1,4 +1,4 @@
-/** Names of keys, without repetition. Most scripts use one or two; for more, comparing each with each would take too long. */
+/** A set of key names. Most scripts use one or two, which are compared directly; larger sets use a hash set. */
 import { type Database, type KeyName, keyText } from "../common/keys.ts";
 import { compareBytes } from "../common/store-key.ts";
 
@@ -8,7 +8,7 @@ export class NameList {
   readonly #names: KeyName[] = [];
   #texts: Set<string> | undefined;
 
-  /** False: it was there. `key` is not copied. */
+  /** Adds a name. Returns false if it was already there. `key` is not copied. */
   add(database: Database, key: Uint8Array): boolean {
     if (this.has(database, key)) return false;
     this.#names.push({ database, key });

@@ -39,7 +39,7 @@ function field(name: "err" | "ok", text: string): LuaTable {
 /** Steps of a word of a command, besides those for its length. */
 const wordSteps = 5;
 
-/** A number as Redis passes it to a command: `%.17g`. */
+/** Converts an argument to a word. A number is formatted as Redis passes it to a command: `%.17g`. */
 function wordOf(value: Value, runtime: Runtime): string {
   runtime.spend(wordSteps + (typeof value === "string" ? value.length >> 3 : 0));
   if (typeof value === "string") return value;
@@ -152,7 +152,7 @@ export function redisLibrary(runtime: Runtime, context: CallContext): LuaTable {
     },
     log: (args) => {
       const error = errorOfLog(args, runtime);
-      // Every replica would write the line.
+      // The line is not logged, because every replica would write it.
       return error === undefined ? [] : raise(field("err", error));
     },
     setresp: ([version]) => {

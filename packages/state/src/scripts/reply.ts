@@ -1,10 +1,10 @@
 /**
- * The reply of a script, in the notation of RESP2: so a status, an error and nested tables go through logs and stored replies as one byte
- * string (https://redis.io/docs/latest/develop/programmability/lua-api/, "Data type conversion").
+ * Encodes the reply of a script in RESP2, so that a status, an error and nested tables pass through logs and stored
+ * replies as one byte string (https://redis.io/docs/latest/develop/programmability/lua-api/, "Data type conversion").
  */
 import { formatGeneral, fractionSteps, LuaTable, type Runtime, textOfC, type Value } from "@quipu/lua";
 
-/** Deeper tables are refused, as in Redis. */
+/** The deepest nesting of tables in a reply. Deeper ones are refused, as in Redis. */
 const depthMax = 100;
 
 /** Steps of a table, besides those of its items. */
@@ -16,7 +16,7 @@ export function errorReply(text: string): string {
   return `-${oneLine(text)}\r\n`;
 }
 
-/** Redis takes the text of an error or status for a string of C. */
+/** Makes one line of the text of an error or status. Redis treats such a text as a C string. */
 function oneLine(text: string): string {
   return textOfC(text).replace(/[\r\n]/g, " ");
 }
@@ -49,7 +49,7 @@ export class ReplyWriter {
     this.#parts.push(text);
   }
 
-  /** A string of the table that becomes one line, if it has one. */
+  /** Returns the table's field `name` as one line, if it is a string. */
   #line(table: LuaTable, name: string): string | undefined {
     const text = table.get(name);
     if (typeof text !== "string") return undefined;
@@ -83,7 +83,9 @@ export class ReplyWriter {
     }
   }
 
-  /** Types that only RESP3 has, as Redis shows them to clients with RESP2: strings, and lists of the keys of a table. */
+  /**
+   * Types that only RESP3 has, as Redis shows them to clients with RESP2: strings, and lists of the keys of a table.
+   */
   #specialOf(table: LuaTable): Value {
     const number = this.#line(table, "big_number");
     if (number !== undefined) return number;
@@ -119,7 +121,7 @@ export class ReplyWriter {
   }
 }
 
-/** Without the fraction. C turns what does not fit into the lowest integer. */
+/** Formats a number without its fraction. As in C, a number that does not fit becomes the lowest integer. */
 function integerText(value: number): string {
   if (Number.isSafeInteger(value)) return value === 0 ? "0" : String(value);
   return Math.abs(value) < 2 ** 63 ? BigInt(Math.trunc(value)).toString() : "-9223372036854775808";

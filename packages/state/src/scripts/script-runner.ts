@@ -1,7 +1,8 @@
 /**
  * Runs scripts as one operation of the state machine. A script that fails changes nothing (decision 0050).
  *
- * It may use only the keys that it names, because rights, claims of transactions and the choice of the shard depend on them.
+ * A script may use only the keys that it names, because permissions, intents of transactions and the choice of the
+ * shard depend on them.
  */
 import { invariant, OutOfSteps, stringOfBytes } from "@quipu/core";
 import {
@@ -34,11 +35,11 @@ import { sha1 } from "./sha1.ts";
 import { readShebang } from "./shebang.ts";
 import { CallError } from "./words.ts";
 
-/** Redis calls every script so in its messages. */
+/** The name that Redis gives to every script in its messages. */
 const chunk = "user_script";
-/** Texts of the compiled scripts in memory, which need up to a hundred times as much. */
+/** The most source bytes of the compiled scripts in memory. Compiled, they need up to a hundred times as much. */
 const compiledBytesMax: number = 512 * 1024;
-/** A shorter script counts as this long. */
+/** The least size that a script counts against `compiledBytesMax`. */
 const compiledBytesMin = 256;
 /** Steps to compile a byte of a script. A request spends them once for each script, also if it was compiled before. */
 const sourceByteSteps = 12;
@@ -48,12 +49,16 @@ const replyBytesMax: number = 8 * 1024 * 1024;
 /** Steps of a command for each of its keys, and for each item of a list that it returns. */
 const keySteps = 100;
 const itemSteps = 5;
-/** With each run, an earlier long one counts less by this factor. After 170 short runs, a million steps are forgotten. */
+/**
+ * The factor by which the remembered steps of a script decay with each run. After 170 short runs, a million steps are
+ * forgotten.
+ */
 const stepsFading = 31 / 32;
 
 /**
- * By name, what compiling the last scripts has shown in this process: null, or the mistake. All shards of a node load a script at the same
- * moment, and only those that run it have to compile it again. It depends on the text alone, so it changes no reply and no steps.
+ * The results of recent compilations in this process, by script name: null, or the error message. All shards of a node
+ * load a script at the same moment, so only those that run it have to compile it again. A result depends on the text
+ * alone, so this cache changes no reply and no steps.
  */
 const verdicts = new Map<string, string | null>();
 const verdictsMax = 256;
@@ -61,7 +66,7 @@ const verdictsMax = 256;
 /** The script that was hashed last in this process. Otherwise each shard of a node would hash and convert it again. */
 let hashed: { readonly source: Uint8Array; readonly hash: Uint8Array; readonly text: string } | undefined;
 
-/** Undefined: the script has another hash. */
+/** Returns the source as text, or undefined if it does not have this hash. */
 function textWithHash(source: Uint8Array, hash: Uint8Array): string | undefined {
   if (hashed === undefined || compareBytes(hashed.source, source) !== 0) {
     hashed = { source: new Uint8Array(source), hash: sha1(source), text: stringOfBytes(source) };
@@ -78,19 +83,19 @@ interface Compiled {
   steps: number | undefined;
 }
 
-/** The script that runs. */
+/** The state of the running script. */
 interface Run {
   readonly call: ScriptCall;
   readonly keys: NameList;
   readonly isReadOnly: boolean;
-  /** Undefined: the script is part of the log. Otherwise it only reads, at this time. */
+  /** The time at which a read outside the log runs. Undefined if the script is part of the log. */
   readonly nowMs: number | undefined;
   /** The last command that was refused for lack of room. */
   overloaded?: OutcomeValue;
 }
 
 export class StateScriptRunner implements ScriptRunner {
-  /** Called after each operation of a script that can change something, for those who watch keys. */
+  /** Called after each operation of a script that can change something, for the watchers of keys. */
   onWrite: ((operation: Operation) => void) | undefined;
   readonly #state: State;
   #interpreter: Interpreter | undefined;
@@ -104,7 +109,7 @@ export class StateScriptRunner implements ScriptRunner {
     this.#state = state;
   }
 
-  /** Made when the first script comes: most machines never run one. */
+  /** The interpreter. It is created for the first script, because most machines never run one. */
   get #lua(): Interpreter {
     if (this.#interpreter === undefined) {
       this.#interpreter = new Interpreter(chunk, this.#state.budget);
@@ -138,7 +143,8 @@ export class StateScriptRunner implements ScriptRunner {
     const { budget } = this.#state;
     const { request } = budget;
     if (!budget.take(scriptSteps)) return failure("TOO_MANY_STEPS");
-    // Only between requests: the steps of a request must not depend on what this replica has compiled before.
+    // Clear the cache only between requests: the steps of a request must not depend on what this replica has compiled
+    // before.
     if (request !== this.#request && this.#compiledBytes > compiledBytesMax) {
       this.#compiled.clear();
       this.#compiledBytes = 0;
@@ -172,7 +178,10 @@ export class StateScriptRunner implements ScriptRunner {
     }
   }
 
-  /** Throws LuaError if the text has a mistake. */
+  /**
+   * Checks that the text compiles, and returns a function that gives the compiled script. Throws LuaError if it does
+   * not.
+   */
   #checked(name: string, text: string): () => LuaFunction {
     let script: LuaFunction | undefined;
     if (!verdicts.has(name)) {
@@ -254,7 +263,8 @@ export class StateScriptRunner implements ScriptRunner {
     // Any other exception is a bug. It must not become a reply, because another replica may not have it.
     if (!(error instanceof LuaError)) throw error;
     const text = textOfError(error.value);
-    // As an error, and not as the script's reply: it names the limit, and is not stored under an idempotency key.
+    // Return it as an error outcome, not as the script's reply, so that it names the limit and is not stored under an
+    // idempotency key.
     if (overloaded !== undefined && text.startsWith("OVERLOADED ")) return overloaded;
     return budget.take(2 * text.length)
       ? textOutcome(errorReply(`${textOfC(text)} ${place}`))
@@ -276,7 +286,7 @@ export class StateScriptRunner implements ScriptRunner {
     let outcome: OutcomeValue;
     if (run.nowMs !== undefined && isReading) outcome = evaluateRead(state, operation, replyBytesMax, run.nowMs);
     else {
-      // All of them have the place of the script in the record.
+      // All operations of a script share the script's index in the record.
       state.index -= 1;
       outcome = applyOperation(state, operation);
       if (outcome.type === "error" && outcome.code === "OVERLOADED") run.overloaded = outcome;
@@ -295,10 +305,10 @@ function stepsOfArguments({ keys, args }: ScriptCall): number {
   return steps;
 }
 
-/** Steps for what a command has read or copied. */
+/** Returns the steps for the data that a command has read or copied. */
 function stepsOfOutcome(operation: Operation, outcome: OutcomeValue): number {
   if (outcome.type === "error") {
-    // A script cannot catch the first. The second comes after much work.
+    // Both errors use up all steps: a script must not catch TOO_MANY_STEPS, and VALUE_TOO_LARGE comes after much work.
     return outcome.code === "TOO_MANY_STEPS" || outcome.code === "VALUE_TOO_LARGE" ? Infinity : 0;
   }
   if (operation.type === "append" && outcome.type === "integer") return Number(outcome.value) >> 3;
@@ -307,7 +317,7 @@ function stepsOfOutcome(operation: Operation, outcome: OutcomeValue): number {
 
 const noScript: OutcomeValue = failure("NO_SCRIPT");
 
-/** An error of a command has its own first word. */
+/** Returns the text of a Lua error. The error of a command already begins with its own code. */
 function textOfError(value: Value): string {
   const text = typeof value === "object" ? value.get("err") : undefined;
   if (typeof text === "string") return text;

@@ -25,7 +25,10 @@ function rotated(word: number, bits: number): number {
   return (word << bits) | (word >>> (32 - bits));
 }
 
-/** Without arrays for the variables: each shard hashes a script that is loaded, and that took milliseconds with them. */
+/**
+ * Adds one block. The variables are not in arrays, because each shard hashes a script that is loaded, and with arrays
+ * that takes milliseconds.
+ */
 function addBlock(state: Int32Array, words: Int32Array): void {
   const word = (at: number): number => words[at] as number;
   for (let at = 16; at < 80; at++) words[at] = rotated(word(at - 3) ^ word(at - 8) ^ word(at - 14) ^ word(at - 16), 1);

@@ -1,7 +1,10 @@
-/** The first line of a script may say how to run it: `#!lua flags=no-writes`. */
+/** Parses the first line of a script, which may say how to run it: `#!lua flags=no-writes`. */
 import { CallError } from "./words.ts";
 
-/** Those that Redis knows, and the last one, which Upstash's own scripts have. Only `no-writes` makes a difference here. */
+/**
+ * The accepted flags: those of Redis, and `allow-key-locking`, which Upstash's scripts use. Only `no-writes` has an
+ * effect here.
+ */
 const flagNames: readonly string[] = [
   ...["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"],
   "allow-key-locking",
@@ -19,6 +22,6 @@ export function readShebang(source: string): { readonly text: string; readonly i
   });
   const unknown = flags.find((flag) => !flagNames.includes(flag));
   if (unknown !== undefined) throw new CallError(`ERR Unexpected flag in script shebang: ${unknown}`);
-  // The line stays, so that messages name the right ones.
+  // Keep the line break, so that the line numbers in messages stay right.
   return { text: source.slice(end), isReadOnly: flags.includes("no-writes") };
 }

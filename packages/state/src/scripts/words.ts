@@ -2,7 +2,7 @@
 import { type Int64, int64Parse, redisErrorText } from "@quipu/core";
 import type { Runtime } from "@quipu/lua";
 
-/** The call fails; `text` is what Redis says. */
+/** A failed call of a command. `text` is the error message as Redis words it. */
 export class CallError extends Error {
   override readonly name = "CallError";
   readonly text: string;
@@ -26,7 +26,7 @@ export class Words {
   readonly #words: readonly string[];
   readonly #runtime: Runtime;
 
-  /** A character is a byte. */
+  /** Each character of `words` stands for one byte. */
   constructor(words: readonly string[], runtime: Runtime) {
     this.#runtime = runtime;
     this.#words = words;
@@ -44,7 +44,10 @@ export class Words {
     return bytes;
   }
 
-  /** Spends steps each time, because a command on a hash uses its key once for each field. Throws OutOfSteps. */
+  /**
+   * Returns a word as a key. Spends steps each time, because a command on a hash uses its key once for each field.
+   * Throws OutOfSteps.
+   */
   key(at: number): Uint8Array {
     this.#runtime.walkString(this.text(at).length);
     return this.bytes(at);

@@ -1,7 +1,7 @@
 /**
- * Finds the counters that break new rules: they are outside their bounds, or will be once their open holds are settled; or they may only
- * grow, and expire or have something held that will be subtracted. It reads one replica in slices, outside the log, because a record must
- * not go over all keys.
+ * Finds the counters that break new rules. Either they are outside their bounds, or will be once their open holds are
+ * settled; or they may only grow, but expire or have a held amount that will be subtracted. The search reads one
+ * replica in slices, outside the log, because a record must not visit all keys.
  */
 import type { Int64 } from "@quipu/core";
 import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
@@ -16,14 +16,14 @@ import type { State } from "../tables/state.ts";
 export interface Breach {
   readonly key: Uint8Array;
   readonly value: Int64 | Uint8Array;
-  /** What open holds will subtract (negative) and add when they are settled. */
+  /** The sums that open holds will subtract (negative) and add when they are settled. */
   readonly held: readonly [down: Int64, up: Int64];
   readonly expires: boolean;
 }
 
 /** Entries in one slice: a few milliseconds. */
 const sliceEntries = 5_000;
-/** Enough to see what is wrong. */
+/** The most breaches that an error shows; enough to see what is wrong. */
 const examplesMax = 5;
 
 /** The examples for an error: the first ones by key, so that they do not depend on tables and shards. */
@@ -45,7 +45,7 @@ export class BreachSearch {
     this.#next = new RuleSet(next);
   }
 
-  /** Looks at the next slice. False: it has seen all counters. */
+  /** Checks the next slice. Returns false when it has seen all counters. */
   look({ counters }: State): boolean {
     const end = Math.min(this.#id + sliceEntries, counters.idLimit);
     for (; this.#id < end; this.#id++) {
@@ -66,7 +66,10 @@ export class BreachSearch {
     return this.#id < counters.idLimit;
   }
 
-  /** Counters that are outside already are no reason to refuse a change that leaves their bounds as they are. */
+  /**
+   * True if the counter breaks the new rules. A counter that is already outside its bounds does not count if the change
+   * leaves those bounds as they are.
+   */
   #leaves(counters: CounterStore, id: number, { database, key }: KeyName): boolean {
     const before = this.#present.ruleFor(database, key);
     const after = this.#next.ruleFor(database, key);
@@ -75,14 +78,14 @@ export class BreachSearch {
     const value = counters.value(id);
     const down = counters.held.sum(id, minimumEnd);
     const mustGrow = after.onlyUp && !before.onlyUp;
-    // The end of a window goes with the window.
+    // An expiry that comes from a window does not count, because it is removed with the window.
     const expires = after.window === null && before.window === null && counters.expiresAt(id) >= 0;
     if (mustGrow && (typeof value === "object" || expires || down !== 0)) return true;
     const minimum = isNew("minimum", minimumEnd) ? after.minimum : null;
     const maximum = isNew("maximum", maximumEnd) ? after.maximum : null;
     if (minimum === null && maximum === null) return false;
     if (typeof value === "object") return true;
-    // What is held always fits when it is settled, so it must fit now.
+    // A held amount must always fit when it is settled, so it must fit the new bounds.
     const lowest = BigInt(value) + BigInt(down);
     const highest = BigInt(value) + BigInt(counters.held.sum(id, maximumEnd));
     return (minimum !== null && lowest < minimum) || (maximum !== null && highest > maximum);

@@ -1,4 +1,7 @@
-/** Finds the open holds of a user by the prefixes of their ids and counters, so that an admin can release them. It works in slices, outside the log. */
+/**
+ * Finds the open holds of a user by the prefixes of their ids and counters, so that an admin can release them. It works
+ * in slices, outside the log.
+ */
 import type { KeyName } from "../common/keys.ts";
 import { beginsWith } from "../common/store-key.ts";
 import { mayChangeAll } from "../holds/writable.ts";
@@ -6,23 +9,23 @@ import type { State } from "../tables/state.ts";
 
 /** Entries in one slice: a few milliseconds. */
 const sliceEntries = 50_000;
-/** Their ids fit into one message to another node. */
+/** The most holds that one search finds, so that their ids fit into one message to another node. */
 const foundHoldsMax = 2_000;
 
 export class HoldSearch {
-  /** At most {@link foundHoldsMax}. Search again when they are released. */
+  /** The holds found, at most {@link foundHoldsMax}. Search again after they are released. */
   readonly found: KeyName[] = [];
   readonly #prefixes: readonly Uint8Array[];
   readonly #untilMs: number;
   #id = 0;
 
-  /** `untilMs`: holds that were opened later in log time are left out. */
+  /** Holds that were opened after the log time `untilMs` are left out. */
   constructor(prefixes: readonly Uint8Array[], untilMs: number) {
     this.#prefixes = prefixes;
     this.#untilMs = untilMs;
   }
 
-  /** Looks at the next slice. False: it has seen all holds, or has found enough. */
+  /** Checks the next slice. Returns false when it has seen all holds, or has found enough. */
   look(state: State): boolean {
     const { holds } = state;
     const end = Math.min(this.#id + sliceEntries, holds.idLimit);
@@ -31,7 +34,7 @@ export class HoldSearch {
       if (!holds.isOpen(id) || holds.isPart(id) || holds.openedAtMs(id) > this.#untilMs) continue;
       const key = holds.name(id);
       if (!this.#prefixes.some((prefix) => beginsWith(key, prefix))) continue;
-      // An admin has made this one.
+      // A hold with counters outside the prefixes was opened by an admin.
       if (!mayChangeAll(state, id, { writable: this.#prefixes })) continue;
       if (this.found.push({ database: holds.database(id), key }) === foundHoldsMax) return false;
     }

@@ -1,6 +1,6 @@
 /**
- * Finds the counters that have the least left before a bound stops them: how much is available above the minimum, or how much fits below the
- * maximum. It reads one replica in slices, outside the log.
+ * Finds the counters that have the least left before a bound stops them: how much is available above the minimum, or
+ * how much fits below the maximum. It reads one replica in slices, outside the log.
  */
 import { type Int64, int64Compare } from "@quipu/core";
 import { type BoundEnd, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
@@ -22,23 +22,23 @@ export interface LeftOfCounter extends KeyName {
 const sliceEntries = 2_000;
 
 export class LeastLeftSearch {
-  /** With something left, the least first. */
+  /** The counters with something left, the least first. */
   readonly scarce: LeftOfCounter[] = [];
-  /** With nothing left, the last change first. */
+  /** The counters with nothing left, the most recently changed first. */
   readonly empty: LeftOfCounter[] = [];
-  /** With nothing left, all of them. */
+  /** The total number of counters with nothing left. */
   emptyCount = 0;
   readonly #countMax: number;
   readonly #isWanted: ((key: Uint8Array) => boolean) | undefined;
   #id = 0;
 
-  /** `countMax`: how many of each kind to find. `isWanted`: default: all are. */
+  /** `countMax` is the most counters to find of each kind. `isWanted` filters keys; by default all count. */
   constructor(countMax: number, isWanted?: (key: Uint8Array) => boolean) {
     this.#countMax = countMax;
     this.#isWanted = isWanted;
   }
 
-  /** Looks at the next slice. False: it has seen all counters. */
+  /** Checks the next slice. Returns false when it has seen all counters. */
   look({ counters }: State): boolean {
     const end = Math.min(this.#id + sliceEntries, counters.idLimit);
     for (; this.#id < end; this.#id++) {
@@ -49,7 +49,7 @@ export class LeastLeftSearch {
     return this.#id < counters.idLimit;
   }
 
-  /** Goes on with another shard. */
+  /** Restarts the scan for another shard, keeping the results so far. */
   rewind(): void {
     this.#id = 0;
   }
@@ -80,8 +80,9 @@ export class LeastLeftSearch {
 }
 
 /**
- * The bound that stops the counter; undefined: it has none. If it has both, its rule says which one matters: the one that it warns of. Otherwise
- * the counter is taken to go away from 0, where counters begin: what was used of a quota grows towards the maximum.
+ * Returns the end whose bound limits the counter, or undefined if it has no bounds. If it has both, it is the end that
+ * its rule warns of. Otherwise the counter is assumed to move away from 0, where counters begin: the used part of a
+ * quota grows towards the maximum.
  */
 function endOf(counters: CounterStore, id: number): BoundEnd | undefined {
   const minimum = counters.bound(id, minimumEnd);

@@ -1,4 +1,7 @@
-/** Finds the holds that have been open for the longest. Like Q.HOLDS, but it reads one replica in slices, so that clients need not wait. */
+/**
+ * Finds the holds that have been open for the longest. Like Q.HOLDS, but it reads one replica in slices, so that
+ * clients need not wait.
+ */
 import type { Database } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import { describeHold } from "../operations/holds-list.ts";
@@ -7,7 +10,7 @@ import type { State } from "../tables/state.ts";
 export interface OldHold {
   readonly database: Database;
   readonly openedAtMs: number;
-  /** As in the reply of Q.HOLDS. A hold with counters on several shards comes in parts with the same id. */
+  /** The hold as in the reply of Q.HOLDS. A hold with counters on several shards comes in parts with the same id. */
   readonly description: OutcomeValue;
 }
 
@@ -15,19 +18,19 @@ export interface OldHold {
 const sliceEntries = 10_000;
 
 export class OldestHoldsSearch {
-  /** The oldest first. */
+  /** The holds found, the oldest first. */
   readonly found: OldHold[] = [];
   readonly #countMax: number;
   readonly #isWanted: ((key: Uint8Array) => boolean) | undefined;
   #id = 0;
 
-  /** `isWanted`: only holds of which the id and all counters are. */
+  /** If `isWanted` is given, a hold counts only if it accepts the id and all counters. */
   constructor(countMax: number, isWanted?: (key: Uint8Array) => boolean) {
     this.#countMax = countMax;
     this.#isWanted = isWanted;
   }
 
-  /** Looks at the next slice. False: it has seen all holds. */
+  /** Checks the next slice. Returns false when it has seen all holds. */
   look(state: State): boolean {
     const { holds } = state;
     const end = Math.min(this.#id + sliceEntries, holds.idLimit);
@@ -37,7 +40,7 @@ export class OldestHoldsSearch {
     return this.#id < holds.idLimit;
   }
 
-  /** Goes on with another shard. */
+  /** Restarts the scan for another shard, keeping the results so far. */
   rewind(): void {
     this.#id = 0;
   }

@@ -6,7 +6,7 @@ import type { State } from "../tables/state.ts";
 
 export interface OnlyUpCounter extends KeyName {
   readonly value: Int64;
-  /** Null: none. */
+  /** Null if the counter has no maximum. */
   readonly maximum: Int64 | null;
 }
 
@@ -17,7 +17,7 @@ export class OnlyUpSearch {
   #found: OnlyUpCounter[] = [];
   #id = 0;
 
-  /** Looks at the next slice. False: it has seen all counters. */
+  /** Checks the next slice. Returns false when it has seen all counters. */
   look({ counters }: State): boolean {
     if (!counters.rules.hasOnlyUp) return false;
     const end = Math.min(this.#id + sliceEntries, counters.idLimit);
@@ -32,7 +32,7 @@ export class OnlyUpSearch {
     return this.#id < counters.idLimit;
   }
 
-  /** What was found since the last call. */
+  /** Returns the counters found since the last call. */
   take(): readonly OnlyUpCounter[] {
     const found = this.#found;
     this.#found = [];

@@ -1,6 +1,7 @@
 /**
- * Counts what each user has in a shard (decision 0077). Keys, holds and locks have no owner, so they count for every user who may write
- * their names. This needs a look at each of them, which is done in slices, outside the log.
+ * Counts the resources that each user has in a shard (decision 0077). Keys, holds and locks have no owner, so they
+ * count for every user who may write their names. This means visiting each of them, which is done in slices, outside
+ * the log.
  */
 import { systemDatabase } from "../common/codec-fields.ts";
 import { clientKeyOf, firstFieldDatabase, isLeftoverDatabase } from "../common/field-name.ts";
@@ -12,27 +13,31 @@ import { usedUpShares } from "../users/shares.ts";
 
 export interface CountedUser {
   readonly name: string;
-  /** Prefixes of the keys that the user may change. None: its keys, holds and locks are not counted. */
+  /** Prefixes of the keys that the user may change. If empty, its keys, holds and locks are not counted. */
   readonly prefixes: readonly Uint8Array[];
 }
 
 export interface Usage extends Readonly<Record<StateResource, number>> {
-  /** The `resourceBits` that the state machine refuses, because the user has its whole share. Never keys, bytes, holds or locks. */
+  /**
+   * The `resourceBits` that the state machine refuses, because the user has its whole share. Never keys, bytes, holds
+   * or locks.
+   */
   readonly usedUpShares: number;
 }
 
 /** Entries in one slice: about a millisecond. */
 const sliceEntries = 5_000;
 /**
- * For each entry that was added since the last slice, it looks at this many more, as an incremental garbage collector does. So it ends
- * before the shard has grown by a seventh. With a fixed slice, a user that adds entries faster would never be counted.
+ * The number of extra entries that a slice visits for each entry added since the last slice, as in an incremental
+ * garbage collector. So the search ends before the shard has grown by a seventh. With a fixed slice, a user that adds
+ * entries faster would never be counted.
  */
 const pace = 8;
 
-/** A prefix, with what lies under it. */
+/** A node of the prefix tree, with the usage of the names under its prefix. */
 class PrefixNode {
   readonly children = new Map<number, PrefixNode>();
-  /** Some user has exactly this prefix. */
+  /** True if some user has exactly this prefix. */
   isCounted = false;
   readonly used = { keys: 0, bytes: 0, holds: 0, locks: 0 };
 }
@@ -68,7 +73,7 @@ class PrefixTree {
   }
 }
 
-/** Without those that begin with another one, so that no key counts twice. */
+/** Drops the prefixes that begin with another one, so that no key counts twice. */
 function outermost(prefixes: readonly Uint8Array[]): readonly Uint8Array[] {
   const kept: Uint8Array[] = [];
   for (const prefix of prefixes.toSorted((left, right) => left.length - right.length)) {
@@ -78,7 +83,10 @@ function outermost(prefixes: readonly Uint8Array[]): readonly Uint8Array[] {
 }
 
 export class UsageSearch {
-  /** Of each user, in their order, and at the end of the whole shard. Complete when {@link UsageSearch.look} has returned false. */
+  /**
+   * The usage of each user, in order, followed by that of the whole shard. Complete when {@link UsageSearch.look} has
+   * returned false.
+   */
   usage: readonly Usage[] = [];
   readonly #tree = new PrefixTree();
   readonly #users: readonly { readonly name: string; readonly nodes: readonly PrefixNode[] }[];
@@ -90,7 +98,9 @@ export class UsageSearch {
   #hold = 0;
   #lock = 0;
 
-  /** `resources`: `resourceBits`. Of keys, bytes, holds and locks, only these are sure to be counted. */
+  /**
+   * `resources` is a set of `resourceBits`. Keys, bytes, holds and locks are only sure to be counted if they are in it.
+   */
   constructor(users: readonly CountedUser[], resources: number) {
     this.#resources = resources;
     this.#users = users.map(({ name, prefixes }) => ({
@@ -99,7 +109,7 @@ export class UsageSearch {
     }));
   }
 
-  /** Looks at the next slice. False: it has seen everything. */
+  /** Checks the next slice. Returns false when it has seen everything. */
   look(state: State): boolean {
     const size = sizeOf(state);
     const slice = sliceEntries + pace * Math.max(0, size - this.#size);
@@ -121,7 +131,7 @@ export class UsageSearch {
     const end = Math.min(this.#counter + slice, counters.idLimit);
     for (; this.#counter < end; this.#counter++) {
       const id = this.#counter;
-      // Each hold on a key that does not exist has room for it.
+      // Each hold on a missing key has reserved room for that key.
       const held = heldNames.keys === 0 || heldNames.hasLost(id) ? 0 : heldNames.amounts.holds(id);
       const isPresent = counters.isPresent(id);
       if (!isPresent && held === 0) continue;
@@ -166,7 +176,10 @@ export class UsageSearch {
   }
 }
 
-/** In entries. Bytes count as so many keys as take the same part of the shard. */
+/**
+ * Returns the size of the shard in entries. Bytes count as the number of keys that would fill the same fraction of the
+ * shard.
+ */
 function sizeOf({ takenKeys, takenBytes, holds, locks, limits }: State): number {
   return takenKeys + holds.size + locks.places + Math.floor((takenBytes / limits.storedBytesMax) * limits.keysMax);
 }

@@ -1,18 +1,21 @@
-/** Finds the counters that have not got the windows of their rules yet, in slices, so that a node can name them in `enterWindows`. */
+/**
+ * Finds the counters that have not got the windows of their rules yet, in slices, so that a node can name them in
+ * `enterWindows`.
+ */
 import type { KeyName } from "../common/keys.ts";
 import { lacksWindow } from "../tables/rules/window-entry.ts";
 import type { State } from "../tables/state.ts";
 
 /** Entries in one slice: about a millisecond, and at most as many keys in one command. */
 const sliceEntries = 2_000;
-/** Of keys in one command. */
+/** The most bytes of keys in one command. */
 const sliceBytes = 256 * 1024;
 
 export class WindowSearch {
   #found: KeyName[] = [];
   #id = 0;
 
-  /** Looks at the next slice. False: it has seen all counters. */
+  /** Checks the next slice. Returns false when it has seen all counters. */
   look(state: State): boolean {
     const { counters } = state;
     const end = Math.min(this.#id + sliceEntries, counters.idLimit);
@@ -26,7 +29,7 @@ export class WindowSearch {
     return this.#id < counters.idLimit;
   }
 
-  /** What was found since the last call. */
+  /** Returns the counters found since the last call. */
   take(): readonly KeyName[] {
     const found = this.#found;
     this.#found = [];

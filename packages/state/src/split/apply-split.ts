@@ -1,6 +1,6 @@
 /**
- * Splits the shard (decision 0041). From this command on it has fewer slots, and records that were sent to it before are
- * void. Its state still has to be divided: see {@link StateSplit}.
+ * Splits the shard (decision 0041). From this command on it has fewer slots, and records that were sent to it before
+ * are void. Its state still has to be divided: see {@link StateSplit}.
  */
 import type { OutcomeValue } from "../common/outcome.ts";
 import { failure, ok } from "../common/outcomes.ts";
@@ -9,7 +9,10 @@ import type { State } from "../tables/state.ts";
 import { contentToCut, isReplacedPart } from "./table-splitters.ts";
 import { SplitRange } from "./split-range.ts";
 
-/** ok | error, and nothing is done: CONFLICT if the slots have changed, or if a transaction changes a hold that would get parts. */
+/**
+ * ok | error, and nothing is done: CONFLICT if the slots have changed, or if a transaction changes a hold that would
+ * get parts.
+ */
 export function applySplit(state: State, command: SplitCommand, isAlone: boolean): OutcomeValue {
   const { child, epoch, base, leaving, staying } = command;
   const isValid =
@@ -31,8 +34,8 @@ export function applySplit(state: State, command: SplitCommand, isAlone: boolean
 }
 
 /**
- * A transaction over shards has prepared a new entry for a hold that would get parts. It would finish without the parts.
- * It soon ends, and then the shard can be split.
+ * True if a cross-shard transaction has prepared a new entry for a hold that the split would cut into parts. It would
+ * then finish without the parts. Such a transaction soon ends, and then the shard can be split.
  */
 function isHoldInTransaction({ branches, holds }: State, half: SplitRange): boolean {
   for (const { slots } of branches.all()) {

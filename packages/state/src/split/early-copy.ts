@@ -1,6 +1,7 @@
 /**
- * Copies the entries of a large table that will leave the shard to the new one, while the old one still applies records (decision 0041). An
- * entry that changes loses its copy, and is copied again. So at the split, only the last changes are left to do.
+ * Copies the entries of a large table to the new shard ahead of a split, while the old shard still applies records
+ * (decision 0041). An entry that changes loses its copy, and is copied again. So at the split, only the last changes
+ * are left to copy.
  */
 import { IdList, Uint8Column } from "../storage/columns.ts";
 import { CopiedEntries, type LargeTable } from "../storage/copied-entries.ts";
@@ -8,23 +9,23 @@ import type { StateTable } from "../storage/state-table.ts";
 
 export interface EarlyCopyOptions {
   readonly table: StateTable & LargeTable;
-  /** Whether a present entry goes to the new shard. */
+  /** True if a present entry moves to the new shard. */
   readonly leaves: (id: number) => boolean;
-  /** False: other entries depend on it, so it is divided together with them, at the split. */
+  /** False if other entries depend on the entry. It is then moved together with them, at the split. */
   readonly standsAlone: (id: number) => boolean;
   readonly put: (key: Uint8Array, value: Uint8Array) => void;
   /** Takes an entry back from the new shard, by its key in the store. */
   readonly takeBack: (key: Uint8Array) => void;
-  /** Deliberate bug. */
+  /** A failpoint: changed entries are not copied again. */
   readonly missesChanges: boolean;
 }
 
-/** Looking at an entry that stays takes so much of the time that one takes which moves. */
+/** The cost of checking an entry that stays, as a fraction of the cost of moving one. */
 export const lookCost: number = 1 / 32;
 
 export class EarlyCopy {
   readonly copied: CopiedEntries;
-  /** Ids whose entries did not stand alone when they were looked at. They may be other entries by now. */
+  /** Ids whose entries did not stand alone when they were checked. The ids may have been reused since. */
   readonly late: IdList = new IdList();
   readonly #options: EarlyCopyOptions;
   /** The first id that was never looked at. */
@@ -32,11 +33,11 @@ export class EarlyCopy {
   /** Ids below `#next` that have changed, from `#changedNext` on. */
   readonly #changed = new IdList();
   #changedNext = 0;
-  /** 1: the id is in one of the two lists. */
+  /** 1 if the id is in `late` or `#changed`. */
   readonly #isListed = new Uint8Column();
   /** Ids that were listed since the last call of {@link EarlyCopy.next}. */
   #newlyChanged = 0;
-  /** The size of the table at the last call, if that has left work. */
+  /** The size of the table at the last call of `next`, if that call left work undone. */
   #behindAt: number | undefined;
   readonly #stopListening: () => void;
 
@@ -46,7 +47,7 @@ export class EarlyCopy {
     this.#stopListening = options.table.entries.tracker.listen((id) => this.#beforeChange(id));
   }
 
-  /** Later changes are not copied. */
+  /** Stops the copy; later changes are not copied. */
   close(): void {
     this.#stopListening();
   }
@@ -70,8 +71,9 @@ export class EarlyCopy {
   }
 
   /**
-   * Copies about `count` entries. Returns how many of `count` are left: if any are, the copy is up to date. Call it between records.
-   * While it is behind, it also does as many as clients have created or changed since the last call, so that they cannot outrun it.
+   * Copies about `count` entries, and returns the unused part of `count`: if it is positive, the copy is up to date.
+   * Call it between records. While the copy is behind, it also handles as many entries as clients have created or
+   * changed since the last call, so that they cannot outrun it.
    */
   next(count: number): number {
     const { entries } = this.#options.table;
@@ -94,7 +96,7 @@ export class EarlyCopy {
     return Math.min(left, count);
   }
 
-  /** Returns what it has cost. */
+  /** Copies one entry if it leaves, and returns the cost. */
   #look(id: number): number {
     const { table, leaves, standsAlone, put } = this.#options;
     const { entries } = table;

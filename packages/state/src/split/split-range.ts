@@ -1,4 +1,4 @@
-/** Which entries go to the new shard when a shard is split. */
+/** Decides which entries move to the new shard in a split. */
 import type { SlotSet } from "@quipu/routing";
 import { systemDatabase } from "../common/codec-fields.ts";
 
@@ -9,7 +9,7 @@ export class SplitRange {
     this.#leaving = leaving;
   }
 
-  /** Data of the cluster itself stay, whatever their slots are: the first shard has them. */
+  /** True if a key moves. Keys of the system database stay in the first shard, whatever their slots are. */
   hasKey(database: number, slot: number): boolean {
     return database !== systemDatabase && this.#leaving.has(slot);
   }

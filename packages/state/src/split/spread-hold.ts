@@ -9,7 +9,7 @@ export interface SpreadEntry {
   readonly content: HoldContent;
 }
 
-/** The primary first. */
+/** Returns the entries into which a hold is cut, the primary first. */
 export function spreadHold(name: Uint8Array, { owner, amounts }: HoldContent): readonly SpreadEntry[] {
   const [primary, ...others] = sharesOfHold(name, amounts);
   const parts = others.map(({ key, places, amounts: own }) => ({

@@ -1,9 +1,10 @@
 /**
- * Divides the state of a shard that is split (decision 0041), in slices, so that a million keys do not block the process.
+ * Divides the state of a shard that is split (decision 0041), in slices, so that a million keys do not block the
+ * process.
  *
- * Counters and idempotency keys are copied ahead, while the shard still applies records. After the record that splits it, the shard applies
- * none until the rest is divided. The new shard gets all copies first, and only then they are removed here. So until then, reads find what was
- * there before the split.
+ * Counters and idempotency keys are copied ahead, while the shard still applies records. After the record that splits
+ * it, the shard applies none until the rest is divided. The new shard gets all copies first, and only then are the
+ * entries removed here. So until then, reads see the state from before the split.
  */
 import { invariant } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
@@ -16,7 +17,7 @@ import { type TableSplitter, splittersOf, type Put } from "./table-splitters.ts"
 import { EarlyCopy, lookCost } from "./early-copy.ts";
 import { SplitRange } from "./split-range.ts";
 
-/** What a machine needs to get the state of the new shard. */
+/** The methods by which a machine loads the state of the new shard. */
 interface NewShard {
   loadEntry(key: Uint8Array, value: Uint8Array): void;
   finishLoad(from: "snapshot"): void;
@@ -31,7 +32,7 @@ export class SplitPreparation<Child extends NewShard> {
   readonly put: Put;
   readonly #state: State;
 
-  /** `childState`: that of `child`, which is empty. */
+  /** `childState` is the state of `child`, which must be empty. */
   constructor(state: State, leaving: SlotSet, child: Child, childState: State) {
     const { counters, idempotency, failpoint } = state;
     const half = new SplitRange(leaving);
@@ -60,14 +61,14 @@ export class SplitPreparation<Child extends NewShard> {
     });
   }
 
-  /** Copies about `count` entries. True: there are more. Call it between records. */
+  /** Copies about `count` entries. Returns true if there are more. Call it between records. */
   next(count: number): boolean {
-    // Those of an earlier split or a flush go first: a table has one set of departed entries.
+    // First sweep the departed entries of an earlier split or a flush, because a table has only one set of them.
     let left = this.#state.counters.departed?.sweep(count) ?? count;
     left = this.#state.idempotency.departed?.sweep(left) ?? left;
     left = this.#state.holds.lostNames.sweep(left);
     if (left <= 0) return true;
-    // Both tables go on in each slice, because clients write to both.
+    // Each slice works on both tables, because clients write to both.
     const spare = this.requests.next(left / 2);
     return this.counters.next(left / 2 + spare) <= 0 || spare <= 0;
   }
@@ -78,6 +79,9 @@ export class SplitPreparation<Child extends NewShard> {
   }
 }
 
+/**
+ * Completes a split after its record: gives the new shard its remaining entries, then removes them from the old one.
+ */
 export class StateSplit<Child extends NewShard> {
   readonly split: SplitCommand;
   /** The new shard at position `base`. Complete when {@link StateSplit.next} has returned false. */
@@ -88,7 +92,7 @@ export class StateSplit<Child extends NewShard> {
   /** Entries that the present slice may still move. */
   #left = 0;
 
-  /** `prepared`: for the slots of `split`; it may have copied nothing yet. */
+  /** `prepared` must be for the slots of `split`; it need not have copied anything yet. */
   constructor(state: State, split: SplitCommand, prepared: SplitPreparation<Child>) {
     this.split = split;
     this.child = prepared.child;
@@ -96,7 +100,7 @@ export class StateSplit<Child extends NewShard> {
     this.#prepared = prepared;
   }
 
-  /** Moves about `count` entries. True: there are more. */
+  /** Moves about `count` entries. Returns true if there are more. */
   next(count: number): boolean {
     this.#left = count;
     return this.#slices.next().done !== true;
@@ -124,7 +128,10 @@ export class StateSplit<Child extends NewShard> {
     state.noteOverdue();
   }
 
-  /** `visit` returns whether it has moved anything. Entries that come during the walk stay. */
+  /**
+   * Calls `visit` for each entry of a table; `visit` returns true if it has moved anything. Entries that are added
+   * during the walk stay.
+   */
   *#walk({ table: { entries }, ids }: TableSplitter, visit: (id: number) => boolean): Generator<void> {
     const count = ids?.length ?? entries.idLimit;
     for (let at = 0; at < count; at++) {

@@ -1,6 +1,6 @@
 /**
- * How each table of the state is divided between the two halves of a shard. What belongs to a slot goes with it; what belongs
- * to no slot is copied.
+ * Divides each table of the state between the two halves of a shard. An entry that belongs to a slot moves with it; one
+ * that belongs to no slot is copied.
  */
 import { ByteWriter } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -19,17 +19,17 @@ export type Put = (key: Uint8Array, value: Uint8Array) => void;
 
 export interface TableSplitter {
   readonly table: StateTable;
-  /** The entries to divide, if the others were copied ahead. Absent: all. */
+  /** The entries to divide, if the others were copied ahead. If absent, all entries are divided. */
   readonly ids?: IdList;
-  /** Gives the new shard what it gets of a present entry. False: nothing. */
+  /** Gives the new shard its part of a present entry. Returns false if it gets nothing. */
   copy(id: number, put: Put): boolean;
-  /** Removes from a present entry what has left. False: it stays as it is. */
+  /** Removes the part of a present entry that has moved. Returns false if the entry is unchanged. */
   cut(id: number): boolean;
 }
 
 /**
- * Holds come first: they take from counters, so they have to be cut while those are still there. `lateCounters`: those that were not copied
- * ahead.
+ * Returns the splitters of all tables, in order. Holds come first, because they must be cut while their counters are
+ * still there. `lateCounters` are the counters that were not copied ahead.
  */
 export function splittersOf(state: State, half: SplitRange, lateCounters: IdList): readonly TableSplitter[] {
   const { counters, idempotency, locks, writers, line, failpoint } = state;
@@ -39,7 +39,7 @@ export function splittersOf(state: State, half: SplitRange, lateCounters: IdList
     branchSplitter(state, half),
     decisionSplitter(state, half),
     { ...bySlot(counters, isKey, (id) => counters.drop(id)), ids: lateCounters },
-    // All that leave were copied ahead.
+    // All idempotency keys that leave were copied ahead.
     remaining(idempotency),
     sessionSplitter(state, half),
     bySlot(
@@ -49,11 +49,11 @@ export function splittersOf(state: State, half: SplitRange, lateCounters: IdList
     ),
     warningSplitter(state, half),
     copied(state.fencingTokens),
-    // Their places do not depend on slots.
+    // The places of removals do not depend on slots.
     copied(counters.removals),
     copied(counters.rules),
     failpoint === "split-forgets-scripts" ? remaining(state.scripts) : copied(state.scripts),
-    // The log of the new shard has no records yet. The line is empty.
+    // The log of the new shard has no records yet, and the wait queue is empty.
     remaining(writers),
     remaining(line),
   ];
@@ -117,8 +117,8 @@ function remaining(table: StateTable): TableSplitter {
 }
 
 /**
- * A commitment is where its primary is. That a transaction was aborted, or is complete, both have to know: a late step may
- * come to either.
+ * A commitment moves with its primary slot. Both halves must know that a transaction was aborted or is complete,
+ * because a late step may reach either.
  */
 function decisionSplitter({ decisions }: State, half: SplitRange): TableSplitter {
   const { entries, commitments } = decisions;
@@ -138,7 +138,10 @@ function decisionSplitter({ decisions }: State, half: SplitRange): TableSplitter
   };
 }
 
-/** Both halves know up to where the shard has delivered: the positions of the new shard are higher. */
+/**
+ * Both halves get the position up to which warnings were delivered. This is safe, because the positions of the new
+ * shard are higher.
+ */
 function warningSplitter({ warnings }: State, half: SplitRange): TableSplitter {
   const { entries } = warnings;
   return {
@@ -211,7 +214,9 @@ function holdSplitter({ holds }: State, half: SplitRange): TableSplitter {
   };
 }
 
-/** The content of a hold that has taken from counters in both halves; undefined: it has not, or it has parts already. */
+/**
+ * Returns the content of a hold with counters in both halves. Undefined if it is all in one half, or already has parts.
+ */
 export function contentToCut(holds: State["holds"], half: SplitRange, id: number): HoldContent | undefined {
   if (!holds.hasContent(id)) return undefined;
   const content = holds.content(id);
@@ -221,8 +226,9 @@ export function contentToCut(holds: State["holds"], half: SplitRange, id: number
 }
 
 /**
- * A part ends a little after its primary, and is remembered longer. So the id can belong to a new hold by now. If that hold gets a part of the
- * same name, the old part goes.
+ * True if the entry is an old part that the split replaces. A part ends a little after its primary, and is remembered
+ * longer, so its id may belong to a new hold. If the split gives that hold a part of the same name, the old part is
+ * dropped.
  */
 export function isReplacedPart(holds: State["holds"], half: SplitRange, id: number): boolean {
   const name = holds.name(id);

@@ -34,7 +34,7 @@ export class ByteColumn {
     this.#references.set(id, this.#arena.store(words, count));
   }
 
-  /** -1 if there is none. */
+  /** Returns the length of the byte string, or -1 if there is none. */
   lengthOf(id: number): number {
     return this.#lengths.get(id) - 1;
   }
@@ -56,7 +56,7 @@ export class ByteColumn {
     else this.#arena.release(this.#references.get(id), wordsOf(length));
   }
 
-  /** The same as {@link ContentHash.bytes} of the byte string. */
+  /** Adds the byte string to `hash`, with the same result as {@link ContentHash.bytes}. */
   hash(id: number, hash: ContentHash): void {
     const length = this.lengthOf(id);
     if (length > shortKeyBytesMax) return hash.bytes(this.#long.get(id) as Uint8Array);

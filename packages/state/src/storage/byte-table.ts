@@ -1,10 +1,10 @@
 /**
- * Byte strings to small numbers: a hash table without an object per key.
+ * A hash table from byte strings to small numbers, without an object per key.
  *
- * An entry is an id, from 0, which indexes the columns of whoever uses the table; ids of removed entries are used
- * again. Linear hashing (Litwin, 1980) with chains grows one bucket at a time, so no insertion ever pays for a rehash
- * of everything. A 32-bit hash is compared before the bytes. Looking up allocates nothing. Short keys, and the
- * fields of the owner, lie in the entry itself.
+ * An entry is an id, from 0, which indexes the columns of the table's owner; ids of removed entries are reused. Linear
+ * hashing (Litwin, 1980) with chains grows one bucket at a time, so no insertion ever pays for a full rehash. A 32-bit
+ * hash is compared before the bytes. A lookup allocates nothing. Short keys, and the fields of the owner, are stored in
+ * the entry itself.
  */
 import { invariant } from "@quipu/core";
 import { ContentHash, KeyHasher, shortKeyBytesMax } from "../common/hash.ts";
@@ -19,7 +19,7 @@ const spaceBits = 15;
 const spaceMax = 2 ** spaceBits - 1;
 
 /**
- * Longest key. It is twice as long as the keys of clients may be, which leaves room for the names that are made of
+ * The longest key in bytes. It is twice the limit for the keys of clients, which leaves room for names derived from
  * them, such as the leftover of a hash.
  */
 export const tableKeyBytesMax: number = 2 ** (32 - spaceBits) - 1;
@@ -69,8 +69,8 @@ export class ByteTable implements KeyOrder {
   readonly #lastField: number;
 
   /**
-   * `seed` influences only speed. `ownerWords`: fields of the owner from {@link ownerField} on. `inlineWords`: words of
-   * a key that are stored in the entry. Together they are even.
+   * `seed` influences only speed. `ownerWords` is the number of the owner's words, from {@link ownerField} on.
+   * `inlineWords` is the number of key words stored in the entry. Their sum must be even.
    */
   constructor(seed: number, ownerWords: number, inlineWords: number) {
     this.#hasher = new KeyHasher(seed);
@@ -90,7 +90,7 @@ export class ByteTable implements KeyOrder {
     return this.#idLimit;
   }
 
-  /** The id of `bytes[start, end)` in name space `space` (15 bits), or -1. `known`: its hash, if known. */
+  /** Returns the id of `bytes[start, end)` in name space `space` (15 bits), or -1. `known` is its hash, if known. */
   find(space: number, bytes: Uint8Array, start: number, end: number, known?: number): number {
     const length = end - start;
     if (length > tableKeyBytesMax) return -1; // The key is too long for the table.
@@ -118,7 +118,7 @@ export class ByteTable implements KeyOrder {
     return -1;
   }
 
-  /** False: there is no key with this hash. */
+  /** False if there is certainly no key with this hash. */
   mayHave(hash: number): boolean {
     return this.#buckets.get(this.#bucketOf(hash)) !== 0;
   }

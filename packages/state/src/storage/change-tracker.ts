@@ -1,23 +1,29 @@
 /**
- * What changed: since the last checkpoint (dirty entries, copy on write while a frozen set is written out) and since
- * the last look at the state hash.
+ * Tracks the entries that have changed since the last checkpoint (dirty entries, with copy on write while a frozen set
+ * is written out) and since the state hash was last computed.
  *
- * Every failpoint calls {@link ChangeTracker.beforeChange} first. For an entry that changes again and again that is one
- * comparison: a key touched 100,000 times is hashed and written once. A removed entry that the store may hold stays in
- * the table as a tombstone until its deletion is written, so one key never has two ids.
+ * Every change calls {@link ChangeTracker.beforeChange} first. For an entry that changes again and again that is one
+ * comparison: a key touched 100,000 times is hashed and written once. A removed entry that the store may contain stays
+ * in the table as a tombstone until its deletion is written, so one key never has two ids.
  */
 import { invariant } from "@quipu/core";
 import { ContentHash, type HashSum } from "../common/hash.ts";
 import { IdList, Uint8Column } from "./columns.ts";
 import type { CopiedEntries } from "./copied-entries.ts";
 
-/** What a tracker needs of a table. */
+/** The interface through which a tracker accesses a table. */
 export interface TrackedEntries {
   /** False for tombstones, free ids and departed entries. */
   isPresent(id: number): boolean;
-  /** Entries that have left in a split, or were flushed. They are still in the hash sum, and perhaps in the store, until they are swept. */
+  /**
+   * Entries that have left in a split, or were flushed. They are still in the hash sum, and perhaps in the store, until
+   * they are swept.
+   */
   readonly departed?: CopiedEntries | undefined;
-  /** Entries that a flush has changed, but that still have their old content, until they are swept. Not beside `departed`. */
+  /**
+   * Entries that a flush has changed, but that keep their old content until they are swept. Never set together with
+   * `departed`.
+   */
   readonly outdated?: Pick<CopiedEntries, "sweep"> | undefined;
   /** Adds the whole content of a present entry to the hash. */
   hashEntry(id: number, hash: ContentHash): void;
@@ -56,12 +62,12 @@ const stored = 8;
  * 10 ms at most.
  */
 const unhashedMax = 131_072;
-/** First size of the ring of these entries. */
+/** The initial size of the ring of unhashed entries. */
 const firstUnhashedMax = 64;
 const noIds = new Uint32Array(0);
-/** Sweeping a departed entry takes as long as hashing so many. */
+/** The cost of sweeping one departed entry, in hashed entries. */
 const sweepCost = 8;
-/** No entry has such flags. */
+/** A value of `#settled` that matches the flags of no entry. */
 const neverSettled = -1;
 
 export class ChangeTracker {
@@ -88,7 +94,10 @@ export class ChangeTracker {
   #frozen = new IdList();
   #isFrozen = false;
   #frozenNext = 0;
-  /** Frozen entries that changed before they were written, with their old values. Undefined: deleted. */
+  /**
+   * Frozen entries that changed before they were written, with their old values. The value is undefined for a deleted
+   * entry.
+   */
   #saved: { readonly key: Uint8Array; readonly value: Uint8Array | undefined }[] = [];
   /** Tombstones whose deletion is in the frozen set, or has been written. Those before `#deletedNext` are gone. */
   readonly #deleted = new IdList();
@@ -101,7 +110,7 @@ export class ChangeTracker {
     this.#sum = sum;
   }
 
-  /** Number of entries that changed since the last freeze, at most: some may be as before. */
+  /** An upper bound on the number of entries changed since the last freeze: some may have their old content again. */
   get dirtyCount(): number {
     return this.#dirty.length;
   }
@@ -112,8 +121,9 @@ export class ChangeTracker {
   }
 
   /**
-   * Calls `listener` before each change, not only before the first one since a checkpoint. Returns how to stop that. Without a listener it
-   * costs nothing, because no entry counts as settled while there is one.
+   * Calls `listener` before each change, not only before the first one since a checkpoint. Returns a function that
+   * removes the listener. This costs nothing without listeners: while there is one, no entry counts as settled, so
+   * every change takes the slow path.
    */
   listen(listener: (id: number) => void): () => void {
     this.#listeners = [...this.#listeners, listener];
@@ -124,7 +134,7 @@ export class ChangeTracker {
     };
   }
 
-  /** Tells `recorder` of every change from now on. Undefined: no more. Like a listener, it costs nothing while unset. */
+  /** Reports every later change to `recorder`; undefined stops this. Like a listener, it costs nothing while unset. */
   record(recorder: Recorder | undefined): void {
     this.#recorder = recorder;
     this.#updateSettled();
@@ -199,12 +209,18 @@ export class ChangeTracker {
     this.#isLoading = true;
   }
 
-  /** Before a load of entries that are in no store: each is dirty as it comes. Otherwise the end of the load goes over all of them. */
+  /**
+   * Call this before loading entries that are in no store, so that each is marked dirty as it arrives. Otherwise the
+   * end of the load has to visit all of them.
+   */
   expectUnstored(): void {
     this.#areLoadedDirty = true;
   }
 
-  /** `inStore`: the entries come from this machine's own store. Otherwise all of them are dirty. */
+  /**
+   * Ends a load. `inStore` is true if the entries come from this machine's own store; otherwise all of them become
+   * dirty.
+   */
   endLoad(inStore: boolean): void {
     this.#isLoading = false;
     if (inStore || this.#areLoadedDirty) return;
@@ -224,7 +240,7 @@ export class ChangeTracker {
     return this.#entries.departed ?? this.#entries.outdated;
   }
 
-  /** Does as much of the backlog as hashing `count` entries takes. Returns how many of `count` are left. */
+  /** Works on the backlog for as long as hashing `count` entries takes. Returns the unused part of `count`. */
   workOffBacklog(count: number): number {
     let left = (this.#unswept?.sweep(count / sweepCost) ?? count / sweepCost) * sweepCost;
     // An entry that has changed since is hashed as it is now.
@@ -349,7 +365,10 @@ export class ChangeTracker {
     this.#isFrozen = false;
   }
 
-  /** After a release: deletes up to `count` tombstones that the store has no more. The next freeze does the rest. Returns how many of `count` are left. */
+  /**
+   * Frees up to `count` tombstones whose deletion has been written. Call it after a release; the next freeze does the
+   * rest. Returns the unused part of `count`.
+   */
   buryDeleted(count: number): number {
     invariant(!this.#isFrozen, "tombstones are deleted while their deletion is written");
     let left = count;
@@ -361,7 +380,7 @@ export class ChangeTracker {
     return left;
   }
 
-  /** The store has deleted the entry. Deletes the tombstone, unless the key has come back or changed. */
+  /** Frees the tombstone of an entry that the store has deleted, unless the key has come back or changed. */
   #bury(id: number): void {
     const flags = this.#flags.get(id);
     if (this.#hasContent(id) || (flags & dirtyEither) !== 0) return;

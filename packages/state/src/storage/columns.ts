@@ -1,9 +1,10 @@
 /**
- * Columns: growable arrays of numbers in chunks, indexed by entry id, for what lies beside the entries of a table.
+ * Columns: growable arrays of numbers in chunks, indexed by entry id, for data that is stored beside the entries of a
+ * table.
  *
- * A column grows by a chunk at a time: nothing is ever copied, so growth is no pause. Chunks of a column that nobody
- * wrote are absent and read as 0. One class for each kind of array, although they are alike: a class that has met two
- * kinds is slow on both.
+ * A column grows by a chunk at a time and never copies, so growth causes no pause. Chunks that were never written are
+ * absent and read as 0. There is one class for each kind of array, although they are alike, because V8 makes a class
+ * that has seen two kinds slow on both.
  */
 
 /** 4,096 entries a chunk: small enough that an empty machine stays small, large enough that chunks are few. */

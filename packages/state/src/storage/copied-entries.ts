@@ -1,8 +1,9 @@
 /**
- * The entries of a large table that the new shard of a split has got ahead of time (decision 0041).
+ * The entries of a large table that were copied to the new shard ahead of a split (decision 0041).
  *
- * After the split they are *departed*: no command sees them and no size counts them, but they still take memory. Each replica removes them at
- * its own pace, and before it hashes or stores its state. So the old shard serves again at once, however many entries have left.
+ * After the split they are *departed*: no command sees them and no size counts them, but they still take memory. Each
+ * replica removes them at its own pace, and before it hashes or stores its state. So the old shard serves again at
+ * once, however many entries have left.
  *
  * The counters of a flushed database are departed in the same way (decision 0068).
  */
@@ -14,22 +15,28 @@ import type { FlushedDatabases } from "./flushed-databases.ts";
 
 /** A table that may have millions of entries, each of which belongs to one slot. */
 export interface LargeTable {
-  /** Undefined: it has none. */
+  /** The departed entries of the table, or undefined if it has none. */
   departed: CopiedEntries | undefined;
   readonly expiry: ExpiryHeap;
-  /** Adds what a present entry counts in the sizes of the table, times `sign`. The table chooses the meaning of each index. */
+  /**
+   * Adds a present entry's contribution to the sizes of the table, times `sign`. The table chooses the meaning of each
+   * index.
+   */
   addSizes(id: number, sizes: Float64Array, sign: 1 | -1): void;
-  /** The same for its owner, if entries have one. */
+  /**
+   * Adds a present entry's contribution to the usage of its owner, times `sign`. Only for tables whose entries have
+   * owners.
+   */
   addOwned?(id: number, owned: OwnerUsage, sign: 1 | -1): void;
   /** Removes an entry, and leaves no trace of it for clients. */
   drop(id: number): void;
 }
 
-/** Enough for one size of the table, and four for each database. */
+/** The length of `sizes`: one figure for the table, and four for each database. */
 const sizesLength = 1 + 4 * databaseEnd;
-/** Departed entries that one record removes because their time has come: some milliseconds. */
+/** The most departed entries that one record removes because they are due. That takes a few milliseconds. */
 const endsPerRecordMax = 1_000;
-/** Skipping an id takes so much of the time that removing an entry takes. */
+/** The cost of skipping an id, as a fraction of the cost of removing an entry. */
 export const skipCost: number = 1 / 128;
 
 export class CopiedEntries {
@@ -37,14 +44,14 @@ export class CopiedEntries {
   readonly sizes: Float64Array = new Float64Array(sizesLength);
   /** Sums of {@link LargeTable.addOwned}. */
   readonly owned: OwnerUsage = new OwnerUsage();
-  /** Departed entries that have no mark. */
+  /** The entries of flushed databases, which are departed without having a mark. */
   flushed: FlushedDatabases | undefined = undefined;
   readonly #table: LargeTable;
   readonly #marks = new Uint8Column();
   #count = 0;
-  /** All ids below it are swept. */
+  /** All ids below this one are swept. */
   #sweptBelow = 0;
-  /** How many entries have ended in the record at `#endedInLsn`. */
+  /** The number of entries that have ended in the record at `#endedInLsn`. */
   #ended = 0;
   #endedInLsn = 0;
 
@@ -83,14 +90,14 @@ export class CopiedEntries {
     this.#count--;
   }
 
-  /** {@link CopiedEntries.flushed} has `count` more entries, which may be anywhere in the table. */
+  /** Counts `count` new entries of {@link CopiedEntries.flushed}, which may be anywhere in the table. */
   addFlushed(count: number): void {
     this.#count += count;
     this.#sweptBelow = 0;
     this.depart();
   }
 
-  /** The shard is split: from now on the table hides these entries. */
+  /** Makes the table hide these entries. Called when the shard is split. */
   depart(): void {
     if (this.#count > 0) this.#table.departed = this;
   }
@@ -98,15 +105,15 @@ export class CopiedEntries {
   /** Removes a departed entry from the table. */
   remove(id: number): void {
     this.#addSizes(id, -1);
-    // It stays hidden while it is removed, so that those who watch keys see no change.
+    // The entry stays hidden while it is removed, so that watchers of keys see no change.
     this.#table.drop(id);
     this.#unmark(id);
     if (this.#count === 0) this.#table.departed = undefined;
   }
 
   /**
-   * The time of a departed entry has come, in the record at `lsn`. Counters in a window all end together, and removing millions would take
-   * seconds. So if many end, all departed entries lose their turn, and wait for the sweep.
+   * Ends a departed entry that is due in the record at `lsn`. Counters in a window all end together, and removing
+   * millions would take seconds. So if many are due, all departed entries leave the expiry heap and wait for the sweep.
    */
   end(id: number, lsn: number): void {
     this.#ended = lsn === this.#endedInLsn ? this.#ended + 1 : 1;
@@ -128,8 +135,8 @@ export class CopiedEntries {
 }
 
 /**
- * Ends an entry whose time has come if it is departed. It does not count among those that a record may end: other replicas have swept it
- * already. False: it is not departed.
+ * Ends a due entry if it is departed; returns false if it is not. It does not count against the entries that a record
+ * may end, because other replicas may have swept it already.
  */
 export function endDeparted(
   { departed }: LargeTable,

@@ -1,4 +1,4 @@
-/** How a counter lies in its table entry. */
+/** The layout of a counter in its table entry. */
 import { ownerField } from "./byte-table.ts";
 
 // The fields of a counter in its table entry. Those for the content hash are next to each other, in two ranges.
@@ -7,9 +7,9 @@ export const fieldVersionIndex: number = ownerField;
 export const fieldFlags: number = ownerField + 1;
 /** Slots have 14 bits. */
 export const slotMask = 0x3fff;
-/** Where the marks for warnings begin: see {@link CrossingWatch}. */
+/** The lowest bit of the warning marks: see {@link CrossingWatch}. */
 export const warnedShift = 22;
-/** The neighbours in the list of the slot, for {@link SlotLists}. */
+/** The links to the next and previous key of the slot, for {@link SlotLists}. */
 export const fieldNextOfSlot: number = ownerField + 2;
 export const fieldPreviousOfSlot: number = ownerField + 3;
 /** Double: the value if it is a safe integer, otherwise 0. */
@@ -33,5 +33,5 @@ export const hasExpiry = 16;
 export const hasReserved = 32;
 /** The key has a mark for holds: see {@link HeldCounters}. */
 export const hasHeldMark = 64;
-/** A hash, a field of one, or what is left of a deleted one: see {@link HashFields}. */
+/** The entry is a hash, a field, or the leftover of a deleted hash: see {@link HashFields}. */
 export const isOfHash = 128;

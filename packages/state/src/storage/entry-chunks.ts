@@ -1,8 +1,8 @@
 /**
  * The entries of a table: `words` 32-bit words each, side by side, in chunks.
  *
- * Everything that one operation needs of an entry lies together, because on random keys a cache miss costs more than
- * all the arithmetic. Pairs of words can be read as doubles. Chunks are only ever added: growth copies nothing.
+ * All the data that an operation needs of an entry is stored together, because on random keys a cache miss costs more
+ * than all the arithmetic. Pairs of words can be read as doubles. Chunks are only added, so growth copies nothing.
  */
 import { invariant } from "@quipu/core";
 
@@ -16,13 +16,13 @@ export class EntryChunks {
   readonly #doubles: Float64Array[] = [];
   readonly #stride: number;
 
-  /** `words` is even: doubles are aligned. */
+  /** `words` must be even, so that doubles are aligned. */
   constructor(words: number) {
     invariant(words % 2 === 0, `entries of ${words} words`);
     this.#stride = words;
   }
 
-  /** Makes entry `id`, the next one, exist. New entries are zero. */
+  /** Allocates entry `id`, which must be the next one. New entries are zero. */
   ensure(id: number): void {
     if (id >>> chunkBits < this.#words.length) return;
     const buffer = new ArrayBuffer(chunkEntries * this.#stride * 4);

@@ -1,6 +1,6 @@
 /**
- * Times at which entries end: a binary heap of entry ids. It knows the place of each entry, so a time can be changed or
- * removed in logarithmic time, and the heap has only entries that end. No other place has these times.
+ * The times at which entries end: a binary heap of entry ids. It knows the place of each entry, so a time can be
+ * changed or removed in logarithmic time, and it contains only entries that end. These times are stored nowhere else.
  *
  * The order of entries with the same time depends on their keys, not on their history. If many end at once, a record
  * ends only some of them, and every replica must end the same ones.
@@ -11,7 +11,7 @@ import { Float64Column, Int32Column } from "./columns.ts";
 export interface KeyOrder {
   /** 32 bits of the key, equal on all replicas. They are stored beside the time, so that keys are seldom read. */
   keyTie(id: number): number;
-  /** Negative or positive. Called for entries with equal ties. */
+  /** Compares two keys, with a negative or positive result. Called for entries with equal ties. */
   compareKeys(left: number, right: number): number;
 }
 
@@ -60,14 +60,14 @@ export class ExpiryHeap {
     return this.#aside.size === 0 ? -1 : (this.#aside.get(id) ?? -1);
   }
 
-  /** The entry keeps its time, but is not the next one until its time is set or removed. */
+  /** Takes an entry out of the heap but keeps its time. It is not the next one again until its time is set. */
   setAside(id: number): void {
     const timeMs = this.timeOf(id);
     this.remove(id);
     this.#aside.set(id, timeMs);
   }
 
-  /** The same for many entries at once, in one pass over the heap. */
+  /** Like {@link ExpiryHeap.setAside} for many entries at once, in one pass over the heap. */
   retire(isRetired: (id: number) => boolean): void {
     const size = this.#size;
     this.#size = 0;

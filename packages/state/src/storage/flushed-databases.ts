@@ -1,10 +1,10 @@
 /**
- * Tells the entries that FLUSHDB has deleted from those that came later, without a look at each of them (decision 0068). The
- * deleted ones stay in the table as departed entries, until the replica has swept them (storage/copied-entries.ts).
+ * Distinguishes the entries that FLUSHDB has deleted from later ones, without visiting each of them (decision 0068).
+ * The deleted ones stay in the table as departed entries, until the replica has swept them (storage/copied-entries.ts).
  */
 import { Uint8Column } from "./columns.ts";
 
-/** What this needs of the counters. */
+/** The methods of the counter table that this module uses. */
 interface Entries {
   database(id: number): number;
   /** False for tombstones and free ids. */
@@ -20,7 +20,7 @@ export class FlushedDatabases {
     this.#entries = entries;
   }
 
-  /** All present entries of the database are deleted. */
+  /** Marks all present entries of the database as deleted. */
   add(database: number): void {
     while (this.#created.length <= database) this.#created.push(undefined);
     this.#created[database] = new Uint8Column();

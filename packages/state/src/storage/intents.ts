@@ -1,10 +1,10 @@
 /**
- * Keys that transactions over shards claim until they are finished, and the commands that wait for them. A key that no transaction
- * claims and no command waits for is not here, so a command looks only for its own keys, and where there are no such transactions
- * for none.
+ * The intents that cross-shard transactions have on keys until they finish, and the commands that wait for these keys.
+ * Only keys with an intent or a waiting command are in the table. So a command looks up only its own keys, and none at
+ * all while there are no such transactions.
  *
- * How much a transaction adds is not here but at the counter ({@link CounterStore.reserve}): additions that fit do not wait
- * for one another.
+ * The amount that a transaction adds is kept at the counter ({@link CounterStore.reserve}), not here, so additions that
+ * fit do not wait for one another.
  */
 import type { Int64, Lsn } from "@quipu/core";
 import type { Database, KeyName } from "../common/keys.ts";
@@ -13,14 +13,14 @@ import type { TransactionId } from "../common/transaction-id.ts";
 import { ByteTable } from "./byte-table.ts";
 
 /**
- * Transactions share a key if they claim it in the same mode, unless that is `write`.
+ * The mode of an intent. Transactions can share a key if their intents have the same mode, unless that is `write`.
  *
  * - `read`: nobody changes the key.
  * - `add`: additions to a counter.
- * - `fields`: additions to fields of a hash. Each such field is claimed too, with `add`.
+ * - `fields`: additions to fields of a hash. Each such field also has an intent, with `add`.
  * - `write`: exclusive.
  *
- * With `read` and `write`, the claim on a hash stands for all its fields.
+ * With `read` and `write`, the intent on a hash covers all its fields.
  */
 export type IntentMode = "add" | "fields" | "read" | "write";
 
@@ -28,7 +28,7 @@ export interface Need extends KeyName {
   mode: IntentMode;
   /** With the mode `add`: the amount, if it is known. */
   readonly delta?: Int64 | undefined;
-  /** How often `delta` is added. Default 1. */
+  /** The number of times that `delta` is added. Default 1. */
   readonly count?: number;
 }
 
@@ -42,7 +42,7 @@ export interface Needs {
   readonly implied?: readonly KeyName[];
 }
 
-/** The place of a command in the line of one key. */
+/** The place of a command in the wait queue of one key. */
 export interface Place {
   readonly intent: KeyIntents;
   readonly waiting: Waiting;
@@ -57,23 +57,23 @@ export interface WaitingFields {
   readonly command: number;
   /** Log time at which the command is refused. */
   readonly dueMs: number;
-  /** The oldest transaction among this one and all that it waits for, also indirectly. */
+  /** The oldest among this command's transaction and all those that it waits for, directly or indirectly. */
   readonly oldest: Age | null;
   /** Null for a command that is not a step. */
   readonly transaction: TransactionId | null;
   /** The command as it is in the record. */
   readonly bytes: Uint8Array;
-  /** Its {@link Needs.implied} when it came. They are not in its bytes. */
+  /** The command's {@link Needs.implied} when it arrived, which cannot be derived from its bytes. */
   readonly implied: readonly KeyName[];
   /** The `resourceBits` that its sender had exhausted. */
   readonly exhausted: number;
 }
 
-/** A command that waits for keys that transactions claim. */
+/** A command that waits for keys with intents. */
 export class Waiting {
   readonly fields: WaitingFields;
   readonly storeKey: Uint8Array;
-  /** Its places in the lines of all keys that it needs. */
+  /** The command's places in the wait queues of all keys that it needs. */
   readonly places: Place[] = [];
   /** Id among the entries of the table. */
   entry = -1;
@@ -93,19 +93,20 @@ export class Waiting {
   }
 }
 
-/** A transaction that claims a key: its branch on this shard. */
+/** A transaction with an intent on a key: its branch on this shard. */
 interface Owner extends Age {
   readonly ordinal: number;
 }
 
+/** The transactions that have an intent on one key, and the queue of commands that wait for it. */
 export class KeyIntents {
-  /** Id in the table; -1 for the claim on everything. */
+  /** The id in the table; -1 for {@link IntentTable.everything}. */
   readonly id: number;
   readonly database: Database;
   readonly key: Uint8Array;
   /** The mode of all owners. Valid while there is one. */
   mode: IntentMode = "read";
-  /** The earliest of the owners. Most claims have only one. */
+  /** The earliest of the owners. Most keys have only one. */
   #owner: Owner | undefined;
   #others: Set<Owner> | undefined;
   first: Place | undefined;
@@ -117,12 +118,12 @@ export class KeyIntents {
     this.key = key;
   }
 
-  /** True if a transaction claims the key; false if commands only wait for it. */
+  /** True if a transaction has an intent on the key; false if commands only wait for it. */
   get isOwned(): boolean {
     return this.#owner !== undefined;
   }
 
-  /** The owner that has claimed the key before all others. */
+  /** The owner with the earliest intent on the key. */
   get firstOwner(): Owner | undefined {
     return this.#owner;
   }
@@ -132,7 +133,7 @@ export class KeyIntents {
     else (this.#others ??= new Set()).add(owner);
   }
 
-  /** False: it did not claim the key. */
+  /** Removes the owner's intent. Returns false if it had none on this key. */
   release(owner: Owner): boolean {
     if (this.#owner !== owner) return this.#others?.delete(owner) === true;
     this.#owner = undefined;
@@ -143,7 +144,7 @@ export class KeyIntents {
     return true;
   }
 
-  /** True if the owners allow another one with this mode. Does not look at the line. */
+  /** True if the owners allow another intent with this mode. Ignores the wait queue. */
   admits(mode: IntentMode): boolean {
     return !this.isOwned || (mode === this.mode && mode !== "write");
   }
@@ -162,25 +163,25 @@ export class IntentTable {
   readonly #seed: number;
   #table: ByteTable | undefined;
   readonly #intents: (KeyIntents | undefined)[] = [];
-  /** Keys that are claimed or waited for. */
+  /** The number of keys with intents or waiting commands. */
   size = 0;
-  /** Commands on whole databases wait for this claim, and later commands wait behind them. It has no owner. */
+  /** The wait queue of commands on whole databases; later commands wait behind them. It has no owner. */
   readonly everything: KeyIntents = new KeyIntents(-1, 0, new Uint8Array(0));
 
-  /** `seed`: that of the counters' table, so that a key has the same hash in both. */
+  /** `seed` is that of the counter table, so that a key has the same hash in both. */
   constructor(seed: number) {
     this.#seed = seed;
   }
 
   /**
-   * False if no command on the key with this hash has to wait. Usually one look into a short array. Called only while
-   * there are claims.
+   * False if no command on the key with this hash has to wait. Usually costs one read of a short array. Call it only
+   * while there are intents.
    */
   mayConcern(hash: number | undefined): boolean {
     return hash === undefined || this.everything.first !== undefined || (this.#table as ByteTable).mayHave(hash);
   }
 
-  /** `hash`: of the key, where it is known. */
+  /** Returns the intents on a key, if any. `hash` is the hash of the key, if known. */
   find(
     database: Database,
     bytes: Uint8Array,
@@ -193,7 +194,7 @@ export class IntentTable {
     return id < 0 ? undefined : this.#intents[id];
   }
 
-  /** Returns the claim on a key, and creates it if needed. Use it at once: see {@link IntentTable.dropIfIdle}. */
+  /** Returns the entry of a key, and creates it if needed. Use it at once: see {@link IntentTable.dropIfIdle}. */
   ensure(database: Database, key: Uint8Array): KeyIntents {
     this.#table ??= new ByteTable(this.#seed, 0, 0);
     const found = this.#table.find(database, key, 0, key.length);
@@ -212,7 +213,7 @@ export class IntentTable {
     this.size--;
   }
 
-  /** All there are, in no order. */
+  /** Yields the entries of all keys, in no defined order. */
   *all(): Generator<KeyIntents, void> {
     for (const intent of this.#intents) if (intent !== undefined) yield intent;
   }

@@ -8,9 +8,9 @@ import { compareBytes } from "../common/store-key.ts";
 import { ChangeTracker, type TrackedEntries } from "./change-tracker.ts";
 import { ExpiryHeap, type KeyOrder } from "./expiry-heap.ts";
 
-/** What a table needs to know of its items. */
+/** The functions by which a table stores and orders its items. */
 export interface EntryKind<Item> {
-  /** Never changes, also after the item was removed. */
+  /** Returns the item's key in the store. It never changes, even after the item was removed. */
   storeKey(item: Item): Uint8Array;
   /** {@link bytesTie} of the store key. */
   storeKeyTie(item: Item): number;
@@ -25,7 +25,7 @@ export class KeptEntries<Item extends {}> implements TrackedEntries, KeyOrder {
   #size = 0;
   /** Removed items that the store may still contain, by id. A key never has two ids. */
   readonly #tombstones = new NumberMap<Item>();
-  /** Their ids by the tie of the key. A tie seldom has several. */
+  /** The ids of tombstones by the tie of their key. A tie seldom has several. */
   readonly #tombstonesByTie = new NumberMap<number | readonly number[]>();
   readonly tracker: ChangeTracker;
   readonly expiry: ExpiryHeap;

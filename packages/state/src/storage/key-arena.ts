@@ -1,8 +1,8 @@
 /**
- * Where short keys live: slabs of fixed-size items, one class per size, as 32-bit words.
+ * The storage of short keys: slabs of fixed-size items, one class per size, as 32-bit words.
  *
- * Freed items are chained through their first word and used again, so a long life of creating and deleting
- * does not fragment. A key costs its bytes rounded up to words (above 128 bytes: to one of a few sizes).
+ * Freed items are chained through their first word and reused, so constant creating and deleting causes no
+ * fragmentation. A key costs its bytes rounded up to words (above 128 bytes: to one of a few sizes).
  */
 import { invariant } from "@quipu/core";
 import { type ContentHash, shortKeyBytesMax } from "../common/hash.ts";
@@ -19,7 +19,7 @@ class SlabClass {
   #used = 0;
   /** First freed item plus one; 0 if none. */
   #free = 0;
-  /** Items that hold something. */
+  /** The number of items in use. */
   #live = 0;
 
   constructor(itemWords: number) {
@@ -56,7 +56,10 @@ class SlabClass {
     this.#free = reference + 1;
   }
 
-  /** What was of this size once may be of another now: else each size would hold for ever the most that it ever had. */
+  /**
+   * Frees all slabs but one when the class is empty. Otherwise each size would keep its peak memory forever, although
+   * later keys may have other sizes.
+   */
   #beginAnew(): void {
     this.#slabs.length = 1;
     this.#used = 0;
@@ -65,7 +68,10 @@ class SlabClass {
 }
 
 export class KeyArena {
-  /** By key length in words, 0 to wordsMax; neighbours share a class above 32. Made when the first such key comes. */
+  /**
+   * The classes by key length in words, 0 to wordsMax. Above 32, adjacent lengths share a class. Each is created for
+   * its first key.
+   */
   readonly #classes: (SlabClass | undefined)[] = [];
 
   /** Stores the first `count` of `words`; returns the reference. */

@@ -1,6 +1,6 @@
 /**
  * Cursors of SCAN: a slot, and the position of the next key in it (see {@link SlotLists}). They depend only on the
- * names of keys, so every replica understands them, for ever.
+ * names of keys, so they are valid on every replica and never expire.
  */
 import { slotCount } from "@quipu/routing";
 import { positionEnd } from "./slot-lists.ts";

@@ -1,11 +1,12 @@
 /**
- * The live keys of each hash slot of one database, as lists through their table entries.
+ * The live keys of each hash slot of one database, as linked lists through their table entries.
  *
- * Within a slot a key has a **position**: a hash of its name, the same in every process and for ever. A walk over a slot in the order of
- * positions can stop anywhere and be taken up by another replica, or after a restart, whatever came and went meanwhile.
- * Most slots have few keys and one list. One that grows large (a hash tag that many keys share) is divided among more and more lists, each
- * with a range of positions, one list at a time (linear hashing on the reversed bits, as {@link ByteTable} does), so that neither a
- * step of a walk nor an insertion ever looks at more than a few hundred keys.
+ * Within a slot a key has a **position**: a hash of its name, which is the same in every process and never changes. A
+ * scan of a slot in the order of positions can stop anywhere and continue on another replica, or after a restart,
+ * whatever keys were added or removed meanwhile. Most slots have few keys and one list. A slot that grows large (a hash
+ * tag that many keys share) is divided among more and more lists, each with a range of positions, one list at a time
+ * (linear hashing on the reversed bits, as in {@link ByteTable}). So neither a step of a scan nor an insertion ever
+ * visits more than a few hundred keys.
  */
 import { slotCount, type SlotSet } from "@quipu/routing";
 import type { ByteTable } from "./byte-table.ts";
@@ -15,14 +16,17 @@ import type { EntryChunks } from "./entry-chunks.ts";
 export const positionEnd = 0x1_0000_0000;
 
 /**
- * Longest list of a slot: checking all its keys takes some ten microseconds. With fewer than 8 million keys, hardly any
- * slot has more.
+ * The most keys in one list of a slot; checking them all takes some tens of microseconds. With fewer than 8 million
+ * keys, hardly any slot has more.
  */
 export const listKeysMax = 512;
 /** Average length of the lists in a divided slot. */
 const dividedListKeys = 64;
 
-/** In one list, the processor has to wait for the memory of each key. It fetches those of different lists at the same time. */
+/**
+ * The number of lists that are walked together. Within one list the processor waits for the memory of each key, but it
+ * can fetch keys of different lists at the same time.
+ */
 export const listsTogether = 16;
 
 /** The lists of a large slot. */
@@ -68,8 +72,8 @@ export class SlotLists {
   readonly #divided = new Map<number, DividedSlot>();
 
   /**
-   * `next` and `previous`: the fields of an entry that contain its neighbours, plus one. `slots`: how many there are at first. Hashes
-   * have a list each (hashes/hash-fields.ts), and more of them come.
+   * `next` and `previous` are the fields of an entry that contain the ids of its neighbours, plus one. `slots` is the
+   * initial number of lists. More are added as needed, because each hash has a list too (hashes/hash-fields.ts).
    */
   constructor(table: ByteTable, next: number, previous: number, slots: number = slotCount) {
     this.#table = table;
@@ -81,7 +85,7 @@ export class SlotLists {
   }
 
   sizeOf(slot: number): number {
-    // RANDOMKEY asks for thousands of empty slots.
+    // This must be cheap, because RANDOMKEY asks for thousands of empty slots.
     const divided = this.#divided.size === 0 ? undefined : this.#divided.get(slot);
     return divided?.size ?? (slot < this.#sizes.length ? (this.#sizes[slot] as number) : 0);
   }
@@ -147,8 +151,8 @@ export class SlotLists {
   }
 
   /**
-   * Adds to `found` the keys from `position` on, in no order. Returns where the next call continues; {@link
-   * positionEnd}: there are no more.
+   * Adds to `found` the keys of one list from `position` on, in no order. Returns the position at which the next call
+   * continues, or {@link positionEnd} if there are no more.
    */
   collect(slot: number, position: number, found: number[]): number {
     const divided = this.#divided.get(slot);
@@ -171,7 +175,10 @@ export class SlotLists {
     return found;
   }
 
-  /** Has the memory of the keys of {@link listsTogether} slots fetched, from this one on, so that reading them is fast. */
+  /**
+   * Prefetches the memory of the keys of {@link listsTogether} slots, starting with this one, so that reading them is
+   * fast.
+   */
   prefetch(slot: number): void {
     this.#walk(this.#heads, slot, []);
   }

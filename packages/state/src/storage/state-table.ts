@@ -1,6 +1,7 @@
 /**
- * A kind of entries that the state consists of: counters, sessions, transactions, … Checkpoints, snapshots, the state hash and the end of
- * entries in log time go over all tables, so a new one is a file with its class, and its lines in {@link State}.
+ * The interface of a table: one kind of entries in the state, such as counters, sessions or transactions. Checkpoints,
+ * snapshots, the state hash and expiry work on all tables, so a new table needs only a file with its class, and its
+ * lines in {@link State}.
  */
 import type { ByteReader, Lsn } from "@quipu/core";
 import type { ChangeTracker, TrackedEntries } from "./change-tracker.ts";
@@ -17,35 +18,38 @@ export interface StateTable {
   };
   /** Adds an entry of a snapshot or checkpoint, whose key is in `slot`. Throws DecodeError. */
   load(slot: number, storeKey: Uint8Array, reader: ByteReader): void;
-  /** Called when all tables have their entries. `needsOfBytes`: which keys an encoded command needs. Throws DecodeError. */
+  /**
+   * Called when all tables have their entries. `needsOfBytes` returns the keys that an encoded command needs. Throws
+   * DecodeError.
+   */
   finishLoad?(needsOfBytes: (bytes: Uint8Array) => Needs): void;
 }
 
-/** What a table sees of the state when one of its entries ends. */
+/** The part of the state that a table can access when one of its entries ends. */
 export interface EndContext {
   readonly lsn: Lsn;
   readonly logTimeMs: number;
   readonly clockMs: number;
   expiredKeys: number;
-  /** Grows by one for each entry whose time has come, but that stays. */
+  /** Incremented for each entry that is due, but stays. */
   stayed: number;
-  /** Whether a transaction over shards relies on a key until it is complete. `key`: its id among the counters. */
+  /** True if a cross-shard transaction has an intent on a key. `key` is its id among the counters. */
   isClaimed(key: number): boolean;
-  /** The same for the id of a hold, or the name of a lock. */
+  /** True if a cross-shard transaction has an intent on the id of a hold, or on the name of a lock. */
   isNameClaimed(database: number, name: Uint8Array): boolean;
 }
 
 /** A table with entries that end by themselves: keys expire, replies are forgotten, commands have waited too long. */
 export interface EndingTable extends StateTable {
-  /** When they end, in log time. */
+  /** The times at which its entries end, in log time. */
   readonly expiry: ExpiryHeap;
-  /** Its time has come. Afterwards it must not be the next one in `expiry`. */
+  /** Handles an entry that is due. Afterwards it must not be the next one in `expiry`. */
   end(id: number, context: EndContext): void;
-  /** How much longer an entry may stay if no record is written but to end it. Default: 0 ms. */
+  /** The time by which a due entry may be late before a tick is written just to end it. Default: 0 ms. */
   readonly tickDelayMs?: number;
 }
 
-/** A table and its times, in objects of one shape: every record looks at all of them. */
+/** A table and its expiry heap. These objects all have one shape, for speed: every record checks all of them. */
 export interface Ending {
   readonly expiry: ExpiryHeap;
   readonly table: EndingTable;

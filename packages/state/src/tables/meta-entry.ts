@@ -1,5 +1,5 @@
 /**
- * The meta entry of a store or snapshot: what the state has besides its tables, and the position up to which it is
+ * The meta entry of a store or snapshot: the fields of the state outside its tables, and the position up to which it is
  * applied.
  */
 import { type ByteReader, ByteWriter, DecodeError, type Lsn } from "@quipu/core";
@@ -16,9 +16,9 @@ export interface Meta {
   keyLagMs: number;
   expiredKeys: number;
   featureLevel: number;
-  /** Since when the shard has its slots. Records that were sent to it before are void (decision 0041). */
+  /** The epoch of the shard's slots. Records of another epoch are void (decision 0041). */
   epoch: number;
-  /** Undefined: those that it got when the cluster was bootstrapped. */
+  /** The slots of the shard. Undefined if it still has those that it got when the cluster was bootstrapped. */
   slots: SlotSet | undefined;
 }
 
@@ -50,7 +50,7 @@ export function metaEntry(meta: Meta, position: number): { readonly key: Uint8Ar
 export function loadMeta(meta: Meta, reader: ByteReader): Lsn {
   const format = reader.u8();
   if (format !== storeFormat) throw new DecodeError(`format ${format}, ours is ${storeFormat}`);
-  const position = reader.varint() as Lsn; // A varint is a safe integer >= 0: all that an Lsn asks for.
+  const position = reader.varint() as Lsn; // A varint is a safe integer >= 0, which is all that an Lsn requires.
   meta.logTimeMs = reader.varint();
   meta.keyLagMs = readFlag(reader) ? reader.varint() : Infinity;
   meta.expiredKeys = reader.varint();
@@ -67,7 +67,10 @@ function readLevel(reader: ByteReader): number {
   return level;
 }
 
-/** Without it, a damaged feature level would look like the state of a later version, which is no reason to repair it. */
+/**
+ * Returns the checksum of the entry. Without it, a damaged feature level would look like the state of a later version,
+ * and would not be repaired.
+ */
 function checkOf(meta: Meta, position: number): number {
   const hash = new ContentHash();
   hash.start(metaPrefix);
@@ -78,7 +81,7 @@ function checkOf(meta: Meta, position: number): number {
   return hash.low >>> 0;
 }
 
-/** Adds what replicas compare. */
+/** Adds the fields that replicas compare to `hash`. */
 export function hashMeta(hash: ContentHash, { logTimeMs, keyLagMs, featureLevel, epoch, slots }: Meta): void {
   hash.double(logTimeMs);
   if (keyLagMs !== Infinity) hash.double(keyLagMs);

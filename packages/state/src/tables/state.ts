@@ -30,7 +30,7 @@ import { WaitQueue } from "./transactions/wait-queue.ts";
 import { UndoJournal } from "./undo-journal.ts";
 import { WarningStore } from "./warnings/warning-store.ts";
 
-/** Entries that may come with a new key: with a field, its hash. */
+/** Returns the most entries that a new key creates: two for a field, because its hash may be new too. */
 export function entriesOfNew(database: number): 1 | 2 {
   return database < firstFieldDatabase ? 1 : 2;
 }
@@ -38,7 +38,7 @@ export function entriesOfNew(database: number): 1 | 2 {
 export class State implements EndContext, Meta {
   readonly limits: MachineLimits;
   readonly failpoint: CounterFailpoint | undefined;
-  /** Deliberate bug: keys expire when a client reads, not at the start of a record. */
+  /** A failpoint: keys expire when a client reads, not at the start of a record. */
   readonly expiresLazily: boolean;
   /** Hash of all entries. Log time is added when the state hash is computed. */
   readonly sum: HashSum = new HashSum();
@@ -52,36 +52,39 @@ export class State implements EndContext, Meta {
   readonly scripts: ScriptStore;
   readonly warnings: WarningStore;
   readonly writers: Writers;
-  /** Keys that transactions over shards claim. */
+  /** The intents of cross-shard transactions on keys. */
   readonly intents: IntentTable;
   readonly branches: BranchStore;
   readonly decisions: DecisionStore;
   readonly pendingReplies: PendingReplies;
   readonly line: WaitQueue;
-  /** Everything that is stored, except log time and position. */
+  /** All tables. With log time and position, they are everything that is stored. */
   readonly tables: readonly StateTable[];
   readonly endings: readonly Ending[];
-  /** Never decreases. */
+  /** The log time in ms. Never decreases. */
   logTimeMs = 0;
   /**
-   * Relative times count from here: log time, or the clock of the record's writer if it is ahead and not trusted yet.
-   * So if that clock is right, nothing ends too early.
+   * The time from which relative times count: log time, or the clock of the record's writer if it is ahead and not
+   * trusted yet. So if that clock is right, nothing ends too early.
    */
   clockMs = 0;
-  /** How far the clock of the record's writer is behind log time; 0 if it is not, or the record does not say. */
+  /**
+   * The ms by which the clock of the record's writer is behind log time; 0 if it is not, or the record does not say.
+   */
   clockLagMs = 0;
   /**
-   * No idempotency key with a time was stored that was less than this behind log time. Never increases. It stays large if
-   * log time has been ahead of all clients from the start, and then tells their fresh keys from forgotten ones (apply-once.ts).
+   * The smallest lag behind log time of any stored idempotency key that has a time. Never increases. It stays large if
+   * log time has been ahead of all clients from the start, and then distinguishes their fresh keys from forgotten ones
+   * (apply-once.ts).
    */
   keyLagMs: number = Infinity;
-  /** True while expired keys are still in the tables, or keys that have not got their window: see overdue.ts. */
+  /** True while the tables contain expired keys, or keys that do not have their window yet: see overdue.ts. */
   hasOverdue = false;
   /** The highest level of all applied records. It decides the meaning of commands on every replica. Never decreases. */
   featureLevel: number = firstFeatureLevel;
   epoch: number = firstEpoch;
   slots: SlotSet | undefined;
-  /** A split of this shard that was applied, but the state is not divided yet: see {@link StateSplit}. */
+  /** The split that was applied, while the state is not divided yet: see {@link StateSplit}. */
   split: SplitCommand | undefined;
   /** The record that is being applied, or was applied last. */
   lsn: Lsn = 0 as Lsn;
@@ -91,7 +94,7 @@ export class State implements EndContext, Meta {
   stayed = 0;
   /** Bytes that the outcome of the present command may still take: see {@link MachineLimits.outcomeBytesMax}. */
   outcomeBytesLeft = 0;
-  /** The `resourceBits` of which the sender of the present command may take no more. */
+  /** The `resourceBits` that the sender of the current command has exhausted. */
   exhausted = 0;
   /** Steps that the present command or read may still take. */
   readonly budget: Budget;
@@ -168,7 +171,7 @@ export class State implements EndContext, Meta {
     return (this.exhausted & resourceBits[resource]) !== 0;
   }
 
-  /** Runs `check` as if the user had not exhausted these `resourceBits`. The limits of the shard still hold. */
+  /** Runs `check` as if the user had not exhausted these `resourceBits`. The limits of the shard still apply. */
   exempt<Result>(resources: number, check: () => Result): Result {
     const { exhausted } = this;
     this.exhausted &= ~resources;
@@ -197,7 +200,7 @@ export class State implements EndContext, Meta {
     return this.storedBytes + this.branches.reservedBytes + this.counters.heldNames.bytes;
   }
 
-  /** Whether the shard can take so many more keys and bytes, whoever asks. */
+  /** True if the shard has room for this many more keys and bytes, ignoring the limits of users. */
   shardHasRoom(keys: number, bytes: number): boolean {
     const { keysMax, storedBytesMax } = this.limits;
     return (keys <= 0 || this.takenKeys + keys <= keysMax) && (bytes <= 0 || this.takenBytes + bytes <= storedBytesMax);
@@ -219,9 +222,9 @@ export class State implements EndContext, Meta {
   }
 
   /**
-   * Takes the size of `outcome` from what the present command may return. False: it is too large. Call this before any
-   * change. Without it, a few bytes of reads could ask for gigabytes, in a record that is applied again after every
-   * start.
+   * Charges the size of `outcome` to the bytes that the current command may return. Returns false if it is too large.
+   * Call this before any change. Without this limit, a few bytes of reads could ask for gigabytes, in a record that is
+   * applied again after every start.
    */
   takesOutcome(outcome: OutcomeValue): boolean {
     const bytes = outcomeBytes(outcome);

@@ -1,9 +1,9 @@
 /**
- * The undo journal: takes back a failed script, a refused transaction, or the trial run of a `prepare` (decision 0067).
+ * The undo journal: rolls back a failed script, a refused transaction, or the trial run of a `prepare` (decision 0067).
  *
- * While it is open, the tables record: the first change of an entry saves what the entry was. So no operation knows of
- * the journal, and nothing depends on which keys an operation names. Journals nest, since a script can fail inside a
- * transaction that goes on.
+ * While it is open, the first change of an entry saves its old content. So no operation needs to know of the journal,
+ * and nothing depends on which keys an operation names. Journals nest, since a script can fail inside a transaction
+ * that continues.
  *
  * It covers counters with their hashes, the versions of removed keys, and holds. Operations on other tables are final
  * or on whole databases, and never run under a journal ({@link canBeUndone}).
@@ -30,7 +30,7 @@ const nothingSaved: ReadonlyMap<number, never> = new Map<number, never>();
 class TableJournal<Image> implements Recorder {
   readonly #tracker: ChangeTracker;
   readonly #imageOf: (id: number) => Image;
-  /** One for each open journal, the innermost last. Undefined: nothing has changed in it. */
+  /** One frame for each open journal, the innermost last. Undefined if nothing has changed in it. */
   readonly #frames: (Frame<Image> | undefined)[] = [];
   readonly #removed = new Set<number>();
   #isRestoring = false;
@@ -61,7 +61,7 @@ class TableJournal<Image> implements Recorder {
     if (saved !== undefined) saved.wasRemoved = true;
   }
 
-  /** Until the journal is closed, changes are not recorded. */
+  /** Stops recording changes until the journal is closed. */
   beginRestore(): void {
     this.#isRestoring = true;
   }
@@ -95,7 +95,7 @@ class TableJournal<Image> implements Recorder {
 export class UndoJournal {
   readonly #counterStore: CounterStore;
   readonly #holdStore: HoldStore;
-  /** Null in an image: the entry did not exist. */
+  /** The journals of the tables. A null image means that the entry did not exist. */
   readonly #counters: TableJournal<CounterImage | null>;
   readonly #holds: TableJournal<Uint8Array | null>;
   readonly #removals: TableJournal<Position>;
@@ -137,9 +137,9 @@ export class UndoJournal {
     this.#counters.beginRestore();
     this.#holds.beginRestore();
     this.#removals.beginRestore();
-    // Holds take from counters, so they go before the counters change, and come back afterwards.
+    // Holds refer to counters, so they are removed before the counters change, and restored afterwards.
     for (const id of this.#holds.saved.keys()) holds.dropEntry(id);
-    // A list of fields may have a new owner, so all new entries go before an old one comes back.
+    // A list of fields may have a new owner, so all new entries are removed before an old one is restored.
     for (const [id, { before, wasRemoved }] of this.#counters.saved) {
       if (before === null || wasRemoved) counters.dropAlone(id);
     }

@@ -40,7 +40,7 @@ export function isBelow(left: ModelDecimal, right: ModelDecimal): boolean {
   return a < b;
 }
 
-/** Without exponent, closing zeros or closing point. */
+/** Formats a decimal without exponent, trailing zeros or trailing point. */
 export function format(value: ModelDecimal): string {
   const { digits, scale } = rounded(value);
   const text = `${digits}`.replace("-", "").padStart(scale + 1, "0");

@@ -1,4 +1,7 @@
-/** Lines of Lua, and what Redis answers: how the table test/support/lua-in-redis.txt is read and compared. */
+/**
+ * Reads the table test/support/lua-in-redis.txt, which has lines of Lua and the replies of Redis, and helps to compare
+ * them with ours.
+ */
 
 export interface LuaSnippet {
   readonly source: string;
@@ -6,7 +9,7 @@ export interface LuaSnippet {
   readonly reply: string;
 }
 
-/** `table`: the text of the file. A character is a byte. */
+/** Parses `table`, the text of the file. Each character stands for one byte. */
 export function luaSnippets(table: string): readonly LuaSnippet[] {
   return table
     .split("\n\n")
@@ -17,7 +20,10 @@ export function luaSnippets(table: string): readonly LuaSnippet[] {
     });
 }
 
-/** A script that returns all results of `source` as one text, and whether it has failed. It has one line, as messages show lines. */
+/**
+ * Returns a script that reports, as one text, whether `source` failed and all its results. It is a single line, because
+ * error messages contain line numbers.
+ */
 export function showing(source: string): string {
   const show = `
     local show

@@ -1,6 +1,6 @@
 /**
- * A naive model of the state machine, for tests: written from the documentation, and without the state machine's code, so
- * that a comparison of the two compares two readings of the same rules.
+ * A naive model of the state machine, for tests. It is written from the documentation and without the state machine's
+ * code, so the two are independent readings of the same rules.
  */
 export { isRefusal, Model } from "./model.ts";
 export { counterName } from "./model-state.ts";

@@ -1,4 +1,4 @@
-/** What a new list of rules means for the counters that are there. */
+/** Models the effect of a new list of rules on existing counters. */
 import type { RuleList } from "../tables/rules/rule.ts";
 import { ruled } from "./model-rules.ts";
 import type { ModelState } from "./model-state.ts";
@@ -28,7 +28,8 @@ export function adoptRules(state: ModelState, list: RuleList): Expected {
   state.rules = list;
   if (!isChanged) return integer(1);
   state.areWindowsSettled = !list.rules.some(({ window, onlyUp }) => (window ?? null) !== null || onlyUp === true);
-  // Counters that are there keep their values, and get the end of the present window. Those that may only grow never end without one.
+  // Existing counters keep their values, and expire with the current window. Those that may only grow never expire
+  // without a window.
   for (const [id, counter] of state.counters) {
     const expiresAtMs = state.windowEndMs(counter.database, counter.key);
     const mayOnlyGrow = ruled(list, counter.database, counter.key, "onlyUp") === true;

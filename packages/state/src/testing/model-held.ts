@@ -1,4 +1,4 @@
-/** What is held of a counter, naively: counted anew each time, over all open holds. */
+/** Models the held amounts of a counter naively: they are summed over all open holds each time. */
 import { keySlot, type Slot, tagOfSlot } from "@quipu/routing";
 import type { Operation } from "../operations/operations.ts";
 import { bytesOf } from "./text.ts";
@@ -6,7 +6,10 @@ import { bytesOf } from "./text.ts";
 interface Amount {
   readonly key: string;
   readonly delta: bigint;
-  /** The counter from which it was taken. Null: there was none, so it was taken from the name. */
+  /**
+   * The `born` of the counter from which the amount was taken. Null if there was none, so that it was reserved under
+   * the name.
+   */
   readonly born: number | null;
 }
 
@@ -16,9 +19,12 @@ export interface ModelHold {
   readonly request: string;
   readonly owner: string | undefined;
   readonly openedAtMs: number;
-  /** By the clock. */
+  /** The end of the hold, by the clock. */
   readonly endsAtMs: number;
-  /** Only while log time is behind the clock: the hold is looked at again at `fromMs` in log time, and was given `lifetimeMs` at most. */
+  /**
+   * Set only while log time is behind the clock. The hold is checked again at `fromMs` in log time, and was given at
+   * most `lifetimeMs`.
+   */
   readonly early: { readonly fromMs: number; readonly lifetimeMs: number } | undefined;
   readonly state: "open" | "settled" | "released" | "expired";
   readonly amounts: readonly Amount[];
@@ -40,7 +46,7 @@ function isFrom(hold: ModelHold, { key, born }: Amount, place: Place): boolean {
   return born === null ? hold.database === place.database && key === place.key : born === place.born;
 }
 
-/** What open holds will subtract from the counter (0 or less), and what they will add. */
+/** Returns the sums that open holds will subtract from the counter (0 or less) and add to it. */
 export function heldOf(state: Holds, place: Place): { readonly down: bigint; readonly up: bigint } {
   const deltas = openHoldsOn(state, place).flatMap((hold) =>
     hold.amounts.filter((amount) => isFrom(hold, amount, place)).map(({ delta }) => delta),
@@ -57,13 +63,16 @@ export function openHoldsOn(state: Holds, place: Place): readonly ModelHold[] {
 
 export const slotOf = (key: string): number => keySlot(bytesOf(key));
 
-/** True if the hold's id and all counters that it took from are in these slots. What has ended for good took nothing. */
+/**
+ * True if the hold's id and all its counters are in these slots. The counters of a settled or released hold do not
+ * count.
+ */
 export function isIn({ id, amounts, state, spread }: ModelHold, has: (slot: number) => boolean): boolean {
   const isKept = state === "open" || state === "expired";
   return has(slotOf(id)) && (spread !== null || !isKept || amounts.every(({ key }) => has(slotOf(key))));
 }
 
-/** The hold as one on several shards: an entry for its id, and one for each other slot that has counters of it. */
+/** Converts a hold to its cross-shard form: an entry for its id, and one for each other slot with counters. */
 export function partsOf(hold: ModelHold): readonly ModelHold[] {
   if (hold.spread !== null || hold.state === "settled" || hold.state === "released") return [hold];
   const slots = new Set(hold.amounts.map(({ key }) => slotOf(key)));

@@ -1,4 +1,4 @@
-/** What the commands on holds do and answer, naively. */
+/** A naive model of the commands on holds. */
 import { int64Max, int64Min } from "@quipu/core";
 import type { Operation } from "../operations/operations.ts";
 import { heldOf, type ModelHold, openHoldsOn, type Place, slotOf } from "./model-held.ts";
@@ -25,7 +25,7 @@ export function endHolds(state: ModelState): void {
   }
 }
 
-/** Log time has gone on for long enough, and the clock says how much is left; it may have been set back. */
+/** Rechecks a hold whose log time has come. The clock says how much time is left, and may have gone backwards. */
 function lookedAt(hold: ModelHold, { logTimeMs, clockMs }: ModelState): ModelHold {
   if (hold.early === undefined || hold.early.fromMs > logTimeMs) return hold;
   const { lifetimeMs } = hold.early;
@@ -49,7 +49,7 @@ function closed(hold: ModelHold, how: ModelHold["state"], { clockMs }: ModelStat
   return { ...hold, state: how, endsAtMs: clockMs, early: undefined };
 }
 
-/** The same refusals as those of INCRBY. */
+/** Returns the refusal that INCRBY would get, if any. */
 function refusalOfAdd(state: ModelState, database: number, key: string, delta: bigint): Expected | undefined {
   const value = state.get(database, key)?.value ?? 0n;
   if (state.get(database, key)?.isHash === true) return error("WRONG_TYPE");
@@ -71,7 +71,10 @@ function hasSeveralSlots(hold: ModelHold): boolean {
   return partCount(hold) > 0 || hold.amounts.some(({ key }) => slotOf(key) !== slotOf(hold.id));
 }
 
-/** Of several refusals, that of the id's slot counts; then the slots in the order of the held counters; then other counters. */
+/**
+ * Chooses among several refusals: first the slot of the id, then the slots in the order of the held counters, then
+ * other counters.
+ */
 function firstRefusal(
   id: string,
   held: readonly string[],
@@ -157,7 +160,7 @@ export function settle(state: ModelState, operation: Variant<"settle">): Expecte
   if (isForbidden(known, operation)) return error("NOT_PERMITTED");
   if (operation.isInBatch === true && hasSeveralSlots(known)) return error("CROSS_SLOT");
   if (partCount(known) !== parts) return error("CONFLICT");
-  state.holds.set(name, { ...known, state: "settled" }); // From here on, what it held is available again.
+  state.holds.set(name, { ...known, state: "settled" }); // From here on, its amounts are available again.
   const booked = amounts?.map((amount) => ({ key: textOf(amount.key), delta: BigInt(amount.delta) })) ?? known.amounts;
   const values: Expected[] = [];
   const changes: (() => void)[] = [];
@@ -197,7 +200,7 @@ export function settle(state: ModelState, operation: Variant<"settle">): Expecte
   return array(text(word), ...placed);
 }
 
-/** An amount of a counter that the settled hold did not name. */
+/** Books an amount of a counter that the settled hold did not name. */
 export function book(state: ModelState, { database, key: name, delta: amount }: Variant<"book">): Expected {
   const [key, delta] = [textOf(name), BigInt(amount)];
   const refused = refusalOfAdd(state, database, key, delta);
@@ -208,7 +211,7 @@ export function book(state: ModelState, { database, key: name, delta: amount }: 
   return integer(next);
 }
 
-/** What is used is used: a rule may let it be booked past the bounds, as far as there is room in 64 bits. */
+/** True if a rule with OVERDRAFT allows the amount to be booked past the bounds, and the result fits into 64 bits. */
 function mayOverdraw(state: ModelState, database: number, key: string, delta: bigint, refused: Expected): boolean {
   if (refused.type !== "error" || refused.code !== "OUT_OF_BOUNDS") return false;
   if (ruled(state.rules, database, key, "overdraft") !== true) return false;
@@ -271,7 +274,7 @@ export function followPrimary(
   return ok;
 }
 
-/** What a primary says of itself. */
+/** Returns the reply of a primary to `holdHead`. */
 export function headOf(state: ModelState, { database, key }: Variant<"holdHead">): Expected {
   const known = state.holds.get(`${database}/${textOf(key)}`);
   if (known === undefined) return nil;

@@ -1,4 +1,4 @@
-/** What the commands on locks do and answer, naively: a lock is a row of seats, in the order of their tokens. */
+/** A naive model of the commands on locks. A lock is a row of seats, in the order of their tokens. */
 import { globMatches } from "../common/glob.ts";
 import type { Operation } from "../operations/operations.ts";
 import { type ModelState, type Seat, slotOf } from "./model-state.ts";
@@ -10,12 +10,12 @@ type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly typ
 const dayMs = 86_400_000;
 const holdersMax = 10_000;
 const nameBytesMax = 255;
-/** A waiter leaves after this time, if its client's node does not ask for it. */
+/** The time after which a waiter is removed, if its client's node does not ask again. */
 const absenceMs = 3_000;
 
 type Times = Pick<ModelState, "logTimeMs" | "clockMs">;
 
-/** Log time has gone on for long enough, and the clock says when that will be true for itself; it may have been set back. */
+/** Rechecks a seat whose log time has come. The clock says how much time is left, and may have gone backwards. */
 function lookedAt(seat: Seat, { logTimeMs, clockMs }: Times): Seat {
   const leftMs = seat.endsAtMs - clockMs;
   if (seat.fromMs > logTimeMs || leftMs <= 0) return seat;
@@ -33,7 +33,7 @@ function lost(seat: Seat): Seat {
   return { ...seat, state: "lost", endsAtMs: endsAtMs + delayMs, fromMs: fromMs + delayMs };
 }
 
-/** The row as it is now. */
+/** Returns the row after due leases and waits have ended, and waiters have moved up. */
 function present(seats: readonly Seat[], times: Times): readonly Seat[] {
   const row = seats
     .map((seat) => lookedAt(seat, times))
@@ -60,7 +60,7 @@ function put(state: ModelState, name: string, seats: readonly Seat[]): readonly 
   return row;
 }
 
-/** What ends with time. */
+/** Ends the leases and waits that are due. */
 export function endLocks(state: ModelState): void {
   for (const [name, seats] of state.locks) put(state, name, seats);
 }
@@ -134,7 +134,7 @@ export function renewLock(state: ModelState, { database, key, token, leaseMs }: 
   return integer(renewed.endsAtMs);
 }
 
-/** Inside other commands it does not wait. */
+/** Models `awaitLock` inside another command, where it does not wait. */
 export function awaitLock(state: ModelState, { database, key, token }: Variant<"awaitLock">): Expected {
   const seat = state.locks.get(`${database}/${textOf(key)}`)?.find((each) => each.token === token);
   return seat === undefined || seat.state === "lost" ? nil : integer(seat.state === "held" ? 1 : 0);

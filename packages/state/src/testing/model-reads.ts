@@ -1,4 +1,4 @@
-/** The reply to each read. */
+/** Models the reply to each read. */
 import { int64Max, int64Min, unreachable } from "@quipu/core";
 import { fieldOf } from "../common/field-name.ts";
 import type { ReadOperation } from "../operations/operations.ts";
@@ -45,7 +45,7 @@ export function answerRead(state: ModelState, operation: ReadOperation): Expecte
     case "scanFields": {
       const what = operation.withValues ? "all" : "names";
       const isWanted = (field: string): boolean => operation.pattern === null || matches(operation.pattern, field);
-      // So few fields come at once, from any cursor that a client got.
+      // The model's hashes are small enough for one page, so only cursor 0 returns fields.
       return array(integer(0), array(...(operation.cursor === 0 ? fieldsOf(state, operation, what, isWanted) : [])));
     }
     case "timeToLive":
@@ -87,7 +87,7 @@ export function answerRead(state: ModelState, operation: ReadOperation): Expecte
   }
 }
 
-/** In the order of the fields. */
+/** Returns the reply to `measure`. */
 function measured(state: ModelState, { database, key }: Variant<"measure">): Expected {
   const found = state.get(database, textOf(key));
   if (found === undefined) return nil;
@@ -142,7 +142,7 @@ function matches(pattern: Uint8Array, key: string): boolean {
   return new RegExp(`^${source}$`, "s").test(key);
 }
 
-/** Whole slots from the cursor on, until `count` keys have been looked at. */
+/** Scans whole slots from the cursor on, until it has seen `count` keys. */
 function scan(state: ModelState, operation: Extract<ReadOperation, { readonly type: "scan" }>): Expected {
   const bySlot = new Map<number, string[]>();
   const isOf = (key: string): boolean => {

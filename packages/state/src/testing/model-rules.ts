@@ -12,7 +12,7 @@ export function ruled<Name extends keyof RuleProperties>(
   return longestWith(list, database, key, property)?.[property];
 }
 
-/** A counter's own bounds. "none": no bound at this end. Undefined: the rule holds. */
+/** A counter's own bounds. "none" means no bound at this end; undefined means that the rule applies. */
 export interface Exceptions {
   readonly minimum: bigint | "none" | undefined;
   readonly maximum: bigint | "none" | undefined;
@@ -39,7 +39,7 @@ export function longestWith(
     .toSorted((left, right) => right.prefix.length - left.prefix.length)[0];
 }
 
-/** What a counter with these exceptions from its rule obeys. */
+/** Returns the bounds in force for a counter with these own bounds. */
 export function boundsOf(list: RuleList, database: number, key: string, own: Exceptions | undefined): Bounds {
   const end = (property: "minimum" | "maximum"): bigint | undefined => {
     const exception = own?.[property];

@@ -1,4 +1,4 @@
-/** What some scripts do, in the words of the model: it has no interpreter of its own. */
+/** Models a few fixed scripts as functions, because the model has no interpreter. */
 import { type ErrorCode, redisErrorText } from "@quipu/core";
 import type { Operation, ReadOperation, WriteOperation } from "../operations/operations.ts";
 import { sha1 } from "../scripts/sha1.ts";
@@ -16,7 +16,7 @@ class Failed extends Error {
   }
 }
 
-/** The integer or text that a command answers. */
+/** Runs a command, and returns its integer or text. */
 type Ask = (operation: Operation) => bigint | string | undefined;
 
 type Behaviour = (ask: Ask, call: ScriptCall) => bigint | string;
@@ -24,7 +24,9 @@ type Behaviour = (ask: Ask, call: ScriptCall) => bigint | string;
 const clear = { type: "clear" } as const;
 const always = { condition: "always", returnPrevious: false, expiry: clear } as const;
 
-/** By text. Each has one line, because messages name it. */
+/**
+ * The behaviour of each script, by its text. Each script is one line, because error messages contain the line number.
+ */
 const behaviours: Readonly<Record<string, Behaviour>> = {
   "return redis.call('INCR', KEYS[1])": (ask, { database, keys }) =>
     ask({ type: "add", database, key: keys[0] as Uint8Array, delta: 1 }) as bigint,
@@ -49,7 +51,7 @@ export const modelScripts: readonly { readonly hash: Uint8Array; readonly source
   behaviours,
 ).map((source) => ({ hash: sha1(bytesOf(source)), source: bytesOf(source) }));
 
-/** `answer`: applies a command to the model. `isReading`: EVAL_RO. */
+/** Runs a modelled script. `answer` applies a command to the model. `isReading` is true for EVAL_RO. */
 export function callScript(
   state: ModelState,
   call: ScriptCall,
@@ -81,7 +83,7 @@ export function callScript(
   }
 }
 
-/** A number of a script is a double, and what does not fit becomes the lowest integer. */
+/** Encodes a script's result. Numbers in scripts are doubles, and one that does not fit becomes the lowest integer. */
 function written(value: bigint | string): string {
   if (typeof value === "string") return `$${value.length}\r\n${value}\r\n`;
   const double = Number(value);

@@ -16,9 +16,9 @@ export interface Counter extends Exceptions {
   readonly expiresAtMs: number | undefined;
   /** `lsn-index` of the last change. */
   readonly version: string;
-  /** Different for each counter that ever was, also under the same key. */
+  /** A number that is unique to each counter ever created, even under the same key. */
   readonly born: number;
-  /** Its fields are counters in database 32 and above. */
+  /** Set for a hash, whose fields are counters in database 32 and above. */
   readonly isHash?: true;
   /** The properties of its rule that have warned, and will not do so again yet. */
   readonly warned?: readonly string[];
@@ -33,7 +33,7 @@ export interface Seat {
   readonly leaseMs: number;
   readonly delayMs: number;
   readonly sinceMs: number;
-  /** When the state ends, by the clock; and since when it may, in log time. */
+  /** The end of the seat's state by the clock, and (`fromMs`) the log time before which it does not end. */
   readonly endsAtMs: number;
   readonly fromMs: number;
   readonly untilMs: number;
@@ -56,15 +56,15 @@ export const slotOf = (key: string): number => {
 export class ModelState {
   readonly counters: Map<string, Counter> = new Map();
   /**
-   * The version of absent keys: where a key with the same {@link removalPlace} was last removed. Which keys share a place is
-   * the one thing that the model takes from the state machine.
+   * The versions of missing keys: the position at which a key with the same {@link removalPlace} was last removed. That
+   * function is the one thing that the model takes from the state machine.
    */
   readonly removals: Map<number, string> = new Map();
   /** Counters changed since the set was last cleared, as `database/key`. */
   readonly changed: Set<string> = new Set();
-  /** Open and ended, as `database/id`. */
+  /** Open and ended holds, by `database/id`. */
   readonly holds: Map<string, ModelHold> = new Map();
-  /** Seats in the order of their tokens, as `database/name`. */
+  /** The seats of each lock in the order of their tokens, by `database/name`. */
   readonly locks: Map<string, readonly Seat[]> = new Map();
   /** The highest token of each slot. */
   readonly tokens: Map<number, number> = new Map();
@@ -74,18 +74,18 @@ export class ModelState {
   rules: RuleList = { version: 0, rules: [] };
   /** The shortest retention of idempotency keys under earlier rules, which counts for keys with an earlier time. */
   earlierRetention: { readonly untilMs: number; readonly shortestMs: number } = { untilMs: 0, shortestMs: Infinity };
-  /** False from a change of windows until a node says that all counters have got them. */
+  /** False from a change of windows until a node reports that all counters have them. */
   areWindowsSettled = true;
   logTimeMs = 0;
-  /** From here lifetimes count: log time, or the writer's clock if it was ahead. */
+  /** The time from which lifetimes count: log time, or the writer's clock if it was ahead. */
   clockMs = 0;
-  /** How far the clock of the record's writer is behind log time, and how far all keys with a time were at least. */
+  /** The lag of the writer's clock behind log time, and the smallest lag of any idempotency key with a time. */
   clockLagMs = 0;
   keyLagMs: number = Infinity;
   /** `lsn-index` of the operation being applied. */
   position = "0-0";
 
-  /** To come back to with {@link ModelState.restore}. */
+  /** Returns a copy for {@link ModelState.restore}. */
   save(): ModelState {
     const saved = new ModelState();
     saved.restore(this);
@@ -107,13 +107,13 @@ export class ModelState {
     return this.counters.get(`${database}/${key}`);
   }
 
-  /** Undefined: the rule of the key has no windows. */
+  /** Returns the end of the key's current window, or undefined if its rule has no windows. */
   windowEndMs(database: number, key: string): number | undefined {
     const window = ruled(this.rules, database, key, "window") ?? null;
     return window === null ? undefined : new WindowTimes(window).at(this.logTimeMs).endMs;
   }
 
-  /** The bounds that hold for a key, whether it exists or not. */
+  /** Returns the bounds in force for a key, whether it exists or not. */
   boundsOf(database: number, key: string): Bounds {
     return boundsOf(this.rules, database, key, this.get(database, key));
   }
@@ -123,8 +123,9 @@ export class ModelState {
   }
 
   /**
-   * No change moves a value outside its bounds, or further outside; towards them it may, if it was there before them. A new
-   * counter is never outside. What is held counts as if it were booked already.
+   * Returns the error for a write of `next`, if any. No change may move a value outside its bounds, or further outside;
+   * a value that is already outside may move towards them. A new counter is never outside. Held amounts count as if
+   * they were already booked.
    */
   refusal(database: number, key: string, next: Value): ErrorCode | undefined {
     const counter = this.get(database, key);
@@ -146,7 +147,7 @@ export class ModelState {
     return undefined;
   }
 
-  /** The same for an addition. Without a bound on its side, only 64 bits limit it. */
+  /** Like `refusal`, for an addition. Without a bound in its direction, only the range of int64 limits it. */
   refusalOfAdd(database: number, key: string, next: bigint): ErrorCode | undefined {
     const counter = this.get(database, key);
     const { minimum, maximum } = this.boundsOf(database, key);
@@ -156,23 +157,25 @@ export class ModelState {
     return (next > (counter.value as bigint) ? maximum : minimum) === undefined ? "OVERFLOW" : refused;
   }
 
-  /** Why the counter cannot be deleted or replaced. */
+  /** Returns the error for deleting or replacing the counter, if any. */
   refusalOfRemoval(counter: Counter | undefined): ErrorCode | undefined {
     return counter !== undefined && openHoldsOn(this, counter).length > 0 ? "HELD" : undefined;
   }
 
-  /** Why no entry of another key can come here. */
+  /** Returns the error for moving an entry of another key here, if any. */
   refusalOfReplacement(database: number, key: string): ErrorCode | undefined {
     return openHoldsOn(this, this.get(database, key) ?? { database, key }).length > 0 ? "HELD" : undefined;
   }
 
-  /** A new counter comes under this key, without a removal that clients could see. */
+  /** Makes the key a new counter, without a removal that clients could see. */
   replace(database: number, key: string): void {
     const old = this.get(database, key);
     if (old !== undefined) this.counters.set(`${database}/${key}`, { ...old, born: ++this.#born });
   }
 
-  /** Writes a value: bounds stay, the expiry as given (undefined: none), the version is here. */
+  /**
+   * Writes a value with the given expiry (undefined for none) and the current position as its version. Bounds are kept.
+   */
   put(database: number, key: string, value: Value, expiresAtMs: number | undefined): void {
     const old = this.get(database, key);
     this.change(database, key, { value, expiresAtMs, minimum: old?.minimum, maximum: old?.maximum });
@@ -200,7 +203,7 @@ export class ModelState {
     return this.in(32 + database).filter((field) => hashOf(field.database, field.key).key === key);
   }
 
-  /** A field of it was changed, created or removed. */
+  /** Updates a hash after one of its fields was changed, created or removed. */
   #changeHash({ database, key }: { readonly database: number; readonly key: string }): void {
     const present = this.get(database, key);
     if (this.fieldsOf(database, key).length === 0) return void this.remove(database, key);
@@ -244,7 +247,7 @@ export class ModelState {
     );
   }
 
-  /** Moves the slots that `leaves` names from another shard here. Both know what belongs to no slot. */
+  /** Moves the slots that `leaves` accepts from another shard to this one. State that belongs to no slot is copied. */
   take(from: ModelState, leaves: (slot: number) => boolean): void {
     for (const [hash, source] of from.scripts) this.scripts.set(hash, source);
     const { rules, earlierRetention, areWindowsSettled, logTimeMs, clockMs, keyLagMs, position } = from;

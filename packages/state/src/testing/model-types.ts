@@ -1,10 +1,10 @@
-/** Which commands are for which keys: those on hashes, and all others. */
+/** Models WRONG_TYPE: some commands are for hashes, and the others for counters and strings. */
 import type { Operation } from "../operations/operations.ts";
 import { openHoldsOn } from "./model-held.ts";
 import type { ModelState } from "./model-state.ts";
 import { hashOf, keysOf, textOf } from "./text.ts";
 
-/** They look at keys whatever these are, or their keys are names of holds and locks. */
+/** Operations that accept keys of any type, or whose keys are names of holds and locks. */
 const onAnything: readonly string[] = [
   ...["delete", "exists", "expire", "persist", "timeToLive", "typeOf", "versionOf", "ruleOf", "getMany", "measure"],
   ...[
@@ -26,7 +26,7 @@ const onAnything: readonly string[] = [
 const onHashes: readonly string[] = ["countFields", "fields", "scanFields"];
 const reads: readonly string[] = ["get", "getMany", "exists", "typeOf", "describe", "info", "available", "versionOf"];
 
-/** SET NX without GET, and MSETNX: any key will do to refuse them. */
+/** True for SET NX without GET, and MSETNX, which an existing key of any type refuses. */
 function onlyLooks(operation: Operation): boolean {
   if (operation.type === "setMany") return operation.ifNoneExists;
   return operation.type === "set" && operation.condition === "ifAbsent" && !operation.returnPrevious;
@@ -40,7 +40,7 @@ export function hasWrongType(state: ModelState, operation: Operation): boolean {
   return keysOf(operation).some((bytes) => {
     const name = isOfFields ? hashOf(database, textOf(bytes)) : { database, key: textOf(bytes) };
     const found = state.get(name.database, name.key);
-    // A hold keeps the key for a counter.
+    // A hold reserves the name for a counter.
     if (found === undefined) return isOfFields && !reads.includes(type) && openHoldsOn(state, name).length > 0;
     return (found.isHash === true) !== (isOfFields || onHashes.includes(type));
   });

@@ -1,4 +1,7 @@
-/** Warnings as the documentation describes them: one for each crossing, the next only after the value was back by a tenth. */
+/**
+ * Warnings as the documentation describes them: one for each crossing, the next only after the value was back by a
+ * tenth.
+ */
 import type { RuleList } from "../tables/rules/rule.ts";
 import { boundsOf, ruled } from "./model-rules.ts";
 import type { Counter, ModelState } from "./model-state.ts";
@@ -7,7 +10,7 @@ export function hasWarnings({ rules }: RuleList): boolean {
   return rules.some(({ warnBelow = null, warnAbove = null }) => warnBelow !== null || warnAbove !== null);
 }
 
-/** By a hundredth of the unit of values, so that a part of a maximum is exact. */
+/** Returns the threshold times 100, so that a percentage of a maximum is exact. */
 function hundredfoldLimit({ rules }: ModelState, counter: Counter, property: "warnBelow" | "warnAbove"): bigint | null {
   const level = ruled(rules, counter.database, counter.key, property) ?? null;
   if (level === null) return null;
@@ -16,7 +19,10 @@ function hundredfoldLimit({ rules }: ModelState, counter: Counter, property: "wa
   return maximum === undefined ? null : maximum * BigInt(level.amount);
 }
 
-/** Of all counters that the record `lsn` has changed. `before`: the counters before it. Returns `key property value`. */
+/**
+ * Returns the warnings for the counters that the record `lsn` has changed, as `key property value`. `before` has the
+ * counters before the record.
+ */
 export function warningsOf(state: ModelState, lsn: number, before: ReadonlyMap<string, Counter>): string[] {
   const found: string[] = [];
   for (const [name, counter] of state.counters) {
@@ -30,7 +36,7 @@ export function warningsOf(state: ModelState, lsn: number, before: ReadonlyMap<s
       const sign = property === "warnBelow" ? 1n : -1n;
       const isOut = (value * 100n - limit) * sign < 0n;
       const tenthOf = (whole: bigint): bigint => (whole < 0n ? -whole : whole) / 10n + (whole % 10n === 0n ? 0n : 1n);
-      // Whole numbers count: the last value that is no reason to warn.
+      // Values are integers, so use the last integer that raises no warning.
       const last = lastWithout(limit, sign);
       const { minimum, maximum } = boundsOf(state.rules, database, key, counter);
       const bound = property === "warnBelow" ? maximum : minimum;

@@ -28,12 +28,12 @@ type Variant<Type extends WriteOperation["type"]> = Extract<WriteOperation, { re
 
 const freeTypes: readonly string[] = [
   ...["add", "addDecimal", "bound", "persist", "enterWindows", "runScript", "loadScript"],
-  // They check the additions that they make.
+  // These operations check the additions that they make.
   ...["hold", "settle", "release", "extend", "followPrimary", "book"],
   ...["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings"],
 ];
 
-/** Adding without an expiry, bounds, and PERSIST are possible for counters that may only grow. */
+/** True if ONLYUP forbids the operation. Additions without an expiry, changes of bounds, and PERSIST are allowed. */
 function isForbidden(state: ModelState, operation: WriteOperation): boolean {
   if (freeTypes.includes(operation.type)) return false;
   if (operation.type === "addWithin" && operation.expiry.type === "keep") return false;
@@ -157,7 +157,7 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
   }
 }
 
-/** When a counter expires after a change. */
+/** Returns the expiry of a counter after a change. */
 function expiryAfter(state: ModelState, change: ExpiryChange, old: Counter | undefined): number | undefined {
   switch (change.type) {
     case "clear":
@@ -192,7 +192,7 @@ function add(state: ModelState, { database, key, delta }: Variant<"add">): Expec
   return integer(next);
 }
 
-/** Parses several; a text that is no number at all outweighs one that is infinite. */
+/** Parses several decimals. NOT_A_FLOAT takes precedence over NOT_FINITE. */
 function decimals(...texts: (Value | Uint8Array)[]): ModelDecimal[] | DecimalError {
   const all = texts.map((text) => parse(text instanceof Uint8Array ? textOf(text) : `${text}`));
   return (["NOT_A_FLOAT", "NOT_FINITE"] as const).find((code) => all.includes(code)) ?? (all as ModelDecimal[]);
@@ -223,7 +223,7 @@ function append(state: ModelState, { database, key, value }: Variant<"append">):
   return integer(BigInt(whole.length));
 }
 
-/** The end of INCREX, both kinds: the new value is settled, unless the counter's own bounds refuse it. */
+/** Completes INCREX of either kind: writes the new value, unless the counter's bounds refuse it. */
 function finishAddWithin(state: ModelState, operation: Variant<"addWithin">, next: Value, reply: Expected): Expected {
   const name = textOf(operation.key);
   const old = state.get(operation.database, name);
@@ -295,7 +295,8 @@ function set(state: ModelState, operation: Variant<"set">): Expected {
 
 function setMany(state: ModelState, { database, pairs, ifNoneExists }: Variant<"setMany">): Expected {
   if (ifNoneExists && pairs.some(({ key }) => state.get(database, textOf(key)) !== undefined)) return integer(0);
-  // One step from the values before: where a key comes twice, its last value counts, but no value may be refused.
+  // Each pair is checked against the key's old value. If a key appears twice, its last value counts, but neither may be
+  // refused.
   for (const { key, value } of pairs) {
     const refused = state.refusal(database, textOf(key), valueOf(textOf(value)));
     if (refused !== undefined) return error(refused);
@@ -355,7 +356,7 @@ function bound(state: ModelState, operation: Variant<"bound">): Expected {
   if (operation.withinRule === true && (allowed.minimum !== asked.minimum || allowed.maximum !== asked.maximum))
     return error("NOT_PERMITTED");
   const { down, up } = heldOf(state, old ?? { database, key: name });
-  // What is held must fit, too.
+  // The held amounts must fit too.
   const isExcluded =
     (minimum !== undefined && value + down < minimum) || (maximum !== undefined && value + up > maximum);
   const nothingAsked = operation.minimum === "keep" && operation.maximum === "keep";
@@ -376,7 +377,7 @@ function askedBound(change: Variant<"bound">["minimum"], property: "minimum" | "
   return change === "clear" ? "none" : ownBound(change, property);
 }
 
-/** The end of the 64 bits is no bound. */
+/** Converts a requested bound. The end of the range of int64 stands for no bound. */
 function ownBound(bound: Int64, property: "minimum" | "maximum"): bigint | "none" {
   return BigInt(bound) === { minimum: int64Min, maximum: int64Max }[property] ? "none" : BigInt(bound);
 }
@@ -445,7 +446,7 @@ function putEntry(state: ModelState, operation: Variant<"putEntry">): Expected {
   return ok;
 }
 
-/** An exception that allows more than the rule of the new key does not come along. */
+/** Returns the own bounds that an entry keeps under a new key: those that go past the key's rule are dropped. */
 function ownBoundsAt(state: ModelState, database: number, key: string, own: Exceptions): Exceptions {
   const rule = boundsOf(state.rules, database, key, undefined);
   const isPast = (bound: Exceptions["minimum"], end: "minimum" | "maximum"): boolean => {
@@ -459,7 +460,10 @@ function ownBoundsAt(state: ModelState, database: number, key: string, own: Exce
   };
 }
 
-/** The rule of the new key holds at the ends for which the entry has no bound of its own. */
+/**
+ * Returns the error if an entry breaks the rule of its new key, which applies at the ends where it has no bound of its
+ * own.
+ */
 function refusalOfEntry(
   state: ModelState,
   database: number,

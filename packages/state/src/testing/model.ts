@@ -1,7 +1,8 @@
 /**
  * The whole state machine, naively: one operation after the other, no folding, no codec, no limits.
  *
- * Written from the documentation (operations.ts, docs/), not from the machine, so that tests compare two readings of it.
+ * Written from the documentation (operations.ts, docs/), not from the machine, so that tests compare two readings of
+ * it.
  */
 import { ownedId } from "../common/owners.ts";
 import type { SplitCommand } from "../common/split-command.ts";
@@ -31,7 +32,7 @@ export interface ModelRecord {
   readonly clockMs?: number;
 }
 
-/** Who wrote a record, and how many records of this life it wrote before. */
+/** The id of a record: its node, the node's incarnation, and its number within that incarnation. */
 export interface ModelRecordId {
   readonly node: number;
   readonly incarnation: number;
@@ -62,22 +63,22 @@ interface SessionReply {
 
 export class Model {
   readonly state: ModelState = new ModelState();
-  /** Of the last record: see {@link warningsOf}. */
+  /** The warnings of the last record: see {@link warningsOf}. */
   warnings: readonly string[] = [];
   readonly #once = new Map<string, OnceEntry>();
   readonly #sessions = new Map<string, SessionEntry>();
   readonly #writers = new Map<number, ModelRecordId>();
   readonly #refusalRetentionMs: number;
   #lsn = 0;
-  /** Operations of the record before the present command. */
+  /** The number of operations in the record before the current command. */
   #index = 0;
 
-  /** For how long the machine remembers a refused request that asks to be forgotten early. */
+  /** `refusalRetentionMs` is the time for which the machine remembers a refusal that may be forgotten early. */
   constructor(refusalRetentionMs: number) {
     this.#refusalRetentionMs = refusalRetentionMs;
   }
 
-  /** A record counts once, and only after all earlier ones of the same life of its writer. */
+  /** True if the record is applied: only once, and only after all earlier records of the same incarnation. */
   admits(id: ModelRecordId): boolean {
     const last = this.#writers.get(id.node) ?? { incarnation: 0, number: 0 };
     const expected = id.incarnation > last.incarnation ? 1 : last.number + 1;
@@ -86,7 +87,7 @@ export class Model {
     return true;
   }
 
-  /** Log time moves on, and what expires by then is removed. */
+  /** Advances log time, and removes the entries that have expired. */
   beginRecord({ lsn, stampMs, clockMs = 0 }: ModelRecord): void {
     const { state } = this;
     this.#lsn = lsn;
@@ -106,14 +107,14 @@ export class Model {
     return reply;
   }
 
-  /** A whole record. */
+  /** Applies a whole record, and returns its replies. */
   applyRecord(record: ModelRecord, commands: readonly AnyCommand[]): Expected[] {
     const { state } = this;
     const { version } = state.rules;
     const before = new Map(state.counters);
     this.beginRecord(record);
     const replies = commands.map((command) => this.apply(command));
-    // What a record changes under new rules is found by the next change.
+    // A record that changes the rules raises no warnings; the next change of a counter raises them.
     const isWatched = hasWarnings(state.rules) && state.rules.version === version;
     this.warnings = isWatched ? warningsOf(state, record.lsn, before) : [];
     return replies;
@@ -147,7 +148,7 @@ export class Model {
     }
   }
 
-  /** `place`: from 0, among the operations of its command. */
+  /** Applies an operation. `place` is its index, from 0, among the operations of its command. */
   #operation(operation: Operation, place: number): Expected {
     this.state.position = `${this.#lsn}-${this.#index + place + 1}`;
     if (operation.type === "endSessions") this.#revokeSessions(operation.owner);
@@ -188,7 +189,7 @@ export class Model {
     return failed;
   }
 
-  /** A counter that is not there counts as 0. */
+  /** True if the condition is met. A missing counter counts as 0. */
   #holds(condition: Condition): boolean {
     if (condition.type === "locked") {
       return isLockedBy(this.state, `${condition.database}/${textOf(condition.key)}`, BigInt(condition.value));
@@ -229,8 +230,8 @@ export class Model {
     if (isRuled && bornAtMs !== null) {
       this.state.keyLagMs = Math.min(this.state.keyLagMs, Math.max(0, logTimeMs - bornAtMs));
     }
-    // An id born ahead of log time is remembered from its birth on. Otherwise it could be forgotten before it is too old, and
-    // then it would apply again.
+    // An id born ahead of log time is remembered from its birth on. Otherwise it could be forgotten before it is too
+    // old, and then it would apply again.
     const lastMs = Math.max(clockMs, bornAtMs ?? 0) + retentionMs;
     const refusalMs = ruledMs("refusalRetentionMs") ?? this.#refusalRetentionMs;
     const isForgotten = command.forgetsRefusals === true && isRefusal(command.command, replyText(reply));
@@ -241,7 +242,10 @@ export class Model {
     return described;
   }
 
-  /** The reply, the counter after it (or now, if the first request did not ask for it), and whether this is a repetition. */
+  /**
+   * Adds to the reply the description of the counter after the request (or its current one, if the first request did
+   * not ask for it), and the flag for a repetition.
+   */
   #described(command: OnceCommand, reply: Expected, replayed: 0 | 1, then: Expected | undefined): Expected {
     if (command.describes !== true || reply.type === "error" || reply.type === "nil") return reply;
     const operations = command.command.type === "transaction" ? command.command.operations : [command.command];
@@ -285,7 +289,7 @@ export class Model {
     }
     session.lowestOpen = Math.max(session.lowestOpen, command.lowestOpen);
     for (const number of [...session.replies.keys()]) if (number < session.lowestOpen) session.replies.delete(number);
-    const position = `${this.#lsn}-${this.#index + 1}`; // Of its first operation.
+    const position = `${this.#lsn}-${this.#index + 1}`; // The position of the batch's first operation.
     const outcomes = command.operations.map((operation, place) => {
       return {
         type: operation.type,
@@ -315,7 +319,7 @@ export class Model {
   }
 }
 
-/** Without replies that have no such outcome, unless they never had any. */
+/** Returns a session's replies with only the wanted outcomes. A reply that loses all its outcomes is dropped. */
 function repliesWhere(
   { replies }: SessionEntry,
   isWanted: (slot: number | undefined) => boolean,
@@ -360,7 +364,10 @@ function isRead(operation: Operation): operation is ReadOperation {
   return readTypes.has(operation.type);
 }
 
-/** A bound, a condition or a watched key prevented the command: it changed nothing. `reply` as {@link replyText} writes it. */
+/**
+ * True if a bound, a condition or a watched key prevented the command, so that it changed nothing. `reply` is in the
+ * form of {@link replyText}.
+ */
 export function isRefusal(command: Operation | TransactionCommand, reply: string): boolean {
   if (reply.startsWith("e:")) return true;
   switch (command.type) {
@@ -368,7 +375,7 @@ export function isRefusal(command: Operation | TransactionCommand, reply: string
       return reply === "nil" || /^\[e:\w+(,e:\w+)*\]$/.test(reply);
     case "set":
       if (command.condition === "always") return false;
-      // With GET the reply is the value before.
+      // With GET, the reply is the previous value.
       return (reply === "nil") !== (command.returnPrevious && command.condition === "ifAbsent");
     case "lock":
       return reply === "nil";

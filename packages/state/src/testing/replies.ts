@@ -6,7 +6,7 @@ import { bytesOf, textOf } from "./text.ts";
 /** An integer, or text in Latin-1: one character per byte. */
 export type Value = bigint | string;
 
-/** A reply. In some the machine may order keys as it likes, or choose one of several. */
+/** An expected reply. For some, the machine may order the keys freely, or choose one of several. */
 export type Expected =
   | Exclude<OutcomeValue, { readonly type: "array" }>
   | { readonly type: "array"; readonly items: readonly Expected[] }
@@ -27,7 +27,7 @@ export function integer(value: bigint | number): Expected {
 
 export const valueReply = (value: Value): Expected => (typeof value === "bigint" ? integer(value) : text(value));
 
-/** Does the machine's outcome agree with what the model expects? */
+/** True if the machine's outcome agrees with the model's expectation. */
 export function agrees(expected: Expected, actual: OutcomeValue): boolean {
   switch (expected.type) {
     case "array":
@@ -52,7 +52,7 @@ export function agrees(expected: Expected, actual: OutcomeValue): boolean {
 const sorted = (items: readonly Expected[]): Expected[] =>
   items.toSorted((a, b) => (replyText(a) < replyText(b) ? -1 : 1));
 
-/** `i:5`, `b:text`, `e:OVERFLOW`, `nil`, `[i:1,nil]`. Equal for equal replies only. */
+/** Formats a reply: `i:5`, `b:text`, `e:OVERFLOW`, `nil`, `[i:1,nil]`. Different replies give different texts. */
 export function replyText(reply: Expected): string {
   switch (reply.type) {
     case "ok":

@@ -13,7 +13,10 @@ export function scriptOf(text: string, keys: readonly string[] = [], args: reado
   return { database: 0, keys: keys.map(bytesOf), args: args.map(bytesOf), hash: sha1(source), source };
 }
 
-/** An expression for each function that scripts get from Quipu. Those of libraries are found, not listed. */
+/**
+ * Returns an expression for each function that Quipu gives to scripts. The functions of libraries are discovered, not
+ * listed by hand.
+ */
 export function libraryFunctionNames(): readonly string[] {
   const lua = new Interpreter("", new Budget(0));
   lua.addLibrary("redis", redisLibrary(lua.runtime, { apply: () => ok, database: () => 0, timeMs: () => 0 }));

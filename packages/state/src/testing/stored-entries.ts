@@ -1,4 +1,6 @@
-/** The stored entries of a machine as texts, for tests that compare states of different moments or of different shards. */
+/**
+ * The stored entries of a machine as texts, for tests that compare states of different moments or of different shards.
+ */
 import { ByteReader, type Int64 } from "@quipu/core";
 import { systemDatabase } from "../common/codec-fields.ts";
 import { readContent } from "../common/counter-entry.ts";
@@ -12,9 +14,9 @@ export interface StoredKey {
   readonly database: number;
   readonly key: string;
   readonly field: string | null;
-  /** Null: it is a hash. */
+  /** Null for a hash. */
   readonly value: string | null;
-  /** -1: does not expire. */
+  /** The expiry time, or -1 if the key does not expire. */
   readonly expiresAtMs: number;
   readonly minimum: string | null;
   readonly maximum: string | null;
@@ -58,7 +60,10 @@ function contentOf(machine: CounterMachine, storeKey: Uint8Array, storeValue: Ui
   };
 }
 
-/** As {@link CounterMachine.snapshot} without position and time, in no order, and fast enough to be called after every request. */
+/**
+ * Like {@link CounterMachine.snapshot}, but without position and time, in no order, and fast enough to be called after
+ * every request.
+ */
 export function storedEntries(machine: CounterMachine): readonly StoredEntry[] {
   const { tables, counters, holds } = machine["state"];
   const { removals } = counters;

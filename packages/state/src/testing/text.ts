@@ -16,10 +16,13 @@ export function bytesOf(text: string): Uint8Array {
   return Uint8Array.from(text, (character) => character.charCodeAt(0));
 }
 
-/** Equal for equal commands, whatever objects they are made of. `isRequest`: without locks and texts of scripts, as idempotency keys compare them. */
+/**
+ * Returns a text that is equal for equal commands. With `isRequest`, it leaves out locks and the texts of scripts, as
+ * idempotency keys do.
+ */
 export function commandText(command: Command | ReadOperation, isRequest: boolean = false): string {
   return JSON.stringify(command, function (this: object, name, value: unknown) {
-    // An operation has other conditions.
+    // EXPIRE also has a field `conditions`, which is not an array.
     if (isRequest && name === "conditions" && Array.isArray(value)) {
       return (value as readonly Condition[]).map((each) => (each.type === "locked" ? { type: "locked" } : each));
     }
@@ -31,7 +34,10 @@ export function commandText(command: Command | ReadOperation, isRequest: boolean
   });
 }
 
-/** The hash of a field. The name of a field is the one thing of hashes that the model takes from the state machine. */
+/**
+ * Returns the hash of a field. The format of field names is the only part of hashes that the model takes from the state
+ * machine.
+ */
 export function hashOf(database: number, key: string): { readonly database: number; readonly key: string } {
   const name = hashNameOf({ database, key: bytesOf(key) });
   return { database: name.database, key: textOf(name.key) };

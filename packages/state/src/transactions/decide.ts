@@ -1,6 +1,6 @@
 /**
- * The primary's work and the decision, in one record (the last participant's vote is the decision: Gray, 1978); and what the primary
- * says to whoever asks afterwards.
+ * Applies the primary shard's work and the decision in one record (the last participant's vote is the decision: Gray,
+ * 1978), and answers later questions about the decision.
  */
 import { removeOverdueOfAll, runOrUndo } from "../apply/apply-transaction.ts";
 import type { DecideCommand, ResolveCommand } from "../record/step-commands.ts";
@@ -27,7 +27,7 @@ export function applyDecide(state: State, step: DecideCommand): StepAnswer | Sta
   if (stall?.lets(step) === true) return stall;
   if (!hasRoom(state)) return { type: "failed", code: "OVERLOADED" };
   const answer = stall === undefined ? commit(state, step) : ({ type: "die" } as const);
-  // Whatever else comes of it is a decision too: the others may have heard of it already.
+  // Any other answer is recorded as an abort, because the other participants may already have heard of it.
   if (answer.type !== "committed") state.decisions.add(transaction, deadlineMs, "aborted");
   return answer;
 }
@@ -59,7 +59,10 @@ function decisionAnswer({ state }: Decision): StepAnswer {
   return { type: "committed", outcomes: state.outcomes, decidedAtMs: state.decidedAtMs };
 }
 
-/** Nothing was decided, and nothing can be behind the deadline; before it, it is decided now. */
+/**
+ * Returns the decision on a transaction. If there is none, aborts it before its deadline; after the deadline nothing
+ * can be decided, and the answer is "unknown".
+ */
 export function applyResolve(state: State, { transaction, deadlineMs }: ResolveCommand): StepAnswer {
   const known = state.decisions.get(transaction);
   if (known !== undefined) return decisionAnswer(known);

@@ -37,7 +37,7 @@ export function applyFinish(state: State, step: FinishCommand): StepAnswer {
   settle(state, branch, commit);
   branch.decidedAtMs = commit ? step.decidedAtMs : 0;
   const answer = answerAgain(branch);
-  // A node that takes over a three-phase transaction needs the branch until all have finished.
+  // A new coordinator of a three-phase transaction needs the branch until all participants have finished.
   if (commit && (protocol === "three" || remembers)) return answer;
   state.branches.remove(branch);
   if (!commit) fence(state, transaction, deadlineMs, "aborted");
@@ -56,10 +56,11 @@ function settle(state: State, branch: Branch, commit: boolean): void {
   for (const slot of branch.slots) for (const reservation of slot.reservations) reservations.push(reservation);
   if (commit) applyReservations(state, branch, reservations);
   else state.index += reservations.length;
-  // Only now, because a hash must not expire before its fields have changed.
+  // Release only after all changes, because a hash must not expire before its fields have changed.
   for (const reservation of reservations) {
     const intent = state.branches.release(branch, reservation);
-    // Other transactions that claim the key rely on it until they are complete; no new one joins them (`isOverdue`).
+    // Other transactions with an intent on the key rely on it until they are complete; no new one joins them
+    // (`isOverdue`).
     if (!intent.isOwned) expireIfDue(state, reservation);
     state.line.changed(intent);
   }
@@ -78,7 +79,7 @@ function applyReservations(state: State, branch: Branch, reservations: readonly 
     if (each.mode === "write" && each.hold !== null)
       holds.push({ database: each.database, key: each.key, hold: each.hold });
   }
-  // Holds take from counters, so they go before the counters change, and come back afterwards.
+  // Holds refer to counters, so they are removed before the counters change, and restored afterwards.
   for (const { database, key } of holds) state.holds.drop(database, key);
   for (const slot of branch.slots) {
     for (const reservation of slot.reservations) {
@@ -100,7 +101,7 @@ function become(state: State, reservation: Reservation): OutcomeValue | undefine
     const found = counters.lookup(database, key, 0, key.length);
     const present = found >= 0 && counters.isPresent(found);
     const id = present ? found : createCounter(state, database, key, 0, key.length, found);
-    // Since the reservation only additions came, and they left room for this one.
+    // Only additions were applied since the reservation, and they left room for this one.
     const value = afterSteps(counters.value(id) as Int64, reservation.delta, 1);
     counters.write(id, value, state.lsn, state.index);
     return integer(value);
@@ -109,7 +110,7 @@ function become(state: State, reservation: Reservation): OutcomeValue | undefine
   return undefined;
 }
 
-/** An expired key stays only while it is reserved. */
+/** Removes the key if it has expired. It only stayed because it was reserved. */
 function expireIfDue(state: State, { database, key }: Reservation): void {
   const id = state.counters.find(database, key);
   if (id < 0) return;
@@ -119,6 +120,10 @@ function expireIfDue(state: State, { database, key }: Reservation): void {
   state.expiredKeys++;
 }
 
+/**
+ * Stores the replies of transactions that all participants have finished, and drops their other data from the primary
+ * shard.
+ */
 export function applyComplete(state: State, { transactions }: CompleteCommand): StepAnswer {
   for (const { transaction, reply } of transactions) {
     const decision = state.decisions.get(transaction);
@@ -136,6 +141,7 @@ export function applyComplete(state: State, { transactions }: CompleteCommand): 
   return { type: "done" };
 }
 
+/** Drops the branches of finished transactions from a participant. */
 export function applyForget(state: State, { transactions }: ForgetCommand): StepAnswer {
   for (const transaction of transactions) {
     const branch = state.branches.get(transaction);

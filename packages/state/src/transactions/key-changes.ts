@@ -1,6 +1,6 @@
 /**
- * The prepared changes of a key that a transaction has claimed exclusively. `prepare` reads them off the undo journal,
- * and `finish` makes them again. Nobody else changes the key in between, so making them cannot fail.
+ * The prepared changes of a key on which a transaction has an exclusive intent. `prepare` reads them from the undo
+ * journal, and `finish` redoes them. Nobody else changes the key in between, so redoing them cannot fail.
  */
 import { putContent } from "../access/put-content.ts";
 import type { CounterContent } from "../common/counter-entry.ts";
@@ -28,7 +28,7 @@ export function changesInJournal(state: State): Map<string, KeyChanges & { reado
   };
   for (const [id, { before, wasRemoved }] of journal.changedCounters) {
     const database = counters.database(id);
-    // Removing the hash makes its leftover again.
+    // Skip leftovers: redoing the removal of the hash creates its leftover again.
     if (isLeftoverDatabase(database)) continue;
     const name = { database, key: counters.key(id) };
     const exists = counters.isPresent(id) && !counters.fields.isLeft(id);
@@ -40,7 +40,7 @@ export function changesInJournal(state: State): Map<string, KeyChanges & { reado
     room.bytes += Math.max(0, textBytes(content) - textBytes(before?.content ?? null) + (isNew ? name.key.length : 0));
   }
   for (const id of journal.changedHolds.keys()) {
-    // A hold goes only when its time has come, and then it goes without this transaction too.
+    // A hold is removed only when it is due, and that happens without this transaction too.
     if (holds.isPresent(id)) under({ database: holds.database(id), key: holds.name(id) }).hold = holds.image(id);
   }
   return found;
@@ -50,11 +50,14 @@ function textBytes(content: CounterContent | null): number {
   return typeof content?.value === "object" ? content.value.length : 0;
 }
 
-/** Makes the changes of one key at the present position. Holds that change must be dropped before, and put afterwards. */
+/**
+ * Redoes the changes of one key at the current position. The caller must drop the holds that change before, and restore
+ * them afterwards.
+ */
 export function redoEntries(state: State, entries: readonly EntryChange[]): void {
   for (const change of entries) if (change.wasRemoved && !isOfField(change)) redoRemoval(state, change);
   for (const change of entries) if (change.wasRemoved && isOfField(change)) redoRemoval(state, change);
-  // The first field makes its hash, which then gets its expiry.
+  // Fields come first: the first field creates its hash, which then gets its expiry.
   for (const change of entries)
     if (change.content !== null && isOfField(change)) redoContent(state, change, change.content);
   for (const change of entries)
@@ -79,11 +82,13 @@ function redoContent(state: State, { database, key }: KeyName, content: CounterC
   const before = counters.find(database, key);
   const isSameVersion =
     before >= 0 && counters.versionLsn(before) === versionLsn && counters.versionIndex(before) === versionIndex;
-  // The change is seen from now on. Under the position of the prepare, readers of events that are past it would miss it.
+  // The change gets the current position as its version. With that of the prepare, readers of events that are already
+  // past it would miss the change.
   putContent(state, database, key, content);
   const id = counters.find(database, key);
-  // A hold only marks its counter, which is no new version.
+  // A hold only marks its counter, which does not change the version.
   if (isSameVersion) counters.setVersion(id, versionLsn, versionIndex);
-  // A hash keeps the birth that it has got here. A counter with open holds was not removed, and still has its mark.
+  // A hash keeps the birth that it has just been given. A counter with open holds was not removed, and still has its
+  // mark.
   if (content.value !== hashValue && counters.held.holdsByMark(id) === 0) counters.setHeldMark(id, content.heldMark);
 }

@@ -1,4 +1,4 @@
-/** Finds the keys that a command needs, and how. This decides whether it runs, waits or starts again. */
+/** Finds the keys that a command needs, and in which modes. They decide if it runs, waits or starts again. */
 import { ByteReader, type Int64 } from "@quipu/core";
 import { firstFieldDatabase, hashNameOf } from "../common/field-name.ts";
 import { type Database, type KeyName, keyText } from "../common/keys.ts";
@@ -11,7 +11,10 @@ import type { BranchWork } from "../record/step-commands.ts";
 import type { IntentMode, IntentTable, Need, Needs } from "../storage/intents.ts";
 import type { State } from "../tables/state.ts";
 
-/** The needs of a command that reserves nothing. A read in the log waits like a write, so that it misses no part of a transaction. */
+/**
+ * The needs of a command that reserves nothing. A read in the log waits like a write, so that it misses no part of a
+ * transaction.
+ */
 export function needsOf(command: Command): Needs {
   const inner = command.type === "once" ? command.command : command;
   const keys: Need[] = [];
@@ -24,7 +27,7 @@ export function needsOf(command: Command): Needs {
     const delta = deltaOf(operation);
     const take = (database: Database, key: Uint8Array, own: IntentMode = mode): void =>
       void keys.push({ database, key, mode: own, delta });
-    // A new script concerns no command that waits.
+    // Loading a script affects no waiting command.
     const isLoad = operation.type === "loadScript" && operation.script !== null;
     if (!eachKey(operation, take) && mode !== "read" && !isLoad) everything = true;
   }
@@ -50,7 +53,7 @@ export function needsOfRun(database: Database, key: Uint8Array, delta: Int64, co
   return { keys: [{ ...hashNameOf({ database, key }), mode: "fields" }, add], everything: false };
 }
 
-/** The needs of a waiting command, from its bytes in the record. Without those that it implied when it came. */
+/** Returns the needs of a waiting command from its bytes, without the keys that it implied when it arrived. */
 export function needsOfBytes(bytes: Uint8Array): Needs {
   const reader = new ByteReader();
   reader.reset(bytes, bytes[0] === opcodeRun ? 1 : 0);
@@ -64,8 +67,9 @@ export function needsOfBytes(bytes: Uint8Array): Needs {
 }
 
 /**
- * The needs of a branch, each key once, until the finish. A counter with two additions, or an addition and a read, is
- * needed exclusively; if it is a field, its hash is. Undefined: an operation cannot be undone, and so not be reserved.
+ * Returns the needs of a branch until its finish, each key once. A counter with two additions, or an addition and a
+ * read, is needed exclusively; if it is a field, its hash is. Undefined if an operation cannot be undone, and so cannot
+ * be reserved.
  */
 export function needsOfWork(work: BranchWork): readonly Need[] | undefined {
   const add = onlyAddOf(work);
@@ -94,7 +98,7 @@ export function needsOfWork(work: BranchWork): readonly Need[] | undefined {
     if (!canBeUndone(operation)) return undefined;
     const mode = modeOf(operation);
     const isOnFields = (operation.database ?? 0) >= firstFieldDatabase;
-    // Holds are taken exclusively, with all that they name.
+    // An operation on a hold needs all the keys that it names exclusively.
     eachKey(operation, (database, key) => {
       if (!isOnFields || database >= firstFieldDatabase) takeEntry(database, key, mode, deltaOf(operation));
     });
@@ -114,7 +118,7 @@ export function onlyAddOf({
   return isOnly && first?.type === "add" && first.database < firstFieldDatabase ? first : undefined;
 }
 
-/** The last waiting command for each key of the operation, and for everything. */
+/** Returns the last waiting command for each key of the operation, and the last one on a whole database. */
 export function lineBefore(intents: IntentTable, operation: Operation): readonly LinePlace[] {
   if (intents.size === 0) return [];
   const last = new Set([intents.everything.last?.waiting]);

@@ -1,6 +1,6 @@
 /**
- * Prepares a branch. A yes means that all its operations can be done whatever happens, and are reserved until the
- * finish.
+ * Prepares a branch. A yes vote means that all its operations can be applied whatever happens, and that their keys are
+ * reserved until the finish.
  */
 import { invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -44,14 +44,16 @@ export function applyPrepare(state: State, step: PrepareCommand): StepAnswer | S
   if (state.hasOverdue) removeOverdueOfAll(state, work);
   const refusal = refusalOf(state, work);
   if (refusal !== null) return refusal;
-  // The hold was made after the coordinator had looked at it.
+  // The hold was opened after the coordinator had read it.
   if (!areAllNamed(state, work, needs)) return { type: "failed", code: "CONFLICT" };
   if (!hasRoom(state)) return { type: "failed", code: "OVERLOADED" };
   const add = onlyAddOf(work);
   return (add === undefined ? undefined : reserveAdd(state, step, add)) ?? reserve(state, step, needs);
 }
 
-/** True if the operations change nothing but the keys that they name, and claim those for more than one addition. */
+/**
+ * True if every key that the operations change without naming it is among the keys that the branch needs exclusively.
+ */
 function areAllNamed(state: State, { operations }: BranchWork, needs: readonly Need[]): boolean {
   let areNamed = true;
   let written: ReadonlySet<string> | undefined;
@@ -71,7 +73,7 @@ export function answerAgain(branch: Branch): StepAnswer {
   return { type: "committed", outcomes: branch.outcomes, decidedAtMs: branch.decidedAtMs };
 }
 
-/** Watches first, then conditions, then unknown scripts. */
+/** Returns the refusal of a branch, or null. Checks watches first, then conditions, then unknown scripts. */
 export function refusalOf(state: State, work: BranchWork): StepAnswer | null {
   if (!work.watches.every((watch) => isUnchanged(state, watch))) return { type: "changed" };
   const failed = work.conditions.findIndex((condition) => !isMet(state, condition));
@@ -92,8 +94,8 @@ export function hasRoom({ branches, decisions, limits }: State): boolean {
 }
 
 /**
- * Applies the operations with the usual code, looks at the results, and takes everything back. So the commit has
- * nothing left to compute, and cannot fail.
+ * Applies the operations with the usual code, records the results, and rolls everything back. So the commit has nothing
+ * left to compute, and cannot fail.
  */
 function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): StepAnswer {
   const { operations, places, atomicity } = step.work;
@@ -104,7 +106,7 @@ function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): St
   if (failedAt >= 0) return refusedAt(outcomes, places, failedAt);
 
   const branch = branchOf(step);
-  // In ascending order, because each slot in between would move all later ones.
+  // Create the slots in ascending order, because inserting one in between would move all later ones.
   const slots = needs.map(({ key }) => keySlot(key));
   for (const slot of slots.length > 2 ? Uint16Array.from(slots).sort() : slots) branch.in(slot);
   /** The keys that only get additions. */
@@ -129,7 +131,8 @@ function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): St
   for (const [index, operation] of operations.entries()) {
     const outcome = outcomes[index] as OutcomeValue;
     const place = places[index] as number;
-    // An addition stays a delta, because others go on meanwhile. So its outcome is known only at the finish.
+    // An addition stays a delta, because other additions continue meanwhile. So its outcome is known only at the
+    // finish.
     const isDelta = operation.type === "add" && added.has(keyText(operation.database, operation.key));
     if (isDelta && outcome.type === "integer") addDelta(state, branch, operation, place);
     else branch.in(slotOf(operation) ?? step.transaction.primarySlot).outcomes.push({ place, outcome });
@@ -150,7 +153,7 @@ function branchOf(step: PrepareCommand): Branch {
   return new Branch({ transaction, startedAtMs, deadlineMs, protocol, participants, remembers, once });
 }
 
-/** As {@link reserve}, for a single addition, which does not have to be tried. Undefined: it would be refused. */
+/** Like {@link reserve}, for a single addition, which needs no trial run. Undefined if it would be refused. */
 function reserveAdd(state: State, step: PrepareCommand, add: Add): StepAnswer | undefined {
   const id = state.counters.lookup(add.database, add.key, 0, add.key.length);
   if (refusalOfAdd(state, id, add) !== null) return undefined;
@@ -161,7 +164,7 @@ function reserveAdd(state: State, step: PrepareCommand, add: Add): StepAnswer | 
   return { type: "prepared", outcomes: branch.outcomes };
 }
 
-/** The first error refuses the whole branch. */
+/** Returns the refusal of the whole branch for its first error. */
 export function refusedAt(outcomes: readonly OutcomeValue[], places: readonly number[], failedAt: number): StepAnswer {
   const outcome = outcomes[failedAt];
   invariant(outcome?.type === "error", `operation ${failedAt} failed without an error`);
@@ -173,10 +176,13 @@ export function placedOutcomes(outcomes: readonly OutcomeValue[], places: readon
 }
 
 const noRoom: ReservedRoom = { keys: 0, bytes: 0 };
-/** A key that the transaction claims exclusively, and does not change. */
+/** The changes of a key with an exclusive intent that the transaction does not change. */
 const same = { entries: [], hold: null, room: noRoom } as const;
 
-/** The slot under which the outcome is stored. Undefined: a script without keys, which runs on the primary. */
+/**
+ * Returns the slot under which the outcome is stored. Undefined for a script without keys, which runs on the primary
+ * shard.
+ */
 function slotOf(operation: Operation): number | undefined {
   let first: number | undefined;
   eachKey(operation, (_, key) => void (first ??= keySlot(key)));

@@ -1,11 +1,15 @@
-/** Finds the prepared transactions that would change what a read sees. A linearizable read waits for them (decision 0065). */
+/**
+ * Finds the prepared transactions that would change what a read sees. A linearizable read waits for them (decision
+ * 0065).
+ */
 import { firstFieldDatabase } from "../common/field-name.ts";
 import { eachKey, type ReadOperation } from "../operations/operations.ts";
 import type { State } from "../tables/state.ts";
 
 /**
- * True if one of the first `count` transactions that this replica has prepared is not finished, and reserves a change of a key of the read, or of
- * a field of such a key. A read of single fields ignores additions to other fields. Reads of whole databases name no keys.
+ * True if one of the first `count` transactions that this replica has prepared is not finished, and reserves a change
+ * of a key of the read, or of a field of such a key. A read of single fields ignores additions to other fields. Reads
+ * of whole databases name no keys.
  */
 export function hasPreparedChange({ intents }: State, operation: ReadOperation, count: number): boolean {
   if (intents.size === 0) return false;

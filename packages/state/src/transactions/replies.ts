@@ -1,4 +1,6 @@
-/** The idempotency key of a whole transaction. The primary stores its reply with those of other commands. */
+/**
+ * Handles the idempotency key of a whole transaction. The primary shard stores its reply with those of other commands.
+ */
 import { answerOnce, storeOnce } from "../apply/apply-once.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import { failure } from "../common/outcomes.ts";
@@ -7,7 +9,7 @@ import type { RefuseCommand } from "../record/step-commands.ts";
 import type { State } from "../tables/state.ts";
 import type { StepAnswer } from "../tables/transactions/answers.ts";
 
-/** The answer to a request with a known idempotency key. Null: the key is new. */
+/** Returns the answer to a request with a known idempotency key, or null if the key is new. */
 export function replyKnown(state: State, { primarySlot }: TransactionId, once: TransactionOnce): StepAnswer | null {
   const pending = state.pendingReplies.get(primarySlot, once.id);
   if (pending !== undefined) {
@@ -30,6 +32,7 @@ export function storeReply(
   storeOnce(state, primarySlot, once, reply);
 }
 
+/** Stores a participant's refusal under the transaction's idempotency key, unless the key is already known. */
 export function applyRefuse(state: State, { transaction, once, reply }: RefuseCommand): StepAnswer {
   const known = replyKnown(state, transaction, once);
   if (known !== null) return known;

@@ -1,4 +1,4 @@
-/** Decides whether a command finds its keys free, and otherwise for which transactions it would wait. */
+/** Decides if a command's keys are free, and otherwise finds the transactions that it would wait for. */
 import { type ByteReader, type Int64, int64Saturate } from "@quipu/core";
 import { refusalOfAdd } from "../access/apply-run.ts";
 import { firstFieldDatabase } from "../common/field-name.ts";
@@ -11,7 +11,7 @@ import type { IntentMode, KeyIntents, Need, Needs, Waiting } from "../storage/in
 import type { State } from "../tables/state.ts";
 import { needsOfBytes, needsOfRun } from "./needs.ts";
 
-/** The command cannot run now. */
+/** The reason why a command has to wait. */
 export class Stall {
   readonly needs: Needs;
   /** The oldest of all transactions for which it would wait, also indirectly. */
@@ -22,13 +22,19 @@ export class Stall {
     this.oldest = oldest;
   }
 
-  /** Wait-die: a transaction waits only for younger ones. Other commands claim nothing, so they may wait for any. */
+  /**
+   * True if a transaction of this age may wait (wait-die): it waits only for younger ones. Other commands have no
+   * intents, so they may wait for any.
+   */
   lets(age: Age): boolean {
     return this.oldest === null || isOlder(age, this.oldest);
   }
 }
 
-/** Undefined: all keys are free. Does not check commands that are in line already. */
+/**
+ * Returns the stall of a new command, or undefined if all its keys are free. A command that is resumed from the wait
+ * queue never stalls.
+ */
 export function stallOf(state: State, needs: Needs): Stall | undefined {
   const { intents, line, failpoint } = state;
   if (intents.size === 0 || line.running !== undefined) return undefined;
@@ -41,7 +47,8 @@ export function stallOf(state: State, needs: Needs): Stall | undefined {
     if (intent === undefined) return;
     const isBehind = intent.first !== undefined && failpoint !== "line-overtaken";
     isStalled ||= isBehind || !intent.admits(mode) || isOverdue(state, intent);
-    // Also if this key is free for it now: when its turn comes, an addition may have to wait for these owners.
+    // Count these owners even if the key is free for the command: when its turn comes, an addition may have to wait for
+    // them.
     oldest = oldestOf(oldest, intent.oldest);
   };
   for (const need of needs.keys) check(need, need.mode);
@@ -49,7 +56,7 @@ export function stallOf(state: State, needs: Needs): Stall | undefined {
   return isStalled || dependsOnOutcomes(state, needs.keys) ? new Stall(needs, oldest) : undefined;
 }
 
-/** True if a command that is the first in all its lines, and whose claims allow it, has to wait all the same. */
+/** True if a command must keep waiting although it is first in all its queues and the intents allow it. */
 export function mustStillWait(state: State, { places, fields }: Waiting): boolean {
   if (!places.some(({ intent }) => intent.isOwned)) return false;
   return (
@@ -58,8 +65,8 @@ export function mustStillWait(state: State, { places, fields }: Waiting): boolea
 }
 
 /**
- * True if an addition does not fit into a counter to which open transactions add. It may fit when they have ended, so it waits
- * for them: a refusal must not rest on a transaction that then fails, nor miss one that is decided.
+ * True if an addition does not fit a counter to which open transactions add. It may fit when they have ended, so it
+ * waits for them: a refusal must not depend on a transaction that then fails, nor miss one that is decided.
  */
 function dependsOnOutcomes(state: State, needs: readonly Need[]): boolean {
   if (state.failpoint === "reservation-refuses-addition") return false;
@@ -83,8 +90,8 @@ function fits(state: State, { database, key }: KeyIntents, delta: Int64): boolea
 }
 
 /**
- * The key has expired, and stays only because transactions claim it. If others could still join them, a busy key would
- * never end, and their reservations might not fit the new counter.
+ * True if the key has expired, and stays only because of its intents. If more transactions could join them, a busy key
+ * would never expire, and their reservations might not fit the new counter.
  */
 function isOverdue({ counters, logTimeMs }: State, { isOwned, database, key }: KeyIntents): boolean {
   if (!isOwned || counters.expiry.size === 0) return false;
@@ -93,7 +100,10 @@ function isOverdue({ counters, logTimeMs }: State, { isOwned, database, key }: K
   return expiresAtMs >= 0 && expiresAtMs <= logTimeMs;
 }
 
-/** The same for a run whose opcode was just read. Moves the reader behind the run only if the run has to wait. */
+/**
+ * Like {@link stallOf}, for a run whose opcode was just read. Moves the reader past the run only if the run has to
+ * wait.
+ */
 export function stallOfRun(state: State, reader: ByteReader, hash: number | undefined): Stall | undefined {
   const start = reader.position;
   const run = readRun(reader);
@@ -109,7 +119,7 @@ export function stallOfRun(state: State, reader: ByteReader, hash: number | unde
   return undefined;
 }
 
-/** True if the once whose opcode was just read contains a single addition to a free key. */
+/** True if the `once` whose opcode was just read contains a single addition to a free key. */
 export function isAddFree(state: State, reader: ByteReader): boolean {
   const start = reader.position;
   reader.skipBytes();
@@ -119,7 +129,10 @@ export function isAddFree(state: State, reader: ByteReader): boolean {
   return isFree;
 }
 
-/** Puts a command in line: `bytes`, the `command`-th of its record. False: too many commands wait. */
+/**
+ * Adds a command to the wait queue. `bytes` is its encoding, and `command` its index in the record. Returns false if
+ * too many commands wait.
+ */
 export function standInLine(
   state: State,
   stall: Stall,
@@ -131,7 +144,7 @@ export function standInLine(
   if (line.size >= limits.waitingCommandsMax || line.byteLength >= limits.waitingBytesMax) return false;
   const transaction = step !== null && "transaction" in step ? step.transaction : null;
   const startedAtMs = step !== null && "startedAtMs" in step ? step.startedAtMs : 0;
-  // A transaction that may wait is older than all for which it waits.
+  // A transaction that may wait is older than all those that it waits for.
   const oldest = transaction === null ? stall.oldest : { startedAtMs, transaction };
   const implied = (stall.needs.implied ?? []).map(({ database, key }) => ({ database, key: key.slice() }));
   const dueMs = logTimeMs + limits.waitingMsMax;

@@ -1,6 +1,6 @@
 /**
- * The participant's side of three-phase commit (E3PC: Keidar and Dolev, 1995): what it has promised and accepted. With
- * that, a majority can decide a transaction whose coordinator or primary has failed.
+ * The participant's side of three-phase commit (E3PC: Keidar and Dolev, 1995). It records promises and accepted
+ * decisions, with which a majority can decide a transaction whose coordinator or primary shard has failed.
  */
 import type { TransactionId } from "../common/transaction-id.ts";
 import type { AttemptCommand, PreCommitCommand } from "../record/step-commands.ts";
@@ -9,7 +9,10 @@ import type { StepAnswer } from "../tables/transactions/answers.ts";
 import type { Branch } from "../tables/transactions/branch.ts";
 import { answerAgain } from "./prepare.ts";
 
-/** Only one node gets the promise for an attempt. The others have to use a higher one. */
+/**
+ * Promises to ignore lower attempts. Only one node gets the promise for an attempt; the others have to use a higher
+ * one.
+ */
 export function applyAttempt(state: State, { transaction, deadlineMs, attempt }: AttemptCommand): StepAnswer {
   const branch = state.branches.get(transaction);
   if (branch === undefined) return answerUnprepared(state, transaction, deadlineMs);
@@ -20,6 +23,7 @@ export function applyAttempt(state: State, { transaction, deadlineMs, attempt }:
   return promised(branch);
 }
 
+/** Accepts a proposed decision, unless a higher attempt was promised. */
 export function applyPreCommit(state: State, step: PreCommitCommand): StepAnswer {
   const { transaction, deadlineMs, attempt, commit, decidedAtMs } = step;
   const branch = state.branches.get(transaction);
@@ -36,7 +40,10 @@ function promised({ accepted }: Branch): StepAnswer {
   return { type: "promised", accepted, isPrepared: true };
 }
 
-/** This participant has not voted, and now never will. So the transaction cannot be committed. */
+/**
+ * Answers for a participant that has no branch. Unless it already knows the outcome, it has not voted and never will,
+ * so the transaction cannot be committed.
+ */
 function answerUnprepared(state: State, transaction: TransactionId, deadlineMs: number): StepAnswer {
   const known = state.decisions.get(transaction);
   if (known?.state === "aborted") return { type: "aborted" };

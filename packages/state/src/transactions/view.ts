@@ -4,11 +4,11 @@ import type { State } from "../tables/state.ts";
 
 export interface TransactionInProgress {
   readonly transaction: TransactionId;
-  /** The primary of a three-phase transaction is listed as a participant. */
+  /** The primary shard of a three-phase transaction is listed as a participant. */
   readonly role: "primary" | "participant";
   /**
-   * Participants: "prepared" until the finish, then "finished" until `forget`. The primary: "committed" until
-   * `complete`. Aborted transactions are not listed.
+   * A participant is "prepared" until the finish, then "finished" until `forget`. The primary shard is "committed"
+   * until `complete`. Aborted transactions are not listed.
    */
   readonly state: "prepared" | "committed" | "finished";
   readonly protocol: CommitProtocol;

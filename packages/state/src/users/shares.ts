@@ -1,4 +1,7 @@
-/** Tells whether an owner may take more of the pools of a shard, as the state machine decides it (decision 0077). Undefined: no owner. */
+/**
+ * Decides if an owner may take more of the pools of a shard (decision 0077). `owner` is undefined for entries without
+ * one.
+ */
 import { isNearlyFull, isWithinShare } from "../common/owners.ts";
 import { resourceBits } from "../common/resources.ts";
 import type { State } from "../tables/state.ts";
@@ -20,8 +23,8 @@ export function usedUpForOnce({ idempotency, limits }: State, owner: string | un
 }
 
 /**
- * A transaction over shards is admitted before its reply is known. So hundreds of them at once would take a user far past its share, and
- * fill the pool. False: the reply of one must not be stored.
+ * False if the reply of a cross-shard transaction must not be stored. Such a transaction is admitted before its reply
+ * is known, so hundreds of them at once could take a user far past its share, and fill the pool.
  */
 export function hasRoomForLateReply(state: State, owner: string | undefined): boolean {
   if (owner === undefined || (usedUpForOnce(state, owner) & resourceBits.replyBytes) === 0) return true;
@@ -38,12 +41,13 @@ export function usedUpShares(state: State, owner: string): number {
   );
 }
 
-/** Longest new name for a user that has exhausted its bytes. */
+/** The longest target of a RENAME for a user that has exhausted its bytes. */
 const renamedKeyBytesMax = 255;
 
 /**
- * A RENAME gives a user no more keys, and about as many bytes. A much longer name would be a way round its limit. And with many renames
- * it could gather its keys in one shard, and so leave no room there.
+ * Returns the `resourceBits` that a RENAME may ignore, because it gives a user no more keys, and about as many bytes. A
+ * much longer name is not exempt, as it would circumvent the limit. Nothing is exempt in a nearly full shard, where
+ * many renames could gather a user's keys and leave no room.
  */
 export function exemptionsOfRename({ takenKeys, takenBytes, limits }: State, target: Uint8Array): number {
   const mayTakeKey = !isNearlyFull(takenKeys, limits.keysMax);

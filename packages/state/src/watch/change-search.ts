@@ -1,4 +1,7 @@
-/** Finds the keys that have changed after a position, in slices: for readers of events that were away (decision 0052). */
+/**
+ * Finds the keys that have changed after a position, in slices, for readers of events that were disconnected (decision
+ * 0052).
+ */
 import type { Lsn } from "@quipu/core";
 import { systemDatabase } from "../common/codec-fields.ts";
 import type { Position } from "../common/keys.ts";
@@ -13,13 +16,13 @@ export interface FoundChange extends WatchedChange {
 export interface ChangeSearchOptions {
   readonly after: number;
   readonly wants: (database: number, key: Uint8Array) => boolean;
-  /** In no order. */
+  /** Receives each change, in no defined order. */
   readonly found: (change: FoundChange) => void;
 }
 
 /** Entries in one slice: about a millisecond, because most have not changed. */
 const sliceEntries = 50_000;
-/** Of changed entries, as many take a millisecond. */
+/** The most changed entries in one slice: about a millisecond. */
 const sliceChanges = 2_000;
 
 export class ChangeSearch {
@@ -30,7 +33,7 @@ export class ChangeSearch {
     this.#options = options;
   }
 
-  /** Looks at the next slice. False: it has seen all keys. */
+  /** Checks the next slice. Returns false when it has seen all keys. */
   look({ counters }: State): boolean {
     const { after, wants, found } = this.#options;
     const end = Math.min(this.#id + sliceEntries, counters.idLimit);

@@ -1,8 +1,9 @@
 /**
- * Finds the counters that a record has moved beyond a limit of their rule (decision 0053).
+ * Finds the counters that a record has moved beyond a warning threshold of their rule (decision 0053).
  *
- * It compares the values after each record, because nobody can read those between its commands. A counter that was warned of has a mark, which
- * goes when the value is back by a tenth. The marks are part of the state, so every replica finds the same.
+ * It compares the values after each record, because nobody can read those between its commands. A counter that has
+ * raised a warning gets a mark, which is cleared when the value has moved back by a tenth of the threshold. The marks
+ * are part of the state, so every replica finds the same crossings.
  */
 import type { Int64 } from "@quipu/core";
 import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
@@ -26,11 +27,13 @@ type End = (typeof ends)[number];
 
 export class CrossingWatch {
   readonly #state: State;
-  /** Ids of changed counters that have such a rule or a mark. Not more than the record has operations. */
+  /**
+   * The ids of changed counters that have a warning rule or a mark. There are no more than the record has operations.
+   */
   readonly #changed = new Set<number>();
   /**
-   * Of those that had a mark: the values before the record. By name, because a counter whose removal was undone has another id on some
-   * replicas.
+   * The values before the record of the changed counters that had a mark. They are kept by name, because a counter
+   * whose removal was undone has a different id on some replicas.
    */
   readonly #before = new Map<string, Int64>();
   #rulesVersion = 0;
@@ -50,7 +53,7 @@ export class CrossingWatch {
     this.#state = state;
   }
 
-  /** While no rule warns, changes cost one comparison more. */
+  /** Starts watching a record. While no rule warns, this costs each change only one comparison. */
   beginRecord(): void {
     const { counters } = this.#state;
     if (!counters.rules.hasWarnings) return;
@@ -63,14 +66,14 @@ export class CrossingWatch {
     counters.onChange = undefined;
     if (this.#changed.size === 0) return;
     const found: Omit<Warning, "position">[] = [];
-    // If the record has changed the rules, too, the next change of a counter finds that it is beyond its limit.
+    // If the record has also changed the rules, the warning is left to the counter's next change.
     const isSameRule = counters.rules.list.version === this.#rulesVersion;
     for (const id of this.#changed) {
       if (isSameRule && counters.isPresent(id) && counters.versionLsn(id) === lsn) this.#look(id, found);
     }
     this.#changed.clear();
     this.#before.clear();
-    // Replicas may use the ids of deleted counters again at different times, so the order of ids says nothing.
+    // Sort by name: replicas may reuse the ids of deleted counters at different times, so the order of ids differs.
     found.sort((left, right) => left.database - right.database || compareBytes(left.key, right.key));
     for (const [index, warning] of found.entries()) warnings.add({ ...warning, position: { lsn, index } });
   }
@@ -87,7 +90,7 @@ export class CrossingWatch {
       const limit = limitFor(counters, id, each);
       if (limit === null) continue;
       const bound = marks === 0 ? null : counters.bound(id, safeBound);
-      // The limit may have been changed since, and the value was far from it.
+      // A mark does not count if the threshold has changed since, and the old value is far from the new one.
       const wasWarned = (marks & mark) !== 0 && (before === undefined || !isBack(before, limit, end, bound));
       const isOut = isBeyond(value, limit, end);
       if (isOut || (wasWarned && !isBack(value, limit, end, bound))) after |= mark;

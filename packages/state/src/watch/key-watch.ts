@@ -1,8 +1,8 @@
 /**
- * Finds which watched keys a record has changed (decision 0052).
+ * Finds the watched keys that a record has changed (decision 0052).
  *
- * It listens to the tracker of changes, which every change passes: commands, expiry, transactions, scripts. While no key is watched, this
- * costs one comparison for each record.
+ * It listens to the change tracker, which sees every change: commands, expiry, transactions, scripts. While no key is
+ * watched, this costs one comparison for each record.
  */
 import type { Int64, Lsn } from "@quipu/core";
 import { systemDatabase } from "../common/codec-fields.ts";
@@ -16,38 +16,47 @@ import type { State } from "../tables/state.ts";
 import { warnedName, type Warning } from "../tables/warnings/warning.ts";
 import { type ChangedBy, eachChange } from "./last-operations.ts";
 
-/** Null: the key does not exist. Strings and hashes may be large, so only their type is told. */
+/**
+ * The value of a watched key, or null if it does not exist. Strings and hashes may be large, so only their type is
+ * reported.
+ */
 export type WatchedValue = Int64 | "string" | "hash" | null;
 
 export interface WatchedChange extends KeyName {
-  /** After the record. */
+  /** The value after the record. */
   readonly value: WatchedValue;
 }
 
 export interface WatchedRecord {
   readonly position: Lsn;
-  /** One for each key, in the order of their first changes. */
+  /** One change for each key, in the order of their first changes. */
   readonly changes: readonly WatchedChange[];
-  /** What rules have warned of, of watched keys. */
+  /** The warnings that the record has raised for watched keys. */
   readonly warnings: readonly Warning[];
-  /** False: it has changed more than {@link watchedKeysMax} watched keys, or flushed a large database, and `changes` has only some. */
+  /**
+   * False if `changes` is incomplete, because the record has changed more than {@link watchedKeysMax} watched keys or
+   * flushed a large database.
+   */
   readonly isWhole: boolean;
-  /** Its bytes. Valid only during the call. */
+  /** The bytes of the record. Valid only during the call. */
   readonly bytes: Uint8Array;
-  /** What scripts have done last to watched keys, by {@link keyText}. Valid only during the call. */
+  /** The last operation of a script on each watched key, by {@link keyText}. Valid only during the call. */
   readonly byScripts: ReadonlyMap<string, ChangedBy>;
   /** Set if the record has split the shard. */
   readonly split: SplitCommand | undefined;
 }
 
 export interface KeyWatcher {
-  /** Asked before each change of a key. */
+  /** True if the key is watched. Called before each change of a key. */
   wants(database: number, key: Uint8Array): boolean;
-  /** After a record that has changed watched keys, or has split the shard. Must not change the machine. */
+  /** Called after a record that has changed watched keys, or has split the shard. Must not change the machine. */
   applied(record: WatchedRecord): void;
 }
 
-/** In one record. More change together only if a database is deleted, or very many keys expire. */
+/**
+ * The most watched keys reported for one record. More change at once only if a database is flushed, or very many keys
+ * expire.
+ */
 export const watchedKeysMax = 10_000;
 
 interface Noted extends KeyName {
@@ -70,7 +79,7 @@ export class KeyWatch {
   readonly #stopListening: () => void;
   #isWhole = true;
   #bytes: Uint8Array = new Uint8Array(0);
-  /** False: entries change because the shard is divided, for example. */
+  /** False between records, when entries may change for other reasons, such as a split. */
   #isInRecord = false;
 
   constructor(state: State, runner: Pick<StateScriptRunner, "onWrite">, watcher: KeyWatcher) {
@@ -104,7 +113,7 @@ export class KeyWatch {
     else this.#noted.set(name, { database, key, existed: counters.isPresent(id) });
   }
 
-  /** The keys that it has changed are noted by then. */
+  /** Records a script's operation on watched keys. The keys that it has changed are already in `#noted`. */
   #noteOfScript(operation: Operation): void {
     eachChange(operation, (name, changedBy) => {
       if (this.#noted.has(name)) this.#byScripts.set(name, changedBy);
@@ -138,7 +147,10 @@ export class KeyWatch {
     this.#byScripts.clear();
   }
 
-  /** Undefined: the key has no new version, because the change was undone, for example. */
+  /**
+   * Returns the change of a noted key, or undefined if it has no new version, for example because the change was
+   * undone.
+   */
   #changeOf({ database, key, existed }: Noted): WatchedChange | undefined {
     const { counters, lsn } = this.#state;
     const id = counters.find(database, key);

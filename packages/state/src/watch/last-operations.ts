@@ -1,4 +1,4 @@
-/** What has changed the keys of a record: the last operation on each. For readers of events who want to know. */
+/** Finds the last operation on each key of a record, for readers of events that ask for the cause of a change. */
 import { ByteReader, DecodeError } from "@quipu/core";
 import { systemDatabase } from "../common/codec-fields.ts";
 import { featureLevelMax } from "../common/feature-level.ts";
@@ -11,12 +11,15 @@ import { operationsOf } from "../record/command.ts";
 import { isStep } from "../record/opcodes.ts";
 
 /**
- * "end": nothing in the record names the key, so a time has come. "unknown": a transaction over shards, or an operation on all keys.
- * "setWithEnd": a value and its expiry in one command.
+ * The cause of a change. "end": nothing in the record names the key, so an expiry or a deadline was reached. "unknown":
+ * a cross-shard transaction, or an operation on all keys. "setWithEnd": a value and its expiry in one command.
  */
 export type ChangedBy = Operation["type"] | "setWithEnd" | "end" | "unknown";
 
-/** Calls `tell` for each key that the operation names, with what it does to it. False: it is on no key of its own. */
+/**
+ * Calls `tell` with each key that the operation names, and the kind of change. Returns false if it covers a whole
+ * database.
+ */
 export function eachChange(operation: Operation, tell: (name: string, changedBy: ChangedBy) => void): boolean {
   const changedBy = changeOf(operation);
   return eachKey(operation, (database, key) => {
@@ -33,7 +36,10 @@ function changeOf(operation: Operation): ChangedBy {
   return setsEnd ? type : "persist";
 }
 
-/** Returns a function that gives the last operation on a key. `byScripts`: what scripts did to it, which the record does not say. */
+/**
+ * Returns a function that gives the last operation on a key. `byScripts` has the operations of scripts, which the
+ * record does not contain.
+ */
 export function lastOperations(
   record: Uint8Array,
   byScripts: ReadonlyMap<string, ChangedBy>,

@@ -21,7 +21,9 @@ export { anyInt64, bytesOf, epochMs, keyNames, tameInt64, textOf } from "./field
 const flag = fc.boolean();
 const orNull = <T>(arbitrary: fc.Arbitrary<T>): fc.Arbitrary<T | null> => fc.option(arbitrary, { nil: null, freq: 2 });
 
-/** Negative and zero times reach the machine through EXPIRE only: SET and its kin refuse them at the protocol server. */
+/**
+ * Negative and zero times reach the machine through EXPIRE only: SET and its kin refuse them at the protocol server.
+ */
 function expiryOf(timeMs: fc.Arbitrary<number>): fc.Arbitrary<Extract<ExpiryChange, { readonly ms: number }>> {
   return fc.oneof(
     fc.record({ type: fc.constant("in" as const), ms: timeMs }),

@@ -1,6 +1,7 @@
 /**
- * The fields of commands for fast-check: `wildFields` are all that the codec can carry, `tameFields` are few keys,
- * databases and values, so that commands meet each other, and what a protocol server lets through.
+ * Generators of the fields of commands for fast-check. `wildFields` covers everything that the codec can carry.
+ * `tameFields` has only input that a protocol server accepts, and few keys, databases and values, so that commands
+ * collide.
  */
 import fc from "fast-check";
 import { type Int64, int64FromBigInt, int64Max, int64Min, lsn } from "@quipu/core";
@@ -11,7 +12,7 @@ export const textOf = (bytes: Uint8Array): string => new TextDecoder("latin1").d
 
 const canonical = (value: bigint): Int64 => int64FromBigInt(value) as Int64;
 
-/** How the fields are drawn. */
+/** The generators from which the fields of commands are drawn. */
 export interface Fields {
   readonly database: fc.Arbitrary<number>;
   readonly key: fc.Arbitrary<Uint8Array>;

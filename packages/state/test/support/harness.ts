@@ -30,7 +30,7 @@ const afterMs = fc.oneof(
   { weight: 1, arbitrary: fc.constantFrom(0, 600, 2500) },
 );
 
-/** The same add many times over: what folds. Around a bound just set, so that some are admitted and some not. */
+/** Generates many equal additions, which fold. They follow a new bound, so that some are admitted and some are not. */
 const burst: fc.Arbitrary<Command[]> = fc
   .tuple(
     fc.constantFrom("a", "b").map(bytesOf),
@@ -108,7 +108,7 @@ export function buildRecord(
   options: {
     readonly number: number;
     readonly stampMs: number;
-    /** What the clock of the writer shows, if log time is behind it. */
+    /** The writer's clock, if log time is behind it. */
     readonly clockMs?: number;
     readonly fold?: boolean;
     readonly incarnation?: number;
@@ -131,7 +131,7 @@ export function buildRecord(
   return { record: builder.finish(id, options.stampMs, featureLevelMax, options.clockMs), order };
 }
 
-/** What became of a record's commands, one outcome per operation of a run: in the order of the record. */
+/** Applies a record and returns its outcomes in order, one for each addition of a run. */
 export function applyRecord(
   machine: CounterMachine,
   position: Lsn,

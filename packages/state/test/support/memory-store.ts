@@ -17,7 +17,10 @@ export function restoreFrom(entries: Iterable<Entry>, from: "store" | "snapshot"
   return machine;
 }
 
-/** fail: everything was handed over, but the batch could not be written. crash: whoever wrote is gone. */
+/**
+ * An action of the checkpointer. "fail": all entries were handed over, but the batch could not be written. "crash": the
+ * writing process is gone.
+ */
 export type Action = "freeze" | "slice" | "finish" | "give up" | "fail" | "crash" | "nothing";
 
 export class MemoryStore {
@@ -33,7 +36,7 @@ export class MemoryStore {
       .map((key) => ({ key: bytesOf(key), value: this.#stored.get(key) as Uint8Array }));
   }
 
-  /** What makes no sense now is left out. */
+  /** Performs an action, unless it makes no sense in the current state. */
   act(machine: CounterMachine, action: Action, count: number): void {
     switch (action) {
       case "freeze":

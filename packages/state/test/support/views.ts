@@ -1,4 +1,6 @@
-/** What property tests look at: schedules in absolute time, everything a client can see, and comparisons that explain. */
+/**
+ * Helpers for property tests: schedules in absolute time, the view of a client, and comparisons with readable failures.
+ */
 import { agrees, type Expected, type Model, replyText } from "@quipu/state/testing";
 import { expect } from "vitest";
 import type { OutcomeValue } from "../../src/common/outcome.ts";
@@ -8,7 +10,7 @@ import type { Command } from "../../src/record/command.ts";
 import { epochMs } from "./arbitraries.ts";
 import { everyRead, readsOfKeys, type Step } from "./harness.ts";
 
-/** Absolute stamps of a schedule. */
+/** Gives each step of a schedule its absolute timestamp. */
 export function stamped(steps: readonly Step[]): { readonly stampMs: number; readonly commands: readonly Command[] }[] {
   let stampMs = epochMs;
   return steps.map(({ afterMs, commands }) => ({ stampMs: (stampMs += afterMs), commands }));
@@ -22,7 +24,7 @@ export const view = (machine: CounterMachine): string[] => everyRead.map((read) 
 export const showReads = (machine: CounterMachine): string[] =>
   readsOfKeys.map((read) => replyText(machine.read(read)));
 
-/** The same without positions, which tell how operations were batched. */
+/** Removes the positions from a view, because they depend on how operations were batched. */
 export const withoutPositions = (lines: readonly string[]): string[] =>
   lines.map((line) => line.replace(/b:\d+-\d+/g, "POSITION"));
 

@@ -1,4 +1,7 @@
-/** What transactions leave in checkpoints: their entries come, go and come again between any two of them. */
+/**
+ * Tests the entries of transactions in checkpoints: they are created, removed and created again between any two
+ * checkpoints.
+ */
 import { expect, test } from "vitest";
 import type { TransactionId } from "../../src/common/transaction-id.ts";
 import { bytesTie } from "../../src/storage/kept-entries.ts";

@@ -1,4 +1,7 @@
-/** What others find who carry on a transaction: three-phase promises, and replies under idempotency keys. */
+/**
+ * Tests the state from which another node continues a transaction: three-phase promises, and replies under idempotency
+ * keys.
+ */
 import { describe, expect, test } from "vitest";
 import { bytes } from "../bench.ts";
 import { add, deadlineMs, decide, finish, get, id, prepare, remove, set, ShardBench } from "./shard-bench.ts";
@@ -40,7 +43,7 @@ describe("three-phase", () => {
       expect(shard.step(attempt(1))).toMatchObject({ type });
       expect(shard.step(finish(1, false))).toMatchObject({ type });
       shard.tick(60_000);
-      // Who still has a reservation then knows that nobody can have committed.
+      // A node that still has a reservation then knows that nobody can have committed.
       expect(shard.step(attempt(2))).toMatchObject({ type: commit ? type : "unknown" });
       shard.step({ type: "forget", transactions: [id(1)] });
       expect(shard.step(attempt(3))).toEqual({ type: "unknown" });

@@ -1,4 +1,4 @@
-/** A rule of transactions was broken: what the property looks for. */
+/** The error for a broken rule of transactions, which the property test looks for. */
 export class BrokenRule extends Error {}
 
 export function must(condition: boolean, rule: string): void {

@@ -1,4 +1,4 @@
-/** Shards on a test bench: steps in, answers out, and what became of who waited. */
+/** Shards on a test bench: steps in; answers, and the outcomes of waiting commands, out. */
 import type { Int64 } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import type { RunOutcome } from "../../src/common/outcome.ts";
@@ -108,7 +108,7 @@ export const exists = (key: string, expected: boolean): Condition => ({
 });
 
 export class ShardBench extends Bench {
-  /** What became of commands that waited, each with the record it came in. */
+  /** The outcomes of commands that waited, each with the record that it came in. */
   readonly resumed: [number, Plain][] = [];
 
   constructor(options: MachineOptions = {}, machine?: CounterMachine) {
@@ -137,7 +137,7 @@ export class ShardBench extends Bench {
     return this.resumed.splice(0);
   }
 
-  /** The same state, out of a snapshot. */
+  /** Returns a bench with the same state, loaded from a snapshot. */
   restored(): ShardBench {
     const copy = new ShardBench({ seed: 5 });
     for (const { key, value } of this.machine.snapshot()) copy.machine.loadEntry(key, value);

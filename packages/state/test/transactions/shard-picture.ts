@@ -1,4 +1,4 @@
-/** What one shard should show, naively: values, and who has reserved what. */
+/** A naive model of one shard: its values, and the reservations of each transaction. */
 import { must } from "./rule.ts";
 
 export interface Planned {
@@ -23,7 +23,7 @@ interface Reserved {
 }
 
 const keys = ["a", "b", "c"];
-/** Of key a. */
+/** The bounds of key a. */
 const [lowest, highest] = [0, 10];
 
 export class ShardPicture {
@@ -43,7 +43,7 @@ export class ShardPicture {
     if (entry !== undefined && entry.expiresAtMs <= this.#nowMs && !isReserved) this.#entries.delete(key);
   }
 
-  /** What all of them would leave, or undefined where one of them does not fit beside what is reserved. */
+  /** Returns the entries after all operations, or undefined if one of them does not fit beside the reservations. */
   tryAll(operations: readonly Planned[]): Entries | undefined {
     const after = new Map<string, Entry | undefined>();
     for (const { type, key, amount } of operations) {
@@ -105,7 +105,7 @@ export class ShardPicture {
     for (const [key, entry] of after) if (entry !== undefined) this.#entries.set(key, entry);
   }
 
-  /** A plain command: done now, or in line. */
+  /** Records a plain command, which is either applied at once or waits. */
   plain(lsn: number, planned: Planned, outcome: string, nowMs: number): void {
     this.#nowMs = nowMs;
     if (outcome === "waits") this.#waiting.set(lsn, planned);

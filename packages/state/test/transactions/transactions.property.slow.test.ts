@@ -1,4 +1,7 @@
-/** Any interleaving of transactions, plain commands, repetitions and restarts keeps the rules; and each deliberate bug breaks one. */
+/**
+ * Any interleaving of transactions, plain commands, repetitions and restarts keeps the rules; and each deliberate bug
+ * breaks one.
+ */
 import fc from "fast-check";
 import { effort, sample } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
@@ -44,7 +47,7 @@ const action: fc.Arbitrary<Action> = fc.record({
   ms: fc.constantFrom(1, 30, 150, 700, 2_500),
 });
 
-/** What broke, if anything. */
+/** Runs the actions, and returns the broken rule, if any. */
 function follow(all: readonly Plan[], actions: readonly Action[], options: MachineOptions): string | undefined {
   try {
     const world = new World(options);

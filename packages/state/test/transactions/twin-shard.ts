@@ -1,4 +1,4 @@
-/** A shard twice: one that restarts from snapshots now and then, and one that never does. They have to stay the same. */
+/** Two copies of a shard that must stay equal: one restarts from snapshots now and then, and the other never does. */
 import type { Lsn } from "@quipu/core";
 import type { OutcomeValue } from "../../src/common/outcome.ts";
 import { commandWaits, commandWasRun, CounterMachine, type MachineOptions } from "../../src/machine/machine.ts";
@@ -14,7 +14,7 @@ import { must } from "./rule.ts";
 export interface ResumedCommand {
   readonly lsn: number;
   readonly outcome: string;
-  /** Of a step. */
+  /** The answer, if the command is a step. */
   readonly answer: StepAnswer | undefined;
 }
 

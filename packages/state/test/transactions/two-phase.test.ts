@@ -1,4 +1,7 @@
-/** A participant and a primary, step by step: all or nothing, and no step twice. */
+/**
+ * Tests a participant and a primary shard step by step: a transaction is all or nothing, and no step takes effect
+ * twice.
+ */
 import { describe, expect, test } from "vitest";
 import { bytes } from "../bench.ts";
 import {

@@ -1,4 +1,7 @@
-/** Who needs what a transaction holds waits in line, in order; who could close a circle of waiting does not. */
+/**
+ * Tests the wait queue: commands wait in order for keys with intents, and a transaction that could cause a deadlock
+ * does not wait.
+ */
 import { describe, expect, test } from "vitest";
 import { bytes } from "../bench.ts";
 import { add, bound, decide, finish, get, prepare, remove, set, ShardBench } from "./shard-bench.ts";
@@ -87,7 +90,7 @@ describe("transactions", () => {
     expect(shard.step(prepare(7, [add("a", 1)]))).toEqual({ type: "die" });
     expect(shard.step(decide(8, [get("a")]))).toEqual({ type: "die" });
     expect(shard.step(prepare(3, [add("a", 1)]))).toBe("waits");
-    // Younger than who stands in line, though older than who holds it.
+    // This transaction is younger than the one that waits, though older than the one with the intent.
     expect(shard.step(prepare(4, [add("a", 1)]))).toEqual({ type: "die" });
     expect(shard.step(decide(2, [get("a")]))).toBe("waits");
     shard.step(finish(5, true));

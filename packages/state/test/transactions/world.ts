@@ -1,6 +1,7 @@
 /**
- * Two shards and a naive picture of them: plain commands and transactions in any order, steps twice, restarts, time that passes.
- * Everything that a shard says or shows is compared with the picture; the rules are T1-T8 of the design of transactions.
+ * Two shards and a naive model of them, with plain commands and transactions in any order, repeated steps, restarts and
+ * passing time. Every answer and read of a shard is compared with the model. A transaction must be applied whole or not
+ * at all, never pass a bound, never change its decision, and leave no key reserved forever.
  */
 import { int64FromBigInt, type Int64 } from "@quipu/core";
 import type { TransactionId } from "../../src/common/transaction-id.ts";
@@ -38,7 +39,7 @@ interface Running {
   vote: "none" | "waits" | "yes" | "no" | "over";
   decision: "committed" | "aborted" | undefined;
   decidedAtMs: number;
-  /** What the participant has promised. */
+  /** The entries that the participant has promised in its vote. */
   promised: ReadonlyMap<string, Entry | undefined>;
   readonly steps: { readonly shard: number; readonly step: TransactionStep }[];
 }
@@ -86,7 +87,7 @@ export class World {
     this.#compare();
   }
 
-  /** Everybody carries on to the end: then nothing is held, and no half of anything is there. */
+  /** Runs every transaction to its end. Afterwards no key may be reserved, and no transaction half applied. */
   end(): void {
     for (let turn = 0; turn < 3; turn++) {
       for (const running of this.#running.values()) {
@@ -117,7 +118,7 @@ export class World {
     this.#advance(running);
   }
 
-  /** What its coordinator would do next. */
+  /** Takes the next step of the transaction's coordinator. */
   #advance(running: Running): void {
     const { id, startedAtMs, deadlineMs, plan } = running;
     const head = { transaction: id, startedAtMs, deadlineMs, participants: [0, 1], once: null };
@@ -192,9 +193,9 @@ export class World {
     running.decision = "aborted";
   }
 
-  /** A step comes once more: nothing may come of it but the answer. */
+  /** Repeats a step, which must change nothing. */
   #repeat(running: Running, { shard, step }: Running["steps"][number]): void {
-    // Behind the end a prepare may come as if it were the first; its coordinator never sends one twice.
+    // After the end, a repeated prepare could pass for the first one; its coordinator never sends one twice.
     if (step.type === "prepare" && running.vote !== "yes") return;
     if (step.type === "decide" && running.decision === undefined) return;
     const answer = this.#tellStep(shard, step);
@@ -216,7 +217,7 @@ export class World {
     return answer;
   }
 
-  /** What waited is done behind the step; so the picture takes it behind the step, too. */
+  /** Waiting commands run after the step, so the model applies them after the step too. */
   readonly #behind: (() => void)[] = [];
 
   #resumed(shard: number): void {

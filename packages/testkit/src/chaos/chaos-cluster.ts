@@ -1,6 +1,6 @@
 /**
- * A cluster of real processes in which a test can cause faults. Each node runs `fault-node.ts`, and the other nodes reach it
- * through a proxy.
+ * A cluster of real processes in which a test can cause faults. Each node runs `fault-node.ts`, and the other nodes
+ * reach it through a proxy.
  */
 import path from "node:path";
 import { rmSync } from "node:fs";
@@ -41,7 +41,7 @@ export class ChaosCluster {
   /** Address of the added node's proxy, for the other nodes. */
   addedNodeAddress: { readonly host: string; readonly port: number } = { host: "127.0.0.1", port: 0 };
 
-  /** `settings`: additional flags for every node. */
+  /** Starts a cluster. `settings` are additional flags for every node. */
   static async start(directory: string, nodes: number, settings: readonly string[] = []): Promise<ChaosCluster> {
     const ports = new Map<string, number>();
     // One more than the initial members, for the added node.
@@ -164,7 +164,9 @@ export class ChaosCluster {
     });
   }
 
-  /** Resolves to the state hash when all nodes have the same hash at the same position. No client may write meanwhile. */
+  /**
+   * Resolves to the state hash when all nodes have the same hash at the same position. No client may write meanwhile.
+   */
   async whenEqual(): Promise<string> {
     let last = "";
     return this.until(

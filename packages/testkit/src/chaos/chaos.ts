@@ -1,6 +1,6 @@
 /**
- * Chaos test: a cluster of real processes runs under load with a seeded series of faults. Then all faults end, and all data must
- * be exact. `npm run chaos` runs it for long, a test for a short time.
+ * The chaos test: a cluster of real processes runs under load with a seeded series of faults. Then all faults end, and
+ * all data must be exact. `npm run chaos` runs it for a long time, a test for a short time.
  */
 import { SeededRandom } from "@quipu/core";
 import { delay } from "../delay.ts";
@@ -25,7 +25,9 @@ export interface ChaosOptions {
 
 export interface ChaosEvent {
   readonly what: string;
-  /** Longest time without a successful write, from the start of the fault until the cluster accepted writes after it. */
+  /**
+   * Longest time without a successful write, from the start of the fault until the cluster accepted writes after it.
+   */
   readonly withoutWriteMs: number;
 }
 
@@ -43,6 +45,7 @@ const restMsMax = 2_000;
 /** After a fault, the cluster must accept writes again within this time, even on a busy machine. */
 const progressMsMax = 60_000;
 
+/** Runs the chaos test. Failures after the cluster has started are returned in `problems`, not thrown. */
 export async function runChaos(options: ChaosOptions): Promise<ChaosResult> {
   const cluster = await ChaosCluster.start(options.directory, options.nodes, options.services?.settings);
   const run = new ChaosRun(cluster, options);

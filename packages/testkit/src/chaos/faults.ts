@@ -1,6 +1,6 @@
 /**
- * Faults for a cluster of real processes. Each fault affects a minority, or all nodes for a short time, and ends by itself.
- * Afterwards everything is running again, but nodes may still be catching up.
+ * Faults for a cluster of real processes. Each fault affects a minority, or all nodes for a short time, and ends by
+ * itself. Afterwards everything is running again, but nodes may still be catching up.
  */
 import type { SeededRandom } from "@quipu/core";
 import type { EngineName } from "quipudb/config/engine-names";
@@ -104,7 +104,10 @@ async function block(context: FaultContext): Promise<void> {
   await context.cluster.tell(node, { type: "block", ms });
 }
 
-/** `says` is the state of everything that the node sends, `hears` of everything that it receives, on all its connections. */
+/**
+ * Isolates a node for a while. `says` is the link state for everything that it sends, and `hears` for everything that
+ * it receives.
+ */
 async function isolate(context: FaultContext, says: LinkFault["out"], hears: LinkFault["out"]): Promise<void> {
   const { cluster, random, note } = context;
   const node = random.below(2) === 0 ? await cluster.leader() : anyNode(context);
@@ -130,7 +133,7 @@ async function delayLinks({ cluster, random, note }: FaultContext): Promise<void
   for (const each of cluster.nodes) cluster.proxyOf(each).heal();
 }
 
-/** Damaged bytes, as from a broken switch or an attacker on the network. */
+/** Flips bits on all links for a while, like a broken switch or an attacker on the network. */
 async function damageLinks({ cluster, random, note }: FaultContext): Promise<void> {
   const ms = between(random, 1_000, 8_000);
   const everyBytes = between(random, 300, 10_000);
@@ -248,7 +251,8 @@ async function follower({ cluster, random }: FaultContext): Promise<LocalNode> {
 }
 
 /**
- * Deletes the data of a node. The node has to be replaced, joins as a learner under its old name, and becomes a voter again.
+ * Deletes the data of a node. The node has to be replaced, joins as a learner under its old name, and becomes a voter
+ * again.
  */
 async function wipe(context: FaultContext): Promise<void> {
   const { cluster, note } = context;

@@ -1,15 +1,15 @@
 /**
- * A proxy in front of a node's peer port; all other nodes connect through it. It reads the sender's name from the hello,
- * which is not encrypted. So each node has one address for all others, and the test can still set a fault for every ordered
- * pair of nodes.
+ * A proxy in front of a node's peer port; all other nodes connect through it. It reads the sender's name from the
+ * hello, which is not encrypted. So each node has one address for all others, and the test can still set a fault for
+ * every ordered pair of nodes.
  */
 import { connect, createServer, type Server, type Socket } from "node:net";
 import type { Random } from "@quipu/core";
 import { decodeHello, LinkFrameParser, linkKind } from "@quipu/protocol";
 
 /**
- * `cut`: connections are closed, new ones too. `hole`: connections stay open but transfer nothing, as if packets were
- * dropped.
+ * The state of one direction of a link. `cut`: connections are closed, new ones too. `hole`: connections stay open but
+ * transfer nothing, as if packets were dropped.
  */
 export type LinkState = "open" | "cut" | "hole";
 
@@ -122,8 +122,8 @@ class ProxiedConnection {
 }
 
 /**
- * One direction of a connection. Keeps the order of the bytes at any delay. Bytes held back by a hole arrive when it ends,
- * like TCP retransmissions.
+ * One direction of a connection. Keeps the order of the bytes at any delay. Bytes held back by a hole arrive when it
+ * ends, like TCP retransmissions.
  */
 class Pipe {
   readonly #from: Socket;

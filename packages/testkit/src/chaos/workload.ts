@@ -1,6 +1,6 @@
 /**
- * The load on every node during the faults. SDK clients add 1, and every addition must count exactly once. Plain connections
- * use counters and registers, and record each request and reply for the linearizability checkers.
+ * The load on every node during the faults. SDK clients add 1, and every addition must count exactly once. Plain
+ * connections use counters and registers, and record each request and reply for the linearizability checkers.
  */
 import { SeededRandom } from "@quipu/core";
 import { type Client, connect } from "quipudb-client";
@@ -35,8 +35,8 @@ const pauseMs = 4;
 /** Connections at each node whose operations are recorded. */
 const recordersPerNode = 2;
 /**
- * Number of registers and of counters in use at a time. After `operationsPerKey` operations, a new one takes the place of the
- * old.
+ * Number of registers and of counters in use at a time. After `operationsPerKey` operations, a new one takes the place
+ * of the old.
  */
 const keysAtOnce = 3;
 const operationsPerKey = 400;
@@ -197,9 +197,9 @@ export class Workload {
   }
 
   /**
-   * Sends GET, WATCH, GET, MULTI, SET, EXEC. No value is written twice. So if both reads return the same value, it was also
-   * the value at the time of WATCH. Then the promise of WATCH (no write since) and a compare-and-set (the value is still the
-   * same) are equivalent.
+   * Sends GET, WATCH, GET, MULTI, SET, EXEC. No value is written twice. So if both reads return the same value, it was
+   * also the value at the time of WATCH. Then the promise of WATCH (no write since) and a compare-and-set (the value is
+   * still the same) are equivalent.
    */
   async #compareAndSet(connection: RawConnection, process: number, key: string): Promise<void> {
     const first = await connection.ask("GET", key);

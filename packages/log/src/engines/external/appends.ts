@@ -1,10 +1,11 @@
 /**
- * Appends of one handle. At most one batch is in flight; appends that arrive meanwhile go into the next batch. While
- * the outcome of a batch is open and its callers wait, nothing else is sent, so appends take effect in call order.
+ * Writes the appends of one handle to an external log. At most one batch is in flight; appends that arrive meanwhile go
+ * into the next batch. While a batch's outcome is unknown and its callers wait, nothing else is sent, so appends take
+ * effect in call order.
  *
  * A batch is written on the condition that the head is still the one this node saw. So it is written at most once,
  * however often it is sent. Once the head has moved, the outcome is certain: either the follower finds the batch's id
- * in the log, or the batch can never get in.
+ * in the log, or the batch can never be written.
  */
 import { type Clock, invariant, lsn, QuipuError, type Random } from "@quipu/core";
 import type { Appended } from "../../loglet.ts";
@@ -43,14 +44,14 @@ interface Sent {
   readonly appends: readonly Pending[];
   /** The write is conditional on this head. */
   readonly at: LogHead;
-  /** An attempt got no answer: the batch may be in the log, or may still get in. */
+  /** True if an attempt got no answer: the batch may be in the log, or may still be written. */
   maybeIn: boolean;
-  /** Its callers have been told the outcome. */
+  /** True once the callers have their outcome, or the appends are back in the queue. */
   isDecided: boolean;
 }
 
 /**
- * How a step ended: the batch is in the log; another writer's batch came first; the service is unreachable; the log
+ * The result of a step: the batch is in the log; another writer's batch came first; the service is unreachable; the log
  * refuses writes.
  */
 type Result = "appended" | "moved" | "unreachable" | "refused";
@@ -63,7 +64,7 @@ export class Appends {
   #isRunning = false;
   /** The head may have moved beyond the newest one known here. */
   #mustLook = false;
-  /** Another writer's batch certainly has this number: a newer head exists. */
+  /** A batch number that another writer has certainly taken, so a newer head exists. */
   #lostNumber: number | undefined;
   #closed: QuipuError | undefined;
   /** Smoothed duration of an append; the length of a turn is derived from it. */
@@ -128,7 +129,7 @@ export class Appends {
   async #run(): Promise<void> {
     this.#isRunning = true;
     try {
-      // Appends of the same turn share a batch.
+      // Lets appends of the same event-loop turn share a batch.
       await Promise.resolve();
       let failures = 0;
       while (this.#closed === undefined && this.#queue.length > 0) {
@@ -155,7 +156,7 @@ export class Appends {
       } catch (error) {
         return this.#unreachable(error);
       }
-      // Another writer appended before this look, or the handle was closed.
+      // Another writer appended in the meantime, or the handle was closed.
       if (!follower.isAtHead || this.#closed !== undefined) return "moved";
     }
     const at = follower.heads.newest;
@@ -198,7 +199,7 @@ export class Appends {
     for (let attempts = 1; this.#closed === undefined; attempts++) {
       const result = await this.#attempt(sent);
       if (result !== undefined) return result;
-      // No answer: the batch may be in the log, or may still get in.
+      // No answer: the batch may be in the log, or may still be written.
       const head = await this.#look(sent);
       if (sent.isDecided || head === undefined) break;
       if (head.firstBatch > sent.at.nextBatch) {
@@ -214,7 +215,7 @@ export class Appends {
     return sent.isDecided ? "appended" : "unreachable";
   }
 
-  /** Undefined: the outcome is unknown. */
+  /** Sends the batch once. Returns undefined if the outcome is unknown. */
   async #attempt(sent: Sent): Promise<Result | undefined> {
     const { log, follower, failpoint } = this.#options;
     const tail = lsn(sent.batch.first + sent.batch.records.length);
@@ -254,7 +255,8 @@ export class Appends {
   }
 
   /**
-   * Returns a head read after the last attempt, with every batch below it delivered. Undefined: given up, or closed.
+   * Returns a head read after the last attempt, with every batch below it delivered. Returns undefined if the batch was
+   * decided or given up first, or the handle is closed.
    */
   async #look(sent: Sent): Promise<LogHead | undefined> {
     const { follower, random, settings } = this.#options;
@@ -271,7 +273,7 @@ export class Appends {
     return undefined;
   }
 
-  /** The batch is certainly not in the log: its appends go back to the front of the queue. */
+  /** Returns the appends of a batch that is certainly not in the log to the front of the queue. */
   #putBack<Then>(sent: Sent, result: Then): Then {
     if (sent.isDecided || this.#closed !== undefined) return result;
     sent.isDecided = true;
@@ -281,8 +283,8 @@ export class Appends {
   }
 
   /**
-   * The service is unreachable. Appends that waited too long are refused, with a definite error because they were never
-   * sent.
+   * Handles a failure that wrote nothing. If the service is unreachable, refuses the appends that waited too long, with
+   * a definite error. Any other error refuses all waiting appends.
    */
   #unreachable(error: unknown): "unreachable" | "refused" {
     if (!(error instanceof QuipuError)) throw error;
@@ -316,7 +318,7 @@ export class Appends {
     for (const { reject } of sent.appends) reject(error);
   }
 
-  /** `pendings` are already removed from the queue. */
+  /** Rejects appends that the caller has already removed from the queue. */
   #refuse(pendings: readonly Pending[], error: QuipuError): void {
     for (const { bytes, reject } of pendings) {
       this.#queuedBytes -= bytes;
@@ -341,13 +343,13 @@ export class Appends {
     }
   }
 
-  /** Time for an append, and for the next writer to learn of it. */
+  /** The length of a turn: time for an append, and for the next writer to learn of it. */
   get #turnMs(): number {
     const { settings } = this.#options;
     return Math.min(Math.ceil(this.#appendMs * settings.turnFactor), settings.turnMsMax);
   }
 
-  /** Where several nodes append: waits until the writers whose turn comes first have appended or missed their turn. */
+  /** If several nodes append, waits until the writers before this one have appended or missed their turn. */
   async #awaitTurn(): Promise<void> {
     const { clock } = this.#options;
     while (this.#closed === undefined) {

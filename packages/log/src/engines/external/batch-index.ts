@@ -1,4 +1,7 @@
-/** Where batches begin: a contiguous run of the newest batches, and single older ones that readers reached. */
+/**
+ * An index of the first positions of batches: a contiguous range of the newest batches, and single older ones that
+ * readers reached.
+ */
 import { invariant } from "@quipu/core";
 
 /** Up to this many readers can catch up at once without a search. */
@@ -9,7 +12,7 @@ export class BatchIndex {
   /** Number of the batch that begins at `#firsts[0]`. */
   #oldest: number;
   #firsts: number[] = [];
-  /** First position to batch number; oldest mark first. */
+  /** Maps the first position of a batch to its number; oldest mark first. */
   readonly #marks: Map<number, number> = new Map();
 
   constructor(sizeMax: number, nextBatch: number) {
@@ -17,7 +20,7 @@ export class BatchIndex {
     this.#oldest = nextBatch;
   }
 
-  /** The oldest batch of the contiguous run; undefined while the run is empty. */
+  /** The oldest batch of the contiguous range; undefined while the range is empty. */
   get oldest(): { readonly number: number; readonly first: number } | undefined {
     const first = this.#firsts[0];
     return first === undefined ? undefined : { number: this.#oldest, first };
@@ -32,13 +35,13 @@ export class BatchIndex {
     this.#oldest += dropped;
   }
 
-  /** The follower skipped everything before batch `nextBatch`. */
+  /** Empties the range because the follower skipped everything before batch `nextBatch`. */
   restart(nextBatch: number): void {
     this.#firsts = [];
     this.#oldest = nextBatch;
   }
 
-  /** Batch `number` begins at `first`. */
+  /** Remembers that batch `number` begins at position `first`. */
   mark(number: number, first: number): void {
     this.#marks.delete(first);
     this.#marks.set(first, number);
@@ -49,7 +52,10 @@ export class BatchIndex {
     }
   }
 
-  /** The batch that holds `position`, which lies below the end of the newest batch added. */
+  /**
+   * Returns the number of the batch that holds `position`, or undefined if it is not indexed. `position` must lie below
+   * the end of the newest batch added.
+   */
   find(position: number): number | undefined {
     const marked = this.#marks.get(position);
     if (marked !== undefined) return marked;

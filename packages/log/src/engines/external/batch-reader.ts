@@ -41,8 +41,8 @@ export class BatchReader {
   }
 
   /**
-   * Returns the batch that holds `position`, which lies below the tail. Undefined: it was trimmed, which the newest
-   * head confirms.
+   * Returns the number of the batch that holds `position`, which must lie below the tail. Returns undefined if the
+   * newest head shows that it was trimmed.
    */
   async find(position: number): Promise<number | undefined> {
     const { heads, index } = this.#options;
@@ -74,7 +74,7 @@ export class BatchReader {
     let next: number | undefined;
     for (const [i, bytes] of found.entries()) {
       const batch = i === 0 ? this.#decode(from, bytes) : this.#decodeNext(from + i, bytes, next);
-      // Return the sound batches before it; a read that begins at the damaged one reports the damage.
+      // Return the intact batches before the damaged one; a read that begins there reports the damage.
       if (batch === undefined) break;
       next = batch.first + batch.records.length;
       batches.push(batch);

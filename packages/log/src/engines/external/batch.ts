@@ -1,13 +1,13 @@
 /**
- * The bytes of one batch. Little-endian; varints as in @quipu/core:
+ * The encoding of one batch. Little-endian; varints as in @quipu/core:
  *
  * ```text
  * "QLB" u8 version   u32 CRC-32 of what follows   16 bytes id   varint number   varint first position   varint records
  *     varint length of each record   the records, one after another
  * ```
  *
- * The checksum covers the name of the log, so that a batch of another log is detected. Each attempt to write draws a
- * new id: a writer that got no answer recognizes its own batch by it.
+ * The checksum covers the name of the log, so that a batch of another log is detected. Each batch gets a new random id,
+ * by which a writer that got no answer recognizes its own batch.
  */
 import { ByteReader, ByteWriter, DecodeError, type Random } from "@quipu/core";
 import { crc32 } from "node:zlib";
@@ -29,7 +29,7 @@ const magic = 0x01_42_4c_51;
 const idWords = 4;
 /** Magic, checksum, id and the three numbers at their maximum length. */
 const headerBytesMax = 4 + 4 + 16 + 3 * 8;
-/** Bytes per record beside its content. */
+/** The maximum overhead per record, in bytes. */
 const lengthBytesMax = 5;
 
 /** Upper bound for the size of a batch with these records; additive over records. */

@@ -19,7 +19,7 @@ export interface ExternalEngineOptions {
   readonly random: Random;
   /**
    * The owner of the logs, as readable text. The first owner that creates a log claims the service's prefix; other
-   * owners are refused. Absent: no check.
+   * owners are refused. If absent, ownership is not checked.
    */
   readonly owner?: string;
   readonly settings?: Partial<ExternalEngineSettings>;

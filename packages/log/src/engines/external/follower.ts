@@ -25,13 +25,13 @@ export interface FollowerOptions {
   readonly random: Random;
   readonly settings: ExternalEngineSettings;
   readonly failpoint: ExternalFailpoint | undefined;
-  /** A batch was delivered. */
+  /** Called after a batch was delivered. */
   readonly onBatch: (batch: Batch) => void;
-  /** The log is damaged, or a reader threw: delivery stops. */
+  /** Called if the log is damaged or a reader threw. Delivery stops. */
   readonly onFailure: (error: unknown) => void;
 }
 
-/** One in this many periodic looks at the head is linearizable; the others are cheap ones. */
+/** One in this many polls of the head is linearizable; the others are cheap reads. */
 const looksPerFresh = 16;
 
 export class Follower implements ReaderSource {
@@ -49,14 +49,17 @@ export class Follower implements ReaderSource {
   #end: number;
   #isClosed = false;
   #looks = 0;
-  /** A hint arrived since the last look; `#hintedTo` is its batch number, if it had one. */
+  /**
+   * True if a hint without a batch number arrived since the last poll. `#hintedTo` is the highest batch number in a
+   * hint.
+   */
   #hinted = false;
   #hintedTo = 0;
   #isAppending = false;
-  /** Ends the wait for the next look. */
+  /** Ends the wait for the next poll. */
   #wake: (() => void) | undefined;
   #lookedAtMs: number;
-  /** Since when every look has failed, and the last error. */
+  /** The time since which every poll has failed, and the last error. */
   #failure: { readonly sinceMs: number; readonly text: string } | undefined;
 
   constructor(options: FollowerOptions) {
@@ -94,7 +97,10 @@ export class Follower implements ReaderSource {
     return this.#nextBatch;
   }
 
-  /** Why the service is unreachable, as readable text. Undefined: it is reachable, or has failed only briefly. */
+  /**
+   * The reason why the service is unreachable, as readable text. Undefined if it is reachable, or has failed only
+   * briefly.
+   */
   get problem(): string | undefined {
     const { clock, settings } = this.#options;
     if (this.#failure === undefined || clock.monotonicMs() - this.#failure.sinceMs < settings.awayMs) return undefined;
@@ -105,17 +111,17 @@ export class Follower implements ReaderSource {
     return this.#isClosed;
   }
 
-  /** Everything below the newest known head was delivered. */
+  /** True if everything below the newest known head was delivered. */
   get isAtHead(): boolean {
     return this.#nextBatch === this.heads.newest.nextBatch;
   }
 
-  /** There are batches to fetch. */
+  /** True if there are batches to fetch. */
   get #isBehind(): boolean {
     return this.#nextBatch < this.heads.newest.nextBatch;
   }
 
-  /** The log is sealed, and all of it was delivered. */
+  /** True if the log is sealed and all of it was delivered. */
   get isFinal(): boolean {
     return this.heads.newest.sealed && this.isAtHead;
   }
@@ -125,7 +131,10 @@ export class Follower implements ReaderSource {
     return await this.#refresh(() => this.heads.fresh(), expectsBatches);
   }
 
-  /** The same if the log is known to have moved beyond batch `number`: a cheap look is enough if it confirms that. */
+  /**
+   * Like {@link refresh}, for a log that is known to have moved beyond batch `number`. A cheap read is enough if it
+   * confirms that.
+   */
   async refreshBeyond(number: number): Promise<LogHead> {
     const head = await this.#refresh(() => this.heads.recent(), true);
     return head.nextBatch > number || head.sealed ? head : await this.refresh();
@@ -135,7 +144,7 @@ export class Follower implements ReaderSource {
     // The new head probably brings one or two batches: fetch them in parallel with the head itself.
     const early = expectsBatches ? this.#pull(this.#nextBatch) : Promise.resolve();
     await Promise.all([look(), early.catch(() => undefined)]);
-    // Up to the newest head, which may have arrived while the batches of this one were fetched.
+    // Catch up to the newest head, which may have arrived while batches were being fetched.
     while (!this.#isClosed && this.#isBehind) await this.#catchUp.call();
     return this.heads.newest;
   }
@@ -153,11 +162,11 @@ export class Follower implements ReaderSource {
     return this.#hinted || this.#hintedTo > this.#nextBatch + (this.#isAppending ? 1 : 0);
   }
 
-  /** This node's append succeeded: `batch` is in the log, and `head` is the head after it. */
+  /** Records a successful append of this node: `batch` is in the log, and `head` is the head after it. */
   appended(batch: Batch, head: LogHead): void {
     this.#lookedAtMs = this.#options.clock.monotonicMs();
     this.#failure = undefined;
-    // Before the head, which would otherwise start a fetch of this batch.
+    // Deliver the batch before learning the head, which would otherwise start a fetch of this batch.
     if (batch.number === this.#nextBatch) this.#take(batch);
     this.heads.learn(head);
   }
@@ -176,7 +185,7 @@ export class Follower implements ReaderSource {
     this.#wake?.();
   }
 
-  // Readers find here what was delivered before they subscribed.
+  // Returns cached records from position `from` on, for readers that subscribed after their delivery.
 
   recent(from: number): readonly Uint8Array[] | undefined {
     return this.#window.batchFrom(from);
@@ -224,7 +233,7 @@ export class Follower implements ReaderSource {
     if (this.#isHinted) this.#wake?.();
   }
 
-  /** Looks at the head periodically, sooner after a hint, and fetches new batches. */
+  /** Polls the head periodically, sooner after a hint, and fetches new batches. */
   async #follow(): Promise<void> {
     const { clock, random, settings } = this.#options;
     let failures = 0;
@@ -236,7 +245,7 @@ export class Follower implements ReaderSource {
       this.#hintedTo = 0;
       this.#lookedAtMs = clock.monotonicMs();
       try {
-        // A caller that needs a linearizable answer asks for it. An occasional linearizable look here detects lost
+        // A caller that needs a linearizable answer asks for it. An occasional linearizable read here detects lost
         // data.
         this.#looks += 1;
         const isCheap = this.#looks % looksPerFresh !== 0;
@@ -253,7 +262,7 @@ export class Follower implements ReaderSource {
     this.#watch.close();
   }
 
-  /** Waits `pauseMs` if it is positive, otherwise for a hint or until the next look is due. */
+  /** Waits `pauseMs` if it is positive, otherwise for a hint or until the next poll is due. */
   async #untilLook(pauseMs: number): Promise<void> {
     if (pauseMs > 0) return this.pauses.pause(pauseMs);
     const { clock, settings } = this.#options;
@@ -341,7 +350,7 @@ function isDamage(error: unknown): boolean {
   return !(error instanceof QuipuError) || error.code === "LOG_CORRUPT";
 }
 
-/** True for errors that may pass: the service may be reachable again later. */
+/** True for transient errors: the service may be reachable again later. */
 export function isUnreachable(error: unknown): boolean {
   return error instanceof QuipuError && (error.code === "NOQUORUM" || error.code === "LOG_APPEND_UNKNOWN");
 }

@@ -1,16 +1,16 @@
 /**
- * What is known of the head of one log. All parts of a head only grow, so of two heads one is newer. If the service
- * returns a head older than one it returned before, it has lost data: it was restored from a backup, or its data was
- * changed.
+ * Tracks the newest known head of one log. All parts of a head only grow, so any two heads can be ordered. If the
+ * service returns a head older than one it returned before, it has lost data: it was restored from a backup, or its
+ * data was changed.
  */
 import { QuipuError } from "@quipu/core";
 import type { ExternalLog, LogHead } from "./service.ts";
 import { SharedCall } from "./shared-call.ts";
 
 export interface HeadsHooks {
-  /** `head` has become the newest known. */
+  /** Called when `head` has become the newest known. */
   changed(head: LogHead): void;
-  /** The service returned an impossible head. */
+  /** Called when the service returned an impossible head. */
   damaged(error: QuipuError): void;
 }
 
@@ -34,21 +34,22 @@ export class Heads {
   }
 
   /**
-   * Asks the service; callers that arrive before the request leaves share it. Rejects as {@link ExternalLog.head} does.
+   * Reads the head linearizably. Callers that arrive before the request is sent share it. Rejects as
+   * {@link ExternalLog.head} does.
    */
   fresh(): Promise<LogHead> {
     return this.#look.call();
   }
 
-  /** The cheap look, if the service has one. Its head may be older than the newest known. */
+  /** Reads the head cheaply, if the service supports that. The result may be older than the newest known head. */
   async recent(): Promise<void> {
     if (this.#log.recent === undefined) await this.fresh();
     else this.learn(await this.#log.recent());
   }
 
   /**
-   * Takes in a head that the service returned, perhaps out of order. Appends and trims overtake each other, so the
-   * newer value of each part counts.
+   * Merges a head that the service returned, perhaps out of order. Appends and trims overtake each other, so the newer
+   * value of each part counts.
    */
   learn(head: LogHead): void {
     const before = this.#newest;

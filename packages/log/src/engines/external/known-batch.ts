@@ -1,7 +1,7 @@
 /**
- * What a node knows of a log on a service that can lose acknowledged batches. PostgreSQL does if a standby takes over that
- * did not have everything, or if an older copy is restored. Other nodes may then append again, so the number of batches
- * alone does not show the loss. Each batch therefore has a chain, a checksum of all batches up to it.
+ * Detects that a service has lost acknowledged batches. PostgreSQL loses them if a lagging standby is promoted, or if
+ * an older copy is restored. Other nodes may then append again, so the number of batches alone does not show the loss.
+ * Each batch therefore has a `chain`: a checksum of all batches up to it.
  */
 import type { ExternalFailpoint } from "./failpoint.ts";
 
@@ -12,12 +12,12 @@ export interface Mark {
 }
 
 /**
- * Where a node remembers the newest batch of each log beside the service. With it, a node that restarts detects a service
- * that has lost batches.
+ * Stores the mark of each log's newest batch outside the service, so that a node detects lost batches even after a
+ * restart.
  */
 export interface MarkStore {
   load(log: string): Mark | undefined;
-  /** Called for every batch, so it must be quick. It should survive the end of the process. */
+  /** Stores a mark, which should survive the end of the process. Called for every batch, so it must be fast. */
   keep(log: string, mark: Mark): void;
   remove(log: string): void;
   close(): void;
@@ -36,12 +36,12 @@ export class KnownBatch {
     this.#newest = marks?.load(log) ?? { number: -1, chain: "" };
   }
 
-  /** The newest batch that this node has seen, here or before its restart. Its number is -1 if there is none. */
+  /** The newest batch that this node has seen, even before a restart. Its number is -1 if there is none. */
   get newest(): Mark {
     return this.#newest;
   }
 
-  /** The service has confirmed `mark`. Answers may arrive out of order. */
+  /** Records that the service has confirmed `mark`. Answers may arrive out of order. */
   learn(mark: Mark): void {
     if (mark.number <= this.#newest.number) return;
     this.#newest = mark;
@@ -49,8 +49,8 @@ export class KnownBatch {
   }
 
   /**
-   * Returns true if the service has lost `known`. `chain` is that of the service's batch with the same number; undefined:
-   * it has none. Batches below `firstBatch` may have been trimmed.
+   * Returns true if the service has lost `known`. `chain` is the checksum of the service's batch with the same number,
+   * or undefined if it has none. Batches below `firstBatch` may have been trimmed.
    */
   isLost(known: Mark, chain: string | undefined, firstBatch: number): boolean {
     if (this.#failpoint === "lost-batches-accepted" || known.number < 0) return false;

@@ -32,9 +32,9 @@ export class ExternalLoglet implements Loglet {
   readonly #options: ExternalLogletOptions;
   readonly #follower: Follower;
   readonly #appends: Appends;
-  /** Waiting callers of `tail`. */
+  /** The number of waiting callers of `tail`. */
   #tails = 0;
-  /** Why this handle is closed. */
+  /** The reason why this handle is closed; undefined while it is open. */
   #closed: QuipuError | undefined;
 
   constructor(options: ExternalLogletOptions) {

@@ -1,13 +1,16 @@
 /**
- * Which cluster owns the prefix of a service: cleaning up after one cluster must not delete the log of another that was put
- * beside it by mistake. Written once to a register, and never changed.
+ * Records the cluster that owns a prefix of a service. Otherwise, cleaning up after one cluster could delete the log of
+ * another that uses the same prefix by mistake. The owner is written once to a register, and never changed.
  */
 import { QuipuError } from "@quipu/core";
 import type { ExternalService } from "./service.ts";
 
 const key = "owner";
 
-/** Idempotent. Rejects with INVALID_CONFIGURATION if another owner has claimed the prefix. */
+/**
+ * Claims the service's prefix for `owner`. Idempotent. Rejects with INVALID_CONFIGURATION if another owner has claimed
+ * it.
+ */
 export async function claimPrefix({ registers, description }: ExternalService, owner: string): Promise<void> {
   const found = await registers.get(key);
   if (found === undefined && (await registers.compareAndSet(key, 0, new TextEncoder().encode(owner)))) return;

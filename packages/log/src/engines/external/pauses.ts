@@ -1,4 +1,4 @@
-/** Waiting on the injected clock: pauses that all end when the log is closed, and the back-off between attempts. */
+/** Pauses on the injected clock, which all end when the log is closed, and the back-off between attempts. */
 import type { Clock, Random } from "@quipu/core";
 
 export class Pauses {

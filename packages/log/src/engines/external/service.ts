@@ -1,13 +1,13 @@
 /**
- * The port of the external engines: what a coordination service that the user already runs (etcd, ZooKeeper, a
- * simulated one) does for a log. The driver beside this file turns it into a {@link Loglet}, once for all services: it
- * batches, retries, resolves appends that got no answer, delivers and trims.
+ * The port of the external engines: the operations that a log needs from a service that the user already runs (etcd,
+ * ZooKeeper, PostgreSQL, a simulated one). The driver in this folder turns it into a {@link Loglet}, once for all
+ * services: it batches, retries, resolves appends that got no answer, delivers and trims.
  *
  * A log is a sequence of batches, numbered from 1 without gaps, and a head that says how many there are. The service
  * writes a batch and the new head in one transaction, on the condition that the head is still the one that the writer
  * saw and that the log is not sealed. The content of a batch is opaque to the service.
  *
- * Every promise settles within some seconds, and rejects with a QuipuError that names the service and the cause:
+ * Every promise settles within a few seconds, and rejects with a QuipuError that names the service and the cause:
  * - `NOQUORUM` (definite): the service is unreachable or has no leader, and nothing was done.
  * - `LOG_APPEND_UNKNOWN` (unknown): no answer came; the write may be done, or may still happen. Only for writes.
  * - `LOG_CORRUPT`: the log's keys were removed, or hold data that the driver did not write. Nothing was overwritten.
@@ -19,7 +19,7 @@ import type { MetadataStore } from "../../loglet.ts";
 
 /** One cluster of one service, with one key prefix. */
 export interface ExternalService {
-  /** Name in the engine table: "etcd", "zookeeper". */
+  /** The name of the engine: "etcd", "zookeeper" or "postgresql". */
   readonly engine: string;
   /** Readable text: the endpoints and the prefix. */
   readonly description: string;
@@ -46,28 +46,31 @@ export interface LogHead {
   readonly tail: Lsn;
   /** Batches below this number are removed, or may be at any time. */
   readonly firstBatch: number;
-  /** The last position in a batch below `firstBatch`; 0: nothing was trimmed. */
+  /** The last position in a batch below `firstBatch`, or 0 if nothing was trimmed. */
   readonly trimmedUpTo: number;
-  /** Never becomes false again. */
+  /** True if the log is sealed. Never becomes false again. */
   readonly sealed: boolean;
   /** The next append is conditional on this revision or version of the head. Opaque above the service. */
   readonly token: string;
-  /** The service approaches a limit of its own (an int32 version): the log should soon continue in another segment. */
+  /**
+   * True if the log approaches a limit of the service (an int32 version), and should soon continue in another segment.
+   */
   readonly wearsOut: boolean;
 }
 
 /** One handle on a log. Calls may overlap, except `append`. */
 export interface ExternalLog {
-  /** Linearizable: covers every append acknowledged, by any client, before the call. */
+  /** Reads the head linearizably: it covers every append acknowledged, by any client, before the call. */
   head(): Promise<LogHead>;
   /**
-   * A head that may be older, if the service can return one at lower cost (from any server, without a quorum). Never
-   * older than the hints and refused appends of this handle imply. Absent: {@link ExternalLog.head} is cheap enough.
+   * Reads a head that may be older, at lower cost (from any server, without a quorum). It is never older than the hints
+   * and refused appends of this handle imply. Absent if {@link ExternalLog.head} is cheap enough.
    */
   recent?(): Promise<LogHead>;
   /**
    * Writes `batch` as number `at.nextBatch` and the head with the new `tail`, if the head is still `at` and the log is
-   * not sealed. Undefined: another writer came first, or the log is sealed; nothing was written.
+   * not sealed. Returns the new head, or undefined if another writer came first or the log is sealed; then nothing was
+   * written.
    */
   append(at: LogHead, batch: Uint8Array, tail: Lsn): Promise<LogHead | undefined>;
   /**
@@ -76,7 +79,10 @@ export interface ExternalLog {
    * a batch missing below such a head, and not trimmed, is damage. The service does not change the returned bytes.
    */
   read(from: number, bytesMax: number): Promise<readonly Uint8Array[]>;
-  /** Idempotent; safe concurrently with appends and other seals. Once it resolves, no append succeeds any more. */
+  /**
+   * Seals the log. Idempotent, and safe to run concurrently with appends and other seals. Once it resolves, no append
+   * succeeds.
+   */
   seal(): Promise<void>;
   /**
    * Allows the service to remove batches below `firstBatch`; `trimmedUpTo` is the last position in them. Monotone and
@@ -94,7 +100,7 @@ export interface ExternalLog {
 export interface BlobStore {
   put(name: string, bytes: Uint8Array): Promise<void>;
   get(name: string): Promise<Uint8Array | undefined>;
-  /** Idempotent. */
+  /** Removes a blob. Idempotent. */
   remove(name: string): Promise<void>;
   /** Names that begin with `prefix`, ascending. */
   list(prefix: string): Promise<readonly string[]>;

@@ -3,25 +3,25 @@
 export interface ExternalEngineSettings {
   /** Maximum records in a batch that combines several appends. */
   readonly batchRecordsMax: number;
-  /** Appends without an outcome, and their total size. */
+  /** The maximum number of appends without an outcome; `appendsBytesMax` limits the size of those that wait. */
   readonly appendsMax: number;
   readonly appendsBytesMax: number;
-  /** Unanswered calls of `tail()`. */
+  /** The maximum number of unanswered calls of `tail()`. */
   readonly tailsMax: number;
   /** While the service is unreachable, an append, tail or seal fails after this time. */
   readonly deadlineMs: number;
-  /** How often the driver looks at the head when no hint arrives. */
+  /** The interval at which the driver reads the head when no hint arrives. */
   readonly pollMs: number;
   /** Pause between attempts while the service is unreachable. */
   readonly retryMs: number;
   readonly retryMsMax: number;
   /** A service that has been unreachable for this long is reported as a problem. */
   readonly awayMs: number;
-  /** Where several nodes append: the length of one node's turn, as a multiple of the duration of an append... */
+  /** The length of one node's turn if several nodes append, as a multiple of the duration of an append. */
   readonly turnFactor: number;
-  /** ...and its maximum. */
+  /** The maximum length of one node's turn. */
   readonly turnMsMax: number;
-  /** The newest records, cached for readers that are almost up to date. */
+  /** The size of the cache of the newest records, for readers that are almost up to date. */
   readonly windowBytesMax: number;
   /** Size of one read by a reader that is behind. */
   readonly readBytesMax: number;

@@ -1,12 +1,12 @@
 /**
- * Turns for several nodes that append to one log, where only one append can come next. Every batch names its writer.
- * Recent writers form a ring, and after each batch the next writer in the ring has its turn. This only affects speed: a
- * node may append out of turn, because the previous writer has nothing to append or has not seen the newest batch; at
- * worst it loses a race.
+ * Lets several nodes take turns in appending to one log, where only one append can come next. Every batch names its
+ * writer. Recent writers form a ring, and after each batch the next writer in the ring has its turn. This only affects
+ * speed: a node may append out of turn, because the previous writer has nothing to append or has not seen the newest
+ * batch; at worst it loses a race.
  */
 import type { Clock } from "@quipu/core";
 
-/** The prefix of a batch id that identifies its writer. */
+/** The length of the prefix of a batch id that identifies its writer. */
 const writerCharacters = 8;
 /** A writer that missed this many turns is no longer waited for. */
 const turnsMissedMax = 6;
@@ -14,7 +14,7 @@ const turnsMissedMax = 6;
 export class Turns {
   readonly #self: string;
   readonly #clock: Pick<Clock, "monotonicMs">;
-  /** When the last batch of each other writer was seen. */
+  /** The time at which the last batch of each other writer was seen. */
   readonly #others: Map<string, number> = new Map();
   #last: string | undefined;
   #lastMs: number;
@@ -26,14 +26,17 @@ export class Turns {
     this.#lastMs = clock.monotonicMs();
   }
 
-  /** The batch with this id is in the log, and is the newest known. */
+  /** Records that the batch with this id is the newest known in the log. */
   appended(id: string): void {
     this.#last = id.slice(0, writerCharacters);
     this.#lastMs = this.#clock.monotonicMs();
     if (this.#last !== this.#self) this.#others.set(this.#last, this.#lastMs);
   }
 
-  /** How long to wait, ms, if a turn takes `turnMs`. 0: it is this node's turn, or no other node is appending. */
+  /**
+   * Returns the milliseconds to wait if a turn takes `turnMs`: 0 if it is this node's turn, or no other node is
+   * appending.
+   */
   waitMs(turnMs: number): number {
     const nowMs = this.#clock.monotonicMs();
     for (const [writer, seenMs] of this.#others) {

@@ -1,9 +1,9 @@
 /**
- * This member's own appends and seals on their way to the leader. They wait until a leader is known, are proposed here
- * or forwarded to it, and end when this member delivers the entries at their positions.
+ * Tracks this member's own appends and seals. They wait until a leader is known, are proposed here or forwarded to the
+ * leader, and end when this member delivers the entries at their positions.
  *
- * Order: a later call never gets a lower position than an earlier one. What was given to the leader of one term can
- * only end up below what is given to the leader of a later term.
+ * A later call never gets a lower position than an earlier one: an operation given to the leader of one term can only
+ * end up below one given to the leader of a later term.
  */
 import type { LogIndex, MemberId, Term } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
@@ -29,11 +29,11 @@ interface Placed extends Place {
 export class Appends {
   readonly #host: GroupHost;
   readonly #delivery: Delivery;
-  /** Not given to any leader yet, in the order of the calls. */
+  /** Operations not given to any leader yet, in call order. */
   #waiting: Operation[] = [];
   #forwarder: Forwarder | undefined;
   readonly #streams: Streams;
-  /** In the log of some leader; a later leader may still replace them. */
+  /** Operations in the log of some leader. A later leader may still replace them. */
   #placed: Placed[] = [];
   /** Seals that did not succeed and will be proposed again. */
   readonly #sealsAgain: Operation[] = [];
@@ -96,7 +96,7 @@ export class Appends {
     this.pump();
   }
 
-  /** More of the log was delivered, or the log begins at a later position. Must run inside a job. */
+  /** Called when more of the log was delivered, or the log begins at a later position. Must run inside a job. */
   onDelivered(): void {
     const { delivered, sealedAt } = this.#delivery;
     if (sealedAt !== undefined) this.#endWaiting(sealedAt);
@@ -234,8 +234,9 @@ export class Appends {
       else this.#end(operation).resolve(appendedAt({ first, last }));
       return;
     }
-    // Entries after a seal are void, and what this member appended later stands after it, too: all goes to the successor, in order.
-    // If another leader sealed the log, it may have taken later appends before the seal, so this one must not follow them.
+    // Entries after a seal are void, and this member's later appends are after the seal too, so all go to the next
+    // segment, in order. If another leader sealed the log, it may have accepted later appends before the seal, so this
+    // one must not be retried after them.
     if (sealedAt !== undefined && first > sealedAt && this.#host.entry(sealedAt)?.term === term) {
       this.#end(operation).reject(sealedError());
       return;
@@ -248,9 +249,9 @@ export class Appends {
   }
 
   /**
-   * A term has one leader, which puts one entry at each index. In Raft an entry implies all entries before it, so
-   * checking `last` is enough. In Multi-Paxos each slot is chosen independently: a leader that failed may have left any
-   * subset of them.
+   * True if the entries from `first` to `last` are those proposed in `term`. A term has one leader, which puts one
+   * entry at each index. In Raft an entry implies all entries before it, so checking `last` is enough. In Multi-Paxos
+   * each slot is chosen independently: a leader that failed may have left any subset of them.
    */
   #isOurs(term: Term, first: LogIndex, last: LogIndex): boolean {
     for (let index = this.#host.engine === "raft" ? last : first; index <= last; index++) {

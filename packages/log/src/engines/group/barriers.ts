@@ -21,7 +21,7 @@ interface Caller {
 interface Round {
   readonly request: number;
   callers: Caller[];
-  /** When the request was last sent; undefined: no leader is known. */
+  /** The tick in which the request was last sent; undefined if no leader is known. */
   askedTicks: number | undefined;
   /** The leader's answer. */
   index: LogIndex | undefined;
@@ -31,13 +31,13 @@ export class Barriers {
   readonly #host: GroupHost;
   readonly #delivery: Delivery;
   readonly #stream: number;
-  /** In the order in which they began. */
+  /** Open rounds, in the order in which they began. */
   #rounds: Round[] = [];
   /** Callers that arrived after the last round began. */
   #next: Caller[] = [];
   #waiting = 0;
   #requests = 0;
-  /** Barriers in progress for other members. */
+  /** The number of barriers in progress for other members. */
   #forPeers = 0;
   /** The last answer. Only a failpoint reads it. */
   #lastIndex: LogIndex | undefined;
@@ -66,7 +66,7 @@ export class Barriers {
     });
   }
 
-  /** Another member asks this leader for a barrier. Must run inside a job. */
+  /** Handles another member's request to this leader for a barrier. Must run inside a job. */
   onBarrier(from: MemberId, { group, request, stream }: Barrier): void {
     const reply = (index: LogIndex | undefined): void => {
       const { leader } = this.#host.leadership;
@@ -92,13 +92,13 @@ export class Barriers {
     if (stream === this.#stream) this.#answered(request, index);
   }
 
-  /** The leader changed, or is unknown. Must run inside a job. */
+  /** Called when the leader changed or became unknown. Must run inside a job. */
   onLeadership(): void {
     for (const round of this.#rounds) if (round.index === undefined) this.#ask(round);
     this.#begin();
   }
 
-  /** More of the log was delivered. */
+  /** Called when more of the log was delivered. */
   onDelivered(): void {
     const { delivered, sealedAt } = this.#delivery;
     if (this.#waiting === 0) return;

@@ -1,4 +1,7 @@
-/** Membership changes that this node requested from its own leader core, until the final configuration is committed. */
+/**
+ * Tracks membership changes that this node requested from its own core as leader, until the final configuration is
+ * committed.
+ */
 import { type Configuration, isJoint, type LogIndex, type MemberId, type Term } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import type { GroupHost } from "./group-host.ts";
@@ -16,7 +19,7 @@ interface Change {
 
 export class Changes {
   readonly #host: GroupHost;
-  /** Passed to the core, not accepted yet. */
+  /** Changes passed to the core but not accepted yet. */
   readonly #asked: Set<Change> = new Set();
   #open: Change[] = [];
   #isClosed = false;
@@ -39,7 +42,7 @@ export class Changes {
     });
   }
 
-  /** More of the log was delivered, or the leader changed. */
+  /** Settles finished changes. Called when more of the log was delivered, or the leader changed. */
   check(): void {
     if (this.#open.length === 0) return;
     const { configuration, configurationIndex, delivered, term } = this.#host.inspect();

@@ -1,18 +1,17 @@
 /**
- * Holds back messages that only carry a new commit position: an AppendEntries without entries, or Chosen. Usually a
- * message with records follows within the same turn and carries the position too. So the notice waits until the turn's
- * work is done, and is dropped if such a message was sent. A member that waits for nothing in particular gets it a
- * little later, usually with the next records. To a core this looks like a network that delays messages, or loses
- * redundant ones.
+ * Delays messages that only carry a new commit position: an AppendEntries without entries, or Chosen. Usually a message
+ * with records follows within the same turn and carries the position too. So the notice waits until the turn's work is
+ * done, and is dropped if such a message was sent. A member that is not waiting for a position gets it a little later,
+ * usually with the next records. To a core this looks like a network that delays messages, or loses redundant ones.
  */
 import type { Envelope, LogIndex, MemberId } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
 import type { CoreAdapter, CoreMessage } from "./core-adapter.ts";
 
 /**
- * Far below a heartbeat, which carries the commit position too, and above the usual time between two records under
- * load. This also holds when a dozen groups share the callers: otherwise each group would pay for a notice and its
- * answer with every record.
+ * The delay of a notice that no member waits for. It is far below the heartbeat interval (heartbeats carry the commit
+ * position too), and above the usual time between two records under load, even when a dozen groups share the callers.
+ * Otherwise each group would pay for a notice and its answer with every record.
  */
 const unhurriedMs = 10;
 
@@ -22,10 +21,13 @@ export class CommitNotices<Message extends CoreMessage> {
   readonly #words: CommitWords<Message>;
   readonly #clock: Pick<Clock, "setTimer">;
   readonly #transmit: (envelope: Envelope<Message>) => void;
-  /** At most one per member, because a later notice replaces an earlier one. Entries of members are never removed. */
+  /**
+   * Delayed notices: at most one per member, because a later notice replaces an earlier one. Keys are not removed while
+   * the group is open.
+   */
   readonly #postponed: Map<MemberId, Envelope<Message> | undefined> = new Map();
   #postponedCount = 0;
-  /** The index that each member is waiting for: of its own records, or of a read barrier. */
+  /** The index that each member is waiting for: that of its own records, or of a read barrier. */
   readonly #awaited: Map<MemberId, LogIndex> = new Map();
   /** The highest commit position sent to each member. */
   readonly #told: Map<MemberId, LogIndex> = new Map();
@@ -58,12 +60,15 @@ export class CommitNotices<Message extends CoreMessage> {
     this.#transmit(envelope);
   }
 
-  /** `member` waits until `index` is committed. */
+  /** Records that `member` waits until `index` is committed. */
   awaits(member: MemberId, index: LogIndex): void {
     if (index > (this.#awaited.get(member) ?? 0)) this.#awaited.set(member, index);
   }
 
-  /** The current turn's work is done. */
+  /**
+   * Called when the current turn's work is done. Sends the notices that members wait for, and sets a timer for the
+   * others.
+   */
   endOfWork(): void {
     if (this.#postponedCount === 0) return;
     for (const [to, envelope] of this.#postponed) {

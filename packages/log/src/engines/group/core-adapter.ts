@@ -1,6 +1,6 @@
 /**
- * What the shell needs to know about a consensus core beyond the contract, and the features that only one of the cores
- * has.
+ * The interface that hides the differences between the consensus cores from a group, including features that only one
+ * core has.
  */
 import type {
   ConsensusCore,
@@ -28,9 +28,12 @@ export interface CoreFailpoints {
 
 export interface CoreAdapter<Message extends CoreMessage> {
   readonly engine: GroupEngine;
-  /** Supports learners, joining, promotion and changes of the voters; otherwise the bootstrap members stay. */
+  /**
+   * True if the core supports learners, joining, promotion and changes of the voters. Otherwise the initial members
+   * stay.
+   */
   readonly membersChange: boolean;
-  /** Its log may have empty slots above the commit position. */
+  /** True if the core's log may have empty slots above the commit position. */
   readonly hasHoles: boolean;
   makeCore(
     member: MemberId,
@@ -39,22 +42,22 @@ export interface CoreAdapter<Message extends CoreMessage> {
     restored: RestoredState,
     failpoints: CoreFailpoints,
   ): ConsensusCore<Message>;
-  /** How its log is stored in the write-ahead log. */
+  /** Returns the layout of the core's log in the write-ahead log. */
   layoutOf(restored: RestoredGroup, keepsHardState: boolean): LogLayout;
-  /** Most entries that a leader sends at once, by the size of their records; a single append may be larger. */
+  /** The maximum total size of the records that a leader sends at once. A single append may be larger. */
   messageBytesMax(settings: GroupSettings): number;
   toPeer(group: number, message: Message): CorePeerMessage;
-  /** Undefined: the message belongs to another core. */
+  /** Returns undefined if the message belongs to another core. */
   fromPeer(message: CorePeerMessage): Message | undefined;
   /** Total size of the records in the message. */
   dataBytes(message: Message): number;
-  /** The commit position in the message; undefined: it carries none. */
+  /** Returns the commit position in the message, or undefined if it carries none. */
   commitSaid(message: Message): LogIndex | undefined;
   /** True if the message carries a commit position and nothing else. */
   saysOnlyCommit(message: Message): boolean;
   /**
-   * True if the message tells the leader what this member has stored durably. False: another message, or one that must
-   * not be held back.
+   * True if the message tells the leader what this member has stored durably. False for other messages, and for those
+   * that must not be delayed.
    */
   isAcknowledgement(message: Message): boolean;
   /** True if the later of two acknowledgements to the same member tells no more than the earlier one. */

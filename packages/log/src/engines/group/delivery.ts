@@ -1,6 +1,6 @@
 /**
- * What a member delivers to its readers: the records of its committed log, in order, up to the seal. No-ops and
- * configurations leave gaps in the positions. All records come from the core's log, which is in memory.
+ * Delivers the records of a member's committed log to its readers, in order, up to the seal. No-ops and configurations
+ * leave gaps in the positions. All records come from the core's log, which is in memory.
  */
 import { type LogIndex, logIndex } from "@quipu/consensus";
 import { type Clock, invariant } from "@quipu/core";
@@ -50,7 +50,7 @@ export class Delivery implements ReaderSource {
     return this.#lastRecord + 1;
   }
 
-  /** Everything up to `upTo` is committed and durable here. */
+  /** Delivers the log up to `upTo`, which must be committed and durable on this node. */
   advance(upTo: LogIndex): void {
     let run: Uint8Array[] = [];
     let bytes = 0;
@@ -81,7 +81,7 @@ export class Delivery implements ReaderSource {
     this.#delivered = Math.max(this.#delivered, upTo);
   }
 
-  /** The log now begins after `index`; everything up to there is gone. */
+  /** Moves the start of the log to just after `index`; everything up to there is gone. */
   begins(index: LogIndex): void {
     this.#startIndex = Math.max(this.#startIndex, index);
     if (index <= this.#delivered) return;
@@ -90,7 +90,7 @@ export class Delivery implements ReaderSource {
     this.readers.skip(index);
   }
 
-  // Readers find here what was delivered before they subscribed.
+  // The first position not yet delivered. Readers that subscribe later can read everything below it.
 
   get end(): number {
     const last = this.#host.failpoint === "reader-passes-seal" ? undefined : this.#sealedAt;

@@ -1,6 +1,6 @@
 /**
- * The engines of a cluster: loglets that are groups of a consensus core. All groups of a node share its write-ahead log,
- * its peer hub and one tick timer.
+ * The engines of a cluster: loglets that are groups of a consensus core. All groups of a node share its write-ahead
+ * log, its peer hub and one tick timer.
  */
 import type { GroupEnginesOptions } from "./options.ts";
 import type { GroupEngine } from "@quipu/protocol";
@@ -14,14 +14,14 @@ import { checkedSettings, raftSettings } from "./settings.ts";
 import { startTicks } from "./ticks.ts";
 
 /**
- * `prepare` rejects with NOQUORUM if the group elects no leader in time; the group is then dropped, and the same call
- * may succeed later. `open` resolves to undefined if this node has no replica of the group. Opening a group twice
- * returns the same loglet.
+ * The engines `raft` and `multi-paxos` of one node. `prepare` rejects with NOQUORUM if the group elects no leader in
+ * time; the group is then dropped, and the same call may succeed later. `open` resolves to undefined if this node has
+ * no replica of the group. Opening a group twice returns the same loglet.
  */
 export interface GroupEngines {
   readonly raft: LogletEngine;
   readonly multiPaxos: LogletEngine;
-  /** Undefined: the group is not open on this node. */
+  /** Returns the group, or undefined if it is not open on this node. */
   group(group: number): ConsensusGroup | undefined;
   /** The open groups, ascending. */
   groups(): readonly ConsensusGroup[];

@@ -17,7 +17,7 @@ export type GroupFailpoint =
   | "forward-order-ignored"
   /** Readers get entries after the seal. */
   | "reader-passes-seal"
-  /** A sleeping group ignores all messages. */
+  /** A quiesced group ignores all messages. */
   | "sleeps-deaf"
   /** Two members that cannot reach each other find no route through a third. */
   | "no-relays";

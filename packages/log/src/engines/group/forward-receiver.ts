@@ -34,7 +34,7 @@ export class ForwardReceiver {
   #ledTerm: Term | undefined;
   /** The streams of `#ledTerm`: one per incarnation of a sender, most recently active last. */
   readonly #streams: Map<MemberId, Stream[]> = new Map();
-  /** Some streams of `#ledTerm` were forgotten. */
+  /** True if some streams of `#ledTerm` were forgotten. */
   #hasForgotten = false;
 
   constructor(host: GroupHost) {
@@ -84,7 +84,7 @@ export class ForwardReceiver {
     }
   }
 
-  /** Forwards that do not fit are dropped; the sender sends them again. */
+  /** Buffers a forward that arrived early. If it does not fit, it is dropped, and the sender sends it again. */
   #keep(stream: Stream, forward: Forward): void {
     const { forwardWindow, forwardEarlyBytesMax } = this.#host.settings;
     if (forward.sequence >= stream.expected + forwardWindow) return;
@@ -102,7 +102,7 @@ export class ForwardReceiver {
     // The sender has abandoned this stream and begun a new one to this leader.
     if (known !== undefined && known.id > forward.stream) return undefined;
     if (!leads) {
-      // Unknown in a term that is over, so nothing of this stream was proposed.
+      // The stream is unknown in a term that is over, so none of its operations was proposed.
       if (known !== undefined || !this.#hasForgotten) this.#refuseForGood(from, forward);
       return undefined;
     }
@@ -153,7 +153,7 @@ export class ForwardReceiver {
     });
   }
 
-  /** This member no longer leads in that term, and never will again. */
+  /** Refuses a forward for good: this member no longer leads in its term, and never will again. */
   #refuseForGood(from: MemberId, forward: Forward): void {
     this.#reply(from, forward, { kind: "refused", reason: "dropped", leader: this.#otherLeader() });
   }

@@ -10,7 +10,9 @@ import type { ForwardReply } from "@quipu/protocol";
 import type { GroupHost } from "./group-host.ts";
 import type { Operation, Place } from "./operation.ts";
 
-/** Streams per incarnation of a sender: each time it turns to a leader it begins the next one. */
+/**
+ * The number of streams per incarnation of a sender. It begins a new stream each time it starts forwarding to a leader.
+ */
 const streamsOfIncarnation = 0x1_0000;
 
 /** Allocates the stream ids of a member in ascending order. When they are used up, it starts a new incarnation. */
@@ -33,7 +35,10 @@ export class Streams {
   }
 }
 
-/** Streams of one incarnation are ordered: a leader ignores a stream that is older than one it already knows. */
+/**
+ * Returns the sender's incarnation in a stream id. Streams of one incarnation are ordered: a leader ignores a stream
+ * that is older than one it already knows.
+ */
 export function incarnationOf(stream: number): number {
   return Math.floor(stream / streamsOfIncarnation);
 }
@@ -41,16 +46,16 @@ export function incarnationOf(stream: number): number {
 interface Sent {
   readonly sequence: number;
   readonly operation: Operation;
-  /** When it was last sent. */
+  /** The tick in which the operation was last sent. */
   sentTicks: number;
 }
 
 export interface ForwarderHooks {
   placed(operation: Operation, place: Place): void;
   refused(operation: Operation, reason: "sealed" | "overloaded" | "refused"): void;
-  /** The leader has stepped down and never proposed these operations: they go to the next leader first. */
+  /** Called when the leader has stepped down and never proposed these operations. They go to the next leader first. */
   returned(operations: readonly Operation[]): void;
-  /** The operation may be in the log, or may still get in. */
+  /** Called when the outcome is unknown: the operation may be in the log, or may still enter it. */
   lost(operation: Operation, why: string): void;
 }
 
@@ -65,10 +70,12 @@ export class Forwarder {
   #window: Sent[] = [];
   /** Total size of the operations in `#window`. */
   #windowBytes = 0;
-  /** Accepts no more operations. */
+  /** True if the stream accepts no more operations. */
   #ended = false;
   #deposed = false;
-  /** When the stream last went back to a missing number: once per tick is enough, however many answers report it. */
+  /**
+   * The tick in which the stream last resent a missing number. Once per tick is enough, however many answers report it.
+   */
   #wentBackTicks = -1;
 
   constructor(host: GroupHost, hooks: ForwarderHooks, term: Term, leader: MemberId, stream: number) {
@@ -87,7 +94,7 @@ export class Forwarder {
     return this.#ended;
   }
 
-  /** The leader answered that it has stepped down. */
+  /** True if the leader answered that it has stepped down. */
   get isDeposed(): boolean {
     return this.#deposed;
   }
@@ -148,7 +155,7 @@ export class Forwarder {
     }
   }
 
-  /** The term is over, or the leader is silent: operations without an answer will not get one. */
+  /** Ends the stream because the term is over or the leader is silent. Unanswered operations are reported as lost. */
   end(why: string): void {
     this.#ended = true;
     for (const { operation } of this.#take(0)) this.#hooks.lost(operation, why);
@@ -160,7 +167,7 @@ export class Forwarder {
     return taken;
   }
 
-  /** The leader waits for this number; it has everything before it. */
+  /** Resends the number that the leader waits for; it has everything before it. */
   #goBack(expected: number): void {
     const { nowTicks } = this.#host;
     if (this.#wentBackTicks === nowTicks) return;
@@ -169,7 +176,9 @@ export class Forwarder {
     if (missing !== undefined) this.#transmit(missing);
   }
 
-  /** The leader has not proposed this number or any above it, and never will in this term. */
+  /**
+   * Hands back the operations from window index `at` on. The leader has not proposed them, and never will in this term.
+   */
   #return(at: number): void {
     this.#ended = true;
     this.#deposed = true;

@@ -1,4 +1,4 @@
-/** What the parts of a group see of the group and of each other. */
+/** The interface through which the parts of a group reach the group and each other. */
 import type { GroupDropped, GroupEngine, GroupMade, GroupMadeReply, PeerMessage } from "@quipu/protocol";
 import type {
   Configuration,
@@ -39,7 +39,7 @@ export interface PersistContent extends Pick<
 /** A core's answer to a request. */
 export type Answer = Extract<Effect<never>, { readonly type: "proposed" | "barrierReady" | "reply" }>;
 
-/** As last reported by the core. */
+/** A member's role, term and leader, as last reported by its core. */
 export interface Leadership {
   readonly role: Role;
   readonly term: Term;
@@ -59,7 +59,7 @@ export interface GroupHost {
   readonly leadership: Leadership;
   /** The configuration in force, committed or not. */
   readonly configuration: Configuration;
-  /** Why this node currently refuses appends before they reach a leader; undefined: it accepts them. */
+  /** The reason why this node currently refuses appends before they reach a leader; undefined if it accepts them. */
   readonly refusal: "DISK_FULL" | undefined;
   inspect(): CoreView;
   entry(index: LogIndex): Entry | undefined;
@@ -68,17 +68,17 @@ export interface GroupHost {
    * carried out before the next one. Wakes the group.
    */
   run(job: () => void): void;
-  /** The same for work that a sleeping group does without waking. */
+  /** Like {@link run}, but does not wake a quiesced group. */
   runAsleep(job: () => void): void;
   /** Gives the core an input and carries out the effects. Must run inside a job. */
   step(input: LocalInput): void;
-  /** The same for a request, whose answer comes during this step or a later one. */
+  /** Like {@link step}, for a request. Its answer comes during this step or a later one. */
   ask(makeInput: (request: RequestId) => LocalInput, onAnswer: (answer: Answer) => void): void;
-  /** Another member waits until `index` is committed, and is told as soon as it is. */
+  /** Records that another member waits until `index` is committed, so that it is told at once. */
   awaits(member: MemberId, index: LogIndex): void;
 }
 
-/** Below 2^48, the range of ids on the wire. */
+/** Returns a random id below 2^48, the range of ids on the wire. */
 export function randomId(random: Random): number {
   return random.uint32() * 0x1_0000 + random.below(0x1_0000);
 }

@@ -45,18 +45,24 @@ import { Trimming } from "./trimming.ts";
 export interface ConsensusGroup {
   readonly group: number;
   readonly engine: GroupEngine;
-  /** The same values as in `inspect`, but cheap: status pages read hundreds of groups. */
+  /**
+   * `leadership` and `configuration` have the same values as in `inspect`, but are cheap: status pages read hundreds of
+   * groups.
+   */
   readonly leadership: Leadership;
   readonly configuration: Configuration;
   inspect(): CoreView;
   entry(index: LogIndex): Entry | undefined;
   /**
-   * Resolves when the final (not joint) configuration is committed. Rejects with OVERLOADED (definite: this node is not
-   * the leader, or the leader refused), with LOG_APPEND_UNKNOWN, or with INVALID_CONFIGURATION if the engine does not
-   * support membership changes.
+   * Changes the members. Resolves when the final (not joint) configuration is committed. Rejects with OVERLOADED
+   * (definite: this node is not the leader, or the leader refused), NOQUORUM (no leader is known), LOG_APPEND_UNKNOWN,
+   * or INVALID_CONFIGURATION if the engine does not support membership changes.
    */
   changeMembers(voters: readonly MemberId[], learners: readonly MemberId[]): Promise<void>;
-  /** Best effort; has an effect only on the leader. */
+  /**
+   * Transfers the leadership to `to`, as a best effort. The leader calls it, or a voter that wants to lead and passes
+   * its own id.
+   */
   transferLeadership(to: MemberId): void;
 }
 
@@ -76,7 +82,7 @@ export interface GroupOptions<Message extends CoreMessage> {
   readonly failpoint: GroupFailpoint | undefined;
   readonly observe: ((group: number, group_: ConsensusGroup) => void) | undefined;
   readonly onConfiguration: ((configuration: Configuration, group: number) => void) | undefined;
-  /** The group woke up and needs every tick again. */
+  /** Called when the group woke up and needs every tick again. */
   readonly onWoken: () => void;
 }
 
@@ -110,7 +116,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   readonly #onWoken: () => void;
   readonly #answers: NumberMap<(answer: Answer) => void> = new NumberMap();
   readonly #onSnapshotNeeded: ((source: MemberId, atLeast: LogIndex) => void)[] = [];
-  /** Rejects the promises that wait for the disk. */
+  /** The reject functions of the promises that wait for the disk. */
   readonly #unfinished: Set<(error: QuipuError) => void> = new Set();
   #requests = 0;
   #jobs: (() => void)[] = [];
@@ -122,8 +128,8 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   #configuration: Configuration;
   #droppedInputs = 0;
   /**
-   * Most bytes of entries that a leader sends at once: a message is written to the write-ahead log in one frame, so it
-   * must fit.
+   * The maximum size of the entries that a leader sends at once. A message is written to the write-ahead log in one
+   * frame, so it must fit.
    */
   readonly #messageBytesMax: number;
 
@@ -208,7 +214,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     return this.#core.entry(index);
   }
 
-  /** As {@link ConsensusCore.startAt}. */
+  /** See {@link ConsensusCore.startAt}. */
   startAt(index: LogIndex): LogStart | undefined {
     return this.#core.startAt(index);
   }
@@ -219,7 +225,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     this.runAsleep(job);
   }
 
-  /** Time runs again for this group. `by`: the member whose message wakes it. */
+  /** Ends the group's quiescence. `by` is the member whose message wakes it. */
   wake(by?: MemberId): void {
     const ticks = this.quiesce.wake(by);
     this.#onWoken();
@@ -325,7 +331,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     this.run(() => this.step({ type: "transferLeadership", to }));
   }
 
-  /** This node's synced snapshots hold the state up to `upTo`. */
+  /** Records that this node's synced snapshots hold the state up to `upTo`. */
   checkpointed(upTo: LogIndex): void {
     if (!this.#trimming.knows(upTo)) this.run(() => this.#trimming.checkpointed(upTo));
   }
@@ -335,7 +341,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     return this.#trimming.agreedUpTo();
   }
 
-  /** Resolves when everything that the input persists is durable. */
+  /** Gives the core an input, and resolves when everything that the input persists is durable. */
   stepDurably(input: LocalInput): Promise<void> {
     return new Promise((resolve, reject) => {
       this.#unfinished.add(reject);

@@ -1,8 +1,8 @@
 /**
- * A Multi-Paxos group stores its log as a journal in the write-ahead log. Slots are accepted in any order, with gaps,
- * and again in a higher ballot, but records in the write-ahead log are contiguous. So each record names its slot, and
- * the last record of a slot counts. The head of the journal is trimmed once its records are obsolete: their slots were
- * trimmed, or were written again further on.
+ * Stores the log of a Multi-Paxos group as a journal in the write-ahead log. Slots are accepted in any order, with
+ * gaps, and again in a higher ballot, but records in the write-ahead log are contiguous. So each record names its slot,
+ * and the last record of a slot counts. The head of the journal is trimmed once its records are obsolete: their slots
+ * were trimmed, or were written again further on.
  */
 import type { Entry, LogIndex, LogStart } from "@quipu/consensus";
 import { NumberQueue } from "@quipu/core";
@@ -17,7 +17,7 @@ import type { GroupWrite } from "../../write-ahead-log/group-write.ts";
 import type { PersistContent } from "./group-host.ts";
 import { type LogLayout, type PlannedWrite, stateAfter } from "./log-layout.ts";
 
-/** What a record is about: a slot, or, if negative, a cut of all slots from there on. */
+/** The slot of a journal record. A negative number stands for a cut of all slots from its absolute value on. */
 type Place = number;
 
 /** A journal as read from disk. */
@@ -44,7 +44,7 @@ export class JournalReplay {
   }
 }
 
-/** What a write appends to the journal. */
+/** The records that one write appends to the journal, and their places. */
 interface Written {
   readonly places: Place[];
   readonly records: Uint8Array[];
@@ -72,7 +72,7 @@ export class JournalLayout implements LogLayout {
   readonly #places = new NumberQueue();
   /** Number of the first record. */
   #first: number;
-  /** The record that holds slot `#below + 1 + i`; 0: the slot is empty. */
+  /** The number of the record that holds slot `#below + 1 + i`, or 0 if the slot is empty. */
   readonly #holders = new NumberQueue();
   /** The start of the log on disk. */
   #below: number;
@@ -151,9 +151,9 @@ export class JournalLayout implements LogLayout {
   }
 
   /**
-   * A core that restarts after a snapshot repeats the entries that it keeps above it. They are already in the journal,
-   * and stay there: if they were cut and rewritten in several writes, a crash in between would lose accepted values. A
-   * cut is needed only if the journal holds slots that the core does not repeat.
+   * True if a restart needs a cut, because the journal holds slots that the core does not repeat. A core that restarts
+   * after a snapshot repeats the entries that it keeps above it. They are already in the journal, and stay there: if
+   * they were cut and rewritten in several writes, a crash in between would lose accepted values.
    */
   #forgets({ restart, append, restated = append }: PersistContent, before: readonly Place[]): boolean {
     const start = restart?.index ?? 0;

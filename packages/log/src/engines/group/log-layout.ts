@@ -1,6 +1,6 @@
 /**
- * How the log of a group is stored in the write-ahead log, and how several persists of its core are merged into one
- * write. Raft's log is stored as it is, index by index.
+ * The layout of a group's log in the write-ahead log. It merges several persists of the core into one write. Raft's log
+ * is stored as it is, index by index.
  */
 import type { Entry, HardState, LogStart } from "@quipu/consensus";
 import { encodeEntry, encodeGroupState, type GroupState } from "@quipu/protocol";
@@ -15,16 +15,16 @@ export interface PlannedWrite {
 }
 
 export interface LogLayout {
-  /** Where the log begins, according to what is durable. */
+  /** The start of the log, as it is durable on disk. */
   readonly start: LogStart;
   /**
    * True if a persist that is too large for one write may be split into several, in order. The core learns of it only
    * after the last one.
    */
   readonly maySplit: boolean;
-  /** Undefined: there is nothing to write. */
+  /** Merges persists into one write. Returns undefined if there is nothing to write. */
   plan(persists: readonly PersistContent[]): PlannedWrite | undefined;
-  /** A trim that overtakes waiting persists to free disk space. Undefined: it would free none. */
+  /** Plans a trim that overtakes waiting persists to free disk space. Returns undefined if it would free none. */
   planTrim(trim: LogStart): PlannedWrite | undefined;
   /** Rewrites the whole log into the newest segment. */
   planRewrite(entries: readonly Entry[]): PlannedWrite;
@@ -47,7 +47,7 @@ export function stateAfter(
   return isSame ? before : { engine: before.engine, hardState, start };
 }
 
-/** Entry i of the log is record i of the group. */
+/** The layout of a Raft log: entry i of the log is record i of the group. */
 export class DenseLayout implements LogLayout {
   readonly maySplit = false;
   readonly #keepsHardState: boolean;

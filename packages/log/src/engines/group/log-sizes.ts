@@ -1,8 +1,8 @@
-/** The size of the entries in a group's log, to bound what the group keeps in memory. */
+/** Tracks the size of the entries in a group's log, to bound what the group keeps in memory. */
 import { invariant } from "@quipu/core";
 import type { Entry } from "@quipu/consensus";
 
-/** Memory per entry beside its data: the object and its slot in the log. An estimate. */
+/** The estimated memory per entry in addition to its data: the object and its slot in the log. */
 const entryOverheadBytes = 128;
 
 export class LogSizes {
@@ -12,7 +12,7 @@ export class LogSizes {
   #first: number;
   #bytes = 0;
 
-  /** Slots may be empty, and may be written again. */
+  /** True if slots may be empty, and may be written again. */
   readonly #hasHoles: boolean;
 
   constructor(startIndex: number, entries: readonly Entry[], hasHoles: boolean = false) {
@@ -44,14 +44,14 @@ export class LogSizes {
     }
   }
 
-  /** Entries from `index` on are removed. */
+  /** Removes the entries from `index` on. */
   truncateFrom(index: number): void {
     while (this.#first + this.#sizes.length > index && this.#sizes.length > this.#head) {
       this.#bytes -= this.#sizes.pop() ?? 0;
     }
   }
 
-  /** Entries up to `index` are removed. */
+  /** Removes the entries up to `index`. */
   trim(index: number): void {
     while (this.#first + this.#head <= index && this.#head < this.#sizes.length) {
       this.#bytes -= this.#sizes[this.#head++] ?? 0;

@@ -1,9 +1,10 @@
 /**
  * Maintains the membership of a group without an operator. A member that is in no configuration asks to join. The
- * leader admits it as a learner, in place of the member that ran on the same node before it lost its disk, and promotes
+ * leader admits it as a learner, in place of the member that ran on the same node before it lost its disk. It promotes
  * learners that have caught up to voters, also in place of voters that are lost or about to be switched off. One change
- * runs at a time; refused ones are retried later. A leader whose disk is full transfers its leadership. If the leader has left the cluster, another member takes over. {@link nextMembers}
- * decides where the replicas are to be on certain nodes.
+ * runs at a time; refused ones are retried later. A leader whose disk is full transfers its leadership. If the leader
+ * has left the cluster, another member becomes leader. For a group with a placement, {@link nextMembers} chooses the
+ * changes.
  */
 import { type CoreView, isJoint, isLearner, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import type { GroupHost } from "./group-host.ts";
@@ -18,11 +19,11 @@ export class MembershipController {
   readonly #nodeHeartbeats: Pick<NodeHeartbeats, "silentTicks">;
   readonly #change: ChangeMembers;
   readonly #membersChange: boolean;
-  /** A change that this keeper requested is in progress. */
+  /** True while a change that this controller requested is in progress. */
   #changing = false;
-  /** Since this process has started, this node was a member for certain. */
+  /** True if this member has been in a committed configuration since the process started. */
   #wasMember = false;
-  /** How often in a row the leader was not in the cluster. */
+  /** The number of consecutive checks that found that the leader has left the cluster. */
   #looksWithoutLeader = 0;
 
   constructor(
@@ -50,7 +51,7 @@ export class MembershipController {
     if (placement !== undefined) this.#place(placement);
     else if (isLeader && settings.promoteLearners && hasLearners) this.#promote();
     if (!isLook) {
-      // A shard that moves waits for it.
+      // Ask more often for a group with a placement: a shard that is being moved waits for this member to join.
       const isSoon = nowTicks % settings.announceTicks === 0 && membersOf(configuration).length === 0;
       if (isSoon && this.#placement !== undefined) this.#askToJoin();
       return;
@@ -63,19 +64,20 @@ export class MembershipController {
   }
 
   /**
-   * True if this member's admission is in its log but not known to be committed, since another leader may have replaced
-   * that entry; or if the configuration still lists the member that ran on this node before; or if this member belongs to the
-   * group and is not in it, or hears no leader. One that was removed knows that, and does not ask again.
+   * True if this member should ask to join, in one of three cases. Its admission is in its log but not known to be
+   * committed, so another leader may have replaced that entry. The configuration still lists the member that ran on
+   * this node before. Or this member belongs to the group, but is not in it or hears no leader. A member that knows
+   * that it was removed does not ask again.
    */
   #mayNotBeIn({ member, configuration, configurationIndex, committed }: CoreView): boolean {
     if (isLearner(configuration, member) && configurationIndex > committed) return true;
     const members = membersOf(configuration);
     const { settings, group } = this.#host;
     const isWanted = this.#placement?.stays(member) ?? settings.belongs(group, this.#wasMember);
-    // It may have been let go while it was down, or by a leader that had not heard of it yet: then its own log does not say so, and no
-    // leader speaks to it.
+    // It may have been removed while it was down, or by a leader that had not heard of it yet. Then its own log does
+    // not show the removal, and no leader contacts it.
     if (members.includes(member)) return isWanted && this.#host.leadership.leader === undefined;
-    // It was let go, and is wanted again before it has forgotten anything.
+    // It may have been removed, and be wanted again before it has discarded its replica.
     return isWanted || members.some((other) => nodeOf(other) === nodeOf(member));
   }
 
@@ -83,7 +85,7 @@ export class MembershipController {
     return this.#host.settings.placementOf(this.#host.group);
   }
 
-  /** True if a member has to go, or to give its vote away, since the group fell asleep; no message tells the group. */
+  /** True if a member must leave the quiesced group or give up its vote. No message would wake the group for that. */
   get mustExpel(): boolean {
     const { settings, configuration, group, leadership } = this.#host;
     if (leadership.role !== "leader") return this.#hasLeaderGone;
@@ -95,11 +97,11 @@ export class MembershipController {
     );
   }
 
-  /** Must run inside a job. */
+  /** Handles a request to join. Must run inside a job. */
   onJoin(from: MemberId): void {
     if (!this.#membersChange || !this.#mayChange()) return;
     const { configuration, progress } = this.#host.inspect();
-    // A late message of a member that has been replaced since, and can no longer be reached.
+    // Ignore requests of current members, and late ones of a member that has been replaced and is no longer reachable.
     if (membersOf(configuration).includes(from) || !this.#host.hub.peers().includes(from)) return;
     const isOld = (member: MemberId): boolean => nodeOf(member) === nodeOf(from);
     // The old member is still active, so it has not lost its disk: two processes use one node number, or the message
@@ -126,14 +128,14 @@ export class MembershipController {
     else if (step !== undefined) this.#host.step({ type: "transferLeadership", to: step.to });
   }
 
-  /** A voter that a learner should replace: its node is to be switched off, or is lost. */
+  /** A voter that a learner should replace, because its node is about to be switched off or is lost. */
   get #leavingVoter(): MemberId | undefined {
     const { configuration, settings, member: self } = this.#host;
     const isLost = (voter: MemberId): boolean => this.#nodeHeartbeats.silentTicks(voter) >= settings.lostTicks;
     return configuration.voters.find((voter) => voter !== self && (settings.yields(voter) || isLost(voter)));
   }
 
-  /** A learner that is alive, and stays. */
+  /** True if a learner can replace a voter: it is alive, and its node is not about to be switched off. */
   get #hasSuccessor(): boolean {
     const { configuration, settings } = this.#host;
     const isAlive = (member: MemberId): boolean => this.#nodeHeartbeats.silentTicks(member) === 0;
@@ -141,8 +143,8 @@ export class MembershipController {
   }
 
   /**
-   * Promotes learners that have caught up to voters, as many at once as keep the number of voters odd. Where there are enough voters, a learner
-   * takes the place of one that has to go, which goes on as a learner.
+   * Promotes learners that have caught up to voters, in steps that keep the number of voters odd. If there are enough
+   * voters, a learner replaces a leaving voter, which becomes a learner.
    */
   #promote(): void {
     if (!this.#mayChange()) return;
@@ -174,7 +176,8 @@ export class MembershipController {
   }
 
   /**
-   * Removes members that no longer belong to the cluster. If the leader is one of them, it transfers its leadership first.
+   * Removes members that no longer belong to the cluster. If the leader is one of them, it transfers its leadership
+   * first.
    */
   #expel(): void {
     if (!this.#mayChange()) return;
@@ -205,8 +208,9 @@ export class MembershipController {
   }
 
   /**
-   * A node that has left the cluster is told nothing any more. If it leads this group, it does not know that it has to go, so the voters that stay
-   * take over: one at a time, until one succeeds. A leader that has just joined may be new to this node only, hence the second look.
+   * Replaces a leader that has left the cluster. Such a node gets no more metadata, so it does not know that it must
+   * step down. The remaining voters try to become leader one at a time, until one succeeds. This waits for a second
+   * check, because a leader that has just joined may not be known to this node yet.
    */
   #replaceLeader(): void {
     this.#looksWithoutLeader = this.#hasLeaderGone ? this.#looksWithoutLeader + 1 : 0;

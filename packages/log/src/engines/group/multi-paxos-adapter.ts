@@ -1,4 +1,4 @@
-/** Multi-Paxos under the shell: slots are accepted in any order, and the members are fixed. */
+/** The adapter of the Multi-Paxos core: slots are accepted in any order, and the members are fixed. */
 import { type LogIndex, MultiPaxos, type PaxosMessage } from "@quipu/consensus";
 import type { CoreAdapter } from "./core-adapter.ts";
 import { JournalLayout } from "./journal.ts";

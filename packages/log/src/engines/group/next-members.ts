@@ -1,18 +1,20 @@
 /**
- * The next change of members of a group whose replicas are to be on certain nodes. A learner that has all data takes the place of a
- * voter that has to go, in one joint change, so that there are never fewer voters with all data than before, and never an even
- * number of voters for long. A leader that has to go hands over as soon as a voter that stays can lead.
+ * Chooses the next membership change that moves a group towards its placement. A learner that has all data replaces a
+ * leaving voter in one joint change. So the number of voters with all data never drops, and the number of voters is
+ * never even for long. A leaving leader transfers its leadership as soon as a remaining voter can lead.
  */
 import { type CoreView, isJoint, type MemberId } from "@quipu/consensus";
 
-/** Where the replicas of a group are to be. */
+/** The wanted members of a group. */
 export interface GroupPlacement {
-  /** So many members vote in the end. */
+  /** The wanted number of voters. */
   readonly voters: number;
   readonly stays: (member: MemberId) => boolean;
-  /** No client depends on this replica any more: it can go as soon as enough others have the data. */
+  /**
+   * True if no client depends on this replica any more, so it can be removed as soon as enough others have the data.
+   */
   readonly mayGo: (member: MemberId) => boolean;
-  /** Whether it has the state up to the beginning of this group's log. The log itself does not tell. */
+  /** True if the member has the state up to the beginning of this group's log. The log itself does not show that. */
   readonly hasState: (member: MemberId) => boolean;
 }
 
@@ -20,7 +22,9 @@ export type MembersStep =
   | { readonly type: "change"; readonly voters: readonly MemberId[]; readonly learners: readonly MemberId[] }
   | { readonly type: "transfer"; readonly to: MemberId };
 
-/** Undefined: there is nothing to do at present. `view` is that of the leader. */
+/**
+ * Returns the next step towards `placement`, or undefined if there is nothing to do at present. `view` is the leader's.
+ */
 export function nextMembers(view: CoreView, placement: GroupPlacement, lagMax: number): MembersStep | undefined {
   const { configuration, configurationIndex, committed, member: self, progress } = view;
   if (isJoint(configuration) || configurationIndex > committed) return undefined;
@@ -33,7 +37,7 @@ export function nextMembers(view: CoreView, placement: GroupPlacement, lagMax: n
       return each.member === member && isNear;
     });
   const hasAll = (member: MemberId): boolean => keepsUp(member) && hasState(member);
-  // A voter that is down may be the one without which the others have no majority.
+  // The new voters need a live majority, and a voter that is down may be essential to it.
   const canDecide = (next: readonly MemberId[]): boolean => next.filter(keepsUp).length * 2 > next.length;
   const change = (to: readonly MemberId[], without: (member: MemberId) => boolean): MembersStep => {
     return {
@@ -53,7 +57,7 @@ export function nextMembers(view: CoreView, placement: GroupPlacement, lagMax: n
     const out = going.find((member) => canDecide([...without(member), ready]));
     if (out !== undefined) return change([...without(out), ready], none);
   }
-  // With a leader that has to go and nobody to hand over to, there is one voter more for a moment.
+  // If a leaving leader has no voter to transfer its leadership to, the group briefly gets one extra voter.
   const hasRoom = voters.length < placement.voters || (mayGo(self) && successor === undefined);
   if (ready !== undefined && hasRoom) return change([...voters, ready], none);
   const out = going.find((member) => canDecide(without(member)));

@@ -1,6 +1,6 @@
 /**
- * The groups with a replica on this node: it creates, restores, drives and discards them. Operations on one group run
- * one at a time, in call order.
+ * Creates, restores, drives and discards the groups with a replica on this node. Operations on one group run one at a
+ * time, in call order.
  */
 import type { LogStart } from "@quipu/consensus";
 import { invariant, QuipuError, SeededRandom } from "@quipu/core";
@@ -19,12 +19,11 @@ import type { GroupSettings } from "./settings.ts";
 import { QuiescedGroups } from "./quiesced-groups.ts";
 
 /**
- * Discarded groups that are remembered until the process ends. Group numbers only grow, so the oldest are not asked for
- * any more.
+ * The number of discarded groups that are remembered. Group numbers only grow, so the oldest are no longer requested.
  */
 const goneMax = 4096;
 
-/** Above this share of the groups that the write-ahead log may have, no new one is prepared. */
+/** No new group is prepared once the write-ahead log has this share of its maximum number of groups. */
 const madeShareMax = 7 / 8;
 
 export class NodeGroups {
@@ -32,7 +31,7 @@ export class NodeGroups {
   readonly #settings: GroupSettings;
   /** Open groups, and those that were closed and not reopened. */
   readonly #groups: Map<number, AnyGroup> = new Map();
-  /** The same groups, ascending; undefined: must be sorted again. */
+  /** The groups of `#groups`, ascending; undefined if they must be sorted again. */
   #ascending: readonly AnyGroup[] | undefined;
   readonly #quiescedGroups: QuiescedGroups;
   /** Groups that get every tick. The others, perhaps hundreds, get one occasionally. */
@@ -80,7 +79,7 @@ export class NodeGroups {
     }
   }
 
-  /** Undefined: the group is not open on this node. */
+  /** Returns the group, or undefined if it is not open on this node. */
   get(group: number): AnyGroup | undefined {
     const driven = this.#groups.get(group);
     return driven?.isOpen === true ? driven : undefined;
@@ -102,7 +101,8 @@ export class NodeGroups {
   }
 
   /**
-   * Returns the single loglet of the group. Undefined: this node has no replica, and the engine does not let it join.
+   * Returns the single loglet of the group, or undefined if this node has no replica and the engine does not let it
+   * join.
    */
   open(engine: GroupEngine, parameters: GroupParameters): Promise<GroupLoglet | undefined> {
     const { group } = parameters;
@@ -122,7 +122,8 @@ export class NodeGroups {
     const { group } = parameters;
     return this.#inTurn(group, async () => {
       const { wal } = this.#options;
-      // Switches that fail leave their groups behind until a later one succeeds. The rest is for the groups of the chains.
+      // Failed switches leave their groups behind until a later one succeeds. The remaining capacity is reserved for
+      // groups that are in chains.
       if (wal.hardState(group) === undefined && wal.groups().length >= wal.groupsMax * madeShareMax) {
         throw new QuipuError(
           "OVERLOADED",
@@ -135,7 +136,7 @@ export class NodeGroups {
     });
   }
 
-  /** Idempotent. */
+  /** Closes the group and removes it from the disk. Idempotent. */
   discard(group: number): Promise<void> {
     this.#gone.add(group);
     if (this.#gone.size > goneMax) for (const oldest of [...this.#gone].slice(0, 1)) this.#gone.delete(oldest);
@@ -167,7 +168,10 @@ export class NodeGroups {
     return loglet;
   }
 
-  /** Undefined: the group is not on disk, this member is no initial member, and it may not join. */
+  /**
+   * Creates or restores the group, and starts driving it. Returns undefined if the group is not on disk, and this
+   * member is not an initial member and may not join.
+   */
   async #drive(engine: GroupEngine, parameters: GroupParameters, mayJoin: boolean): Promise<AnyGroup | undefined> {
     const { wal, hub, beforeDriven } = this.#options;
     const { group, members, learners } = parameters;

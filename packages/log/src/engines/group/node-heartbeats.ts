@@ -1,7 +1,6 @@
 /**
- * Detects which processes are alive: each pair of near nodes exchanges one small message periodically, in place of the
- * heartbeats of all sleeping groups. It says nothing about any group; a sleeping group only learns that it may keep
- * sleeping.
+ * Detects live processes. Each pair of near nodes exchanges one small message periodically, in place of the heartbeats
+ * of all quiesced groups. It says nothing about any group; a quiesced group only learns that it may stay quiesced.
  */
 import type { MemberId } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
@@ -15,9 +14,9 @@ export interface NodeHeartbeatOptions {
   readonly everyTicks: number;
   /** A node that is silent for this long counts as dead. */
   readonly silenceTicks: number;
-  /** The member was silent for too long, or a new process replaced it. */
+  /** Called when the member was silent for too long, or a new process replaced it. */
   readonly onGone: (member: MemberId) => void;
-  /** The member was heard again, or for the first time. */
+  /** Called when the member was heard again, or for the first time. */
   readonly onBack: (member: MemberId) => void;
 }
 
@@ -28,11 +27,13 @@ interface Heard {
 
 export class NodeHeartbeats {
   readonly #options: NodeHeartbeatOptions;
-  /** When this process began, which identifies it: two processes of one node never begin in the same millisecond. */
+  /**
+   * The start time of this process, which identifies it: two processes of one node never start in the same millisecond.
+   */
   readonly #incarnation: number;
   /** Members that are alive; bounded by the peers of the network. */
   readonly #heard: Map<MemberId, Heard> = new Map();
-  /** Since when other members are silent. */
+  /** The tick since which each silent member has been silent. */
   readonly #silentSince: Map<MemberId, number> = new Map();
   #nowTicks = 0;
 
@@ -42,12 +43,15 @@ export class NodeHeartbeats {
     options.hub.handle("nodeHeartbeat", (from, { incarnation }) => this.#onNodeHeartbeat(from, incarnation));
   }
 
-  /** Identifies the live process of a member; undefined: the member is silent. */
+  /** Identifies the live process of a member. Returns undefined if the member is silent. */
   incarnationOf(member: MemberId): number | undefined {
     return this.#heard.get(member)?.incarnation;
   }
 
-  /** How long nothing was heard of a near member; at most since this process has started. 0: it is alive. */
+  /**
+   * Returns the number of ticks since a near member was last heard, or since this process started; 0 if the member is
+   * alive.
+   */
   silentTicks(member: MemberId): number {
     return this.#heard.has(member) ? 0 : this.#nowTicks - (this.#silentSince.get(member) ?? 0);
   }

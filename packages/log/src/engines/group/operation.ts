@@ -12,7 +12,7 @@ export interface Operation {
   readonly reject: (error: QuipuError) => void;
 }
 
-/** Where a leader put an operation in its log. */
+/** The position at which a leader put an operation in its log. */
 export interface Place {
   readonly term: Term;
   readonly first: LogIndex;
@@ -31,14 +31,14 @@ export function unknownError(why: string): QuipuError {
   return new QuipuError("LOG_APPEND_UNKNOWN", `the append may still appear in the log: ${why}`);
 }
 
-/** Definite: the operation never reached a leader. */
+/** The definite error for an operation that never reached a leader. */
 export function noLeaderError(what: string): QuipuError {
   const why =
     "the nodes that keep the log have no leader, because no majority of them can be reached or one is being elected";
   return new QuipuError("NOQUORUM", `${what}: ${why}; nothing was changed, retry later`);
 }
 
-/** What a leader's refusal means for the caller: the operation is certainly not in the log. */
+/** Converts a leader's refusal to a definite error: the operation is certainly not in the log. */
 export function refusedError(reason: "sealed" | "overloaded" | "refused"): QuipuError {
   return reason === "sealed"
     ? sealedError()

@@ -14,18 +14,19 @@ export interface GroupEnginesOptions {
   readonly clock: Clock;
   readonly random: Random;
   /**
-   * Chooses the number and the bootstrap voters of a new group. The number must never have been used before in the whole
-   * cluster. `request` is that of {@link LogletEngine.prepare}.
+   * Chooses the number and the initial voters of a new group. The number must never have been used before in the whole
+   * cluster. `request` is the argument of {@link LogletEngine.prepare}.
    */
   readonly plan: (engine: GroupEngine, request: string | undefined) => Promise<NewGroup>;
   /**
-   * Whether this node may create its replica of a group that another node announces. Returns false for a number that
-   * this node has already seen in use.
+   * True if this node may create its replica of a group that another node announces. False for a number that this node
+   * has already seen in use.
    */
   readonly mayMake: (group: number) => boolean;
   /**
-   * Awaited before a group is removed from the disk, for whatever reason. From then on {@link GroupEnginesOptions.mayMake} has to refuse
-   * the group, also after a restart: an announcement may arrive late, and this node has forgotten its votes.
+   * Awaited before a group is removed from the disk, for whatever reason. From then on
+   * {@link GroupEnginesOptions.mayMake} has to refuse the group, also after a restart: an announcement may arrive late,
+   * and this node has forgotten its votes.
    */
   readonly beforeForgotten?: (group: number) => Promise<void>;
   /** Awaited after a new group is on disk and before it sends its first message. */
@@ -49,6 +50,6 @@ export interface GroupEnginesOptions {
 export interface NewGroup {
   readonly group: number;
   readonly members: readonly MemberId[];
-  /** Only for groups whose members cannot change; others let them join. */
+  /** The initial learners. Only for groups whose members cannot change; other groups let learners join. */
   readonly learners?: readonly MemberId[];
 }

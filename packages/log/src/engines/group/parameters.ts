@@ -5,9 +5,9 @@ import { invariant, QuipuError } from "@quipu/core";
 export interface GroupParameters {
   /** From 1, below 2^32; never reused in the cluster. */
   readonly group: number;
-  /** Bootstrap voters, ascending. Empty: every node that opens the group has to join it (Raft). */
+  /** The initial voters, ascending. If empty, every node that opens the group has to join it (Raft). */
   readonly members: readonly MemberId[];
-  /** Members of a group that cannot change that get its log without a vote, ascending. Absent: none. */
+  /** The learners of a group whose members cannot change, ascending. Absent if there are none. */
   readonly learners?: readonly MemberId[];
   /** Each initial member already has the state up to this position; the log continues above it. */
   readonly after?: LogIndex;

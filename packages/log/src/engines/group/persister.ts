@@ -1,8 +1,8 @@
 /**
- * Writes what a core wants persisted to the write-ahead log, in order. A group has one write in flight; later persists
- * are merged into the next one. That write is queued in the callback that ends the first, so it misses no frame. A core
- * cannot take a persist back: if the log refuses it (full disk, full queue), it is kept and retried, and everything
- * that depends on it waits.
+ * Writes the persist effects of a core to the write-ahead log, in order. A group has one write in flight; later
+ * persists are merged into the next one. That write is queued in the callback that ends the first, so it misses no
+ * frame. A core cannot take a persist back: if the log refuses it (full disk, full queue), it is kept and retried, and
+ * everything that depends on it waits.
  */
 import type { Entry, Envelope } from "@quipu/consensus";
 import { type ErrorCode, QuipuError } from "@quipu/core";
@@ -12,15 +12,14 @@ import type { GroupHost, PersistContent, PersistEffect } from "./group-host.ts";
 import type { LogLayout, PlannedWrite } from "./log-layout.ts";
 
 /**
- * Upper bound for an entry's size in the write-ahead log beside its data: headers, slot, term, a configuration of usual
- * size.
+ * An upper bound for an entry's overhead in the write-ahead log: headers, slot, term, a configuration of usual size.
  */
 const entryOverheadBytes = 128;
 
 /** Temporary errors: the write-ahead log may accept the write later. */
 const passingCodes: ReadonlySet<ErrorCode> = new Set(["DISK_FULL", "OVERLOADED", "DATA_DIRECTORY_LOST"]);
 
-/** The write-ahead log, as far as a persister uses it. */
+/** The part of the write-ahead log that a persister uses. */
 export interface GroupWriter {
   write(group: number, write: GroupWrite, done: Completion): void;
 }
@@ -39,7 +38,7 @@ export class Persister<Message> {
   /** Persists in order, without those in the current write. */
   readonly #waiting: (PersistEffect<Message> & PersistContent)[] = [];
   #busy = false;
-  /** The last write failed because the disk was full. */
+  /** True if the last write failed because the disk was full. */
   #full = false;
   #retryTicks = 0;
   /** Actions that wait until everything persisted before is durable, each with the token that proves it. */
@@ -59,7 +58,7 @@ export class Persister<Message> {
     return this.#full;
   }
 
-  /** No persist is waiting or being written. */
+  /** True if no persist is waiting or being written. */
   get isIdle(): boolean {
     return !this.#busy && this.#waiting.length === 0 && !this.#full;
   }
@@ -116,8 +115,8 @@ export class Persister<Message> {
   }
 
   /**
-   * How many waiting persists fit into one write. On a full disk one at a time, so that those that need no space get
-   * through.
+   * Returns the number of waiting persists that fit into one write. On a full disk it is one, so that those that need
+   * no space get through.
    */
   #count(): number {
     if (this.#full) return 1;
@@ -151,7 +150,7 @@ export class Persister<Message> {
   ): void {
     this.#busy = true;
     const done = (error: QuipuError | undefined): void => {
-      // Does not wake the group: a sleeping group has no writes in flight except a rewrite of its log.
+      // Does not wake the group: a quiesced group has no writes in flight except a rewrite of its log.
       this.#host.runAsleep(() => {
         this.#busy = false;
         if (error === undefined) planned.done();

@@ -1,7 +1,7 @@
 /**
- * Creates a group while the cluster runs. The node that needs the group creates its own replica and announces the group to
- * the other bootstrap voters, repeatedly, until they have elected a leader and a read barrier has passed. The group is
- * not used before that; if it does not get there in time, all nodes drop it.
+ * Creates a group while the cluster runs. The node that needs the group creates its own replica and announces the group
+ * to the other initial voters, repeatedly, until they have elected a leader and a read barrier has passed. The group is
+ * not used before that; if this takes too long, all nodes drop it.
  */
 import type { MemberId } from "@quipu/consensus";
 import { invariant, QuipuError } from "@quipu/core";
@@ -29,11 +29,11 @@ export class Preparations {
   readonly #settings: GroupSettings;
   readonly #groups: NodeGroups;
   readonly #inProgress: Map<number, Preparation> = new Map();
-  /** Groups prepared here, with their bootstrap voters; they may not be in a chain yet. */
+  /** Groups prepared here, with their initial voters. They may not be in a chain yet. */
   readonly #prepared: Map<number, readonly MemberId[]> = new Map();
-  /** Dropped groups, each with the tick in which this node last told another one. */
+  /** Dropped groups, each with the tick in which this node last told another node about it. */
   readonly #dropped: Map<number, number> = new Map();
-  /** Whether a read barrier of the group has passed on this node, or is in progress. */
+  /** The state of each group's first read barrier on this node. */
   readonly #barriers: WeakMap<AnyGroup, "on its way" | "passed"> = new WeakMap();
   #nowTicks = 0;
   #isClosed = false;
@@ -96,7 +96,7 @@ export class Preparations {
     }
   }
 
-  /** Another member sent a message for a group that is not open here. */
+  /** Handles another member's message for a group that is not open here. Tells the sender if the group was dropped. */
   onStray(from: MemberId, group: number): void {
     const saidTicks = this.#dropped.get(group);
     if (saidTicks === undefined || saidTicks === this.#nowTicks) return;
@@ -191,7 +191,7 @@ export class Preparations {
   }
 
   /**
-   * A bootstrap voter uses the read barrier of its own replica; a node without a replica relies on the answer of a
+   * An initial voter uses the read barrier of its own replica; a node without a replica relies on the answer of an
    * initial member.
    */
   #onMadeReply({ group, ready }: GroupMadeReply): void {

@@ -1,6 +1,6 @@
 /**
- * Wakes the sleeping groups of a node when other nodes fail or return. Groups whose leader's node has failed wake one
- * after another: if all woke at once, hundreds of elections would delay the groups that have work to do.
+ * Wakes the quiesced groups of a node when other nodes fail or return. Groups whose leader's node has failed wake a few
+ * at a time: if all woke at once, hundreds of elections would delay the groups that have work to do.
  */
 import type { Clock } from "@quipu/core";
 import type { PeerHub } from "../../peer/peer-hub.ts";

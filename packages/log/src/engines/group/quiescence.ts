@@ -1,10 +1,10 @@
 /**
- * Sleep of an idle group (docs/decisions/0020-quiesced-groups.md): time stops on all its members, so there are no
- * heartbeats, elections or other ticks. The leader proposes sleep once all members have the whole log, and falls asleep
- * when all have agreed. A request to any member wakes it, and a member that wakes also wakes its leader.
+ * Quiesces an idle group (docs/decisions/0020-quiesced-groups.md): time stops on all its members, so there are no
+ * heartbeats, elections or other ticks. The leader proposes quiescence once all members have the whole log, and
+ * quiesces when all have agreed. A request to any member wakes it, and a member that wakes also wakes its leader.
  *
- * To a core, sleep looks like slow time, and no core relies on time for safety: votes and quorums are counted as
- * always. A leader that was cut off while it slept is in the same position as one that was cut off a moment ago: it
+ * To a core, quiescence looks like slow time, and no core relies on time for safety: votes and quorums are counted as
+ * always. A leader that was cut off while quiesced is in the same position as one that was cut off a moment ago: it
  * answers no reads, because a read barrier needs replies from a quorum that were sent after the request.
  */
 import {
@@ -42,7 +42,7 @@ interface Asleep {
   readonly leader: MemberId;
   /** On a follower: identifies the process of its leader. */
   readonly incarnation: number | undefined;
-  /** On a leader: members whose nodes were unreachable, so that they do not know that the group sleeps. */
+  /** On a leader: members whose nodes were unreachable, and which therefore do not know that the group is quiesced. */
   readonly absent: readonly MemberId[];
 }
 
@@ -69,7 +69,10 @@ export class Quiescence {
   readonly #nodeHeartbeats: Pick<NodeHeartbeats, "incarnationOf">;
   readonly #isIdle: () => boolean;
   readonly #electionTicks: number;
-  /** With a heartbeat interval, this stays below the time that a follower waits for its leader. */
+  /**
+   * The time that the leader waits for agreement. Together with a heartbeat interval, it stays below a follower's
+   * election timeout.
+   */
   readonly #askTicks: number;
   readonly #quiesceAfterTicks: number;
   #state: State = awake;
@@ -90,24 +93,24 @@ export class Quiescence {
     this.#quiesceAfterTicks = Math.max(host.settings.quiesceAfterTicks, electionTicks + 1);
   }
 
-  /** Time has stopped for this member. */
+  /** True if time has stopped for this member. */
   get isQuiesced(): boolean {
     return this.#state !== awake;
   }
 
-  /** This member got a request. */
+  /** Resets the idle time because this member got a request. */
   stir(): void {
     this.#quietTicks = 0;
   }
 
-  /** Whether `message` gives a sleeping member work to do. */
+  /** True if `message` gives a quiesced member work to do. */
   isEndedBy(message: GroupMessage): boolean {
     switch (message.type) {
       case "raft":
       case "paxos":
-        // A late reply does not wake a member that has just agreed to sleep, or a leader that is waiting for agreement.
-        // Once all have agreed, a reply means that a member is awake: a delayed heartbeat reached it after it fell
-        // asleep.
+        // A late reply does not wake a member that has just agreed to quiesce, or a leader that is waiting for
+        // agreement. Once all have agreed, a reply means that a member is awake: a delayed heartbeat reached it after
+        // it quiesced.
         return !answers.has(message.message.type) || this.#isLeaderQuiesced;
       case "quiesce":
       case "quiesceReply":
@@ -127,7 +130,7 @@ export class Quiescence {
 
   /**
    * Called before each tick of a member that is awake, inside a job. Returns true if the core must not get the tick:
-   * the group is about to sleep, and a heartbeat sent after the proposal would wake the other members.
+   * the group is about to quiesce, and a heartbeat sent after the proposal would wake the other members.
    */
   tick(delivered: number): boolean {
     const { leadership } = this.#host;
@@ -142,20 +145,20 @@ export class Quiescence {
     return this.isQuiesced;
   }
 
-  /** All members have agreed to sleep: this one needs a tick only occasionally. */
+  /** True if this member is quiesced and not waiting for agreement, so that it needs a tick only occasionally. */
   get isAgreed(): boolean {
     return this.#state.type === "quiesced";
   }
 
-  /** A tick of a member that is not awake. Returns true if it must wake. */
+  /** Handles a tick of a quiesced member. Returns true if it must wake. */
   doze(isNeeded: () => boolean): boolean {
     const state = this.#state;
     return state.type === "asking" ? ++state.elapsedTicks > this.#askTicks : isNeeded();
   }
 
   /**
-   * Ends the sleep, because of a message from `by` or an event on this node. Returns how many ticks the core must get
-   * at once. If the leader's process is gone, that is the time in which the core would have noticed it.
+   * Ends quiescence, because of a message from `by` or an event on this node. Returns the number of ticks that the core
+   * must get at once: an election timeout if the leader's process is gone, otherwise 0.
    */
   wake(by: MemberId | undefined): number {
     const state = this.#state;
@@ -167,14 +170,17 @@ export class Quiescence {
     return 0;
   }
 
-  /** The core of a sleeping leader does not notice that a member has failed; the node heartbeats do. */
+  /**
+   * Marks failed members as inactive in `view`. The core of a quiesced leader does not notice failures; the node
+   * heartbeats do.
+   */
   corrected(view: CoreView): CoreView {
     if (this.#state.type !== "quiesced" || view.role !== "leader") return view;
     const progress = view.progress.map((each) => (this.#isAbsent(each.member) ? { ...each, active: false } : each));
     return { ...view, progress };
   }
 
-  /** A node has failed: returns true if this member must wake. */
+  /** Returns true if this member must wake because the node of `gone` has failed. */
   needs(gone: MemberId): boolean {
     const state = this.#state;
     if (state.type !== "quiesced") return false;
@@ -183,12 +189,12 @@ export class Quiescence {
     return !isQuorum(this.#host.configuration, (member) => !this.#isAbsent(member));
   }
 
-  /** A node is back: returns true if it may lack entries of this group. */
+  /** Returns true if `back`, whose node has returned, may lack entries of this group. */
   missed(back: MemberId): boolean {
     return this.#state.type === "quiesced" && this.#state.absent.includes(back);
   }
 
-  /** The leader proposes sleep. */
+  /** Handles the leader's proposal to quiesce. */
   onQuiesce(from: MemberId, { group, term, attempt, last }: QuiesceMessage): void {
     const { hub } = this.#host;
     const view = this.#host.inspect();
@@ -255,7 +261,7 @@ export class Quiescence {
   }
 }
 
-/** True if everything in its log is committed and durable. */
+/** True if everything in the member's log is committed and durable. */
 function isSettled({ last, committed, delivered, persisted }: CoreView): boolean {
   return committed === last && delivered === last && persisted >= last;
 }

@@ -1,4 +1,4 @@
-/** Raft under the shell: a log without gaps, and members that can change. */
+/** The adapter of the Raft core: a log without gaps, and members that can change. */
 import { type Entry, type LogIndex, Raft, type RaftMessage } from "@quipu/consensus";
 import type { CoreAdapter } from "./core-adapter.ts";
 import { DenseLayout } from "./log-layout.ts";

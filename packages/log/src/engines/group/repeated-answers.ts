@@ -1,7 +1,7 @@
 /**
- * Holds back repeated acknowledgements: those that answer a message which carried only a commit position. The leader
- * needs one only if the first was lost. So it waits for the next tick, and is dropped if a newer acknowledgement leaves
- * before. To a core this looks like a network that delays messages, or loses redundant ones.
+ * Delays repeated acknowledgements: those that answer a message which carried only a commit position. The leader needs
+ * one only if the first was lost. So it waits for the next tick, and is dropped if a newer acknowledgement is sent
+ * first. To a core this looks like a network that delays messages, or loses redundant ones.
  */
 import type { Envelope } from "@quipu/consensus";
 import type { CoreAdapter, CoreMessage } from "./core-adapter.ts";

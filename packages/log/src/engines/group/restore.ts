@@ -1,4 +1,4 @@
-/** What a group has in the write-ahead log: when it is created, and when it is restored at start. */
+/** Builds the first write of a new group to the write-ahead log, and restores a group from it at start. */
 import {
   emptyConfiguration,
   type Entry,
@@ -23,7 +23,7 @@ import { type Journal, JournalReplay } from "./journal.ts";
 
 export interface RestoredGroup extends RestoredState {
   readonly engine: GroupEngine;
-  /** Of Multi-Paxos: the journal that held the entries. */
+  /** Multi-Paxos only: the journal that held the entries. */
   readonly journal?: Journal;
 }
 
@@ -49,7 +49,10 @@ export function initialWrite(engine: GroupEngine, start: LogStart): GroupWrite {
   return start.index === 0 ? { hardState } : { hardState, restartAt: start.index + 1 };
 }
 
-/** Rejects with LOG_CORRUPT if the bytes have correct checksums but are not the log of a group. */
+/**
+ * Reads a group from the write-ahead log. Rejects with LOG_CORRUPT if the bytes have correct checksums but are not the
+ * log of a group.
+ */
 export async function restoreGroup(wal: WriteAheadLog, group: number): Promise<RestoredGroup> {
   const bytes = wal.hardState(group);
   invariant(bytes !== undefined, `the write-ahead log has no group ${group}`);

@@ -20,15 +20,18 @@ export interface GroupSettings {
   readonly pauseMs: number;
   /** Maximum size of one append, which must fit one Forward, one AppendEntries and one frame of the write-ahead log. */
   readonly appendBytesMax: number;
-  /** This member's appends and seals without an outcome, and their total size. */
+  /**
+   * The maximum number of this member's appends and seals without an outcome; `appendsBytesMax` limits their total
+   * size.
+   */
   readonly appendsMax: number;
   readonly appendsBytesMax: number;
   /**
-   * An append without an outcome by then fails: as unknown, or with NOQUORUM or OVERLOADED if it never reached a
-   * leader.
+   * An append without an outcome after this time fails: as unknown, or with NOQUORUM or OVERLOADED if it never reached
+   * a leader.
    */
   readonly appendDeadlineTicks: number;
-  /** Unanswered forwards of one stream. The leader remembers as many answers for each stream. */
+  /** The maximum number of unanswered forwards of one stream. The leader remembers as many answers for each stream. */
   readonly forwardWindow: number;
   /** Unanswered forwards are sent again after this time. */
   readonly forwardRetryTicks: number;
@@ -38,68 +41,79 @@ export interface GroupSettings {
   readonly forwardEarlyBytesMax: number;
   /** Number of members whose streams a leader tracks. */
   readonly forwardSendersMax: number;
-  /** Waiting callers of `tail()`. */
+  /** The maximum number of waiting callers of `tail()`. */
   readonly tailsMax: number;
   readonly tailDeadlineTicks: number;
-  /** Read barriers in flight; later callers wait for the next one. */
+  /** The maximum number of read barriers in flight; later callers wait for the next one. */
   readonly barriersMax: number;
   readonly barrierRetryTicks: number;
-  /** Barriers that a leader runs at once for other members. */
+  /** The maximum number of barriers that a leader runs at once for other members. */
   readonly peerBarriersMax: number;
-  /** How much log a leader keeps for a member that is behind; beyond this the member gets a snapshot. */
+  /** The amount of log that a leader keeps for a member that is behind; beyond this the member gets a snapshot. */
   readonly followerPinBytesMax: number;
-  /** How often a member tells the others again how far its snapshots reach. */
+  /** The interval at which a member repeats to the others how far its snapshots reach. */
   readonly checkpointRepeatTicks: number;
   /** Pause before a write that the write-ahead log refused is retried. */
   readonly persistRetryTicks: number;
   /** Persists that wait for the current write are merged into the next one, up to this size. */
   readonly persistBytesMax: number;
-  /** Waiting persists. Beyond this number, messages that only wait for the disk are dropped. */
+  /** The maximum number of waiting persists. Beyond it, messages that only wait for the disk are dropped. */
   readonly persistsWaitingMax: number;
   /** A log up to this size that keeps an old segment alive is rewritten into the newest one. */
   readonly rewriteBytesMax: number;
-  /** Inputs that wait while effects are carried out. Further messages are dropped, as a network may do. */
+  /**
+   * The maximum number of inputs that wait while effects are carried out. Further messages are dropped, as a network
+   * may do.
+   */
   readonly waitingInputsMax: number;
   /** Size of one chunk for a reader that is catching up. */
   readonly readBytesMax: number;
-  /** A group that is idle for this long falls asleep. At least the time of an election. */
+  /** A group that is idle for this long is quiesced. At least an election timeout. */
   readonly quiesceAfterTicks: number;
-  /** How many groups wake per tick after the node of their leader has failed. */
+  /** The number of groups that wake per tick after the node of their leader has failed. */
   readonly wakesPerTick: number;
   /** A member that was heard from within this time counts as alive. */
   readonly aliveTicks: number;
-  /** How often a member that is in no configuration asks to join. */
+  /** The interval at which a member that is in no configuration asks to join. */
   readonly joinTicks: number;
   /** A learner that is at most this many entries behind becomes a voter. */
   readonly promoteLagMax: number;
   /** Learners are not promoted once there are this many voters. */
   readonly votersMax: number;
-  /** Whether a new node, which has no member in the configuration yet, becomes a learner when it asks. */
+  /** True if a new node, which has no member in the configuration yet, becomes a learner when it asks. */
   readonly admitNewNodes: boolean;
   /**
-   * Whether a node, given by its number, may join at all: the layer above the log may know which nodes belong to the
+   * True if the node with this number may join at all. The layer above the log may know which nodes belong to the
    * cluster.
    */
   readonly admits: (node: number, group: number) => boolean;
-  /** Whether the leader must remove a member from the group because it has left the cluster. */
+  /** True if the leader must remove the member from the group because it has left the cluster. */
   readonly expels: (member: MemberId, group: number) => boolean;
   /**
-   * Whether this node belongs to the group, as far as it knows. If it hears no leader, it asks again to be let in. `wasMember`: since this process
-   * has started, it has seen itself among the members.
+   * True if this node belongs to the group, as far as it knows. It then asks to join again if it hears no leader.
+   * `wasMember` is true if it has seen itself among the members since the process started.
    */
   readonly belongs: (group: number, wasMember: boolean) => boolean;
-  /** Whether a member is to give its vote to another one that can take it, because its node is to be switched off. */
+  /**
+   * True if the member's node is about to be switched off, so that it should give its vote to a member that can take
+   * it.
+   */
   readonly yields: (member: MemberId) => boolean;
-  /** A voter that is silent for so long gives its vote to a learner, if there is one. It may come back as a learner. */
+  /**
+   * A voter that is silent for this long loses its vote to a learner, if there is one. It may come back as a learner.
+   */
   readonly lostTicks: number;
-  /** Where the replicas of a group are to be. Undefined: on every node that is admitted and not expelled. */
+  /**
+   * Returns the placement of a group, or undefined if it should have a replica on every node that is admitted and not
+   * expelled.
+   */
   readonly placementOf: (group: number) => GroupPlacement | undefined;
   readonly promoteLearners: boolean;
-  /** A membership change that is not complete by then fails as unknown. */
+  /** A membership change that is not complete after this time fails as unknown. */
   readonly changeDeadlineTicks: number;
-  /** How often a new group is announced to its other members. */
+  /** The interval at which a new group is announced to its other members. */
   readonly announceTicks: number;
-  /** A new group without a leader by then is dropped. */
+  /** A new group without a leader after this time is dropped. */
   readonly prepareDeadlineTicks: number;
   /** Settings of Raft, and of Multi-Paxos where it has a setting of the same name. */
   readonly core: Partial<RaftSettings>;
@@ -116,7 +130,7 @@ export const groupSettings: GroupSettings = {
   pauseMs: 250,
   // Half of the write-ahead log's largest frame, so that two fit, and a third of the largest peer frame.
   appendBytesMax: 4 * mebibyte,
-  // A replica has some 64 records in flight, and several shards may share a member.
+  // A replica has about 64 records in flight, and several shards may share a member.
   appendsMax: 4096,
   // One second of a fast network.
   appendsBytesMax: 64 * mebibyte,
@@ -164,7 +178,8 @@ export const groupSettings: GroupSettings = {
   joinTicks: 20,
   // Less than a group commits between two heartbeats.
   promoteLagMax: 1024,
-  // Two nodes may fail at once. More voters do not help against failures that come one at a time, and each one slows down appends.
+  // Two nodes may fail at once. More voters do not help against failures that come one at a time, and each one slows
+  // down appends.
   votersMax: 5,
   admitNewNodes: true,
   admits: () => true,
@@ -196,12 +211,16 @@ export function multiPaxosSettings({ core, multiPaxosCore }: RuntimeSettings): M
   return { ...defaultMultiPaxosSettings, ...Object.fromEntries(common), ...multiPaxosCore };
 }
 
-/** Size of a write beside its entries: the group's state, its headers, and the padding of the last sector. */
+/**
+ * The overhead of a write in addition to its entries: the group's state, its headers, and the padding of the last
+ * sector.
+ */
 const writeOverheadBytes = groupStateBytesMax + 1024;
 
 /**
- * Contradictory settings are a bug of the caller. Whatever a group accepts, from a caller or a leader, must fit one
- * frame of the write-ahead log: otherwise the group would retry the write forever.
+ * Applies the defaults and checks the settings; contradictory ones are a bug of the caller. Whatever a group accepts,
+ * from a caller or a leader, must fit one frame of the write-ahead log: otherwise the group would retry the write
+ * forever.
  */
 export function checkedSettings(given: Partial<GroupSettings> | undefined, frameBytesMax: number): GroupSettings {
   const settings = { ...groupSettings, ...given };

@@ -9,17 +9,20 @@ import type { Delivery } from "./delivery.ts";
 import type { GroupHost } from "./group-host.ts";
 import type { LogSizes } from "./log-sizes.ts";
 
-/** Members that sent messages: those in the configuration, some that left, some that are joining. */
+/**
+ * The maximum number of senders that are tracked: members of the configuration, some that left, and some that are
+ * joining.
+ */
 const membersMax = 256;
 
 export class Trimming {
   readonly #host: GroupHost;
   readonly #delivery: Delivery;
   readonly #sizes: LogSizes;
-  /** How far this member's own snapshots reach. */
+  /** The position up to which this member's own snapshots reach. */
   #own: LogIndex = logIndex(0);
   readonly #others: Map<MemberId, LogIndex> = new Map();
-  /** When each member was last heard from. */
+  /** The tick in which each member was last heard from. */
   readonly #heardTicks: Map<MemberId, number> = new Map();
   /** The log began after this index at the last check. */
   #trimmed: number;
@@ -37,7 +40,7 @@ export class Trimming {
     return upTo <= this.#own;
   }
 
-  /** This node's synced snapshots hold the state up to `upTo`. Must run inside a job. */
+  /** Records that this node's synced snapshots hold the state up to `upTo`. Must run inside a job. */
   checkpointed(upTo: LogIndex): void {
     if (upTo <= this.#own) return;
     this.#own = upTo;
@@ -45,7 +48,7 @@ export class Trimming {
     this.#trim();
   }
 
-  /** A message arrived from this member. */
+  /** Records that a message arrived from this member. */
   heard(from: MemberId): void {
     if (this.#heardTicks.size < membersMax || this.#heardTicks.has(from)) {
       this.#heardTicks.set(from, this.#host.nowTicks);
@@ -63,8 +66,8 @@ export class Trimming {
   }
 
   /**
-   * A majority, and every live member, can continue from its snapshots without the log up to here. Also used for a
-   * sealed log, which is discarded as a whole and never trimmed.
+   * Returns the position up to which a majority, and every live member, has snapshots and no longer needs the log. Also
+   * used for a sealed log, which is discarded as a whole and never trimmed.
    */
   agreedUpTo(): number {
     let agreed = this.#agreed();
@@ -108,7 +111,7 @@ export class Trimming {
     return at;
   }
 
-  /** A majority can continue without the log up to here. */
+  /** Returns the position up to which a majority no longer needs the log. */
   #agreed(): number {
     if (this.#host.failpoint === "trim-on-own-checkpoint-only") return this.#own;
     const said = (member: MemberId): number =>
@@ -116,7 +119,10 @@ export class Trimming {
     return Math.min(this.#own, quorumIndex(this.#host.configuration, said));
   }
 
-  /** Every live member has the log up to here, except those so far behind that they need a snapshot instead. */
+  /**
+   * Returns the position up to which every live member has the log, except those so far behind that they need a
+   * snapshot instead.
+   */
   #neededByFollowers(): number {
     const { followerPinBytesMax } = this.#host.settings;
     let needed = Number.POSITIVE_INFINITY;

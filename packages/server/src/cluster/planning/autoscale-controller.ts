@@ -1,6 +1,7 @@
 /**
- * Asks the autoscaler some times a minute how many nodes are wanted, on the node that leads the cluster, if an operator has asked for it. What it
- * wants, and what it has learned of the day, is written down for all nodes when it changes, and now and then.
+ * Periodically asks the autoscaler how many nodes the cluster should have. It is active on the node that leads the
+ * cluster, if an operator has turned autoscaling on. The result and the learned daily load pattern are stored in the
+ * replicated state whenever the result changes, and at regular intervals.
  */
 import { defaultAutoscaleSettings, type Wish, wish } from "@quipu/cluster";
 import type { Clock, Random } from "@quipu/core";
@@ -15,7 +16,7 @@ export interface AutoscaleControllerOptions {
   readonly machine: () => CounterMachine;
   readonly isInCharge: () => boolean;
   readonly reports: () => ReadonlyMap<string, NodeReport>;
-  /** More nodes would have nothing to do. */
+  /** Returns the number of nodes beyond which more would have nothing to do. */
   readonly usefulNodes: () => number;
   readonly clock: Pick<Clock, "setTimer" | "wallMs">;
   readonly random: Random;
@@ -23,15 +24,15 @@ export interface AutoscaleControllerOptions {
 }
 
 const lookMs = 2_000;
-/** What was learned since is lost if the leader dies. */
+/** The interval at which the autoscaler's state is stored. If the leader dies, anything learned since then is lost. */
 const storeMs = 600_000;
-/** After a new leader has heard all nodes. */
+/** The number of passes that a new leader waits before it decides, so that it has reports from all nodes. */
 const listenLooks = 5;
 
 export class AutoscaleController {
   readonly #options: AutoscaleControllerOptions;
   readonly #looks: Recurring;
-  /** Undefined: what is stored holds. */
+  /** The latest result of the autoscaler. While it is undefined, the stored result applies. */
   #wish: Wish | undefined;
   #order = "";
   #storedMs = 0;
@@ -43,7 +44,7 @@ export class AutoscaleController {
     this.#looks = new Recurring({ clock, random, everyMs: lookMs, run: () => this.#look() });
   }
 
-  /** As of the last look; undefined on nodes that are not in charge. */
+  /** The wanted number of nodes as of the last pass. Undefined on nodes that do not lead the cluster. */
   get wish(): Pick<Wish, "wanted" | "reason"> | undefined {
     return this.#wish && { wanted: this.#wish.wanted, reason: this.#wish.reason };
   }
@@ -79,7 +80,7 @@ export class AutoscaleController {
     try {
       await changePlanning(this.#options.handler(), (present) => {
         const { autoscale } = present;
-        // An operator may have changed the order meanwhile.
+        // An operator may have changed the autoscaler's limits meanwhile.
         if (autoscale === null || orderText(autoscale) !== order) return present;
         return { ...present, autoscale: { ...autoscale, wish: next } };
       });

@@ -1,9 +1,9 @@
 /**
- * The planner and the autoscaler of a cluster, on each of its nodes: they watch and measure everywhere, and decide on the node that leads the
- * metadata group.
+ * Runs the planner and the autoscaler. Every node measures and watches, but only the leader of the metadata group
+ * decides.
  *
- *   reports of all nodes ─→ ClusterWatch ─┬→ PlannerDriver ─→ placements in the metadata
- *                                      └→ AutoscaleController ─→ how many nodes are wanted, in the system database
+ *     reports of all nodes ─┬→ ClusterWatch ─→ PlannerDriver ─→ placements, in the metadata
+ *                           └→ AutoscaleController ─→ wanted number of nodes, in the system database
  */
 import { type ClusterNode, PlannerDriver, requestSplit, usefulNodes } from "@quipu/cluster";
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
@@ -21,11 +21,11 @@ import { type ClusterSight, ClusterWatch } from "./cluster-watch.ts";
 import { WorkMeter } from "./work-meter.ts";
 
 export interface ClusterPlanningOptions {
-  /** It serves. */
+  /** This node, which must already be serving. */
   readonly node: ClusterNode;
   readonly clock: Clock;
   readonly log: Log;
-  /** Of this node, and of the others that it reaches; by name. */
+  /** Returns the reports of this node and of all reachable nodes, by name. */
   readonly reports: () => ReadonlyMap<string, NodeReport>;
   readonly onFatal: (error: unknown) => void;
 }
@@ -74,13 +74,13 @@ export class ClusterPlanning {
 
   get #usefulNodes(): number {
     const { placements, shards, machine } = this.#options.node;
-    // Every node is in front of a service, and has the only shard.
+    // Without placements these are external-log nodes, and each of them has the only shard.
     if (placements === undefined) return 1;
-    // The planner splits shards as long as there are nodes that could take over a part.
+    // Unless it is paused, the planner splits shards as long as there are nodes to take the new ones.
     return planningOf(machine).isPaused ? usefulNodes(shards.map.shards.length, placements.replicas) : clusterNodesMax;
   }
 
-  /** To be called some times a second. */
+  /** Samples the load of this node and of the cluster. Call it a few times per second. */
   measure(): void {
     this.#meter.measure();
     this.#watch.look(this.#options.clock.monotonicMs(), this.#sight);
@@ -90,7 +90,7 @@ export class ClusterPlanning {
     return this.#meter.report(this.#options.node, this.#driver?.remarks ?? [], this.#autoscaler.wish);
   }
 
-  /** A step in progress is not waited for: it fails when the node stops. */
+  /** Stops planning. It does not wait for a step in progress, which fails when the node stops. */
   close(): void {
     void this.#driver?.close();
     void this.#autoscaler.close();

@@ -1,6 +1,6 @@
 /**
- * The cluster as this node sees it, for the planner: who is alive and since when, and how much work each shard makes. Every node watches all
- * the time, so that a new leader knows at once who has been away for how long.
+ * Builds the planner's view of the cluster: which nodes are alive and since when, and the load of each shard. Every
+ * node watches all the time, so that a new leader knows at once how long each node has been down.
  */
 import type { SeenCluster, SeenShard } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
@@ -9,19 +9,22 @@ import type { RegisteredNode } from "../../api/node-registry.ts";
 
 export interface ClusterSight {
   readonly nodeRegistry: readonly RegisteredNode[];
-  /** Of this node, and of those that can be reached; by name. */
+  /** The reports of this node and of all reachable nodes, by name. */
   readonly reports: ReadonlyMap<string, NodeReport>;
-  /** Numbers of nodes that are to be drained. */
+  /** The numbers of the nodes that are being drained. */
   readonly draining: readonly number[];
   readonly shards: readonly number[];
-  /** Grows with each split of the shard. */
+  /** Returns the epoch of a shard, which grows with each split. */
   readonly epochOf: (shard: number) => number;
   readonly isSwitching: (shard: number) => boolean;
 }
 
-/** Loads change from second to second; half of what was measured is forgotten after this time. */
+/** The half-life of the moving average of a shard's load, which varies from second to second. */
 const halfLifeMs = 20_000;
-/** After a split, the figures of the nodes need this time to show the two halves: they forget half of what was before in three seconds. */
+/**
+ * The time after a split until the nodes' load figures reflect the two halves. Those figures have a half-life of three
+ * seconds.
+ */
 const settlingMs = 10_000;
 const mebibyte = 1024 * 1024;
 
@@ -33,11 +36,11 @@ interface Watched {
 interface Load {
   readonly commandsPerSecond: number;
   readonly epoch: number;
-  /** When the shard was split, or began, as far as this node has seen it. */
+  /** The time at which this node saw the shard being split or created. */
   readonly splitMs: number;
 }
 
-/** A shard while the reports are being read. */
+/** The data about one shard that is collected while the reports are read. */
 interface FoundShard {
   readonly commandsPerSecond: number;
   readonly isBusy: boolean;
@@ -51,16 +54,16 @@ interface FoundShard {
 
 export class ClusterWatch {
   readonly #nodes: Map<string, Watched> = new Map();
-  /** By shard. */
+  /** The average load of each shard. */
   #loads: ReadonlyMap<number, Load> = new Map();
   #lastMs: number | undefined;
 
-  /** To be called some times a second. */
+  /** Updates the liveness of nodes and the average loads. Call it a few times per second. */
   look(nowMs: number, { nodeRegistry, reports, shards, epochOf }: ClusterSight): void {
     for (const { name } of nodeRegistry) {
       const isAlive = reports.has(name);
       const watched = this.#nodes.get(name);
-      // Before the first look nothing is known: an absence begins now.
+      // Nothing is known from before the first pass, so a node that is down counts as down from now on.
       if (watched?.isAlive !== isAlive) this.#nodes.set(name, { isAlive, sinceMs: nowMs });
     }
     for (const name of this.#nodes.keys())
@@ -74,7 +77,8 @@ export class ClusterWatch {
       const [last, epoch] = [this.#loads.get(shard), epochOf(shard)];
       const changedMs = this.#lastMs === undefined ? Number.NEGATIVE_INFINITY : nowMs;
       const splitMs = last?.epoch === epoch ? last.splitMs : changedMs;
-      // The average from before a split is of both halves. With it, the planner would split the same shard again and again.
+      // Discard the average from before a split, which covers both halves. With it, the planner would split the same
+      // shard again and again.
       const share = nowMs - splitMs < settlingMs ? 0 : kept;
       const commandsPerSecond = share * (last?.commandsPerSecond ?? 0) + (1 - share) * (now.get(shard) ?? 0);
       return { commandsPerSecond, epoch, splitMs };
@@ -83,7 +87,10 @@ export class ClusterWatch {
     this.#lastMs = nowMs;
   }
 
-  /** Undefined: a node that can be reached has not told about its work yet, or the node registry is not known. */
+  /**
+   * Returns the planner's view. Undefined if the node registry is unknown, or if a reachable node has not reported its
+   * load yet.
+   */
   see(nowMs: number, sight: ClusterSight): SeenCluster | undefined {
     const { nodeRegistry, reports, draining } = sight;
     if (nodeRegistry.length === 0) return undefined;
@@ -105,7 +112,10 @@ export class ClusterWatch {
     return { nodes, shards: this.#shards(nowMs, sight) };
   }
 
-  /** Reads each report once: a cluster may have a thousand shards, of which a hundred nodes tell every second. */
+  /**
+   * Collects the data of all shards. It reads each report only once, since a hundred nodes may report on a thousand
+   * shards every second.
+   */
   #shards(nowMs: number, { reports, shards, epochOf, isSwitching }: ClusterSight): ReadonlyMap<number, SeenShard> {
     const found = new Map<number, FoundShard>(
       shards.map((shard) => {

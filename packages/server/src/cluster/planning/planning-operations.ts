@@ -1,4 +1,4 @@
-/** Carries out what operators ask of the planner and the autoscaler, on the node that leads. */
+/** Executes operators' requests to the planner and the autoscaler, on the node that leads the cluster. */
 import type { ClusterNode } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
 import type { ClusterAnswer } from "../../api/cluster-requests.ts";
@@ -69,12 +69,16 @@ function withMachine(present: Planning, machine: LeftMachine, isOwed: boolean): 
   return { ...present, machines: isOwed ? [...others, machine] : others };
 }
 
-/** The nodes of the cluster, as far as orders of machines depend on them. */
+/** The part of the node registry that machine orders depend on. */
 export interface OrderRegistry {
   readonly nodes: readonly { readonly node: number }[];
   readonly nextNode: number;
 }
 
+/**
+ * Records or cancels a provisioner's order for a machine. Throws PRECONDITION_FAILED if a node has just joined, or if
+ * another provisioner's order is still open.
+ */
 export function withOrder(
   present: Planning,
   { id, newest, waitSeconds, isOver }: MachineOrder,
@@ -87,7 +91,7 @@ export function withOrder(
     throw new QuipuError("PRECONDITION_FAILED", "a node has just joined the cluster, which may need no other one");
   }
   const waitMs = waitSeconds * 1_000;
-  // If it is far ahead, the clock of an earlier leader was wrong.
+  // An expiry far in the future is ignored: it means that an earlier leader's clock was wrong.
   const isAwaited = order !== undefined && order.untilMs > nowMs && order.untilMs < nowMs + 2 * waitMs;
   if (isAwaited && order.id !== id && order.nextNode === nextNode) {
     const until = new Date(order.untilMs).toISOString();

@@ -1,12 +1,12 @@
-/** How busy this node is: its processor time, its memory, its shards. */
+/** Measures this node's load: its processor usage, its memory, and the size of its shards. */
 import { totalmem } from "node:os";
 import { performance } from "node:perf_hooks";
 import type { ClusterNode } from "@quipu/cluster";
 import { cutRemarks, type WorkReport } from "../../api/work-report.ts";
 
-/** Half of what was measured is forgotten after this time. */
+/** The half-life of the moving average of processor usage. */
 const halfLifeMs = 10_000;
-/** Of a counter, beside its key and value: docs/benchmarks.md. */
+/** The memory that a counter needs in addition to its key and value (docs/benchmarks.md). */
 const bytesPerCounter = 73;
 const kibibyte = 1024;
 const mebibyte = 1024 * kibibyte;
@@ -17,7 +17,7 @@ export class WorkMeter {
   #lastMs = performance.now();
   #busyShare = 0;
 
-  /** To be called some times a second. */
+  /** Samples the utilization of the event loop. Call it a few times per second. */
   measure(): void {
     const now = performance.eventLoopUtilization();
     const nowMs = performance.now();

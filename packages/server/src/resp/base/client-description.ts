@@ -1,6 +1,6 @@
 /**
- * A line of CLIENT LIST and CLIENT INFO. It has the fields of Redis 7.0 in the same order, because clients read them by
- * name.
+ * Builds a line of CLIENT LIST and CLIENT INFO. It has the fields of Redis 7.0 in the same order, because clients read
+ * them by name.
  */
 import type { ClientStream } from "../../clients/client-stream.ts";
 import type { ClientBuffers, RespConnection } from "./connection-face.ts";
@@ -12,7 +12,7 @@ export function buffersOf(socket: ClientStream, input: number, reply: number): C
   return { descriptor: handle?.fd ?? -1, input, reply, unsent: socket.writableLength };
 }
 
-/** An estimate of what the objects of a connection take, besides its buffers. */
+/** The estimated memory of a connection's objects, without its buffers. */
 const connectionBytes = 8 * 1024;
 
 export function describeClient(connection: RespConnection): string {

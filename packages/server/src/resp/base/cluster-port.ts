@@ -1,15 +1,18 @@
-/** What the server for Redis Cluster clients knows besides: the state of the cluster, and which slots this node serves. */
+/**
+ * The additional state of the RESP server for Redis Cluster clients: a view of the cluster, and the slots that this
+ * node serves.
+ */
 import type { Clock } from "@quipu/core";
 import { type RedisClusterNode, RedisClusterRoles, type RedisClusterView } from "./cluster-view.ts";
 
 /**
- * Maximum age of a view of the cluster. A shard that has just stopped refuses commands itself, so this only delays when
- * clients are sent to other nodes. It saves work for every request.
+ * The maximum age of the cached view of the cluster. The cache saves work on every request. A shard that has just
+ * stopped refuses commands itself, so an old view only delays redirections.
  */
 const viewAgeMsMax = 50;
 /**
- * Nodes learn of each other's shards about once a second. A client is sent to another node only if that has been the master for this long.
- * So two nodes with different views do not send a client to each other.
+ * A client is redirected to another node only if that node has been the master for this long, so that two nodes with
+ * different views do not redirect a client to each other. Nodes learn of each other's shards about once a second.
  */
 const steadyMsMin = 5_000;
 
@@ -25,7 +28,7 @@ export class ClusterPort {
   #roles: RedisClusterRoles | undefined;
   #isWhole = true;
   #seenAtMs = Number.NEGATIVE_INFINITY;
-  /** The master of each forwarded shard, and since when it has been the same. By first slot. */
+  /** The master of each forwarded shard and the time since which it is the master, by the shard's first slot. */
   #masters: Masters = new Map();
 
   constructor(view: () => RedisClusterView, clock: Clock) {
@@ -60,7 +63,8 @@ export class ClusterPort {
   }
 
   /**
-   * Where to send a client with a command on `slot`. "here": this node executes it, or forwards it. Undefined: no node serves the slot.
+   * Returns the node to which a client with a command on `slot` is redirected, or "here" if this node executes or
+   * forwards the command. Returns undefined if no node serves the slot.
    */
   placeOf(slot: number): RedisClusterNode | "here" | undefined {
     const role = this.roles.roleOfSlot(slot);

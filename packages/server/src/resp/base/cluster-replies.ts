@@ -4,13 +4,16 @@ import { slotCount } from "@quipu/routing";
 import type { RedisClusterNode, RedisClusterRoles, SlotInterval } from "./cluster-view.ts";
 import type { ClientState } from "./connection-face.ts";
 
-/** If the server listens on every address, clients get the one to which they have connected. */
+/**
+ * Returns the host under which a client sees a node. If the node listens on every address, this is the address to which
+ * the client has connected.
+ */
 export function hostFor({ host }: RedisClusterNode, { localAddress }: ClientState): string {
   if (host !== "0.0.0.0" && host !== "::") return host;
   return localAddress.slice(0, localAddress.lastIndexOf(":")).replace(/^::ffff:/, "");
 }
 
-/** Each range: first slot, last slot, master, replicas. */
+/** Writes the reply to `CLUSTER SLOTS`. For each range: first slot, last slot, master, replicas. */
 export function writeSlots(reply: RespWriter, roles: RedisClusterRoles, client: ClientState): void {
   const rows = roles.shards
     .flatMap(({ shard, master }) => {
@@ -29,13 +32,16 @@ export function writeSlots(reply: RespWriter, roles: RedisClusterRoles, client: 
       reply.bulkText(hostFor(node, client));
       reply.integer(node.port);
       reply.bulkText(node.id);
-      // Other names of the endpoint: there are none.
+      // The endpoint has no other names.
       reply.mapHeader(0);
     }
   }
 }
 
-/** One entry for each master, with all its slots, because that is a shard in Redis. */
+/**
+ * Writes the reply to `CLUSTER SHARDS`: one entry for each master with all its slots, because that is what Redis calls
+ * a shard.
+ */
 export function writeShards(reply: RespWriter, roles: RedisClusterRoles, client: ClientState): void {
   const masters = roles.view.nodes.filter(({ name }) => roles.isMaster(name));
   reply.arrayHeader(masters.length);
@@ -109,7 +115,7 @@ function rangeText({ first, last }: SlotInterval): string {
   return first === last ? String(first) : `${first}-${last}`;
 }
 
-/** A replica has the epoch of its master. */
+/** Returns a node's configuration epoch. A replica has the epoch of its master. */
 function epochOfNode(roles: RedisClusterRoles, name: string): number {
   const node = roles.view.nodes.find((each) => each.name === name);
   const master = node === undefined || roles.isMaster(name) ? undefined : roles.masterOf(node);

@@ -1,34 +1,34 @@
 /**
- * A cluster as Redis Cluster clients see it: nodes with their addresses, shards with their slots. {@link RedisClusterRoles}
- * turns the state of the cluster into the roles that clients expect.
+ * A cluster as Redis Cluster clients see it: nodes with their addresses, shards with their slots.
+ * {@link RedisClusterRoles} turns the state of the cluster into the roles that clients expect.
  */
 
 export interface RedisClusterNode {
   readonly name: string;
-  /** 40 hexadecimal digits. The same on every node, and after a restart. */
+  /** The node's id: 40 hexadecimal digits. All nodes report the same id, also after a restart. */
   readonly id: string;
   /** The address for Redis Cluster clients. */
   readonly host: string;
   readonly port: number;
-  /** True if this node can reach it, and it accepts requests. */
+  /** True if the local node can reach this node, and it accepts requests. */
   readonly isOnline: boolean;
-  /** The last log position in its state. */
+  /** The last log position in the node's state. */
   readonly position: number;
 }
 
 export interface RedisClusterShard {
   readonly ranges: readonly SlotInterval[];
-  /** Name of the node that leads the shard. Undefined: none is known. */
+  /** The name of the node that leads the shard. Undefined if no leader is known. */
   readonly leader: string | undefined;
-  /** Grows with each new leader. */
+  /** The leader's term. Grows with each new leader. */
   readonly term: number;
-  /** Names of the nodes that currently serve it. */
+  /** The names of the nodes that currently serve the shard. */
   readonly servedBy: readonly string[];
-  /** This node has no replica of it, and forwards commands to nodes that have one. */
+  /** True if this node has no replica of the shard, and forwards commands to nodes that have one. */
   readonly isForwarded?: boolean;
 }
 
-/** `first` to `last`, both included. */
+/** The hash slots from `first` to `last`, both included. */
 export interface SlotInterval {
   readonly first: number;
   readonly last: number;
@@ -38,11 +38,11 @@ export interface RedisClusterView {
   /** Name of this node. */
   readonly self: string;
   readonly nodes: readonly RedisClusterNode[];
-  /** Together they have every slot once. */
+  /** All shards. Together they cover every slot exactly once. */
   readonly shards: readonly RedisClusterShard[];
 }
 
-/** A shard and the node that clients see as its master. Undefined: no node serves it. */
+/** A shard and the node that clients see as its master. `master` is undefined if no node serves the shard. */
 export interface ShardRoles {
   readonly shard: RedisClusterShard;
   readonly master: RedisClusterNode | undefined;
@@ -50,8 +50,8 @@ export interface ShardRoles {
 
 /**
  * Decides which nodes are masters and which are replicas. In Redis, a node has one role for all its slots, and clients
- * rely on it: redis-py keeps the first role that it saw. So a node that leads any shard is a master. All other nodes
- * are replicas of every shard, because each node has all of them.
+ * rely on it: redis-py keeps the first role that it saw. So a node that leads any shard is a master. Every other node
+ * is a replica of each shard that it serves.
  */
 export class RedisClusterRoles {
   readonly view: RedisClusterView;
@@ -62,7 +62,8 @@ export class RedisClusterRoles {
     this.view = view;
     const nodes = new Map(view.nodes.map((node) => [node.name, node]));
     this.shards = view.shards.map((shard) => {
-      // While there is no leader, any node that serves the shard can be its master. It waits for the next leader.
+      // While there is no leader, any node that serves the shard can be its master. Its commands wait for the next
+      // leader.
       const isLeaderThere = shard.leader !== undefined && shard.servedBy.includes(shard.leader);
       const master = isLeaderThere ? shard.leader : shard.servedBy.toSorted()[0];
       return { shard, master: master === undefined ? undefined : nodes.get(master) };
@@ -84,7 +85,7 @@ export class RedisClusterRoles {
     return this.shards.find(({ shard, master }) => master !== undefined && shard.servedBy.includes(node.name))?.master;
   }
 
-  /** The slots of which it is the master. */
+  /** Returns the slots of which the named node is the master. */
   rangesOf(name: string): readonly SlotInterval[] {
     const ranges = this.shards.filter(({ master }) => master?.name === name).flatMap(({ shard }) => shard.ranges);
     return ranges.toSorted((left, right) => left.first - right.first);

@@ -15,7 +15,7 @@ const categoriesOfGroup: Readonly<Partial<Record<CommandGroup, string>>> = {
   transactions: "transaction",
 };
 
-/** ACL categories follow from flags and group, in the order of Redis. */
+/** Returns a command's ACL categories, in Redis' order. They follow from its flags and group. */
 export function categoriesOf(entry: CommandEntry): readonly string[] {
   const isFast = hasFlag(entry, "fast");
   const group = categoriesOfGroup[entry.group];
@@ -84,7 +84,7 @@ function writeKeySpecifications(reply: RespWriter, entry: CommandEntry): void {
   });
 }
 
-/** The number of keys stands before them. */
+/** Writes the key specifications of a command whose keys are preceded by their count. */
 function writeCountedKeys(reply: RespWriter, { keyUse = [] }: CommandEntry, countAt: number): void {
   reply.setHeader(keyUse.length);
   for (const use of keyUse) {
@@ -121,7 +121,7 @@ function writeKeySpecification(
   reply.integer(0);
 }
 
-/** Everything up to the way in which the keys are found. */
+/** Writes the start of a key specification, up to the content of `find_keys`. */
 function writeSpecificationHead(reply: RespWriter, use: readonly string[], from: number): void {
   reply.mapHeader(3);
   reply.bulkText("flags");
@@ -142,7 +142,7 @@ function writeTextPair(reply: RespWriter, name: string, value: string): void {
   reply.bulkText(value);
 }
 
-/** Parsed once for each command, because parsing takes longer than writing. */
+/** Caches the parsed syntax of each command, because parsing takes longer than writing. */
 const readArguments = new WeakMap<CommandEntry, readonly CommandArgument[]>();
 
 function argumentsOf(entry: CommandEntry): readonly CommandArgument[] {
@@ -169,7 +169,10 @@ export function writeDocs(reply: RespWriter, entry: CommandEntry): void {
   for (const subcommand of subcommands) writeDocs(reply, subcommand);
 }
 
-/** `counted`: the number of keys before these arguments, which is the index of the next key specification. */
+/**
+ * Writes arguments for COMMAND DOCS. `counted` is the number of keys before them, which is the index of the next key
+ * specification.
+ */
 function writeArguments(reply: RespWriter, all: readonly CommandArgument[], counted: { keys: number }): void {
   reply.bulkText("arguments");
   reply.arrayHeader(all.length);

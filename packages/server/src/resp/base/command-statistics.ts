@@ -1,29 +1,30 @@
 /**
- * How often each command was called, how long it kept the server, how often it failed: INFO commandstats and latencystats, LATENCY
+ * Counts the calls, execution time and failures of each command, for INFO commandstats, INFO latencystats and LATENCY
  * HISTOGRAM.
  *
- * The commands of the fast path are counted one by one, which is one addition, and timed together: the clock is asked where another
- * command follows and at the end of the connection's turn. The others are timed one by one. What waits for the log takes none of
- * this time, nor does the log itself.
+ * Commands of the fast path are counted one by one, which is one addition, but timed together: the clock is read when a
+ * different command follows, and at the end of the connection's turn. Other commands are timed one by one. The time
+ * includes neither waiting for the log nor the log's own work.
  */
 import type { Clock } from "@quipu/core";
 
 /**
- * Durations are grouped by their number of binary digits. The last group has everything from 2^30 µs (18 minutes) on.
+ * The number of duration buckets. Durations are grouped by their number of binary digits; the last bucket has
+ * everything from 2^30 µs (18 minutes) on.
  */
 const sortsOfDuration = 32;
 
 export class CommandRow {
   readonly name: string;
-  /** Its index among the rows, which travels with a reply. */
+  /** The row's index, which is part of a reply's tag. */
   readonly number: number;
   calls = 0;
   microseconds = 0;
-  /** Refused before they began, for example because of a wrong number of arguments. */
+  /** The number of calls that were refused before they began, for example because of a wrong number of arguments. */
   rejected = 0;
-  /** Replied with an error. */
+  /** The number of calls that got an error reply. */
   failed = 0;
-  /** Calls by duration. Place n has those below 2^n µs that are not in place n - 1. */
+  /** Calls by duration. Bucket n has those below 2^n µs that are in no lower bucket. */
   readonly byDuration: Float64Array = new Float64Array(sortsOfDuration);
 
   constructor(name: string, number: number) {
@@ -38,10 +39,7 @@ export class CommandRow {
     this.byDuration[digits] = (this.byDuration[digits] as number) + calls;
   }
 
-  /**
-   * The upper end of each group in µs, with the number of calls up to it. From the first to the last group that has
-   * calls.
-   */
+  /** Returns the upper bound in µs of each bucket that has calls, with the cumulative number of calls up to it. */
   cumulative(): readonly (readonly [microseconds: number, calls: number])[] {
     const ends: (readonly [number, number])[] = [];
     let calls = 0;
@@ -52,7 +50,7 @@ export class CommandRow {
     return ends;
   }
 
-  /** The upper end of the group that contains this percentile. */
+  /** Returns the upper bound in µs of the bucket that contains this percentile. */
   percentile(percent: number): number {
     const ends = this.cumulative();
     const wanted = ((ends.at(-1)?.[1] ?? 0) * percent) / 100;
@@ -81,7 +79,7 @@ export class CommandStatistics {
     this.#clock = clock;
   }
 
-  /** Returns the row of a command, and creates it for the first call. Only names of the command table come here. */
+  /** Returns the row of a command, and creates it on the first call. `name` must be in the command table. */
   row(name: string): CommandRow {
     let row = this.#byName.get(name);
     if (row === undefined) {
@@ -92,7 +90,7 @@ export class CommandStatistics {
     return row;
   }
 
-  /** By {@link CommandRow.number}. */
+  /** Returns the row with this {@link CommandRow.number}. */
   at(number: number): CommandRow | undefined {
     return this.#rows[number];
   }
@@ -112,7 +110,7 @@ export class CommandStatistics {
     row.calls += 1;
   }
 
-  /** Ends the common time of several calls. Returns the monotonic time in ms. */
+  /** Stops timing the current series of calls. Returns the monotonic time in ms. */
   pause(): number {
     const nowMs = this.#clock.monotonicMs();
     const present = this.#present;

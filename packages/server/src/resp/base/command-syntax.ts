@@ -1,13 +1,13 @@
 /**
- * The arguments of a command, from one line of usage, as `key value [NX | XX] [EX seconds | PX milliseconds]`. COMMAND DOCS, HELP and
- * the test of arities read the same line, so they cannot disagree.
+ * Parses the arguments of a command from one usage line, such as `key value [NX | XX] [EX seconds | PX milliseconds]`.
+ * COMMAND DOCS, HELP and the test of arities read the same line, so they cannot disagree.
  *
- * Capitals are words to be sent as they are; small letters stand for values. `[…]` may be left out, `a | b` is one of them,
- * `(…)` belongs together, and `key [key …]` or `[key …]` repeats, written with three dots.
+ * Upper-case words are literal; lower-case words stand for values. `[…]` is optional, `a | b` is a choice, `(…)` is a
+ * group, and `key [key ...]` or `[key ...]` repeats.
  */
 import { invariant } from "@quipu/core";
 
-/** As COMMAND DOCS names them. */
+/** The type of an argument, with the names of COMMAND DOCS. */
 export type ArgumentType =
   | "key"
   | "string"
@@ -141,7 +141,7 @@ export function readSyntax(syntax: string): readonly CommandArgument[] {
   return all;
 }
 
-/** The minimum number of words of these arguments. */
+/** Returns the minimum number of words that these arguments take. */
 export function leastWords(all: readonly CommandArgument[]): number {
   return all.reduce((sum, argument) => sum + (argument.isOptional ? 0 : wordsOf(argument)), 0);
 }

@@ -1,5 +1,6 @@
 /**
- * The rows of the command table. They have what is needed to run a command, to check it, and to describe it to clients.
+ * The type of a row of the command table. A row has everything needed to run a command, to check it, and to describe it
+ * to clients.
  */
 import type { RespWriter } from "@quipu/protocol";
 import type { CommandArguments } from "../../arguments/command-arguments.ts";
@@ -58,7 +59,8 @@ export type CommandAction<Connection> =
   | {
       readonly type: "local";
       /**
-       * True: all earlier commands must have their replies first. HELLO, for example, changes how replies are written.
+       * True if all earlier commands must have their replies first. HELLO, for example, changes how replies are
+       * written.
        */
       readonly isBarrier?: boolean;
       run(connection: Connection, args: CommandArguments, reply: RespWriter): void;
@@ -66,7 +68,7 @@ export type CommandAction<Connection> =
   /** The command decides itself what to submit. */
   | {
       readonly type: "flow";
-      /** True: it runs at once inside MULTI, instead of being queued. */
+      /** True if the command runs at once inside MULTI, instead of being queued. */
       readonly isImmediate?: boolean;
       mustWait?(connection: Connection, args: CommandArguments): boolean;
       run(connection: Connection, args: CommandArguments): void;
@@ -78,22 +80,22 @@ export type CommandAction<Connection> =
       run?(reply: RespWriter): void;
     };
 
-/** `Connection`: what the command can see of its connection. */
+/** A row of the command table. `Connection` is the command's view of its connection. */
 export interface CommandOf<Connection> {
   /** Lower case; a subcommand is `client|id`. */
   readonly name: string;
   /** A shorter name, which only Q.TRANSACTION and Q.BATCH know. */
   readonly shortName?: string;
-  /** Its arguments in the format of command-syntax.ts. */
+  /** The command's arguments in the format of command-syntax.ts. */
   readonly syntax?: string;
-  /** Number of words with the name. Negative: the minimum. */
+  /** The number of words, including the name. A negative number is a minimum. */
   readonly arity: number;
   readonly flags: readonly CommandFlag[];
   /** First key, last key (negative: from the end), step between keys. */
   readonly keys?: readonly [first: number, last: number, step: number];
   /**
-   * How it uses its keys, in the words of COMMAND INFO, such as `RW access update`. One text for all keys, or one for
-   * each.
+   * The command's use of its keys, in the terms of COMMAND INFO, such as `RW access update`. One text for all keys, or
+   * one for each.
    */
   readonly keyUse?: readonly string[];
   /** Index of a number that says how many keys follow it. */

@@ -1,4 +1,4 @@
-/** What commands see of their connection, and of the server behind it. */
+/** The interfaces through which commands see their connection and the server. */
 import type { Clock, Lsn, Random } from "@quipu/core";
 import type { ClientSlots } from "@quipu/platform/connections/client-slots";
 import type { RareWarning } from "@quipu/platform/process/rare-warning";
@@ -29,7 +29,7 @@ import type { TransactionState } from "./transaction-state.ts";
 export interface ClientBuffers {
   /** The socket's file descriptor; -1 once it is closed. */
   readonly descriptor: number;
-  /** Received but not parsed yet, or part of the present command. */
+  /** Input that is not parsed yet, or is part of the current command. */
   readonly input: number;
   /** Replies that were not given to the socket yet. */
   readonly reply: number;
@@ -37,7 +37,7 @@ export interface ClientBuffers {
   readonly unsent: number;
 }
 
-/** How fresh the reads of a connection are. */
+/** The freshness of a connection's reads. */
 export type ReadMode =
   | { readonly type: "linearizable" }
   /** At least as new as `position`, and as everything that this connection has seen. */
@@ -59,7 +59,7 @@ export interface ClientState {
   lastCommand: string;
   database: number;
   isNoEvict: boolean;
-  /** Undefined: the client has to log in first. */
+  /** The logged-in user. Undefined if the client has to log in first. */
   user: User | undefined;
   readMode: ReadMode;
 }
@@ -70,40 +70,43 @@ export interface RespConnection {
   readonly scripts: ConnectionScripts;
   readonly server: ServerServices;
   protocol: RespVersion;
-  /** Number of commands in the replica's batches. They get their replies in order. */
+  /** The number of commands in the replica's batches. They get their replies in order. */
   pendingOrdered: number;
-  /** Number of linearizable reads that wait. Never together with pendingOrdered > 0. */
+  /** The number of linearizable reads that wait. Always 0 while `pendingOrdered` is above 0. */
   readonly pendingReads: number;
   readonly buffers: ClientBuffers;
   readonly replyMode: ReplyMode;
   setReplyMode(mode: ReplyMode): void;
-  /** False: the user has as many connections as it may have. */
+  /** False if the user has reached its limit of connections. */
   hasRoomAs(user: User): boolean;
-  /** From here on the client is this user. */
+  /** Sets the client's user. */
   login(user: User | undefined): void;
-  /** The command to which the next replies belong, for statistics. */
+  /** Sets the command to which the next replies belong, for statistics. */
   countFor(row: CommandRow): void;
   /** Replies from the connection itself, after all pending replies. Only allowed while no read is pending. */
   replyLocally(write: (reply: RespWriter) => void): void;
-  /** False: not possible now. Try the command again after the next reply. */
+  /** Submits a plan. Returns false if that is not possible yet; try the command again after the next reply. */
   submit(plan: Plan): boolean;
-  /** Only allowed while no read is pending. */
+  /** Submits a command to the log. Only allowed while no read is pending. */
   submitCommand(command: Command, format: ReplyFormat, context?: ReplyContext): void;
   /** Submits one of several reads for a single reply, which `context` writes. */
   submitRead(plan: Plan, context: ReplyContext): void;
-  /** The present command waits, and is tried again after the turns of other connections. */
+  /** Makes the current command wait. It is tried again after the turns of other connections. */
   waitForTurn(): void;
-  /** The present command waits, and is tried again when the node serves. */
+  /** Makes the current command wait. It is tried again when the node serves requests. */
   waitUntilLoaded(): void;
   /** Call this after MULTI, EXEC and DISCARD, because the fast path does not know transactions. */
   transactionChanged(): void;
-  /** Sends the replies, and goes on with commands that wait. */
+  /** Sends the replies, and continues with commands that wait. */
   flush(): void;
-  /** Calls `left` once the client has closed the connection, or its side of it. Returns a function that ends this. */
+  /**
+   * Calls `left` once the client has closed the connection, or its side of it. Returns a function that removes the
+   * listener.
+   */
   onLeave(left: () => void): () => void;
   /** Reads no more commands, sends the pending replies, and closes the connection. */
   closeWhenAnswered(): void;
-  /** Reads no more, and closes the connection with this text, if no reply is due before it. */
+  /** Stops reading and closes the connection. Sends `why` first, unless other replies are still due. */
   evict(why: string): void;
   /** Ends the connection after an exception, because its replies may be incomplete or out of order. */
   abort(error: unknown): void;
@@ -111,10 +114,10 @@ export interface RespConnection {
   destroy(): void;
 }
 
-/** What the server offers to its connections. */
+/** The services that the RESP server offers to its connections. */
 export interface ServerServices {
   readonly replica: RequestHandler;
-  /** What the node waits for before it can serve. Undefined once it serves. */
+  /** The reason why the node cannot serve yet. Undefined once it serves. */
   readonly loading: string | undefined;
   readonly clock: Clock;
   readonly random: Random;
@@ -127,23 +130,23 @@ export interface ServerServices {
   readonly latencyEvents: LatencyEvents;
   /** Logs a bug that has ended a request of this client. */
   logInternalError(error: unknown, client: ClientState): void;
-  /** For CONFIG RESETSTAT. */
+  /** Resets the statistics, for CONFIG RESETSTAT. */
   resetStatistics(): void;
   /** The memory limit for all clients of the process. */
   readonly memory: ClientMemory;
   /** The limit for the number of clients. */
   readonly slots: ClientSlots;
-  /** Decides whose commands are next. */
+  /** Chooses the connection whose commands run next. */
   readonly turns: Turns;
   readonly scriptLine: ScriptLine;
   readonly users: Users;
-  /** Undefined: the node has no archive. */
+  /** Undefined if the node has no archive. */
   readonly history: Pick<HistoryReader, "read"> | undefined;
-  /** Undefined only in tests of other things. */
+  /** Undefined only in tests that need no events. */
   readonly events: KeyEvents | undefined;
   readonly isFlushAllowed: boolean;
   readonly idempotencyRetentionMs: number;
-  /** Of the listening socket. */
+  /** The port of the listening socket. */
   readonly port: number;
   readonly bind: string;
   /** Identifies this run of the server: 40 hexadecimal digits, as in Redis. */
@@ -173,7 +176,10 @@ export interface FoundCommand {
   readonly container?: CommandEntry;
 }
 
-/** What commands about commands need. They are in the table themselves. */
+/**
+ * The command table as COMMAND and similar commands see it. They need this interface because they are in the table
+ * themselves.
+ */
 export interface CommandTable {
   entries(): Iterable<CommandEntry>;
   find(words: CommandArguments): FoundCommand;

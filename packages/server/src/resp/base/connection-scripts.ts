@@ -1,8 +1,8 @@
 /**
  * The scripts that one connection has sent with EVAL, so that its EVALSHA works on every shard (decision 0066).
  *
- * EVAL asks all shards to store the script, without waiting for them. Until all have confirmed that, each EVALSHA of the connection carries
- * the text, as if it were an EVAL. If the shards have no room, it always does.
+ * EVAL asks all shards to store the script, without waiting for them. Until all have confirmed that, each EVALSHA of
+ * the connection carries the text, as if it were an EVAL. If the shards have no room, it always does.
  */
 import { type Caller, type RequestHandler, machinesOf } from "@quipu/shard";
 import { scriptName } from "@quipu/state";
@@ -11,10 +11,10 @@ import { connectionScriptBytesMax, connectionScriptsMax } from "../../common/lim
 interface SentScript {
   readonly hash: Uint8Array;
   readonly source: Uint8Array;
-  /** Every shard has stored it since the last EVAL. */
+  /** True if every shard has stored the script since the last EVAL. */
   isEverywhere: boolean;
   isLoading: boolean;
-  /** Calls that have carried the text since the last EVAL. */
+  /** The number of calls that have carried the text since the last EVAL. */
   calls: number;
 }
 
@@ -24,20 +24,23 @@ const callsPerLoad = 1_024;
 export class ConnectionScripts {
   readonly #server: () => RequestHandler;
   readonly #user: () => string | undefined;
-  /** By name. The one that was used least recently comes first. */
+  /** Scripts by name, least recently used first. */
   readonly #scripts = new Map<string, SentScript>();
-  /** A SCRIPT FLUSH of this connection may still wait, and remove what the shards have confirmed. */
+  /**
+   * True after a SCRIPT FLUSH on this connection. It may still be waiting, and later remove scripts that the shards
+   * have confirmed.
+   */
   #hasFlushed = false;
-  /** Length of the texts. */
+  /** The total length of the script texts. */
   heldBytes = 0;
 
-  /** `server` and `user`: those of the connection at the time of the call. */
+  /** `server` and `user` return the connection's current request handler and user name. */
   constructor(server: () => RequestHandler, user: () => string | undefined) {
     this.#server = server;
     this.#user = user;
   }
 
-  /** EVAL has brought this script. Copies the text. */
+  /** Remembers a script that was sent with EVAL. Copies the text. */
   remember(hash: Uint8Array, source: Uint8Array): void {
     const name = scriptName(hash);
     const known = this.#use(name);
@@ -50,7 +53,7 @@ export class ConnectionScripts {
     if (isFlushed || machinesOf(this.#server()).some((machine) => machine.wouldKeepScript(hash))) this.#load(script);
   }
 
-  /** The text that an EVALSHA has to carry. Null: all shards have it, or this connection does not. */
+  /** Returns the text that an EVALSHA has to carry, or null if all shards have it or this connection does not. */
   sourceFor(hash: Uint8Array): Uint8Array | null {
     const script = this.#scripts.size === 0 ? undefined : this.#use(scriptName(hash));
     if (script === undefined || script.isEverywhere) return null;
@@ -63,14 +66,14 @@ export class ConnectionScripts {
     return this.#scripts.get(scriptName(hash))?.isEverywhere === false;
   }
 
-  /** For a text that cannot be compiled. */
+  /** Forgets a script, such as one that does not compile. */
   forget(hash: Uint8Array): void {
     const name = scriptName(hash);
     this.heldBytes -= this.#scripts.get(name)?.source.length ?? 0;
     this.#scripts.delete(name);
   }
 
-  /** For SCRIPT FLUSH. */
+  /** Forgets all scripts, for SCRIPT FLUSH. */
   forgetAll(): void {
     this.#scripts.clear();
     this.heldBytes = 0;
@@ -79,7 +82,7 @@ export class ConnectionScripts {
 
   #use(name: string): SentScript | undefined {
     const script = this.#scripts.get(name);
-    // Only the first ones are ever removed, so the order does not matter while there is room for many more.
+    // Only the least recently used scripts are evicted, so the order does not matter while there is much room.
     const isFilling = this.#scripts.size > connectionScriptsMax / 2 || this.heldBytes > connectionScriptBytesMax / 2;
     if (script !== undefined && isFilling && this.#scripts.delete(name)) this.#scripts.set(name, script);
     return script;
@@ -94,7 +97,10 @@ export class ConnectionScripts {
     }
   }
 
-  /** It has a caller of its own, so that a shard without a majority does not delay the replies of the connection. */
+  /**
+   * Asks all shards to store the script. It uses a separate caller, so that a shard without a majority does not delay
+   * the connection's replies.
+   */
   #load(script: SentScript): void {
     if (script.isLoading) return;
     script.isLoading = true;

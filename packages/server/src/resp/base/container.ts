@@ -4,7 +4,10 @@ import type { CommandEntry } from "./connection-face.ts";
 
 type Head = Pick<CommandEntry, "name" | "group" | "since" | "summary">;
 
-/** `run`: the reply to the command without a subcommand, if that is allowed (COMMAND). */
+/**
+ * Builds the row of a command with subcommands, and adds HELP. `run` replies to the command without a subcommand, if
+ * that is allowed (COMMAND).
+ */
 export function container(
   head: Head & Partial<Pick<CommandEntry, "arity" | "flags" | "categories">>,
   subcommands: readonly CommandEntry[],

@@ -9,7 +9,7 @@ export function replyAfter(connection: RespConnection, work: Promise<(reply: Res
   const { transaction } = connection;
   transaction.isBlocking = true;
   connection.transactionChanged();
-  // So that the connection stays open, if the client sends nothing more.
+  // Keeps the connection open even if the client sends nothing more.
   connection.pendingOrdered += 1;
   const finish = (write: (reply: RespWriter) => void): void => {
     transaction.isBlocking = false;

@@ -1,6 +1,6 @@
 /**
- * The fields of each section of INFO. It has the fields that clients or monitoring tools read, if there is a true
- * value. For features that Quipu does not have (eviction, publish/subscribe, Redis replicas), the value is 0, as in a
+ * The fields of each section of INFO: those that clients or monitoring tools read, if Quipu has a true value for them.
+ * For features that Quipu does not have (eviction, general publish/subscribe, Redis replicas), the value is 0, as in a
  * Redis that does not use them.
  */
 import { release, totalmem, type } from "node:os";
@@ -28,7 +28,7 @@ export const infoSections: Readonly<Record<string, (server: ServerServices) => F
   Keyspace: keyspace,
 };
 
-/** Only included if asked for by name, or with `all`. */
+/** Sections that are only included if asked for by name, or with `all`. */
 export const rarelyAsked: readonly string[] = ["Commandstats", "Latencystats"];
 
 function server(server: ServerServices): Fields {
@@ -71,7 +71,7 @@ function clients(server: ServerServices): Fields {
 function memory(): Fields {
   const { rss, heapUsed, arrayBuffers } = memoryUsage();
   const used = heapUsed + arrayBuffers;
-  // The system only knows the peak.
+  // The operating system only reports the peak of the resident set.
   const peak = Math.max(resourceUsage().maxRSS * 1024, used);
   const total = totalmem();
   return {
@@ -98,7 +98,7 @@ function memory(): Fields {
 
 const units = ["B", "K", "M", "G", "T"] as const;
 
-/** As Redis writes it: `512B`, `1.13M`. */
+/** Formats a size as Redis does: `512B`, `1.13M`. */
 function humanBytes(bytes: number): string {
   const power = bytes < 1 ? 0 : Math.min(Math.floor(Math.log2(bytes) / 10), units.length - 1);
   return power === 0 ? `${bytes}B` : `${(bytes / 1024 ** power).toFixed(2)}${units[power]}`;
@@ -109,7 +109,7 @@ function sumOf<Part>(parts: readonly Part[], numberOf: (part: Part) => number): 
   return parts.reduce((sum, part) => sum + numberOf(part), 0);
 }
 
-/** Every reply is durable. `aof_` is Redis' word for a log of commands. */
+/** The section Persistence. Every acknowledged change is durable; `aof_` is Redis' term for a log of commands. */
 function persistence({ replica, loading }: ServerServices): Fields {
   const machines = machinesOf(replica);
   return {
@@ -160,8 +160,8 @@ function stats({ statistics, replica, memory: { evictions } }: ServerServices): 
 }
 
 /**
- * For Redis clients, each node is a master, because it accepts every command. Q.CLUSTER and `quipu status` show the nodes
- * of a cluster.
+ * The section Replication. For Redis clients, each node is a master, because it accepts every command. Q.CLUSTER and
+ * `quipu status` show the nodes of a cluster.
  */
 function replication({ runId }: ServerServices): Fields {
   return {

@@ -3,8 +3,8 @@ import type { ServerServices } from "./connection-face.ts";
 import { infoSections, rarelyAsked } from "./info-sections.ts";
 
 /**
- * `names`: in lower case. None, or `default`: all sections except those about single commands. `all` and `everything`:
- * every section.
+ * Returns the text of the sections `names`, which must be in lower case. No name, or `default`, selects all sections
+ * except those about single commands. `all` and `everything` select every section.
  */
 export function infoText(server: ServerServices, names: readonly string[]): string {
   const isEverything = names.includes("all") || names.includes("everything");

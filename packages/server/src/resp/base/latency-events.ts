@@ -8,7 +8,7 @@ export interface LatencySample {
   readonly ms: number;
 }
 
-/** Redis keeps as many for each event. */
+/** The number of samples kept for each event, as in Redis. */
 const samplesMax = 160;
 
 export type LatencyEvent = "command" | "fast-command";

@@ -1,4 +1,4 @@
-/** Q.LOCK … WAIT on a connection. Later commands of the connection wait, as behind BLPOP in Redis. */
+/** Handles Q.LOCK … WAIT on a connection. Later commands of the connection wait, as they do after BLPOP in Redis. */
 import type { RespWriter } from "@quipu/protocol";
 import type { OnceCommand, Operation } from "@quipu/state";
 import { isWaitingLock, type LockClient, takeWaitedLock } from "../../locks/take-lock.ts";
@@ -8,8 +8,8 @@ import type { RespConnection } from "./connection-face.ts";
 import { replyAfter } from "./deferred-reply.ts";
 
 /**
- * True: the operation is such a lock, and its reply follows. "later": call again when the earlier commands have their replies. False: it is
- * any other operation.
+ * Starts waiting for the lock and returns true if `operation` is a lock with WAIT; the reply follows later. Returns
+ * "later" if the caller must try again once the earlier commands have their replies, and false for any other operation.
  */
 export function replyWhenLocked(
   connection: RespConnection,

@@ -24,7 +24,7 @@ const ofHashes: Readonly<Partial<Record<ChangedBy, string>>> = {
   rename: "rename_to",
 };
 
-/** Usually one. `SET … PX` has two. */
+/** Returns the notification names of a change. Usually there is one; `SET … PX` has two. */
 export function notificationWords(event: ChangeEvent): readonly string[] {
   return event.value !== null && event.changedBy === "setWithEnd" ? ["set", "expire"] : [wordOf(event)];
 }

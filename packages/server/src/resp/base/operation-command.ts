@@ -1,4 +1,7 @@
-/** Rows of the command table for commands that are one operation. What follows from their syntax is not repeated in them. */
+/**
+ * Builds the rows of the command table for commands that are one operation. Arity and key positions are derived from
+ * the syntax.
+ */
 import type { CommandOf } from "./command.ts";
 import { type CommandArgument, leastWords, readSyntax } from "./command-syntax.ts";
 import type { CommandEntry } from "./connection-face.ts";
@@ -10,7 +13,7 @@ export interface OperationRow extends Omit<CommandEntry, Derived>, Partial<Pick<
   readonly plan: PlanCommand;
 }
 
-/** `group`: of the rows that name none. */
+/** Completes the rows. `group` is the default for rows that name none. */
 export function operationRows(group: CommandEntry["group"], rows: readonly OperationRow[]): readonly CommandEntry[] {
   return rows.map(({ plan, ...row }) => {
     const all = readSyntax(row.syntax ?? "");
@@ -30,7 +33,10 @@ export function operationRows(group: CommandEntry["group"], rows: readonly Opera
   });
 }
 
-/** Keys come before all other arguments: one, two, or any number, perhaps each with its value. */
+/**
+ * Derives the key positions. Keys come before all other arguments: one, two, or any number, perhaps each with its
+ * value.
+ */
 function keysIn([argument, next]: readonly CommandArgument[], first: number): CommandOf<unknown>["keys"] {
   if (argument?.type === "block" && argument.parts[0]?.type === "key") return [first, -1, argument.parts.length];
   if (argument?.type !== "key") return undefined;

@@ -20,15 +20,17 @@ export interface ReplyContext {
   fail(reply: RespWriter, error: QuipuError): void;
 }
 
-/** Makes the plan for a command. Has no side effects, except on `scripts`; it may be called again for the same command. */
+/**
+ * Makes the plan for a command. Has no side effects, except on `scripts`; it may be called again for the same command.
+ */
 export type PlanCommand = (args: CommandArguments, context: PlanContext) => Plan;
 
-/** What a plan can use besides the arguments of the command. */
+/** The context that a plan can use in addition to the command's arguments. */
 export interface PlanContext {
   readonly database: number;
   readonly random: Random;
   readonly isFlushAllowed: boolean;
-  /** Missing where no command can be a script. */
+  /** Absent where no command can be a script. */
   readonly scripts?: ConnectionScripts;
 }
 

@@ -10,10 +10,13 @@ import { formatByContext, type ReplyFormat, writeOutcome } from "./reply-format.
 
 export type Show = NonNullable<Plan["show"]>;
 
-/** One of several replies. It is made of the next outcome, with a format or a context, or it needs none: it is complete already, or a function returns it when its turn has come. */
+/**
+ * One of several replies. A format or a context builds it from the next outcome. The other variants need no outcome:
+ * finished bytes, or a function that returns them when the reply is written.
+ */
 export type PlannedReply = ReplyFormat | ReplyContext | Uint8Array | (() => Uint8Array);
 
-/** `show` writes the reply, unless the outcome is an error. */
+/** Returns a context in which `show` writes the reply, unless the outcome is an error. */
 export function contextOf(show: Show): ReplyContext {
   return {
     write(reply, outcome) {
@@ -28,7 +31,10 @@ export function plannedReplyOf({ format, show }: Plan): PlannedReply {
   return show === undefined ? format : contextOf(show);
 }
 
-/** The reply to the only operation of a transaction, or the error because of which nothing was done. */
+/**
+ * Returns a context that writes the reply to a transaction's only operation, or the error that prevented the
+ * transaction.
+ */
 export function onlyReply(planned: ReplyFormat | ReplyContext): ReplyContext {
   return {
     write(reply, outcome) {
@@ -40,7 +46,9 @@ export function onlyReply(planned: ReplyFormat | ReplyContext): ReplyContext {
   };
 }
 
-/** Writes an array with one reply for each of `replies`. `outcomes` has one for each reply that is not complete. */
+/**
+ * Writes an array with one reply for each of `replies`. `outcomes` has one item for each reply that needs an outcome.
+ */
 export function writeReplies(
   reply: RespWriter,
   outcomes: readonly OutcomeValue[],
@@ -57,8 +65,8 @@ export function writeReplies(
 }
 
 /**
- * The reply to a transaction: an array, null if a watched key has changed, or the error because of which nothing was
- * done.
+ * Returns a context that writes the reply to a transaction: an array, null if a watched key has changed, or the error
+ * that prevented the transaction.
  */
 export function transactionReply(replies: readonly PlannedReply[]): ReplyContext {
   return {

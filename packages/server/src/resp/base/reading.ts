@@ -10,7 +10,9 @@ const onlyShard = 0;
 export class Reading {
   readonly #replica: RequestHandler;
   readonly #client: ClientState;
-  /** For linearizable reads in this turn. Undefined: not determined yet. Null: they have to wait. */
+  /**
+   * The state machine for linearizable reads in this turn. Undefined if not determined yet; null if they have to wait.
+   */
   #linearizable: CounterMachine | null | undefined;
 
   constructor(replica: RequestHandler, client: ClientState) {
@@ -24,8 +26,9 @@ export class Reading {
   }
 
   /**
-   * Also a session read, if what the client has seen is in a shard that this node does not know yet: another node has applied the split that
-   * creates it. At the tail of the log, this one has, too.
+   * True if reads must be linearizable. This includes a session read whose position names a shard that this node does
+   * not know yet, because only another node has applied the split that creates it. At the tail of the log, this node
+   * has applied the split too.
    */
   get isLinearizable(): boolean {
     const { readMode } = this.#client;
@@ -35,7 +38,7 @@ export class Reading {
     return false;
   }
 
-  /** The machine, if a read does not have to wait. Otherwise null. */
+  /** Returns the state machine if a read does not have to wait, otherwise null. */
   machineNow(): CounterMachine | null {
     const replica = this.#replica;
     if (this.isLinearizable) {
@@ -49,8 +52,8 @@ export class Reading {
   }
 
   /**
-   * The position for which other reads wait. The connection does not have to remember what it has seen: the servers of this
-   * node never go back, also where other nodes answer for it.
+   * Returns the position for which non-linearizable reads wait. The connection need not remember what it has seen: this
+   * node's request handlers never go back in the log, even when other nodes answer for them.
    */
   position(): Lsn | ShardPositions {
     const { readMode } = this.#client;

@@ -1,6 +1,6 @@
 /**
- * The outgoing side of a connection. It writes replies into one buffer and sends them once for each turn. It also has
- * what replies need besides their tag, in the order of the replies.
+ * The outgoing side of a connection. It writes replies into one buffer and sends them once per turn. It also queues, in
+ * reply order, the data that replies need in addition to their tag.
  */
 import { type ErrorCode, InternalError, type QuipuError } from "@quipu/core";
 import { type RespVersion, RespWriter } from "@quipu/protocol";
@@ -15,7 +15,7 @@ import type { ReplyContext } from "./plan.ts";
 import { commandNumberOf, formatByContext, replyMask, silentFlag, writeOutcome } from "./reply-format.ts";
 import type { ServerStatistics } from "./statistics.ts";
 
-/** About as much as a socket accepts at once. */
+/** While the socket is full, replies are collected up to this size: about as much as a socket accepts at once. */
 const gatheredBytes = 16 * 1024;
 
 const allocate = (bytes: number): Uint8Array => Buffer.allocUnsafe(bytes);
@@ -30,7 +30,9 @@ export class Replies {
   readonly #limits: RespServerLimits;
   readonly #statistics: ServerStatistics;
   readonly #memory: ClientMemory;
-  /** For replies that are not sent, or not yet: replies after pending ones, and those under CLIENT REPLY OFF. */
+  /**
+   * The writer for replies that are sent later or never: those behind pending ones, and those under CLIENT REPLY OFF.
+   */
   readonly #scratch: RespWriter = new RespWriter(2);
   readonly #contexts = new Fifo<ReplyContext>();
   readonly #localReplies = new Fifo<Uint8Array>();
@@ -55,7 +57,7 @@ export class Replies {
     this.#scratch.version = version;
   }
 
-  /** If `write` throws, nothing of the reply remains. */
+  /** Writes a reply at once. If `write` throws, nothing of the reply remains. */
   writeNow(write: (reply: RespWriter) => void): void {
     writeWhole(this.writer, write);
   }
@@ -106,7 +108,10 @@ export class Replies {
     if (this.writer.length > this.#limits.outputPauseBytes) this.send();
   }
 
-  /** `isNewest`: the command was refused at once, before earlier ones have their replies. */
+  /**
+   * Writes the error reply of a command. `isNewest` is true if the command was refused at once, before earlier ones
+   * have their replies.
+   */
   fail(tag: number, error: QuipuError, isNewest: boolean): void {
     this.#countError(tag, error instanceof InternalError ? "INTERNAL" : error.code);
     const isSilent = (tag & silentFlag) !== 0;
@@ -139,7 +144,7 @@ export class Replies {
 
   /**
    * Sends everything in one write. Disconnects a client that reads too slowly, as Redis does. While the socket accepts
-   * nothing, short replies are collected, because a separate write takes many times their length.
+   * nothing, short replies are collected, because a separate write needs many times their length in memory.
    */
   send(): void {
     const { length } = this.writer;

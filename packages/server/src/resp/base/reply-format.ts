@@ -19,7 +19,7 @@ export const formatStatus: ReplyFormat = 2;
 export const formatWhetherSet: ReplyFormat = 3;
 /** An integer becomes `none`, `string` or `hash`: TYPE. */
 export const formatType: ReplyFormat = 4;
-/** For a SCAN with a TYPE that no key has: only the cursor. */
+/** For a SCAN with a TYPE that no key has: the cursor and an empty list. */
 export const formatScanOfNothing: ReplyFormat = 5;
 /** INCREX BYFLOAT: RESP3 doubles, RESP2 bulk strings. */
 export const formatDoubles: ReplyFormat = 6;
@@ -27,11 +27,16 @@ export const formatDoubles: ReplyFormat = 6;
 export const formatByContext: ReplyFormat = 7;
 /** Added to a tag for CLIENT REPLY OFF or SKIP. */
 export const silentFlag = 8;
-/** The bits of a tag that have the format. Above them is the number of the command, for statistics. */
+/**
+ * The bits of a tag that hold the format and the silent flag. The bits above hold the command's number, for statistics.
+ */
 export const replyMask = 15;
 const replyBits = 4;
 
-/** Add this to a format. `number`: that of the command's row. */
+/**
+ * Returns the part of a tag that identifies a command; add it to a format. `number` is the number of the command's
+ * statistics row.
+ */
 export function commandTag(number: number): number {
   return number << replyBits;
 }
@@ -64,7 +69,7 @@ export function writeOutcome(writer: RespWriter, outcome: OutcomeValue, format: 
   }
 }
 
-/** By the outcome of the operation. */
+/** The replies of TYPE, indexed by the outcome of its operation. */
 const typeNames: readonly string[] = ["none", "string", "hash"];
 
 function writeInteger(writer: RespWriter, value: number | bigint, format: ReplyFormat): void {

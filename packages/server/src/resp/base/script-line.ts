@@ -1,30 +1,46 @@
 /**
- * Lets the long scripts of all connections into the log one after another (decision 0063). Whatever is in the log has to be applied before
- * the next command of any client, so they wait here, where other commands pass them. None is refused. Users take turns, so
- * that one with many connections delays the others no more than one with a single connection.
+ * A wait queue that admits the long scripts of all connections to the log one after another (decision 0063). Everything
+ * in the log has to be applied before the next command of any client, so long scripts wait here, where other commands
+ * can overtake them. None is refused. Users take turns, so that one with many connections delays the others no more
+ * than one with a single connection.
  *
- * A script is expected to take as many steps as it has taken lately on this node. Short ones never wait. Loops mostly depend on
- * arguments, so a call with much larger ones than the script has had counts as long.
+ * A script is expected to take as many steps as it has taken lately on this node. Short ones never wait. Loops mostly
+ * depend on arguments, so a call with much larger arguments than earlier calls counts as long.
  */
 import type { Clock } from "@quipu/core";
 import { type Command, type CounterMachine, type Operation, operationsOf, scriptName } from "@quipu/state";
 
-/** Expected steps of the requests in progress: some ten milliseconds. A request with more goes alone. */
+/**
+ * The limit on the expected steps of all requests in progress: about ten milliseconds of work. A request with more runs
+ * alone.
+ */
 const stepsMax = 300_000;
-/** A connection's whole window (step-window.ts) of such requests has no more steps than that. */
+/**
+ * A request with fewer expected steps is short. A connection's whole window (step-window.ts) of short requests stays
+ * within `stepsMax`.
+ */
 const shortStepsMax = stepsMax / 64;
-/** A request that takes longer waits for something else, such as a transaction or a lost majority. Then others go on. */
+/**
+ * A request loses its turn after this time, so that others continue. It is then waiting for something else, such as a
+ * transaction or a lost majority.
+ */
 const turnMsMax = 1_000;
-/** How long an expectation is used before the replicas are asked again. A node may have hundreds. */
+/**
+ * The time for which an expectation is cached before the replicas are asked again. A node may have hundreds of
+ * replicas.
+ */
 const freshMs = 10;
-/** Applications have far fewer scripts, unless they make a new text for each call. */
+/**
+ * The maximum number of scripts with an expectation. Applications have far fewer, unless they generate a new text for
+ * each call.
+ */
 const scriptsMax = 4_096;
 
-/** Further arguments count as one. */
+/** The number of arguments whose sizes are tracked separately. All further ones count as one. */
 const argumentsMax = 16;
-/** A smaller argument counts as this large. */
+/** The minimum size of an argument; smaller ones are rounded up to it. */
 const sizeMin = 16;
-/** A longer argument is not read as a number. */
+/** An argument longer than this is not parsed as a number. */
 const numberBytesMax = 32;
 
 type Call = Pick<Extract<Operation, { readonly type: "runScript" }>, "hash" | "source" | "keys" | "args">;
@@ -34,13 +50,13 @@ interface Expectation {
   askedAtMs: number;
   /** The largest {@link sizesOf} of the calls that have had a turn. */
   sizes: readonly number[];
-  /** The most steps since the sizes were forgotten. */
+  /** The highest step count since `sizes` was last reset. */
   stepsOfSizes: number;
 }
 
-/** The place of a request that is in progress. */
+/** The turn of a request that is in progress. */
 export interface Turn {
-  /** The request has its reply. */
+  /** Ends the turn. Call it when the request has its reply. */
   end(): void;
 }
 
@@ -52,16 +68,19 @@ interface Waiting {
 export class ScriptLine {
   readonly #clock: Pick<Clock, "endOfTurn" | "monotonicMs" | "setTimer">;
   readonly #machines: () => readonly Pick<CounterMachine, "stepsOfScript" | "wouldKeepScript">[];
-  /** By the name of the script. */
+  /** Expectations by script name. */
   readonly #expected = new Map<string, Expectation>();
-  /** What is expected of a script that was never sent here. It halves with each new one that turns out to be short. */
+  /**
+   * The expected steps of a script that this node has not seen yet. It halves with each new script that turns out to be
+   * short.
+   */
   #stepsOfNew = stepsMax;
   #stepsInProgress = 0;
-  /** By user, the next one first; then by connection, in the order of arrival. */
+  /** Waiting requests by user, next user first; then by connection, in the order of arrival. */
   readonly #waiting = new Map<string | undefined, Map<object, Waiting>>();
   #isScheduled = false;
 
-  /** `machines`: the replicas of this node. */
+  /** `machines` returns the state machines of this node's replicas. */
   constructor(
     clock: Pick<Clock, "endOfTurn" | "monotonicMs" | "setTimer">,
     machines: () => readonly Pick<CounterMachine, "stepsOfScript" | "wouldKeepScript">[],
@@ -75,7 +94,10 @@ export class ScriptLine {
     return this.#stepsOf(callsOf(command)) >= shortStepsMax;
   }
 
-  /** Calls `start` when the command may go to the log, perhaps at once. A connection has at most one command in the line. */
+  /**
+   * Calls `start` when the command may go to the log, perhaps at once. A connection has at most one command in the
+   * queue.
+   */
   enter(connection: object, user: string | undefined, command: Command, start: (turn: Turn) => void): void {
     const wasEmpty = this.#waiting.size === 0;
     const own = this.#waiting.get(user) ?? new Map<object, Waiting>();
@@ -83,7 +105,10 @@ export class ScriptLine {
     if (wasEmpty && !this.#isScheduled) this.#startNext();
   }
 
-  /** The connection is closed, so its command never starts. Otherwise no limit on clients would limit the line. False: it had none. */
+  /**
+   * Removes the command of a closed connection, so that the limit on clients also bounds the queue. Returns false if
+   * the connection had none.
+   */
   leave(connection: object): boolean {
     for (const [user, own] of this.#waiting) {
       if (!own.delete(connection)) continue;
@@ -111,20 +136,20 @@ export class ScriptLine {
   #refresh(hash: Uint8Array, expected: Expectation): void {
     expected.steps = this.#stepsTaken(hash) ?? expected.steps;
     expected.askedAtMs = this.#clock.monotonicMs();
-    // The long calls are forgotten, and so must be their arguments.
+    // The step count no longer reflects the long calls, so forget their argument sizes too.
     const isShorter = expected.stepsOfSizes > 2 * Math.max(expected.steps, shortStepsMax);
     if (isShorter) expected.sizes = [];
     expected.stepsOfSizes = Math.max(expected.steps, isShorter ? 0 : expected.stepsOfSizes);
   }
 
-  /** Undefined: no replica of this node has run the script. */
+  /** Returns the steps that the script has taken lately, or undefined if no replica of this node has run it. */
   #stepsTaken(hash: Uint8Array): number | undefined {
     const taken = this.#machines().flatMap((machine) => machine.stepsOfScript(hash) ?? []);
     return taken.length === 0 ? undefined : Math.max(...taken);
   }
 
   #startNext(): void {
-    // A user that has more goes to the end, where this loop meets it again.
+    // A user with more requests moves to the end of the map, where this loop reaches it again.
     for (const [user, own] of this.#waiting) {
       const [connection, { calls, start }] = own.entries().next().value as [object, Waiting];
       const steps = Math.ceil(this.#stepsOf(calls));
@@ -148,7 +173,7 @@ export class ScriptLine {
       for (const call of added) this.#learn(call);
       for (const call of calls) this.#learnSizes(call);
       if (this.#isScheduled) return;
-      // After what other clients have sent meanwhile.
+      // Start the next script after the commands that other clients have sent meanwhile.
       this.#isScheduled = true;
       this.#clock.endOfTurn(() => {
         this.#isScheduled = false;
@@ -159,7 +184,10 @@ export class ScriptLine {
     return { end };
   }
 
-  /** False: the script is known. Further calls of a new one wait until the first has shown how long it is. */
+  /**
+   * Registers a new script, or returns false if it is known. Further calls of a new script wait until the first has
+   * shown how long it takes.
+   */
   #add(hash: Uint8Array): boolean {
     if (this.#expected.has(scriptName(hash))) return false;
     if (this.#expected.size >= scriptsMax) this.#expected.clear();
@@ -167,7 +195,10 @@ export class ScriptLine {
     return true;
   }
 
-  /** The first call of a script is over. If it has run only on other nodes, it counts as short, and only the window limits it. */
+  /**
+   * Learns from the first call of a script. If it has run only on other nodes, it counts as short, and only the window
+   * limits it.
+   */
   #learn({ hash, source }: Call): void {
     const steps = this.#stepsTaken(hash);
     const wasUnknown = source === null && this.#machines().some((machine) => machine.wouldKeepScript(hash));
@@ -176,7 +207,7 @@ export class ScriptLine {
     else this.#expected.set(scriptName(hash), expectationOf(steps ?? 0));
   }
 
-  /** A call is over. The steps of the script now show how long calls of this size are. */
+  /** Records the argument sizes of a finished call. The script's step count now reflects calls of this size. */
   #learnSizes(call: Call): void {
     const expected = this.#expected.get(scriptName(call.hash));
     if (expected === undefined || !isMuchLarger(call, expected)) return;

@@ -1,6 +1,7 @@
 /**
- * Ids of SDK sessions: `<expiry>-<time of issue><80 random bits>`, in hexadecimal digits, 12 for each time. The server does not store them.
- * The state machine creates an entry at the first use, and refuses the id after its expiry in log time (RIFL).
+ * Ids of SDK sessions: `<expiry>-<time of issue><80 random bits>`, in hexadecimal digits, 12 for each time. The server
+ * does not store them. The state machine creates an entry at the first use, and refuses the id after its expiry in log
+ * time (RIFL).
  */
 import type { Random } from "@quipu/core";
 
@@ -8,19 +9,19 @@ const expiryDigits = 12;
 const randomDigits = 32;
 export const sessionIdLength: number = expiryDigits + 1 + randomDigits;
 
-/** Both times are log time, in ms since the epoch. */
+/** Makes a new session id. Both times are log time, in ms since the epoch. */
 export function makeSessionId(random: Random, issuedAtMs: number, expiresAtMs: number): string {
   const hex = (value: number, digits: number): string => value.toString(16).padStart(digits, "0");
   const unique = hex(random.uint32(), 8) + hex(random.uint32(), 8) + hex(random.uint32() & 0xffff, 4);
   return `${hex(expiresAtMs, expiryDigits)}-${hex(issuedAtMs, expiryDigits)}${unique}`;
 }
 
-/** When the id was issued. It must have an {@link expiryOfSessionId}. */
+/** Returns the time at which the id was issued. The id must be valid: see {@link expiryOfSessionId}. */
 export function issueOfSessionId(id: Uint8Array): number {
   return Number.parseInt(String.fromCharCode(...id.subarray(expiryDigits + 1, 2 * expiryDigits + 1)), 16);
 }
 
-/** The expiry of the id in ms since the epoch. Undefined: it is not an id of ours. */
+/** Returns the expiry of the id in ms since the epoch, or undefined if it is not a valid session id. */
 export function expiryOfSessionId(id: Uint8Array): number | undefined {
   if (id.length !== sessionIdLength || id[expiryDigits] !== 45) return undefined;
   let expiresAtMs = 0;

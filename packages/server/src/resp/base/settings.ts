@@ -1,25 +1,25 @@
 /**
- * The settings of Redis for CONFIG GET and CONFIG SET. It has those that clients and monitoring tools ask for, with
- * values that are true for Quipu, and no secrets. docs/configuration.md describes the settings of Quipu itself.
+ * The Redis settings for CONFIG GET and CONFIG SET: those that clients and monitoring tools ask for, with values that
+ * are true for Quipu, and no secrets. docs/configuration.md describes the settings of Quipu itself.
  */
 import { connectionBacklog, databaseCount, valueBytesMax } from "../../common/limits.ts";
 import type { ServerServices } from "./connection-face.ts";
 
-/** Each entry takes some kilobytes at most. */
+/** The maximum of `slowlog-max-len`. Each entry takes a few kilobytes at most. */
 export const slowLogLengthMax = 10_000;
 
 const integerMax: number = Number.MAX_SAFE_INTEGER;
 
 interface Setting {
   get(server: ServerServices): string;
-  /** Redis never changes it while the server runs, not even to the same value. */
+  /** True if Redis refuses to set it while the server runs, even to its current value. */
   readonly isImmutable?: boolean;
   readonly changeText?: {
     readonly pattern: RegExp;
     readonly refusal: string;
     set(server: ServerServices, value: string): void;
   };
-  /** If both are missing, only the present value is accepted. */
+  /** Changes a numeric setting. If this and `changeText` are absent, only the current value is accepted. */
   readonly change?: { readonly min: number; readonly max: number; set(server: ServerServices, value: number): void };
 }
 
@@ -61,7 +61,7 @@ export const redisSettings: ReadonlyMap<string, Setting> = new Map<string, Setti
   ["port", { get: ({ port }) => String(port) }],
   ["proto-max-bulk-len", fixed(String(valueBytesMax))],
   ["replicaof", immutable("")],
-  // Empty: there is no password. Tokens are never shown.
+  // Empty if no password is required. Tokens are never shown.
   ["requirepass", { get: ({ users }) => (users.areRequired ? "(hidden)" : "") }],
   ["save", fixed("")],
   ["slaveof", immutable("")],

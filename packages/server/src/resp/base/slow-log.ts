@@ -10,14 +10,17 @@ export interface SlowCommand {
   readonly clientName: string;
 }
 
-/** Redis keeps as many words, so that a command with a thousand keys takes no more memory than others. */
+/**
+ * The number of words kept of a command, as in Redis, so that a command with a thousand keys takes no more memory than
+ * others.
+ */
 const wordsMax = 32;
 const wordBytesMax = 128;
 
 const encoder = new TextEncoder();
 
 export class SlowLog {
-  /** The oldest first. */
+  /** The logged commands, oldest first. */
   #commands: SlowCommand[] = [];
   #nextId = 0;
 
@@ -30,7 +33,7 @@ export class SlowLog {
     this.shorten(lengthMax);
   }
 
-  /** The newest first. */
+  /** Returns up to `count` commands, newest first. */
   newest(count: number): readonly SlowCommand[] {
     return this.#commands.slice(Math.max(0, this.#commands.length - count)).reverse();
   }

@@ -24,7 +24,7 @@ export class ServerStatistics {
   slowReadersDisconnected = 0;
   overloadWaits = 0;
   readonly byCommand: CommandStatistics;
-  /** Error replies by the code of the catalogue, and those that have none by their first word. */
+  /** The number of error replies by their code in the error catalogue, or by their first word if they have no code. */
   readonly errorsByReason: Map<string, number> = new Map();
   readonly #clock: Clock;
   #earlier: Sample;
@@ -44,7 +44,7 @@ export class ServerStatistics {
     this.#latest = this.#sample(nowMs);
   }
 
-  /** Counts an error reply whose text is not one of the catalogue. */
+  /** Counts an error reply whose text is not from the error catalogue. */
   errorReplied(text: string): void {
     this.failed(firstWord(text));
   }

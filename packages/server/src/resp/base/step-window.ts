@@ -1,14 +1,17 @@
 /**
  * Limits the costly requests of one connection that wait for the log (decision 0063). Other clients wait behind them,
- * and nobody knows before how long a script takes. So the window works like that of TCP: it begins small, doubles while
- * the replies come soon, and shrinks when they come late. A request beyond it waits in the socket; none is refused.
+ * and the duration of a script is not known in advance. So the window works like TCP's: it starts small, doubles while
+ * replies are fast, and shrinks when they are slow. A request beyond the window waits in the socket; none is refused.
  */
 
-/** In requests that may take all their steps. Enough for tens of thousands of short scripts in a second. A client that turns to long ones gets so many in, once. */
+/**
+ * The maximum window, in requests that may take all their steps. Enough for tens of thousands of short scripts per
+ * second. A client that switches to long scripts gets this many into the log, once.
+ */
 const sizeMax = 64;
-/** How much longer than a single request a full window may take. */
+/** The extra time that a full window may take, compared with a single request. */
 const delayMsMax = 40;
-/** The time for keys is known before, so they fill a window of any size: some 8,000 of them do. */
+/** The cost of keys at which a window of any size is full: about 8,000 keys. Their duration is known in advance. */
 const costOfKeysMax = 0.5;
 
 export class StepWindow {
@@ -17,21 +20,24 @@ export class StepWindow {
   #usedByKeys = 0;
   #size = 1;
   #lastAddedMs = 0;
-  /** How long the log takes for a single request, with the disk, the network and the load of others. */
+  /** The time that the log takes for a single request, including disk, network and the load of other clients. */
   #baseMs = Infinity;
 
   get isFull(): boolean {
     return this.used >= this.#size || this.#usedByKeys >= costOfKeysMax;
   }
 
-  /** `cost`: from 0 to 1, for a request that may take all its steps. `costOfKeys`: the part of it that is for keys. */
+  /**
+   * Adds a request. `cost` is from 0 to 1, where 1 is a request that may take all its steps. `costOfKeys` is the part
+   * of it that is due to keys.
+   */
   add(cost: number, costOfKeys: number, nowMs: number): void {
     this.#usedByKeys += costOfKeys;
     this.used += cost;
     this.#lastAddedMs = nowMs;
   }
 
-  /** All requests have their replies. */
+  /** Resizes and empties the window. Call it when all requests have their replies. */
   drained(nowMs: number): void {
     const elapsedMs = nowMs - this.#lastAddedMs;
     const isSingle = this.used < 2;

@@ -1,6 +1,6 @@
 /**
- * The keyspace notifications of Redis: `SUBSCRIBE __keyspace@0__:stock:7` and `PSUBSCRIBE __keyevent@0__:*`. They are events (decision 0052) in
- * the words of Redis. Quipu has no other channels.
+ * The keyspace notifications of Redis: `SUBSCRIBE __keyspace@0__:stock:7` and `PSUBSCRIBE __keyevent@0__:*`. They are
+ * Quipu's events (decision 0052) in Redis' format. Quipu has no other channels.
  */
 import { encodeUtf8 } from "@quipu/protocol";
 import type { ChangeEvent, EventQuery, EventReader, KeyEvents } from "@quipu/shard";
@@ -10,13 +10,16 @@ import { databaseCount } from "../../common/limits.ts";
 import type { RespConnection } from "./connection-face.ts";
 import { notificationWords } from "./notification-word.ts";
 
-/** Of one connection. */
+/** The maximum number of subscriptions of one connection. */
 export const subscriptionsMax = 1_000;
-/** Written together, before other connections have their turn. */
+/** The number of events taken from a reader at once, before other connections have their turn. */
 const eventsAtOnce = 100;
-/** If the client has not read as much, it gets no more for a while, and then only the last changes. */
+/** A client with more unread bytes than this gets no events for a while, and afterwards only the latest changes. */
 const unsentBytesMax = 256 * 1024;
-/** Time for the events of one connection in one turn. A pattern can take long for a long key. */
+/**
+ * The time limit for sending the events of one connection in one turn. Matching a pattern against a long key can be
+ * slow.
+ */
 const sendingMsMax = 5;
 const pauseMs = 20;
 
@@ -48,7 +51,7 @@ export class Subscriptions {
   readonly #connection: RespConnection;
   readonly #events: KeyEvents;
   readonly #all = new Map<string, Subscription>();
-  /** Events that the readers have given, and that are not sent yet. */
+  /** Events that were taken from the readers but are not sent yet. */
   readonly #taken = new Fifo<{ readonly subscription: Subscription; readonly event: ChangeEvent }>();
   #isScheduled = false;
 
@@ -66,7 +69,7 @@ export class Subscriptions {
     return [...this.#all.values()].filter((each) => each.isPattern === isPattern).map(({ name }) => name);
   }
 
-  /** False: there is no such channel. Throws OVERLOADED, NOT_READY. */
+  /** Subscribes to a channel or pattern. Returns false if there is no such channel. Throws OVERLOADED or NOT_READY. */
   add(name: Uint8Array, isPattern: boolean): boolean {
     const id = idOf(name, isPattern);
     if (this.#all.has(id)) return true;
@@ -80,7 +83,7 @@ export class Subscriptions {
       throw error;
     }
     for (const reader of readers) {
-      // The present value is no notification.
+      // Discard the current value, which is not a notification.
       reader.take(eventsAtOnce);
       reader.onEvents = () => this.#schedule();
     }
@@ -107,7 +110,7 @@ export class Subscriptions {
     this.#connection.transactionChanged();
   }
 
-  /** Later, because the replica is in the middle of a record. */
+  /** Schedules sending for later, because the replica is in the middle of applying a record. */
   #schedule(delayMs?: number): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
@@ -122,7 +125,7 @@ export class Subscriptions {
   #send(): void {
     const connection = this.#connection;
     const { unsent } = connection.buffers;
-    // A message may not stand among the replies to reads that wait.
+    // A message must not appear among the replies to pending reads.
     if (connection.pendingReads > 0 || unsent > unsentBytesMax) return this.#schedule(pauseMs);
     const { clock } = connection.server;
     const untilMs = clock.monotonicMs() + sendingMsMax;
@@ -133,7 +136,7 @@ export class Subscriptions {
           const taken = reader.take(eventsAtOnce);
           hasMore ||= taken.length >= eventsAtOnce;
           for (const { event } of taken) if (event.type === "change") this.#taken.push({ subscription, event });
-          // The client connects again, perhaps to another node.
+          // If the reader has ended, close the connection. The client reconnects, perhaps to another node.
           if (taken.length > 0 || reader.endedBecause === undefined) continue;
           if (this.#taken.length === 0) return connection.closeWhenAnswered();
           hasMore = true;
@@ -180,7 +183,7 @@ function startsWith(bytes: Uint8Array, start: Uint8Array): boolean {
   return Buffer.compare(bytes.subarray(0, start.length), start) === 0;
 }
 
-/** Which keys to watch for a channel or a pattern. Empty: there is no such channel. */
+/** Returns the keys to watch for a channel or a pattern. Empty if there is no such channel. */
 function queriesOf(name: Uint8Array, isPattern: boolean): readonly EventQuery[] {
   const all = (database: number): EventQuery => ({
     database,
@@ -199,7 +202,7 @@ function queriesOf(name: Uint8Array, isPattern: boolean): readonly EventQuery[] 
   return isPattern ? Array.from({ length: databaseCount }, (_, database) => all(database)) : [];
 }
 
-/** What all keys that match the pattern begin with. */
+/** Returns the literal prefix of a pattern, with which all matching keys begin. */
 function literalStart(pattern: Uint8Array): Uint8Array {
   const end = pattern.findIndex((byte) => "*?[\\".includes(String.fromCharCode(byte)));
   return end < 0 ? pattern : pattern.slice(0, end);

@@ -1,7 +1,7 @@
 /**
  * Turns the queued commands of a MULTI into one transaction for EXEC. The connection itself replies to some of them
- * (INFO, COMMAND DOCS). There may be thousands, so it works some milliseconds at a time, and other connections have
- * their turns in between.
+ * (INFO, COMMAND DOCS). There may be thousands, so planning runs a few milliseconds at a time, and other connections
+ * have their turns in between.
  */
 import { redisErrorText } from "@quipu/core";
 import { RespWriter } from "@quipu/protocol";
@@ -14,13 +14,16 @@ import { contextOf, type PlannedReply, plannedReplyOf } from "./planned-reply.ts
 import { formatByContext } from "./reply-format.ts";
 import type { QueuedCommand, TransactionPlan } from "./transaction-state.ts";
 
-/** Time for one transaction in one turn. Other clients wait for it. */
+/** The time limit for planning one transaction in one turn. Other clients wait during it. */
 const planningMsMax = 5;
 
 /** Replies up to this length are never refused. Those of commands that change something (`OK`) are short. */
 const shortReplyBytes = 1024;
 
-/** Plans as much as possible in its time. False: continue at the connection's next turn. */
+/**
+ * Plans as many commands as the time limit allows. Returns false if planning must continue in the connection's next
+ * turn.
+ */
 export function planTransaction(connection: RespConnection): boolean {
   const { transaction, server, client } = connection;
   const { queued, watches } = transaction;
@@ -34,7 +37,7 @@ export function planTransaction(connection: RespConnection): boolean {
     loadedScriptBytes: 0,
     flushesScripts: false,
   };
-  // If the connection is closed because of its memory, its transaction ends too.
+  // Keep a reference: closing the connection for using too much memory also ends its transaction.
   const { plan } = transaction;
   const { replies } = plan;
   const beganAtMs = server.clock.monotonicMs();
@@ -90,8 +93,8 @@ function planCommand(
 }
 
 /**
- * SCRIPT LOAD and SCRIPT EXISTS go to every shard, which no command in a transaction can. They use no keys, so they are sent just before it, and
- * their replies are kept for its reply.
+ * Sends SCRIPT LOAD or SCRIPT EXISTS just before the transaction, and keeps the reply for the transaction's reply. They
+ * go to every shard, which no command in a transaction can, and they use no keys.
  */
 function sendAhead(connection: RespConnection, operation: Operation, context: ReplyContext): PlannedReply {
   const kept = new RespWriter(connection.protocol);
@@ -102,7 +105,10 @@ function sendAhead(connection: RespConnection, operation: Operation, context: Re
   return () => kept.take();
 }
 
-/** Without the limit, thousands of short EVALSHAs would become a command of a gigabyte. */
+/**
+ * Drops an EVALSHA's script text once the transaction carries too much. Otherwise thousands of short EVALSHAs could
+ * become a command of a gigabyte.
+ */
 function withinLimit(operation: Operation, plan: TransactionPlan): Operation {
   if (operation.type !== "runScript" && operation.type !== "readScript") return operation;
   plan.scriptBytes += operation.source?.length ?? 0;

@@ -11,19 +11,19 @@ export interface QueuedCommand<Entry> {
 /** The transaction for EXEC, as far as it is planned. */
 export interface TransactionPlan {
   readonly operations: Operation[];
-  /** One for each queued command. */
+  /** One reply for each queued command. */
   readonly replies: PlannedReply[];
-  /** An UNWATCH inside the transaction does not change them. */
+  /** The watched keys. An UNWATCH inside the transaction does not change them. */
   readonly watches: readonly Watch[];
   /** The connection's database before a SELECT inside the transaction. */
   readonly databaseBefore: number;
   /** Size of the replies that are complete. */
   replyBytes: number;
-  /** Length of the texts that its EVALSHAs carry. */
+  /** The total length of the script texts that the transaction's EVALSHAs carry. */
   scriptBytes: number;
-  /** Length of the texts of its SCRIPT LOADs. */
+  /** The total length of the script texts of the transaction's SCRIPT LOADs. */
   loadedScriptBytes: number;
-  /** True after a SCRIPT FLUSH among its commands. */
+  /** True once a SCRIPT FLUSH was planned in the transaction. */
   flushesScripts: boolean;
 }
 
@@ -43,13 +43,16 @@ export class TransactionState<Entry> {
   /** The plan of an EXEC that will be submitted soon. */
   plan: TransactionPlan | undefined;
   /**
-   * True while a command is in progress for which later ones wait: an EXEC with a SELECT, because their database depends on
-   * its success, a change of rules, and a lock.
+   * True while a command is in progress for which later ones wait, such as a lock, a change of rules, or an EXEC with a
+   * SELECT (their database depends on its success).
    */
   isBlocking = false;
-  /** True while the client has subscriptions. In RESP2, it may send only few commands then. */
+  /** True while the client has subscriptions. In RESP2, only a few commands are allowed then. */
   isSubscribed = false;
-  /** True while a client waits for a lock or an event. Its socket is read all the time, because otherwise nobody would notice that it goes away. */
+  /**
+   * True while a client waits for a lock or an event. Its socket is then read continuously, so that a disconnect is
+   * noticed.
+   */
   isListening = false;
 
   /** Approximate memory of the queue and the watches. */
@@ -69,7 +72,7 @@ export class TransactionState<Entry> {
     this.plan = undefined;
   }
 
-  /** `bytes`: about the size of the command in the log. */
+  /** Queues a command. `bytes` is its approximate size in the log. */
   queue(entry: Entry, args: CommandArguments, bytes: number, keys: number): void {
     this.queued.push({ entry, args });
     this.queuedBytes += bytes;
@@ -97,7 +100,7 @@ export function bytesOf(args: CommandArguments): number {
   return args.reduce((sum, argument) => sum + argument.length, 0);
 }
 
-/** Memory of a view, whatever its length. */
+/** The memory overhead of one word's view, whatever its length. */
 const wordBytes = 150;
 
 /** Memory that words take while they are stored. */

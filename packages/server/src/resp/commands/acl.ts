@@ -1,9 +1,9 @@
-/** ACL: who the client is, and which users there are, in Redis' words. Users are changed with `quipu user`. */
+/** ACL: shows the client's user and the list of users, in Redis' format. Users are changed with `quipu user`. */
 import { adminName, allRights, type Rights } from "../../users/rights.ts";
 import type { CommandEntry } from "../base/connection-face.ts";
 import { container } from "../base/container.ts";
 
-/** As Redis would show it: `user shop on %R~stats:* ~stock:* -@all +@read +@write`. */
+/** Describes a user as Redis would: `user shop on %R~stats:* ~stock:* -@all +@read +@write`. */
 function describe(name: string, { isAdmin, read, write }: Rights): string {
   const keys = [...read.map((prefix) => `%R~${prefix}*`), ...write.map((prefix) => `~${prefix}*`)];
   const commands = isAdmin ? ["+@all"] : ["-@all", "+@read", ...(write.length > 0 ? ["+@write"] : []), "-@admin"];

@@ -1,4 +1,4 @@
-/** `Q.AWAIT lock token`: the SDK has a place in line by `Q.LOCK … WAIT` in a batch, and waits here for the lock. */
+/** `Q.AWAIT lock token`: waits for a lock after the SDK has joined its wait queue with `Q.LOCK … WAIT` in a batch. */
 import { awaitPlace } from "../../locks/take-lock.ts";
 import type { CommandEntry } from "../base/connection-face.ts";
 import { replyWithLock } from "../base/lock-reply.ts";

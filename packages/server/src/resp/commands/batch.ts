@@ -1,8 +1,10 @@
 /**
- * `Q.BATCH <session> <number> <lowest-open> <operation> …`: one numbered batch of an SDK session, applied once (RIFL). Answers
- * [position "lsn-index", replayed 0|1, [reply per operation]]. `operation-words.ts` says how operations are written.
+ * `Q.BATCH <session> <number> <lowest-open> <operation> …`: one numbered batch of an SDK session, applied once (RIFL).
+ * Answers [position "lsn-index", replayed 0|1, [reply per operation]]. `operation-words.ts` says how operations are
+ * written.
  *
- * Or one transaction, `TXN` and its words (`transaction-words.ts`): the one reply is an array, or the error for which nothing was done.
+ * A batch may instead be one transaction: `TXN` and its words (`transaction-words.ts`). Its single reply is an array,
+ * or the error that prevented the transaction.
  */
 import { type ErrorCode, type Int64, int64Parse, type QuipuError } from "@quipu/core";
 import { encodeUtf8, type RespWriter } from "@quipu/protocol";
@@ -34,7 +36,7 @@ import { keysOfTransaction, readTransaction } from "./transaction-words.ts";
 /** Number of words before the operations, with the command's name. */
 const headerWords = 4;
 
-/** The words of a command in the parser's buffer. So no view has to be created for each word. */
+/** The words of a command, as offsets in the parser's buffer, so that no view has to be created for each word. */
 export interface Words {
   readonly argumentCount: number;
   readonly bytes: Uint8Array;
@@ -62,8 +64,8 @@ function decode(words: Words, database: number): OperationList {
 }
 
 /**
- * Returns where the next operation begins. A batch has the calls of many parts of an application, so a wrong command fails
- * alone if its count says where it ends: a read of its key takes its place.
+ * Reads one operation and returns the index at which the next begins. A batch has the calls of many parts of an
+ * application, so an invalid command fails alone if its word count says where it ends: a read of its key replaces it.
  */
 function readOrRefuse(list: OperationList, args: CommandArguments, at: number, database: number): number {
   try {
@@ -89,8 +91,8 @@ const severalSlots = refusedWith(
 );
 
 /**
- * Refuses the last operation if its keys are in several slots, also on one shard: after a split, no shard could take its repetition. A read
- * takes its place, so that the other operations of the batch are done.
+ * Refuses the last operation if its keys are in several slots, even on one shard: after a split, no shard could handle
+ * a retry of it. A read replaces it, so that the other operations of the batch still run.
  */
 function refuseSeveralSlots({ operations, replies }: OperationList): void {
   const last = operations.length - 1;
@@ -105,8 +107,9 @@ function refuseSeveralSlots({ operations, replies }: OperationList): void {
 }
 
 /**
- * A forbidden operation fails alone, too. The read that takes its place is on a key of the user: that of another operation if
- * possible, so that the batch needs no further shard. The user's server still checks the whole batch.
+ * Refuses the operations that the user may not run; each fails alone. The read that replaces one is on a key that the
+ * user may read, if possible that of another operation, so that the batch needs no further shard. The authorizing
+ * handler still checks the whole batch.
  */
 function refuseForbidden({ operations, replies }: OperationList, user: User, database: number): void {
   if (user.reachesAllKeys) return;
@@ -250,12 +253,12 @@ class BatchContext implements ReplyContext {
 }
 
 /**
- * Errors that the state machine does not store, because another attempt may succeed. The SDK takes errors inside the
- * reply of a batch as final, so these become the reply itself.
+ * Errors that the state machine does not store, because another attempt may succeed. The SDK treats errors inside a
+ * batch's reply as final, so these are sent as the whole reply.
  */
 const attemptErrors: readonly ErrorCode[] = ["OVERLOADED", "CONFLICT"];
 
-/** The reply has the form of a batch with one operation. */
+/** Writes the reply to a transaction in the form of a batch with one operation. */
 class TransactionContext implements ReplyContext {
   readonly #results: ReplyContext;
 

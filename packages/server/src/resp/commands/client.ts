@@ -33,7 +33,7 @@ function list(connection: RespConnection, args: CommandArguments, reply: RespWri
   reply.verbatim([...connection.server.connections()].filter(matches).map(describeClient).join(""));
 }
 
-/** All clients have the type "normal". */
+/** Parses a client type. In Quipu all clients have the type "normal". */
 function clientTypeAt(args: CommandArguments, index: number): string {
   const type = textAt(args, index).toLowerCase();
   if (!["normal", "master", "replica", "slave", "pubsub"].includes(type)) {
@@ -97,7 +97,7 @@ function yesOrNoAt(args: CommandArguments, index: number): boolean {
   return word === "YES";
 }
 
-/** A client that disconnects itself still gets the reply. */
+/** Disconnects `victim`. A client that disconnects itself still gets the reply. */
 function end(connection: RespConnection, victim: RespConnection): void {
   if (victim === connection) connection.closeWhenAnswered();
   else victim.destroy();
@@ -127,7 +127,7 @@ function setReplies(connection: RespConnection, args: CommandArguments): void {
   }
 }
 
-/** Quipu never tells clients about changed keys. So OFF does nothing, and ON is an error. */
+/** CLIENT TRACKING. Quipu sends no invalidation messages, so OFF does nothing, and ON is an error. */
 function setTracking(_: RespConnection, args: CommandArguments, reply: RespWriter): void {
   const word = keywordAt(args, 2);
   if (word !== "ON" && word !== "OFF") throw syntaxError();
@@ -146,7 +146,7 @@ function trackingInfo(_: RespConnection, __: CommandArguments, reply: RespWriter
   reply.arrayHeader(0);
 }
 
-/** No command blocks its client, so there is nothing to unblock. */
+/** CLIENT UNBLOCK. Always replies 0: it does not end the wait of Q.LOCK, Q.AWAIT or Q.EVENTS. */
 function unblock(_: RespConnection, args: CommandArguments, reply: RespWriter): void {
   if (args.length > 4) throw syntaxError();
   if (args.length === 4 && !["TIMEOUT", "ERROR"].includes(keywordAt(args, 3))) {
@@ -172,7 +172,7 @@ type LocalRun = (connection: RespConnection, args: CommandArguments, reply: Resp
 const clientFlags: readonly CommandFlag[] = ["noscript", "loading", "stale"];
 const adminFlags: readonly CommandFlag[] = ["admin", ...clientFlags];
 
-/** `usage`: the subcommand with its arguments. */
+/** Builds the row of a subcommand. `usage` is its name followed by its arguments. */
 function subcommand(
   usage: string,
   arity: number,

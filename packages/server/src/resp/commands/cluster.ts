@@ -15,7 +15,8 @@ import { container } from "../base/container.ts";
 import { formatByContext, writeOutcome } from "../base/reply-format.ts";
 
 /**
- * On the ordinary port, replies like a Redis without cluster support, so that clients see that they use the wrong port.
+ * Returns the roles of the nodes. On the ordinary port, refuses like a Redis without cluster support, so that clients
+ * see that they use the wrong port.
  */
 function rolesOf({ server }: RespConnection): RedisClusterRoles {
   if (server.cluster === undefined) throw new Refusal("ERR This instance has cluster support disabled");
@@ -96,7 +97,7 @@ function keysOfSlot(
     run(connection, commandArguments) {
       rolesOf(connection);
       const slot = integerAt(commandArguments, 2);
-      // To count them, all that fit are read: this node may have no replica that knows their number.
+      // To count keys, read as many as fit: this node may have no replica that knows their number.
       const count = commandArguments.length > 3 ? integerAt(commandArguments, 3) : scanCountMax;
       if (slot < 0 || slot >= slotCount || count < 0) throw new Refusal(slotRefusal);
       const cursor = scanCursor(slot, 0);
@@ -126,8 +127,8 @@ function keysIn(outcome: OutcomeValue): readonly Uint8Array[] {
 }
 
 /**
- * The read has brought this node's replicas up to date, so they know the number of keys. There may be more than a reply
- * can contain.
+ * Writes the number of keys in a slot, which may be more than the read returned. The read has brought this node's
+ * replicas up to date, so they know the number.
  */
 function writeCount(reply: RespWriter, keys: readonly Uint8Array[], { slot, server }: SlotQuestion): void {
   const known = machinesOf(server.replica).reduce((sum, machine) => sum + machine.keysInSlot(0, slot), 0);
@@ -201,8 +202,9 @@ const subcommands: readonly CommandEntry[] = [
 ];
 
 /**
- * READONLY allows reads from a replica, which may be older, and READWRITE ends that. Here any node returns the latest
- * value for any slot, so they change nothing. ASKING is for slots that move, which does not happen here.
+ * Builds the row of a command that only replies OK. In Redis, READONLY allows possibly stale reads from a replica, and
+ * READWRITE ends that; in Quipu any node returns the latest value for any slot. ASKING follows an ASK redirection,
+ * which Quipu never sends.
  */
 function acknowledged(name: string, summary: string, flags: readonly CommandFlag[]): CommandEntry {
   return {

@@ -30,7 +30,7 @@ export const commandTable: CommandTable = {
   findByName: (name) => byFullName.get(name.toLowerCase()),
 };
 
-/** Commands, without subcommands. */
+/** Commands by name, without subcommands. */
 const byName = new Map<string, CommandEntry>(
   [
     ...connectionCommands,
@@ -58,7 +58,7 @@ const byName = new Map<string, CommandEntry>(
   ].map((entry) => [entry.name, entry]),
 );
 
-/** Subcommands too, as `client|id`. */
+/** Commands and subcommands by full name, such as `client|id`. */
 const byFullName = new Map<string, CommandEntry>(
   [...byName.values()]
     .flatMap((entry) => (entry.action.type === "container" ? [entry, ...entry.action.subcommands] : [entry]))

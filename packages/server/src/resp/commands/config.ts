@@ -23,7 +23,7 @@ function get({ server }: RespConnection, args: CommandArguments, reply: RespWrit
 }
 
 /**
- * Changes all settings or none. A setting that cannot be changed accepts its present value, because scripts and test
+ * Changes all settings or none. A setting that cannot be changed accepts its current value, because scripts and test
  * suites set it.
  */
 function set({ server }: RespConnection, args: CommandArguments, reply: RespWriter): void {

@@ -13,14 +13,14 @@ const wrongPassText = "WRONGPASS invalid username-password pair or user is disab
 
 const nameText = "ERR Client names cannot contain spaces, newlines or special characters.";
 
-/** The name of a client or library. It appears in CLIENT LIST, where fields are separated by spaces. */
+/** Parses the name of a client or library. It appears in CLIENT LIST, where fields are separated by spaces. */
 export function nameAt(args: CommandArguments, index: number, refusal: string = nameText): string {
   const name = textAt(args, index);
   if (/[^!-~]/.test(name)) throw new Refusal(refusal);
   return name;
 }
 
-/** The token is the password. */
+/** Logs the client in, or throws a Refusal. The user's token serves as the password. */
 function authenticate(connection: RespConnection, name: string, token: string): void {
   const { users } = connection.server;
   const user = users.find(name, token);
@@ -84,7 +84,7 @@ function hello(connection: RespConnection, args: CommandArguments, reply: RespWr
 function writeGreeting(connection: RespConnection, reply: RespWriter): void {
   reply.mapHeader(7);
   reply.bulkText("server");
-  // Clients use this to know what they can expect. The field quipu_version of INFO has the real server.
+  // Clients use this name to know what to expect. The field quipu_version of INFO identifies the real server.
   reply.bulkText("redis");
   reply.bulkText("version");
   reply.bulkText(compatibleRedisVersion);
@@ -212,7 +212,7 @@ export const connectionCommands: readonly CommandEntry[] = [
       isImmediate: true,
       mustWait: (connection) => connection.pendingOrdered > 0,
       run(connection, args) {
-        // Its own reply is sent again.
+        // RESET turns replies on again, starting with its own.
         if (connection.replyMode === "off") connection.setReplyMode("on");
         connection.replyLocally((reply) => reset(connection, args, reply));
       },

@@ -1,4 +1,7 @@
-/** Commands on counters: `INCR` and similar ones, `INCREX` as in Redis 8.8, `CL.THROTTLE` as in redis-cell, and Quipu's own `Q.BOUND` and `Q.CAS`. */
+/**
+ * Commands on counters: `INCR` and similar ones, `INCREX` as in Redis 8.8, `CL.THROTTLE` as in redis-cell, and Quipu's
+ * own `Q.BOUND` and `Q.CAS`.
+ */
 import { type Int64, int64Compare, int64Negate } from "@quipu/core";
 import { type ExpiryChange, isThrottleRate, type WriteOperation } from "@quipu/state";
 import {
@@ -31,7 +34,7 @@ function planDecrementBy(args: CommandArguments, { database }: PlanContext): Pla
 
 interface IncrexOptions {
   readonly isDecimal: boolean;
-  /** Index of the increment. Undefined: 1. */
+  /** The index of the increment among the arguments. Undefined for the default increment of 1. */
   readonly by: number | undefined;
   readonly lower: number | undefined;
   readonly upper: number | undefined;
@@ -120,14 +123,17 @@ function asText(args: CommandArguments, index: number): string {
   return new TextDecoder("latin1").decode(args[index]);
 }
 
-/** Checks only that it is a number. The state machine reads the exact decimal. */
+/** Returns a decimal argument after checking only that it is a number. The state machine parses the exact decimal. */
 function decimalAt(args: CommandArguments, index: number): Uint8Array {
   const text = asText(args, index);
   if (!/^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$/.test(text)) throw new Refusal(notAFloatText);
   return args[index] as Uint8Array;
 }
 
-/** `Q.BOUND key [MIN n|NONE|RULE] [MAX n|NONE|RULE] [FORCE]`. Replies [min, max] as they hold then; null if there is none. */
+/**
+ * `Q.BOUND key [MIN n|NONE|RULE] [MAX n|NONE|RULE] [FORCE]`. Replies with the resulting [min, max]; a missing bound is
+ * null.
+ */
 function planBound(args: CommandArguments, { database }: PlanContext): Plan {
   let minimum: Int64 | "keep" | "clear" | "rule" = "keep";
   let maximum: Int64 | "keep" | "clear" | "rule" = "keep";

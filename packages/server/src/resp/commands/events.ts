@@ -1,7 +1,8 @@
 /**
- * `Q.EVENTS key [PREFIX] [WARNINGS] [AFTER position] [COUNT count] [WAIT milliseconds]`: what has changed after a position. `watch()` of the SDK repeats it.
+ * `Q.EVENTS key [PREFIX] [WARNINGS] [AFTER position] [COUNT count] [WAIT milliseconds]`: returns the changes after a
+ * position. The SDK's `watch()` calls it repeatedly.
  *
- * The server keeps the reader of a connection between two of its calls. So the next call costs nothing but its events.
+ * The server keeps a connection's event reader between calls, so the next call costs only its events.
  */
 import { QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
@@ -16,8 +17,9 @@ const countUsual = 100;
 const countMax = 10_000;
 const waitMsMax = 60_000;
 /**
- * A search for missed changes takes as long as all keys need, whatever the client wants to wait: an empty reply would say that there are none.
- * Only if it takes longer than this, the client has to ask again. Clients such as `watch()` give up a connection that is silent for 15 seconds.
+ * The time for which a call waits for a search for missed changes, even if WAIT is shorter: an empty reply would say
+ * that there are none. If the search of all keys takes longer, the client has to ask again. Clients such as `watch()`
+ * give up a connection that is silent for 15 seconds.
  */
 const searchMsMax = 10_000;
 
@@ -35,10 +37,10 @@ interface Answer {
   readonly events: readonly ReadEvent[];
 }
 
-/** The reader of a connection. */
+/** The event reader that is kept for a connection. */
 interface Kept {
   readonly reader: EventReader;
-  /** As the client knows it. */
+  /** The position that was last returned to the client. */
   position: string | undefined;
   readonly leave: () => void;
 }
@@ -112,7 +114,7 @@ async function answer(connection: RespConnection, question: Question): Promise<A
     drop(connection);
     throw reader.endedBecause;
   }
-  // After nothing but a gap, the position with which the client came may be that of another cluster.
+  // If the only event is a gap, the client's position may be from another cluster, so use the reader's.
   const position = events.findLast(({ resumeAt }) => resumeAt)?.resumeAt ?? reader.position;
   kept.position = position;
   return { position, events };
@@ -150,8 +152,8 @@ function drop(connection: RespConnection): void {
 }
 
 /**
- * [position, events]. An event: [position or null, `change`, key, type, value], [position or null, `warning`, key, `below` or `above`, value, limit,
- * field or null], or [null, `gap`, what is missing].
+ * Writes [position, events]. An event is [position or null, `change`, key, type, value], [position or null, `warning`,
+ * key, `below` or `above`, value, limit, field or null], or [null, `gap`, what is missing].
  */
 function writeAnswer(reply: RespWriter, { position, events }: Answer): void {
   reply.arrayHeader(2);

@@ -34,7 +34,7 @@ function conditionsFrom(args: CommandArguments, from: number): ExpireConditions 
   };
 }
 
-/** The name of the time in COMMAND DOCS. */
+/** The name of each unit's time argument in COMMAND DOCS. */
 const unitNames: Readonly<Record<ExpiryUnit, string>> = {
   EX: "seconds",
   PX: "milliseconds",

@@ -1,6 +1,6 @@
 /**
- * `Q.FENCE lock token command…`: does the command only if the token holds the lock, at the same moment. `Q.FENCE lock token EXEC` does the
- * same for the open MULTI.
+ * `Q.FENCE lock token command…`: runs the command only if the token holds the lock, checked atomically. `Q.FENCE lock
+ * token EXEC` does the same for the open MULTI.
  */
 import type { CommandEntry, CommandTable } from "../base/connection-face.ts";
 import { fenceName, fenceWords, isExec, keysOfInner, readInner } from "./inner-command.ts";

@@ -1,6 +1,6 @@
 /**
- * Commands on hashes (https://redis.io/docs/latest/commands/?group=hash). Each field is a counter or string of its own, so its operations are
- * those of counters and strings, under the name of the field.
+ * Commands on hashes (https://redis.io/docs/latest/commands/?group=hash). Each field is a counter or string of its own,
+ * so its operations are those of counters and strings, under the name of the field.
  */
 import type { Int64 } from "@quipu/core";
 import { type ExpiryChange, fieldName, fieldNameBytes, type KeyName, type Operation } from "@quipu/state";
@@ -54,14 +54,14 @@ const wordsPerField: ReadonlyMap<string, number> = new Map([
   ["hset", 2],
 ]);
 
-/** The bytes that count for the further fields of a command, because each of them repeats the key. */
+/** Returns the bytes that a command's fields after the first add to its size, because each field repeats the key. */
 export function repeatedKeyBytes(name: string, args: CommandArguments): number {
   const words = wordsPerField.get(name);
   if (words === undefined) return 0;
   return Math.max((args[1] as Uint8Array).length, repeatedKeyBytesMin) * (Math.ceil((args.length - 2) / words) - 1);
 }
 
-/** `bytes`: the {@link repeatedKeyBytes} of a request. */
+/** Throws a Refusal if a request names too many fields. `bytes` is its {@link repeatedKeyBytes}. */
 export function refuseTooManyFields(bytes: number): void {
   if (bytes <= repeatedKeyBytesMax) return;
   const limit = `${requestKeysMax} fields, and fewer if their key has more than ${repeatedKeyBytesMin} bytes`;
@@ -103,7 +103,7 @@ function planSetIfAbsent(args: CommandArguments, context: PlanContext): Plan {
   return { operation: { type: "set", ...fieldAt(args, context, 2), ...how }, format: formatWhetherSet };
 }
 
-/** A map in RESP3, an array in RESP2. */
+/** Writes fields and values as a map in RESP3, and as an array in RESP2. */
 const showMap: Show = (reply, outcome) => {
   const items = outcome.type === "array" ? outcome.items : [];
   reply.mapHeader(items.length / 2);

@@ -1,5 +1,6 @@
 /**
- * Commands on holds: take amounts of counters now, settle later, or they come back by themselves.
+ * Commands on holds: reserve amounts of counters now, and settle or release them later. A hold that expires is
+ * released.
  *
  *   Q.HOLD cart:17:a 600000 ADD stock:7 -2      Q.SETTLE cart:17:a      Q.RELEASE cart:17:a
  */
@@ -32,7 +33,7 @@ interface Amount {
   readonly delta: Int64;
 }
 
-/** `ADD key increment` as often as it comes, up to the end. */
+/** Parses repeated `ADD key increment`, from index `from` to the end. */
 function amountsFrom(args: CommandArguments, from: number): readonly Amount[] {
   const amounts: Amount[] = [];
   const seen = new Set<string>();
@@ -68,7 +69,7 @@ function nameAt(args: CommandArguments, index: number, what: "id" | "owner"): Ui
   return name;
 }
 
-/** `Q.HOLD id milliseconds [OWNER owner] [UPTO] ADD key increment …`. Replies with what is held of each counter. */
+/** `Q.HOLD id milliseconds [OWNER owner] [UPTO] ADD key increment …`. Replies with the amount held of each counter. */
 function planHold(args: CommandArguments, { database }: PlanContext): Plan {
   const key = idAt(args, 1);
   const lifetimeMs = lifetimeAt(args, 2);
@@ -103,7 +104,7 @@ function planSettle(args: CommandArguments, { database }: PlanContext): Plan {
   return { operation: { type: "settle", database, key: idAt(args, 1), amounts, ...alone }, format: formatInteger };
 }
 
-/** Indexes of the id and the counters. Other words may stand between them. */
+/** Returns the indexes of the id and the counters. There may be other words between them. */
 function keysOf(args: CommandArguments): readonly number[] {
   let at = 2;
   // The owner may be the word ADD.
@@ -132,11 +133,11 @@ function planList(args: CommandArguments, { database }: PlanContext): Plan {
   return { operation: { type: "holdsList", database, ...wanted }, format: formatInteger };
 }
 
-/** Holds in one reply of Q.HOLDS. */
+/** The default number of holds in one reply of Q.HOLDS. */
 const listedUsually = 100;
 const listedMax = 10_000;
 
-/** The names of what `info` returns. Later versions may add more at the end. */
+/** The names of the items that the operation `info` returns. Later versions may add more at the end. */
 const infoNames = [
   "value",
   "version",
@@ -150,7 +151,10 @@ const infoNames = [
   "holds",
 ] as const;
 
-/** `Q.INFO key`: a map, or null. The value is an integer or a byte string; what the key does not have is null. */
+/**
+ * Writes the reply to `Q.INFO key`: a map, or null. The value is an integer or a byte string; properties that the key
+ * does not have are null.
+ */
 const showInfo: Show = (reply, outcome) => {
   if (outcome.type !== "array") return reply.null();
   reply.mapHeader(infoNames.length);
@@ -162,7 +166,7 @@ const showInfo: Show = (reply, outcome) => {
   }
 };
 
-/** One key: its amount. Several: an array. */
+/** Writes the reply to Q.AVAILABLE: the amount for one key, an array for several. */
 const showAvailable: Show = (reply, outcome) => {
   const [first] = outcome.type === "array" ? outcome.items : [];
   const isOne = outcome.type === "array" && outcome.items.length === 1 && first !== undefined;

@@ -24,10 +24,13 @@ export interface InnerCommand {
 
 export const onceName = "q.once";
 export const fenceName = "q.fence";
-/** `Q.FENCE lock token`. */
+/** The number of words of `Q.FENCE lock token`. */
 export const fenceWords = 3;
 
-/** One for each lock that a process can sensibly hold for one command. All parsing here is in loops, because clients choose the nesting. */
+/**
+ * The maximum number of fences on one command: as many locks as a process can sensibly hold for it. The parsing here
+ * uses loops, not recursion, because clients choose the nesting.
+ */
 const fencesMax = 16;
 
 /** The index after all `Q.FENCE lock token` that begin at `from`. */
@@ -56,7 +59,10 @@ export function keysOfInner(table: CommandTable, args: CommandArguments, from: n
   return indexes.filter((index) => index < args.length);
 }
 
-/** `outer`: the command around it, for messages. Throws a Refusal. */
+/**
+ * Parses the inner command with its fences. `outer` is the name of the command around it, for messages. Throws a
+ * Refusal.
+ */
 export function readInner(
   table: CommandTable,
   connection: RespConnection,
@@ -102,7 +108,7 @@ function readUnfenced(
   return { command: operation, format, context: show === undefined ? undefined : contextOf(show) };
 }
 
-/** `end`: the index after the last fence. */
+/** Parses the fences at the start of `words`. `end` is the index after the last one. */
 function readFences({ client }: RespConnection, words: CommandArguments, end: number): readonly Condition[] {
   if (end > fencesMax * fenceWords) throw new Refusal(`ERR a command has at most ${fencesMax} fences`);
   const fences: Condition[] = [];
@@ -113,7 +119,7 @@ function readFences({ client }: RespConnection, words: CommandArguments, end: nu
   return fences;
 }
 
-/** The command becomes a transaction that is done only if all tokens hold their locks. */
+/** Wraps the command in a transaction that runs only if all tokens hold their locks. */
 function fenced(fences: readonly Condition[], { command, format, context }: InnerCommand): InnerCommand {
   if (command.type === "transaction") {
     return { command: { ...command, conditions: [...fences, ...command.conditions] }, format, context };

@@ -16,7 +16,7 @@ import type { CommandEntry, CommandTable, RespConnection } from "../base/connect
 import { container } from "../base/container.ts";
 
 /**
- * A reply that never changes, created once for each protocol version. redis-cli asks for all documentation whenever it
+ * Caches a reply that never changes, once for each protocol version. redis-cli asks for all documentation whenever it
  * starts.
  */
 function madeOnce(write: (reply: RespWriter) => void): (reply: RespWriter) => void {

@@ -17,7 +17,7 @@ import { operationRows } from "../base/operation-command.ts";
 import type { Plan, PlanContext } from "../base/plan.ts";
 import { formatBulk, formatInteger, formatScanOfNothing, formatType } from "../base/reply-format.ts";
 
-/** The default of Redis. */
+/** The default COUNT of SCAN, as in Redis. */
 const scanCountDefault = 10;
 
 /** `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`. Every node accepts the cursor, at any time. */
@@ -47,7 +47,7 @@ function planScan(args: CommandArguments, { database }: PlanContext): Plan {
   return { operation: { type: "scan", database, ...page, ...(of === undefined ? {} : { of }) }, format };
 }
 
-/** Redis accepts unsigned 64-bit decimals. A cursor above our last one is at the end. */
+/** Parses a cursor. Redis accepts unsigned 64-bit decimals; one above Quipu's last cursor means the end. */
 export function cursorAt(args: CommandArguments, index: number): number {
   const text = new TextDecoder("latin1").decode(args[index]);
   if (!/^\d{1,20}$/.test(text) || BigInt(text) > 0xffff_ffff_ffff_ffffn) throw new Refusal("ERR invalid cursor");
@@ -72,7 +72,7 @@ function planExists(args: CommandArguments, { database }: PlanContext): Plan {
   return { operation: { type: "exists", database, keys: keysFrom(args, 1) }, format: formatInteger };
 }
 
-/** The new key has the same bounds and expiry, also on another shard. */
+/** Plans RENAME or RENAMENX. The new key has the same bounds and expiry, even on another shard. */
 function planRename(ifAbsent: boolean) {
   return (args: CommandArguments, { database }: PlanContext): Plan => ({
     operation: { type: "rename", database, key: keyAt(args, 1), target: keyAt(args, 2), ifAbsent },

@@ -1,4 +1,4 @@
-/** `LATENCY …`: how long commands take, and when one took longer than `latency-monitor-threshold`. */
+/** `LATENCY …`: reports the durations of commands, and the times at which one exceeded `latency-monitor-threshold`. */
 import type { RespWriter } from "@quipu/protocol";
 import { type CommandArguments, namesFrom, textAt } from "../../arguments/command-arguments.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
@@ -26,7 +26,9 @@ function history({ server }: RespConnection, args: CommandArguments, reply: Resp
   }
 }
 
-/** For the named commands, or all that were called. A container stands for all its subcommands. */
+/**
+ * LATENCY HISTOGRAM, for the named commands or all that were called. A container's name selects all its subcommands.
+ */
 function histogram({ server }: RespConnection, args: CommandArguments, reply: RespWriter): void {
   const names = namesFrom(args, 2).map((name) => name.toLowerCase());
   const rows = server.statistics.byCommand

@@ -13,7 +13,7 @@ import { formatInteger } from "../base/reply-format.ts";
 
 const { lockNameBytesMax: nameBytesMax, lockTimeMaxMs: timeMaxMs, lockHoldersMax: holdersMax } = defaultLimits;
 
-/** Requests that the last owner has sent before it lost the lock arrive within this time. */
+/** The default DELAY of a lock. Requests that the last owner sent before it lost the lock arrive within this time. */
 const usualDelayMs = 1_000;
 
 export function lockNameAt(args: CommandArguments, index: number, what: "name" | "owner" = "name"): Uint8Array {
@@ -44,7 +44,10 @@ function permitsAt(args: CommandArguments, index: number): number {
   throw new Refusal(`ERR a lock has 1 to ${holdersMax} permits`);
 }
 
-/** `Q.LOCK name milliseconds [WAIT ms] [SHARED | PERMITS n] [OWNER owner] [DELAY ms]`. Replies with the fencing token, or null. */
+/**
+ * `Q.LOCK name milliseconds [WAIT ms] [SHARED | PERMITS n] [OWNER owner] [DELAY ms]`. Replies with the fencing token,
+ * or null.
+ */
 function planLock(args: CommandArguments, { database }: PlanContext): Plan {
   const key = lockNameAt(args, 1);
   const leaseMs = timeAt(args, 2, "lease", 1);
@@ -82,7 +85,7 @@ function planList(args: CommandArguments, { database }: PlanContext): Plan {
   return { operation: { type: "locksList", database, ...wanted }, format: formatInteger };
 }
 
-/** Holders and waiters in one reply of Q.LOCKS. */
+/** The default number of holders and waiters in one reply of Q.LOCKS. */
 const listedUsually = 100;
 const listedMax = 10_000;
 

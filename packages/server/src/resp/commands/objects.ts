@@ -19,17 +19,17 @@ function reading(show: Show) {
   });
 }
 
-/** What the operation `measure` says of a key. */
+/** The result of the operation `measure` for a key. */
 interface Measured {
   readonly kind: "integer" | "string" | "hash";
   readonly fields: number;
   readonly measuredFields: number;
-  /** Of a string, or of the names and values of the measured fields. */
+  /** The size of a string, or of the names and values of the measured fields. */
   readonly bytes: number;
   readonly longest: number;
 }
 
-/** For a key that exists, `show` writes the reply; otherwise it is null. */
+/** Plans a `measure` operation. If the key exists, `show` writes the reply; otherwise the reply is null. */
 function measuring(show: (reply: RespWriter, measured: Measured, args: CommandArguments) => void) {
   return (args: CommandArguments, { database }: PlanContext): Plan => ({
     operation: { type: "measure", database, key: keyAt(args, 2) },
@@ -57,7 +57,7 @@ const embeddedBytesMax = 44;
 const listedFieldsMax = 512;
 const listedBytesMax = 64;
 
-/** The names that Redis has for the ways in which it stores values. */
+/** Returns the name of the encoding in which Redis would store the value. */
 function encodingOf({ kind, fields, bytes, longest }: Measured): string {
   if (kind === "integer") return "int";
   if (kind === "string") return bytes <= embeddedBytesMax ? "embstr" : "raw";
@@ -67,7 +67,8 @@ function encodingOf({ kind, fields, bytes, longest }: Measured): string {
 const notKept = (what: string) => measuring((reply) => reply.error(what));
 
 /**
- * Memory of an entry in the table of counters, with its share of the index (packages/state/src/tables/counters/counter-store.ts).
+ * Memory of an entry in the table of counters, with its share of the index
+ * (packages/state/src/tables/counters/counter-store.ts).
  */
 const entryBytes = 69;
 /** Longer keys are stored outside the entry. */
@@ -84,7 +85,7 @@ function memoryUsage(args: CommandArguments, context: PlanContext): Plan {
 
 const showUsage = measuring((reply, { fields, measuredFields, bytes }, args) => {
   const keyBytes = keyAt(args, 2).length;
-  // The fields that were not measured count as the others on average.
+  // Fields that were not measured are assumed to have the average size.
   const fieldBytes = measuredFields === 0 ? bytes : Math.round(fields * (entryBytes + bytes / measuredFields));
   reply.integer(entryBytes + (keyBytes > inlineKeyBytes ? keyBytes : 0) + fieldBytes);
 });

@@ -33,7 +33,7 @@ function once(table: CommandTable, connection: RespConnection, args: CommandArgu
   const { id: given, bornAtMs, inner } = readHeader(args);
   const { command, format, context } = readInner(table, connection, inner, "Q.ONCE");
   const retentionMs = connection.server.idempotencyRetentionMs;
-  // For all other users, their server does this.
+  // For users with an owner, owner-handler.ts adds the owner to the key.
   const id = connection.client.user?.owner === undefined ? ownedId(undefined, given) : given;
   const terms = { type: "once", id, retentionMs, bornAtMs, forgetsRefusals: true } as const;
   if (command.type !== "transaction" && isWaitingLock(command)) replyWhenLocked(connection, command, terms);
@@ -45,7 +45,10 @@ function innerStart(args: CommandArguments): number {
   return args.length > 4 && isWord(args[2] as Uint8Array, "at") ? 4 : 2;
 }
 
-/** A lock may have to wait in line, which is possible only if no earlier reply is due. */
+/**
+ * True if the inner command is Q.LOCK. A lock may have to wait in its queue, which is possible only if no earlier reply
+ * is due.
+ */
 function isLock(args: CommandArguments): boolean {
   return nameAt(args, innerStart(args)) === "q.lock";
 }

@@ -1,10 +1,12 @@
 /**
- * Operations in words, for clients that send several at once: Q.TRANSACTION, the SDK's batches (Q.BATCH) and HTTP.
+ * Parses lists of operations, for clients that send several at once: Q.TRANSACTION, the SDK's batches (Q.BATCH) and
+ * HTTP.
  *
  *   ADD stock -3  GETDEL offer  *5 SET price 7 EX 60
  *
- * Each is a command of the tables in `commands/`, whose row says how it is read and answered, so a new row is known here at once. It
- * takes as many words as the command needs at least. With options, `*n` in front says how many words there are.
+ * Each operation is a command of the tables in `commands/`, whose row says how it is parsed and answered, so a new row
+ * works here at once. An operation takes its command's minimum number of words. With options, a leading `*n` gives the
+ * number of words.
  */
 import { type Int64, int64Parse, invariant, SeededRandom } from "@quipu/core";
 import type { Operation } from "@quipu/state";
@@ -35,21 +37,29 @@ export const operationCommands: readonly CommandEntry[] = [
   ...lockCommands,
 ];
 
-/** Those that name their keys. Commands on whole databases cannot be in a transaction over shards. */
+/**
+ * The operation commands that name their keys, by name. Commands on whole databases cannot be in a transaction over
+ * shards.
+ */
 const byName = new Map(
   operationCommands
     .filter(({ keys }) => keys !== undefined)
     .flatMap((entry) => [entry.name, entry.shortName ?? entry.name].map((name) => [name, entry] as const)),
 );
 
-/** The same by names of up to four letters as one number. The SDK's batches have only such names, by the thousand. */
+/**
+ * The entries of `byName` with names of up to four letters, by the name packed into one number. The SDK's batches have
+ * thousands of such names.
+ */
 const byPackedName = new Map(
   [...byName]
     .filter(([name]) => name.length <= 4)
     .map(([name, entry]) => [pack(new TextEncoder().encode(name)), entry]),
 );
 
-/** Bit 5 makes a letter lower case, and no other byte a letter. */
+/**
+ * Packs a name into one number, in lower case. Bit 5 makes a letter lower case, and turns no other byte into a letter.
+ */
 function pack(name: Uint8Array): number {
   let packed = 0;
   for (let at = 0; at < name.length; at++) packed = (packed << 8) | (name[at] as number) | 0x20;
@@ -74,12 +84,12 @@ interface FoundOperation {
   readonly end: number;
 }
 
-/** The `n` of a word `*n`. Undefined: the word is no count. */
+/** Returns the `n` of a word `*n`, or undefined if the word is not a count. */
 export function countAt(args: CommandArguments, at: number): Int64 | undefined {
   return args[at]?.[0] === asterisk ? int64Parse(args[at] as Uint8Array, 1) : undefined;
 }
 
-/** Undefined: no operation begins at `at`, or words are missing. */
+/** Returns the operation that begins at `at`, or undefined if there is none or words are missing. */
 function findOperation(args: CommandArguments, at: number): FoundOperation | undefined {
   const counted = countAt(args, at);
   const start = counted === undefined ? at : at + 1;
@@ -112,7 +122,7 @@ export function splitOperations(args: CommandArguments, from: number): readonly 
 }
 
 export interface NamedWords {
-  /** In lower case. */
+  /** The command's name, in lower case. */
   readonly name: string;
   readonly words: CommandArguments;
 }
@@ -134,7 +144,7 @@ function planEntry({ action }: CommandEntry, words: CommandArguments, context: P
   return action.plan(words, context);
 }
 
-/** Several operations, and how to reply to each. */
+/** A list of operations, each with its planned reply. */
 export class OperationList {
   readonly operations: Operation[] = [];
   readonly replies: PlannedReply[] = [];
@@ -142,7 +152,7 @@ export class OperationList {
   readonly #owner: string;
   #repeatedKeyBytes = 0;
 
-  /** `owner`: for error messages. */
+  /** `owner` names the kind of list in error messages. A transaction also refuses commands that cannot be undone. */
   constructor(database: number, owner: "batch" | "transaction") {
     this.#context = { database, ...noContext };
     this.#owner = owner;

@@ -25,7 +25,8 @@ function readModeFrom(args: CommandArguments): ReadMode {
 }
 
 /**
- * `lsn-index` or `lsn` is the position of a record. `shard:lsn-index,…`, as Q.BATCH returns it, has one for each shard.
+ * Parses a position. `lsn-index` or `lsn` is the position of a record. `shard:lsn-index,…`, as Q.BATCH returns it, has
+ * one for each shard.
  */
 function positionAt(args: CommandArguments, index: number): Lsn | ShardPositions {
   const parts = textAt(args, index).split(",");
@@ -40,7 +41,7 @@ function positionAt(args: CommandArguments, index: number): Lsn | ShardPositions
   );
 }
 
-/** `Q.SESSION [ttl-ms]`: [id, expires-at-ms]. */
+/** `Q.SESSION [ttl-ms]`. Replies with [id, expires-at-ms]. */
 function openSession({ server, client }: RespConnection, args: CommandArguments, reply: RespWriter): void {
   const lifetimeMs = args.length === 2 ? integerAt(args, 1) : sessionLifetimeMsDefault;
   if (lifetimeMs < 1 || lifetimeMs > sessionLifetimeMsMax) {
@@ -48,7 +49,7 @@ function openSession({ server, client }: RespConnection, args: CommandArguments,
   }
   const nowMs = presentMsOf(server.replica);
   const expiresAtMs = nowMs + lifetimeMs;
-  // The clock of this node may be behind that of the node that has ended the earlier ones.
+  // This node's clock may be behind that of the node that ended the user's earlier sessions.
   const issuedAtMs = Math.max(nowMs, (client.user?.sessionsEndedAtMs ?? 0) + 1);
   reply.arrayHeader(2);
   reply.bulkText(makeSessionId(server.random, issuedAtMs, expiresAtMs));

@@ -1,4 +1,4 @@
-/** `Q.RULE`: what holds for all keys with a prefix. */
+/** `Q.RULE`: manages the settings for all keys with a prefix. */
 import { int64Format } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
 import { presentMsOf } from "@quipu/shard";
@@ -42,7 +42,9 @@ function setRule(connection: RespConnection, args: CommandArguments): void {
   );
 }
 
-/** Changes only the named properties. A window without a time zone keeps the present one. */
+/**
+ * Returns the rules with the named properties of one rule changed. A window without a time zone keeps the current zone.
+ */
 function withRule(
   rules: readonly Rule[],
   name: Pick<Rule, "database" | "prefix">,
@@ -76,7 +78,7 @@ function deleteRule(connection: RespConnection, args: CommandArguments): void {
   );
 }
 
-/** [prefix, properties] for each rule. */
+/** Writes [prefix, properties] for each rule. */
 const showRules: Show = (reply, outcome) => {
   const { rules } = outcome.type === "bytes" ? decodeRules(outcome.value) : { rules: [] };
   reply.arrayHeader(rules.length);
@@ -87,7 +89,7 @@ const showRules: Show = (reply, outcome) => {
   }
 };
 
-/** [property, value, prefix] for each property. */
+/** Writes [property, value, prefix] for each property. */
 const showRule: Show = (reply, outcome) => {
   const lines = ruleLines(outcome);
   reply.arrayHeader(lines.length);
@@ -102,11 +104,11 @@ const showRule: Show = (reply, outcome) => {
 export interface RuleLine {
   readonly property: string;
   readonly value: string;
-  /** nil: an exception of the counter. */
+  /** The prefix of the rule that sets the property, or nil if the counter has its own bound. */
   readonly prefix: OutcomeValue;
 }
 
-/** `outcome`: of the operation `ruleOf`. */
+/** Decodes the outcome of the operation `ruleOf` into one line per property. */
 export function ruleLines(outcome: OutcomeValue): readonly RuleLine[] {
   const lines = outcome.type === "array" ? outcome.items : [];
   return lines.map((line) => {

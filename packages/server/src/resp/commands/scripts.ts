@@ -13,7 +13,7 @@ import { formatByContext, formatStatus } from "../base/reply-format.ts";
 /** Index of the number of keys in EVAL and EVALSHA. */
 const keyCountAt = 2;
 
-/** No script has it. */
+/** A hash that no script has. It stands in for a malformed one. */
 const noHash = new Uint8Array(20);
 
 function hashOf(source: Uint8Array): Uint8Array {

@@ -8,7 +8,7 @@ import { infoText } from "../base/info.ts";
 import type { Plan, PlanContext } from "../base/plan.ts";
 import { formatStatus } from "../base/reply-format.ts";
 
-/** Redis replies NOPERM if the user is not allowed to run the command. */
+/** Plans FLUSHDB or FLUSHALL. If flushing is not allowed, it replies NOPERM, as Redis does for a forbidden command. */
 function planFlush(command: "flushdb" | "flushall") {
   return (args: CommandArguments, { database, isFlushAllowed }: PlanContext): Plan => {
     if (args.length > 2) throw syntaxError();
@@ -64,7 +64,7 @@ export const serverCommands: readonly CommandEntry[] = [
       run({ server }, _, reply) {
         // The time by which keys expire. A client that adds to it for EXPIREAT gets the right result, even if the
         // machine's clock is wrong.
-        const nowMs = presentMsOf(server.replica) || Math.floor(server.clock.wallMs()); // 0: the log is still being read.
+        const nowMs = presentMsOf(server.replica) || Math.floor(server.clock.wallMs()); // presentMsOf returns 0 while the log is still being read.
         const seconds = Math.floor(nowMs / 1000);
         reply.arrayHeader(2);
         reply.bulkText(String(seconds));

@@ -38,8 +38,9 @@ export const strictTransactionCommands: readonly CommandEntry[] = [
 const numberBytes = 8;
 
 /**
- * A transaction of an SDK session has an idempotency key instead of an entry in the session, because each shard has its
- * own sessions. The key is stored until the session expires in log time; after that, the transaction is refused.
+ * Wraps a transaction of an SDK session in an idempotency key. It cannot use an entry in the session, because each
+ * shard has its own sessions. The key is stored until the session expires in log time; after that, the transaction is
+ * refused.
  */
 export function underSession(
   { session, expiresAtMs, number }: Pick<SessionCommand, "session" | "expiresAtMs" | "number">,

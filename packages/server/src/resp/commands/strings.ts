@@ -21,16 +21,16 @@ import { formatBulk, formatInteger, formatStatus, formatWhetherSet } from "../ba
 
 type SetOperation = Extract<WriteOperation, { readonly type: "set" }>;
 
-/** What SET and GETEX can do with the expiry. If an option is repeated, its last value counts, as in Redis. */
+/** The expiry options of SET and GETEX. If an option is repeated, its last value counts, as in Redis. */
 type ExpiryOption = "KEEPTTL" | "PERSIST" | ExpiryUnit;
 
 interface ChosenExpiry {
   readonly option: ExpiryOption;
-  /** Index of its value, which is read after all options are checked. */
+  /** The index of the option's value, which is parsed after all options are checked. */
   readonly valueIndex: number;
 }
 
-/** The option at `index`. An error if there is already another one about the expiry. */
+/** Parses the expiry option at `index`. Throws a Refusal if a different one came earlier. */
 function expiryOptionAt(args: CommandArguments, index: number, earlier: ChosenExpiry | undefined): ChosenExpiry {
   const option = keywordAt(args, index);
   if (option !== "KEEPTTL" && option !== "PERSIST" && !isExpiryUnit(option)) throw syntaxError();

@@ -1,4 +1,4 @@
-/** `SUBSCRIBE`, `PSUBSCRIBE` and their opposites, for the notifications in subscriptions.ts. */
+/** `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE` and `PUNSUBSCRIBE`, for the notifications in subscriptions.ts. */
 import { QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
 import { type CommandArguments, shortPattern } from "../../arguments/command-arguments.ts";

@@ -1,5 +1,6 @@
 /**
- * A transaction in words, as Q.TRANSACTION and the SDK have it: first what must hold, then what is done (`operation-words.ts`).
+ * Parses a transaction as Q.TRANSACTION and the SDK write it: first the conditions, then the operations
+ * (`operation-words.ts`).
  *
  *   [PROTOCOL 2PC | 3PC]  [IF key EXISTS | ABSENT | EQUALS n | ATLEAST n | ATMOST n | LOCKED token] …  operation …
  */
@@ -16,7 +17,7 @@ export interface WordedTransaction {
   readonly reply: ReplyContext;
 }
 
-/** `from`: index of the first word of the transaction. Throws a Refusal that says which word is wrong. */
+/** Parses the transaction that begins at index `from`. Throws a Refusal that says which word is wrong. */
 export function readTransaction(args: CommandArguments, from: number, database: number): WordedTransaction {
   const protocol = readProtocol(args, from);
   const { conditions, end } = readConditions(args, protocol === undefined ? from : from + 2, database);
@@ -46,7 +47,7 @@ export function operationsOfTransaction(args: CommandArguments, from: number): r
   return splitOperations(args, end);
 }
 
-/** Undefined: the setting of the node. */
+/** Parses `PROTOCOL 2PC|3PC`. Returns undefined if it is absent; the node's setting then applies. */
 function readProtocol(args: CommandArguments, at: number): CommitProtocol | undefined {
   if (at >= args.length || !isWord(args[at] as Uint8Array, "protocol")) return undefined;
   const name = args[at + 1];
@@ -57,7 +58,7 @@ function readProtocol(args: CommandArguments, at: number): CommitProtocol | unde
 
 interface Conditions {
   readonly conditions: readonly Condition[];
-  /** Indexes of their keys. */
+  /** The indexes of the conditions' keys. */
   readonly keys: readonly number[];
   /** Index after the last condition. */
   readonly end: number;

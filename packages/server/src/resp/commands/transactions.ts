@@ -1,4 +1,7 @@
-/** MULTI, EXEC, DISCARD, WATCH, UNWATCH: one transaction is one record (https://redis.io/docs/latest/develop/using-commands/transactions/). */
+/**
+ * MULTI, EXEC, DISCARD, WATCH, UNWATCH: one transaction is one record
+ * (https://redis.io/docs/latest/develop/using-commands/transactions/).
+ */
 import { lsn, type QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
 import { divideMulti } from "@quipu/shard";
@@ -45,7 +48,7 @@ function exec(connection: RespConnection): void {
   }
 }
 
-/** Ends the open MULTI and makes one command of it. `outer`: Q.ONCE or Q.FENCE, if EXEC is inside one of them. */
+/** Ends the open MULTI and turns it into one command. `outer` is Q.ONCE or Q.FENCE, if EXEC is inside one of them. */
 export function takeTransaction(connection: RespConnection, outer?: string): BuiltTransaction {
   const { transaction } = connection;
   if (!transaction.isOpen) throw new Refusal("ERR EXEC without MULTI");
@@ -67,10 +70,16 @@ export function takeTransaction(connection: RespConnection, outer?: string): Bui
   return { command, isLocal, context: isSelecting ? selectingContext(connection, databaseBefore, context) : context };
 }
 
-/** Each of them goes to every shard. One for each database is more than clients use. */
+/**
+ * The maximum number of commands on whole databases in one MULTI. Each goes to every shard; one per database is more
+ * than clients use.
+ */
 const wholeCommandsMax = 16;
 
-/** What several shards cannot do is refused on one shard too, so that a split breaks no application (decision 0069). */
+/**
+ * Returns the reason why a MULTI's commands on whole databases are refused, or undefined. Anything that several shards
+ * cannot do is refused on one shard too, so that a split breaks no application (decision 0069).
+ */
 function refusalOfWhole(command: TransactionCommand, outer: string | undefined): string | undefined {
   const count = command.operations.filter(isOnDatabase).length;
   if (count === 0) return undefined;
@@ -80,7 +89,7 @@ function refusalOfWhole(command: TransactionCommand, outer: string | undefined):
   return "reads of whole databases (DBSIZE, KEYS, SCAN) cannot stand between commands on keys; FLUSHDB, FLUSHALL and SCRIPT FLUSH cannot be together with commands on keys, or with WATCH";
 }
 
-/** If EXEC does nothing, a SELECT inside the transaction has no effect either. */
+/** Wraps `context` so that a SELECT inside the transaction has no effect if EXEC does nothing. */
 function selectingContext(connection: RespConnection, databaseBefore: number, context: ReplyContext): ReplyContext {
   const settle = (isDone: boolean): void => {
     if (!isDone) connection.client.database = databaseBefore;
@@ -136,7 +145,7 @@ function watch(connection: RespConnection, args: CommandArguments): void {
   });
 }
 
-/** Reads `lsn-index`. */
+/** Parses a position of the form `lsn-index`. */
 function positionOf(outcome: OutcomeValue): Position {
   const text = outcome.type === "bytes" ? new TextDecoder().decode(outcome.value) : "";
   const [position, index] = text.split("-").map(Number);
@@ -165,7 +174,7 @@ function transactionCommand(
   };
 }
 
-/** The transaction needs the versions from WATCH. */
+/** True while WATCH has not yet read all versions that the transaction needs. */
 function hasUnknownWatches({ transaction }: RespConnection): boolean {
   return transaction.watchesPending > 0;
 }

@@ -1,4 +1,7 @@
-/** `Q.WHY`: the last changes of a counter, from the archive. Another process reads them (history-reader.ts), and only this connection waits. */
+/**
+ * `Q.WHY`: the last changes of a counter, from the archive. Another process reads them (history-reader.ts), and only
+ * this connection waits.
+ */
 import { type ErrorCode, type Int64, int64Parse, QuipuError } from "@quipu/core";
 import { encodeUtf8, type RespWriter } from "@quipu/protocol";
 import { type CommandArguments, integerAt, keyAt, keywordAt, textAt } from "../../arguments/command-arguments.ts";
@@ -25,7 +28,7 @@ function why(connection: RespConnection, args: CommandArguments): void {
         throw new QuipuError("NOT_PERMITTED", "the user has lost the right to this key while it waited");
       },
       (error: unknown) => {
-        // By themselves, these codes become the texts of Redis.
+        // These codes would otherwise be replaced by Redis' fixed texts, and lose their message.
         const word = error instanceof QuipuError ? wordsOfErrors[error.code] : undefined;
         if (word === undefined) throw error;
         return (reply) => reply.error(`${word} ${(error as QuipuError).message}`);
@@ -57,10 +60,10 @@ function questionOf(args: CommandArguments, database: number, nowMs: number): Hi
   return { ...name, sinceMs: sinceMs ?? Math.max(0, nowMs - lookBackMsDefault), untilMs, limit };
 }
 
-/** The latest time that a `Date` can be. */
+/** The latest time that a `Date` can represent. */
 const timeMsMax = 8.64e15;
 
-/** How long ago, such as `12h`, or Unix time in ms. */
+/** Parses a time: a duration before now, such as `12h`, or Unix time in ms. */
 function timeAt(args: CommandArguments, index: number, nowMs: number): number {
   const agoMs = parseDuration(textAt(args, index));
   if (agoMs !== undefined) return Math.max(0, nowMs - agoMs);
@@ -70,7 +73,10 @@ function timeAt(args: CommandArguments, index: number, nowMs: number): number {
   return timeMs;
 }
 
-/** What has no value is left out, except for the values of the counter: there, null means that it did not exist. */
+/**
+ * A field of a reply map; undefined if it has no value and is left out. The counter's values are always written: null
+ * means that it did not exist.
+ */
 type Field = readonly [name: string, write: (reply: RespWriter) => void] | undefined;
 
 function writeHistory(reply: RespWriter, document: HistoryDocument): void {
@@ -112,7 +118,7 @@ function writeChange(reply: RespWriter, listed: ListedChange): void {
   ]);
 }
 
-/** [id, owner] for each. */
+/** Writes [id, owner] for each hold. */
 function writeHolds(reply: RespWriter, holds: ListedChange["holds"]): void {
   reply.arrayHeader(holds.length);
   for (const { id, owner } of holds) {
@@ -132,7 +138,10 @@ function writeMap(reply: RespWriter, fields: readonly Field[]): void {
   }
 }
 
-/** An integer if it is one of 64 bits: a difference may be larger, and a value may be text. */
+/**
+ * Writes `text` as an integer if it fits 64 bits, otherwise as text: a difference may be larger, and a value may be a
+ * string.
+ */
 function valueOf(text: string | null): (reply: RespWriter) => void {
   if (text === null) return (reply) => reply.null();
   const integer: Int64 | undefined = int64Parse(encodeUtf8(text));

@@ -1,8 +1,8 @@
-/** What a set of counters counts in the figures of their table. The table subtracts it for the departed counters. */
+/** Sums the sizes of a set of counters. The counter table subtracts these sums for its departed counters. */
 import { databaseEnd } from "../../common/field-name.ts";
 import type { CopiedEntries } from "../../storage/copied-entries.ts";
 
-/** Where the figures begin in {@link CopiedEntries.sizes}. All but the first have one place for each database. */
+/** The offset of each figure in {@link CopiedEntries.sizes}. All but the first have one place for each database. */
 const starts: Readonly<Record<keyof DatabaseSizes | "allBytes", number>> = {
   allBytes: 0,
   bytes: 1,
@@ -11,7 +11,7 @@ const starts: Readonly<Record<keyof DatabaseSizes | "allBytes", number>> = {
   expiriesMs: 1 + 3 * databaseEnd,
 };
 
-/** The figures of one database. `expiriesMs`: the sum of the times at which its keys expire. */
+/** The figures of one database. `expiriesMs` is the sum of the times at which its keys expire. */
 export type DatabaseSizes = Readonly<Record<"bytes" | "keys" | "expiringKeys" | "expiriesMs", number>>;
 
 /** Figures of the table's entries, by id. */
@@ -29,7 +29,7 @@ export function addCounterSizes(counters: Counters, id: number, sizes: Float64Ar
   add(sizes, starts.expiriesMs + database, sign * expiresAtMs);
 }
 
-/** The set now has all entries of the database, which count `all`. */
+/** Sets the sizes of a database to `all`, after all its entries have joined the set. */
 export function setDatabaseSizes({ sizes }: CopiedEntries, database: number, all: DatabaseSizes): void {
   add(sizes, starts.allBytes, all.bytes - (sizes[starts.bytes + database] as number));
   for (const figure of ["bytes", "keys", "expiringKeys", "expiriesMs"] as const) {

@@ -1,9 +1,9 @@
 /**
  * All live keys: value, version, bounds, expiry, and the keys of each slot.
  *
- * A plain counter whose key has up to 16 bytes is one table entry of 64 bytes, plus 5 of bucket and change flags.
- * What few entries have (integers beyond 2^53, byte strings, bounds, expiry) lies in columns and maps that exist only
- * once used.
+ * A plain counter whose key has up to 16 bytes is one table entry of 64 bytes, plus 5 of bucket and change flags. Data
+ * that few entries have (integers beyond 2^53, byte strings, bounds, expiry) is in columns and maps that are allocated
+ * on first use.
  */
 import { type ByteReader, type ByteWriter, type Int64, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -73,7 +73,7 @@ const prefix = 0x63; // c
 /** A live entry as the undo journal saves it. */
 export interface CounterImage {
   readonly content: CounterContent;
-  /** Null: the entry is a counter or a string. */
+  /** Null if the entry is a counter or a string. */
   readonly link: HashLink | null;
 }
 
@@ -83,15 +83,15 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   readonly #table: ByteTable;
   readonly #words: EntryChunks;
   readonly #bounds = new OwnBounds();
-  /** Amounts of transactions and holds. */
+  /** The amounts reserved by transactions and holds. */
   readonly #reserved = new ReservedSums();
-  /** Those of holds alone. */
+  /** The amounts reserved by holds alone. */
   readonly #held = new HeldCounters();
   readonly heldNames: HeldNames = new HeldNames(this);
   readonly held: HeldTotals = new HeldTotals(this.#held, this.heldNames.amounts);
   readonly #bigs = new Map<number, bigint>();
   readonly #texts = new Map<number, Uint8Array>();
-  /** By database. Created for the first key, because a process may have hundreds of stores. */
+  /** The slot lists by database. Each is created for its first key, because a process may have hundreds of stores. */
   readonly #slotLists: (SlotLists | undefined)[] = [];
   readonly #databaseSizes: number[] = [];
   readonly #databaseBytes = new Float64Array(databaseEnd);
@@ -150,18 +150,18 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     return lookahead.look(this.#table, bytes, at, end);
   }
 
-  /** The id of the key, which may be a tombstone, or -1. `hash`: from the lookahead, if known. */
+  /** Returns the id of the key, which may be a tombstone, or -1. `hash` comes from the lookahead, if known. */
   lookup(database: number, bytes: Uint8Array, start: number, end: number, hash?: number): number {
     const id = this.#table.find(database, bytes, start, end, hash);
     if ((this.departed === undefined && this.heldNames.lost === 0) || id < 0) return id;
     return this.#tidy(id) ? this.#table.find(database, bytes, start, end, hash) : id;
   }
 
-  /** Removes what is left of a flush or a split at this place. False: there was nothing. */
+  /** Removes the remains of a flush or a split at this id. Returns false if there were none. */
   #tidy(id: number): boolean {
     const isDeparted = this.departed?.has(id) === true;
     const hasLost = this.heldNames.hasLost(id);
-    // Other replicas may have done this long ago, so no journal may see it.
+    // Other replicas may have done this long ago, so the undo journal must not record it.
     if (isDeparted) this.tracker.withoutRecorder(() => this.departed?.remove(id));
     if (hasLost) {
       for (const sum of this.heldNames.dropLost(id)) this.#changeReserved(id, sum, -1);
@@ -170,7 +170,10 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     return isDeparted || hasLost;
   }
 
-  /** Deletes all keys of a database, with what holds have taken of their names. It looks at none of them: they are departed from now on. */
+  /**
+   * Deletes all keys of a database, and the amounts held under their names. It visits none of them: they become
+   * departed entries.
+   */
   flush(clientDatabase: number): void {
     this.heldNames.flush(clientDatabase);
     for (const database of databasesBehind(clientDatabase)) {
@@ -205,7 +208,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   }
 
   /**
-   * Makes the key live with value 0 and no version. `found`: the result of the lookup just before, -1 or a tombstone.
+   * Makes the key live with value 0 and no version. `found` is the result of the lookup just before: -1 or a tombstone.
    */
   create(database: number, bytes: Uint8Array, start: number, end: number, found: number): number {
     const id = found >= 0 ? found : this.#table.insert(database, bytes, start, end);
@@ -244,7 +247,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     return lists;
   }
 
-  /** Removes a live key. The position is the version that clients see who watch it. */
+  /** Removes a live key. Clients that watch the key see this position as its version. */
   remove(id: number, lsn: number, index: number): void {
     this.tracker.beforeChange(id);
     this.onChange?.(id);
@@ -256,13 +259,13 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     if (hash >= 0) this.setVersion(hash, lsn, index);
   }
 
-  /** Removes a live key that clients find on another shard from now on. */
+  /** Removes a live key without recording a removal for watchers, for example because it has moved to another shard. */
   drop(id: number): void {
     this.tracker.beforeChange(id);
     const isDeparted = this.departed?.has(id) === true;
     this.#clearValue(id);
     if ((this.#words.word(id, fieldFlags) & hasHeldMark) !== 0) this.#dropHolds(id);
-    // The other entries of its hash are departed too, and go by themselves.
+    // The other entries of its hash are departed too, and are swept separately.
     if (isDeparted) this.fields.detach(id);
     else if ((this.#words.word(id, fieldFlags) & isOfHash) !== 0) this.fields.leave(id);
     this.#bounds.forget(id);
@@ -278,7 +281,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.tracker.afterRemoval(id);
   }
 
-  /** The entry as it is now. Null: it is not live. */
+  /** Returns the current content of the entry, or null if it is not live. */
   image(id: number): CounterImage | null {
     return this.isPresent(id) ? { content: this.content(id), link: this.fields.linkOf(id) } : null;
   }
@@ -290,7 +293,10 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.drop(id);
   }
 
-  /** Makes the entry what it was, and changes no other one. If it is live, it has not been removed since. */
+  /**
+   * Restores the entry from its image, and changes no other entry. If it is live, it must not have been removed since
+   * the image was taken.
+   */
   restore(id: number, { content, link }: CounterImage): void {
     if (!this.isPresent(id)) {
       this.#makeLive(id, this.database(id), this.slot(id), this.keyLength(id));
@@ -315,7 +321,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     return this.#table.keyLength(id);
   }
 
-  /** A copy. */
+  /** Returns a copy of the key. */
   key(id: number): Uint8Array {
     return this.#table.key(id);
   }
@@ -324,7 +330,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.#table.copyKey(id, target, 0);
   }
 
-  /** False: it is a byte string. */
+  /** False if the value is a byte string. */
   isInteger(id: number): boolean {
     return (this.#words.word(id, fieldFlags) & kindMask) !== kindBytes;
   }
@@ -352,23 +358,32 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     return this.#words.word(id, fieldVersionIndex) >>> 0;
   }
 
-  /** True if its rule alone does not say how far the value may move. A tombstone may have reservations, too. */
+  /**
+   * True if the key has its own bounds or reservations, so that its rule alone does not limit it. A tombstone may have
+   * reservations too.
+   */
   isLimitedItself(id: number): boolean {
     return (this.#words.word(id, fieldFlags) & (hasBounds | hasReserved)) !== 0;
   }
 
-  /** How far the value may move towards one end: the bound, less what is reserved. Null: no limit but 64 bits. */
+  /**
+   * Returns the furthest value allowed towards one end: the bound, less the reservations. Null if only the range of
+   * int64 limits it.
+   */
   limit(id: number, end: BoundEnd): Int64 | null {
     const bound = this.bound(id, end);
     return (this.#words.word(id, fieldFlags) & hasReserved) === 0 ? bound : this.#reserved.limit(id, end, bound);
   }
 
-  /** How far the value may move if bounds do not matter. Null: as far as 64 bits go. */
+  /**
+   * Returns the furthest value allowed towards one end if bounds are ignored and only reservations count. Null if only
+   * the range of int64 limits it.
+   */
   room(id: number, end: BoundEnd): Int64 | null {
     return (this.#words.word(id, fieldFlags) & hasReserved) === 0 ? null : this.#reserved.limit(id, end, null);
   }
 
-  /** One end of the bounds that hold for the key: its own, or that of its rule. Null: none. */
+  /** Returns the bound in force at one end: the key's own, or that of its rule. Null if there is none. */
   bound(id: number, end: BoundEnd): Int64 | null {
     const own = this.ownBound(id, end);
     if (own !== null) return isUnbounded(own, end) ? null : own;
@@ -376,7 +391,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     return end === minimumEnd ? rule.minimum : rule.maximum;
   }
 
-  /** The exception from the rule, as stored: see {@link isUnbounded}. Null: the rule holds. */
+  /** Returns the key's own bound as stored: see {@link isUnbounded}. Null if the rule applies. */
   ownBound(id: number, end: BoundEnd): Int64 | null {
     if ((this.#words.word(id, fieldFlags) & (hasMinimum << end)) === 0) return null;
     return this.#bounds.get(id, end);
@@ -416,20 +431,23 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     }
   }
 
-  /** The same without a look at the hash: additions do that themselves, because this is hot. */
+  /**
+   * Like {@link CounterStore.write}, but does not update the hash of a field. Additions do that themselves, because
+   * this is the hot path.
+   */
   writeAlone(id: number, value: Int64 | Uint8Array, lsn: number, index: number): void {
     this.setValue(id, value);
     this.#words.setDouble(id, fieldVersionLsn, lsn);
     this.#words.setWord(id, fieldVersionIndex, index);
   }
 
-  /** Writes value and version, and that of the hash if this is a field. */
+  /** Writes value and version. For a field, also updates the version of its hash. */
   write(id: number, value: Int64 | Uint8Array, lsn: number, index: number): void {
     this.writeAlone(id, value, lsn, index);
     if ((this.#words.word(id, fieldFlags) & isOfHash) !== 0) this.fields.written(id, lsn, index);
   }
 
-  /** Null: the rule holds. */
+  /** Sets the key's own bound. Null removes it, so that the rule applies. */
   setBound(id: number, end: BoundEnd, bound: Int64 | null): void {
     this.tracker.beforeChange(id);
     const flags = this.#words.word(id, fieldFlags);
@@ -438,7 +456,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.#bounds.set(id, end, bound);
   }
 
-  /** Marks of the warnings that were given and still count: see {@link CrossingWatch}. */
+  /** Returns the marks of the warnings that were raised and are still active: see {@link CrossingWatch}. */
   warned(id: number): number {
     return this.#words.word(id, fieldFlags) >>> warnedShift;
   }
@@ -470,7 +488,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     return (flags & hasHeldMark) === 0 ? null : this.#held.mark(id);
   }
 
-  /** Only while the counter has no open holds. */
+  /** Sets the mark for holds. The counter must have no open holds. */
   setHeldMark(id: number, mark: Position | null): void {
     invariant(this.#held.holds(id) === 0, `a new mark for counter ${id}, which has open holds`);
     this.tracker.beforeChange(id);
@@ -490,15 +508,15 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.#held.noteEnd(id, endsAtMs);
   }
 
-  /** The counter goes, and with it what was held on it. Reservations of transactions stay. */
+  /** Drops the held amounts of a counter that is being removed. Reservations of transactions stay. */
   #dropHolds(id: number): void {
-    // Commands refuse to remove it, and expired keys go before a journal is opened.
+    // Commands refuse to remove a held counter, and expired keys are removed before a journal is opened.
     invariant(!this.tracker.isRecording || this.#held.holds(id) === 0, "a held counter goes under an undo journal");
     for (const end of [minimumEnd, maximumEnd] as const) this.#changeReserved(id, this.#held.sum(id, end), -1);
     this.#held.clear(id);
   }
 
-  /** -1: does not expire. */
+  /** Sets the expiry time; -1 removes the expiry. */
   setExpiry(id: number, timeMs: number): void {
     this.tracker.beforeChange(id);
     const before = this.expiresAt(id);
@@ -509,7 +527,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     else this.expiry.set(id, timeMs);
   }
 
-  /** When the key expires, or -1. */
+  /** Returns the expiry time of the key, or -1. */
   expiresAt(id: number): number {
     return (this.#words.word(id, fieldFlags) & hasExpiry) === 0 ? -1 : this.expiry.timeOf(id);
   }

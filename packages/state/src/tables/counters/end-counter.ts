@@ -1,11 +1,11 @@
-/** What happens to a key whose time has come. */
+/** Handles a key whose expiry time has come. */
 import { isLeftoverDatabase } from "../../common/field-name.ts";
 import type { ExpiryHeap } from "../../storage/expiry-heap.ts";
 import type { EndContext } from "../../storage/state-table.ts";
 import type { HashFields } from "../hashes/hash-fields.ts";
 import { enterWindow, hasEnded } from "../rules/window-entry.ts";
 
-/** What this needs of the counters. */
+/** The methods of the counter table that this module uses. */
 type Counters = Parameters<typeof hasEnded>[0]["counters"] & {
   readonly expiry: ExpiryHeap;
   readonly fields: Pick<HashFields, "endNext">;
@@ -13,7 +13,7 @@ type Counters = Parameters<typeof hasEnded>[0]["counters"] & {
   remove(id: number, lsn: number, index: number): void;
 };
 
-/** A key that a transaction claims stays until that is complete (transactions/finish.ts). */
+/** Ends a due key. A key with an intent stays until its transaction is complete (transactions/finish.ts). */
 export function endCounter(counters: Counters, id: number, context: EndContext): void {
   if (isLeftoverDatabase(counters.database(id))) return counters.fields.endNext(id);
   if (context.isClaimed(id)) {

@@ -1,4 +1,4 @@
-/** What a counter, or a hash, adds to the state hash. */
+/** Computes the contribution of a counter, or a hash, to the state hash. */
 import { type BoundEnd, type CounterContent, maximumEnd, minimumEnd } from "../../common/counter-entry.ts";
 import type { ContentHash } from "../../common/hash.ts";
 import { type ByteTable, shapeField } from "../../storage/byte-table.ts";
@@ -14,7 +14,7 @@ import {
   kindNumber,
 } from "../../storage/counter-fields.ts";
 
-/** What this needs of the counters. */
+/** The methods of the counter table that this module uses. */
 interface Store {
   readonly prefix: number;
   value(id: number): CounterContent["value"];

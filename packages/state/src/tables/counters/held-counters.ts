@@ -1,12 +1,12 @@
 /**
- * What open holds have taken of each counter. A hold belongs to the counter that it took from, not to its name: if the
- * counter goes and another one comes under the same key, the hold has no part in that one. So a counter gets a mark with
- * its first hold, and each hold remembers this mark.
+ * The amounts that open holds have reserved of each counter. A hold belongs to the counter, not to its name: if the
+ * counter is removed and another one is created under the same key, the hold does not affect the new one. So a counter
+ * gets a mark with its first hold, and each hold remembers this mark.
  *
- * Only the mark is stored, with the counter. Everything else follows from the open holds.
+ * Only the mark is stored, with the counter. Everything else is derived from the open holds.
  *
- * A hold on a key that does not exist has no counter to belong to. It takes from the name: from whichever counter is there, until the hold
- * ends. So it creates no counter, and leaves none behind.
+ * A hold on a missing key has no counter to belong to. It reserves under the name: until it ends, it affects whichever
+ * counter has that key. So it creates no counter, and leaves none behind.
  */
 import { type Int64, int64Saturate } from "@quipu/core";
 import type { BoundEnd } from "../../common/counter-entry.ts";
@@ -21,7 +21,7 @@ const fieldHolds = 2;
 const fieldUntilMs = 3;
 const fields = 4;
 
-/** How much is held towards one end, 0 or more, for outcomes and messages: at most the highest 64-bit integer. */
+/** Returns the amount held towards one end, for outcomes and messages: from 0 up to the highest 64-bit integer. */
 export function amountHeld(held: Pick<HeldCounters, "sum">, id: number, end: BoundEnd): Int64 {
   const sum = held.sum(id, end);
   return typeof sum === "number" ? Math.abs(sum) : int64Saturate(sum < 0n ? -sum : sum);
@@ -30,9 +30,9 @@ export function amountHeld(held: Pick<HeldCounters, "sum">, id: number, end: Bou
 export class HeldCounters {
   readonly #fields = new Float64Column(fields);
   readonly #sums = new ReservedSums();
-  /** While an undo journal is open: what {@link HeldCounters.untilMs} was before each change. */
+  /** The values of {@link HeldCounters.untilMs} before each change, kept while an undo journal is open. */
   #earlierEnds: { readonly id: number; readonly untilMs: number }[] = [];
-  /** For each open journal, the length of that list at its start. */
+  /** For each open journal, the length of `#earlierEnds` at its start. */
   readonly #journals: number[] = [];
 
   /** The position of the counter's first hold. */
@@ -43,7 +43,7 @@ export class HeldCounters {
     };
   }
 
-  /** The counter has no holds yet. */
+  /** Sets the mark of a counter that has no holds yet. */
   setMark(id: number, { lsn, index }: Position): void {
     this.#fields.ensure(id);
     this.#fields.set(id, lsn, fieldMarkLsn);
@@ -64,7 +64,7 @@ export class HeldCounters {
     return this.#fields.get(id, fieldHolds);
   }
 
-  /** A hold on the counter ends at this time. */
+  /** Records that a hold on the counter ends at this time. */
   noteEnd(id: number, endsAtMs: number): void {
     if (endsAtMs > this.untilMs(id)) this.#setUntil(id, endsAtMs);
   }
@@ -78,7 +78,10 @@ export class HeldCounters {
     this.#journals.push(this.#earlierEnds.length);
   }
 
-  /** The sums come back with the holds. But a time cannot be subtracted, so the end of a hold that was taken back would stay in messages. */
+  /**
+   * Closes a journal, and after a rollback restores the end times. The sums are restored with the holds, but a latest
+   * time cannot be subtracted: without this, messages would keep showing the end of a hold that was rolled back.
+   */
   closeJournal(isRolledBack: boolean): void {
     const start = this.#journals.pop();
     for (const { id, untilMs } of isRolledBack ? this.#earlierEnds.splice(start ?? 0).reverse() : []) {
@@ -88,29 +91,30 @@ export class HeldCounters {
   }
 
   /**
-   * By then all present holds have ended, if none is extended. Differs between replicas, because it may remember holds
-   * that have ended, so it is only for messages.
+   * Returns a time by which all current holds will have ended, unless one is extended. It is only for messages: it may
+   * reflect holds that have ended, and so differs between replicas.
    */
   untilMs(id: number): number {
     return this.#fields.get(id, fieldUntilMs);
   }
 
   /**
-   * The sum of held amounts towards one end: 0 or less for the minimum, 0 or more for the maximum. It may have more than
-   * 64 bits, for example if a counter at the lowest value has two holds of the highest amount. Outcomes use {@link amountHeld}.
+   * The sum of held amounts towards one end: 0 or less for the minimum, 0 or more for the maximum. It may have more
+   * than 64 bits, for example if a counter at the lowest value has two holds of the highest amount. Outcomes use
+   * {@link amountHeld}.
    */
   sum(id: number, end: BoundEnd): number | bigint {
     return this.#sums.sum(id, end);
   }
 
-  /** The counter is removed. */
+  /** Clears the data of a counter that is removed. */
   clear(id: number): void {
     this.#sums.clear(id);
     for (let field = 0; field < fields; field++) this.#fields.set(id, 0, field);
   }
 }
 
-/** What holds have taken of the counters themselves and of their names together. */
+/** The totals of the amounts held of counters and under their names. */
 export class HeldTotals {
   readonly #ofCounters: HeldCounters;
   readonly #ofNames: HeldCounters;
@@ -134,7 +138,7 @@ export class HeldTotals {
     return this.#ofCounters.holds(id) + this.#ofNames.holds(id);
   }
 
-  /** Open holds that know the counter by its mark. */
+  /** Returns the number of open holds that identify the counter by its mark. */
   holdsByMark(id: number): number {
     return this.#ofCounters.holds(id);
   }

@@ -1,4 +1,7 @@
-/** What open holds have taken of keys that did not exist: see held-counters.ts. It is not stored, because it follows from the holds. */
+/**
+ * The amounts that open holds have reserved under the names of missing keys: see held-counters.ts. They are not stored,
+ * because they are derived from the holds.
+ */
 import type { Int64 } from "@quipu/core";
 import { databaseCount } from "../../common/codec-fields.ts";
 import { maximumEnd, minimumEnd } from "../../common/counter-entry.ts";
@@ -6,7 +9,7 @@ import type { KeyName } from "../../common/keys.ts";
 import { Int32Column } from "../../storage/columns.ts";
 import { HeldCounters } from "./held-counters.ts";
 
-/** What this needs of the counters' table. */
+/** The methods of the counter table that this module uses. */
 interface Places {
   database(id: number): number;
   lookup(database: number, bytes: Uint8Array, start: number, end: number): number;
@@ -15,16 +18,19 @@ interface Places {
 
 export class HeldNames {
   readonly #counters: Places;
-  /** By the place of the key in the counters' table, whether the key exists by now or not. */
+  /** The held amounts by the key's id in the counter table, whether or not the key has been created since. */
   readonly amounts: HeldCounters = new HeldCounters();
   /** Room for the counters that these holds may create: their number, and the length of their keys. */
   keys = 0;
   bytes = 0;
-  /** Amounts that a flush has ended, but that are still at their places. The next lookup of the key drops them. */
+  /**
+   * The number of amounts that a flush has ended, but that are still recorded at their ids. The next lookup of the key
+   * drops them.
+   */
   lost = 0;
   /** By database: its share of `keys` and `bytes`, and how often it was flushed. */
   readonly #databases = Array.from({ length: databaseCount }, () => ({ keys: 0, bytes: 0, flushes: 0 }));
-  /** By place: the flushes of its database before its amounts were taken. */
+  /** By id: the number of flushes that its database had when its amounts were reserved. */
   readonly #flushes = new Int32Column();
 
   constructor(counters: Places) {
@@ -36,7 +42,7 @@ export class HeldNames {
     const share = this.#shareOf(database);
     share.keys += sign;
     share.bytes += sign * key.length;
-    // The reservation keeps the place of a key that does not exist.
+    // The reservation keeps an entry in the table for a key that does not exist.
     if (sign === 1) this.#counters.reserve(database, key, delta, 1);
     const id = this.#counters.lookup(database, key, 0, key.length);
     this.amounts.change(id, delta, sign);
@@ -52,7 +58,7 @@ export class HeldNames {
     return this.#databases[database] as { keys: number; bytes: number; flushes: number };
   }
 
-  /** Nothing is held of the names of this database any more. */
+  /** Ends all amounts held under the names of this database. */
   flush(database: number): void {
     const share = this.#shareOf(database);
     this.lost += share.keys;
@@ -65,7 +71,10 @@ export class HeldNames {
     return this.amounts.holds(id) > 0 && this.#flushes.get(id) !== this.#shareOf(this.#counters.database(id)).flushes;
   }
 
-  /** Forgets the amounts at a place that has lost them. Returns their sums towards both ends, which are still reserved. */
+  /**
+   * Forgets the amounts at an id that a flush has ended. Returns their sums towards both ends, which are still
+   * reserved.
+   */
   dropLost(id: number): readonly (number | bigint)[] {
     const sums = [this.amounts.sum(id, minimumEnd), this.amounts.sum(id, maximumEnd)];
     this.lost -= this.amounts.holds(id);
@@ -73,7 +82,7 @@ export class HeldNames {
     return sums;
   }
 
-  /** A hold on the key now ends at this time. */
+  /** Records the new end of a hold on the key. */
   noteEnd({ database, key }: KeyName, endsAtMs: number): void {
     this.amounts.noteEnd(this.#counters.lookup(database, key, 0, key.length), endsAtMs);
   }

@@ -8,7 +8,7 @@ import type { Position } from "../../common/keys.ts";
 import { storeKeyHeadBytes } from "../../common/store-key.ts";
 import { tableKeyBytesMax } from "../../storage/byte-table.ts";
 
-/** What this needs of the counters. */
+/** The methods of the counter table that this module uses. */
 interface Store {
   find(database: number, key: Uint8Array): number;
   ensure(database: number, key: Uint8Array): number;

@@ -1,16 +1,17 @@
 /**
- * Looks at the keys of the next runs of a record before they are applied, so that the memory they lie in is on its
- * way into the cache.
+ * Prefetches the memory for the keys of a record's next runs before they are applied.
  *
- * On 100,000 random keys most of the time of an add is waiting: for the bucket, then for the entry, then for its key.
- * One after another these waits add up; asked for in three tight loops over many keys they overlap. Nothing here
- * changes or decides anything: a wrong guess costs only the looking.
+ * On 100,000 random keys, an addition spends most of its time waiting for memory: for the bucket, then for the entry,
+ * then for its key. One after another these waits add up; requested in three tight loops over many keys, they overlap.
+ * Nothing here changes or decides anything, so a wrong guess costs only time.
  */
 import { int64Narrow } from "@quipu/core";
 import { opcodeRun } from "../../common/run-layout.ts";
 import type { ByteTable } from "../../storage/byte-table.ts";
 
-/** Keys for one pass: more than the cache misses that a core can have at once, fewer than its first cache holds. */
+/**
+ * The most keys in one pass: more than the cache misses that a core can have in flight, fewer than its L1 cache holds.
+ */
 const keysMax = 64;
 /** For fewer keys a pass is not worth its time. */
 const keysMin = 4;
@@ -20,7 +21,7 @@ const deltaOffset = 6;
 const keyBytesMax = 127;
 
 export class Lookahead {
-  /** Has no meaning: see {@link ByteTable.touch}. */
+  /** A meaningless value that keeps the compiler from removing the reads: see {@link ByteTable.touch}. */
   touched = 0;
   readonly #hashes = new Int32Array(keysMax);
   #count = 0;
@@ -31,13 +32,13 @@ export class Lookahead {
     return this.#next < this.#count ? this.#hashes[this.#next++] : undefined;
   }
 
-  /** The next commands are other ones than those that were looked at. */
+  /** Discards the hashes, because the next commands are not those that were prefetched. */
   forget(): void {
     this.#count = 0;
   }
 
   /**
-   * `bytes[at, end)`: the commands that are still to apply. Returns for how many of them no other look is needed (at
+   * Prefetches for `bytes[at, end)`, the commands that are still to apply. Returns the number of commands covered (at
    * least 1).
    */
   look(table: ByteTable, bytes: Uint8Array, at: number, end: number): number {

@@ -1,14 +1,14 @@
-/** The bounds of single counters: exceptions from their rules. By id of the counter. Few have one. */
+/** The own bounds of counters, which override their rules, by counter id. Few counters have any. */
 import type { Int64 } from "@quipu/core";
 import { type BoundEnd, maximumEnd, minimumEnd } from "../../common/counter-entry.ts";
 import { Float64Column } from "../../storage/columns.ts";
 
 export class OwnBounds {
-  /** NaN: the bound is in #bigs. */
+  /** The bounds as doubles. NaN means that the bound is in #bigs. */
   readonly #bounds = new Float64Column(2);
   readonly #bigs = new Map<number, bigint>();
 
-  /** Only for a counter that has one at this end. */
+  /** Returns the bound. The counter must have one at this end. */
   get(id: number, end: BoundEnd): Int64 {
     const bound = this.#bounds.get(id, end);
     return Number.isNaN(bound) ? (this.#bigs.get(id * 2 + end) as bigint) : bound;

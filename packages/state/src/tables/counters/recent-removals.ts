@@ -1,6 +1,6 @@
 /**
- * Names of the keys that were removed lately, for those who missed it (decision 0052). This is no part of the state: each replica remembers
- * what it has applied since it was started.
+ * The names of recently removed keys, for watchers that missed the removal (decision 0052). This is not part of the
+ * state: each replica remembers what it has applied since it started.
  */
 import type { Lsn } from "@quipu/core";
 import type { KeyName } from "../../common/keys.ts";
@@ -9,7 +9,7 @@ export interface Removal extends KeyName {
   readonly lsn: Lsn;
 }
 
-/** At least so many are remembered, and at most twice as many. */
+/** The fewest recent removals that are remembered. At most twice as many are. */
 export const removalsRemembered = 4_096;
 
 export class RecentRemovals {
@@ -25,7 +25,7 @@ export class RecentRemovals {
     this.#removals.push(removal);
   }
 
-  /** The oldest first. */
+  /** Returns the removals after `lsn`, the oldest first. */
   after(lsn: number): readonly Removal[] {
     return this.#removals.filter((removal) => removal.lsn > lsn);
   }

@@ -17,7 +17,7 @@ import { RecentRemovals } from "./recent-removals.ts";
 /** First byte of its keys in the store. */
 const prefix = 0x72; // r
 
-/** As many as slots, because the store key of a place contains it as a slot. */
+/** The number of places. It equals the number of slots, because the store key of a place encodes it as a slot. */
 const placeCount: number = slotCount;
 
 // The two fields of a place: a position. LSN 0: no removal yet (LSNs begin at 1).
@@ -55,14 +55,14 @@ export class Removals implements StateTable, TrackedEntries {
     return { lsn: this.#positions.get(place, fieldLsn) as Lsn, index: this.#positions.get(place, fieldIndex) };
   }
 
-  /** The key is removed now. */
+  /** Records the removal of a key. */
   add(name: KeyName, lsn: number, index: number): void {
     // Without a spread: V8 takes microseconds to add a property to the copy.
     this.recent.add({ database: name.database, key: name.key, lsn: lsn as Lsn });
     this.set(removalPlace(name), lsn, index);
   }
 
-  /** Too many keys are removed now to name them, so any key may be among them. */
+  /** Records a removal at every place, for a flush of too many keys to list. */
   addAll(lsn: number, index: number): void {
     this.recent.since = lsn;
     this.allRemovedAt = lsn;

@@ -8,7 +8,10 @@ import { type Int64, int64Max, int64Min, int64Saturate, NumberMap } from "@quipu
 import { type BoundEnd, maximumEnd, minimumEnd } from "../../common/counter-entry.ts";
 
 export class ReservedSums {
-  /** By counter and end: the sum of amounts towards that end. Never 0. May have more than 64 bits. A safe integer is a number. */
+  /**
+   * By counter and end: the sum of amounts towards that end. Never 0. May have more than 64 bits. A safe integer is a
+   * number.
+   */
   readonly #sums = new NumberMap<number | bigint>();
 
   /** Adds (`sign` 1) or removes (-1) a reservation of `delta`, which may also be a sum of several. */
@@ -25,7 +28,10 @@ export class ReservedSums {
     return this.#sums.has(id * 2) || this.#sums.has(id * 2 + 1);
   }
 
-  /** The sum of amounts towards one end, which may have more than 64 bits: no outcome can have it as it is. */
+  /**
+   * Returns the sum of amounts towards one end. It may have more than 64 bits, so it cannot go into an outcome
+   * unchanged.
+   */
   sum(id: number, end: BoundEnd): number | bigint {
     return this.#sums.get(id * 2 + end) ?? 0;
   }
@@ -35,7 +41,7 @@ export class ReservedSums {
     this.#sums.delete(id * 2 + 1);
   }
 
-  /** How far the value may move towards `bound` if all reservations in this direction are applied. */
+  /** Returns the furthest value towards `bound` that leaves room for all reservations in this direction. */
   limit(id: number, end: BoundEnd, bound: Int64 | null): Int64 | null {
     const sum = this.#sums.get(id * 2 + end);
     if (sum === undefined) return bound;

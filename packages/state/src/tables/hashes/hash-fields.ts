@@ -1,10 +1,10 @@
 /**
- * Which fields each hash has. Fields are counters (field-name.ts). The hash itself is an entry under its key, which exists
- * as long as it has fields: it has the expiry, and its version changes with each of them.
+ * Tracks the fields of each hash. Fields are counters (field-name.ts). The hash itself is an entry under its key, which
+ * exists as long as it has fields. It has the expiry, and its version changes with each change of a field.
  *
- * A hash may have millions of fields, so deleting it does not touch them. Their list goes to a *leftover*, an entry that
- * is due from the beginning, and each record removes some of its fields, as it ends expired keys (decision 0006). No command sees
- * them meanwhile, also if there is a new hash under the same key.
+ * A hash may have millions of fields, so deleting it does not touch them. Their list moves to a *leftover*, an entry
+ * that is due at once, and each record removes some of its fields, just as it ends expired keys (decision 0006). No
+ * command sees them meanwhile, even if there is a new hash under the same key.
  */
 import { ByteReader, DecodeError, type Int64, type Lsn } from "@quipu/core";
 import {
@@ -24,7 +24,7 @@ import { Float64Column, Int32Column } from "../../storage/columns.ts";
 import { fieldFlags, fieldNextOfSlot, fieldPreviousOfSlot, isOfHash } from "../../storage/counter-fields.ts";
 import { positionEnd, SlotLists } from "../../storage/slot-lists.ts";
 
-/** What this needs of the counters. */
+/** The methods of the counter table that this module uses. */
 interface Store {
   find(database: number, bytes: Uint8Array, start?: number, end?: number): number;
   ensure(database: number, key: Uint8Array): number;
@@ -40,7 +40,7 @@ interface Store {
   drop(id: number): void;
 }
 
-/** The fields of a leftover that are removed next, the first one last. */
+/** The fields of a leftover that are removed next, in reverse order. */
 interface Ending {
   list: number;
   /** Fields before this position are gone, or in `ids`. */
@@ -53,7 +53,7 @@ interface Ending {
 /** The place of an entry in a hash, as the undo journal saves it. */
 export interface HashLink {
   readonly list: number;
-  /** Set if the entry owns the list, as a hash or a leftover. Null: it is a field. */
+  /** The birth of the hash if the entry owns the list, as a hash or a leftover. Null for a field. */
   readonly birth: Position | null;
 }
 
@@ -62,30 +62,33 @@ export class HashFields {
   size = 0;
   /** Deleted hashes that still have fields. */
   leftovers = 0;
-  /** Called when there is a new one. */
+  /** Called when a leftover is created. */
   leftoverCame: () => void = () => undefined;
   readonly lists: SlotLists;
   readonly #store: Store;
   readonly #table: ByteTable;
   /** By id of a field, a hash or a leftover: the number of its list plus one. */
   readonly #listOf = new Int32Column();
-  /** By list: the hash or leftover that has it. -1: that went to another shard before its fields. */
+  /**
+   * By list: the hash or leftover that owns it. -1 if the list is free, or its owner has moved to another shard before
+   * its fields.
+   */
   readonly #owners: number[] = [];
   /** By list: the first version of the hash. Later fields of the same name are newer, earlier ones are older. */
   readonly #births = new Float64Column(2);
-  /** Lists that were free when they came here. A rollback may have given them back to their owners since. */
+  /** Lists that were free when they were added here. A rollback may have given them back to their owners since. */
   readonly #free: number[] = [];
   /** By list: true if it is in `#free`. */
   readonly #isListedFree: boolean[] = [];
   /** Hashes that may have no fields any more. */
   #emptied: number[] = [];
   #ending: Ending = { list: -1, from: 0, ids: [], removing: -1 };
-  /** Fields that the present script has written. Undefined: no script runs. */
+  /** The fields that the running script has written. Undefined if no script runs. */
   #inScript: number[] | undefined;
-  /** Fields and leftovers that were loaded, in any order. Undefined: no load is in progress. */
+  /** The fields and leftovers that were loaded, in any order. Undefined if no load is in progress. */
   #loaded: number[] | undefined;
 
-  /** `table`: that of the store. Fields are in no list of a slot, so their lists use the same words. */
+  /** `table` is that of the store. Fields are in no slot list, so their lists reuse the same words of an entry. */
   constructor(store: Store, table: ByteTable) {
     this.#store = store;
     this.#table = table;
@@ -109,7 +112,7 @@ export class HashFields {
     return this.lists.sizeOf(this.listOf(id));
   }
 
-  /** The hash of a field, or its leftover. -1: the entry is no field. */
+  /** Returns the hash or leftover of a field, or -1 if the entry is not a field. */
   ownerOf(id: number): number {
     const list = this.listOf(id);
     const owner = list < 0 ? -1 : (this.#owners[list] as number);
@@ -122,14 +125,16 @@ export class HashFields {
     return owner >= 0 && isLeftoverDatabase(this.#store.database(owner));
   }
 
-  /** Copies the name of the field `id` into `target` from `at`. `from`: where it begins in the key of the entry. */
+  /**
+   * Copies the name of the field `id` into `target` at `at`. `from` is the offset of the name in the key of the entry.
+   */
   copyName(id: number, target: Uint8Array, at: number, from: number): void {
     this.#table.copyKey(id, target, at, from);
   }
 
-  /** When a hash began to exist; null for other entries. */
+  /** Returns the position at which a hash was created; null for other entries. */
   birth(id: number): Position | null {
-    // The database is in the entry, so checkpoints look at no other memory for fields, which are many.
+    // Check the database first: it is in the entry, so checkpoints read no other memory for the many fields.
     if (this.#store.database(id) >= firstFieldDatabase) return null;
     return this.isHash(id) ? this.#birthOf(this.listOf(id)) : null;
   }
@@ -140,7 +145,7 @@ export class HashFields {
 
   // Changes, which come from the store
 
-  /** Null: the entry is a field. */
+  /** Sets the birth of a hash or leftover. Does nothing for a field, whose `birth` is null. */
   setBirth(id: number, birth: Position | null): void {
     if (birth === null) return;
     const { lsn, index } = birth;
@@ -191,7 +196,7 @@ export class HashFields {
     entries.setWord(id, fieldFlags, entries.word(id, fieldFlags) | isOfHash);
   }
 
-  /** A field was created, and with the first one its hash. */
+  /** Adds a new field to its hash, and creates the hash for the first field. */
   join(id: number): void {
     const store = this.#store;
     if (this.#loaded !== undefined) return void this.#loaded.push(id);
@@ -215,19 +220,23 @@ export class HashFields {
     this.lists.add(list, id);
   }
 
-  /** The entry was written: a change of a field is one of its hash. */
+  /** Updates the version of the hash after one of its fields was written. */
   written(id: number, lsn: number, index: number): void {
     const list = this.listOf(id);
     const owner = list < 0 ? -1 : (this.#owners[list] as number);
     if (owner < 0 || owner === id) return;
     this.#inScript?.push(id);
-    // The version is next to what changes now; reading the birth, too, would be one more cache miss for each addition.
+    // Check the version first: it is about to be written anyway, while reading the birth would cost each addition
+    // another cache miss.
     const isNew = this.#store.versionLsn(owner) === 0 && this.#births.get(list) === 0;
     this.#store.setVersion(owner, lsn, index);
     if (isNew) this.setBirth(owner, { lsn: lsn as Lsn, index });
   }
 
-  /** Called before a command, or its expiry, removes the entry. Returns the hash of a field, which changes with that; or -1. */
+  /**
+   * Called before a command or an expiry removes the entry. For a field, returns its hash, whose version must change;
+   * otherwise -1.
+   */
   beforeRemoval(id: number): number {
     if (this.isHash(id)) this.#leaveFields(id);
     const owner = this.ownerOf(id);
@@ -235,8 +244,9 @@ export class HashFields {
   }
 
   /**
-   * All commands of a script have one position. So it would not show whether a field that the script has written belongs to the hash that the
-   * script deletes, or to the next one with this key: such fields go at once. They are no more than the script has written.
+   * Starts recording the fields that a script writes. All commands of a script have one position, so a version cannot
+   * show if such a field belongs to a hash that the script deletes, or to the next hash with this key. These fields are
+   * therefore removed at once with their hash. There are no more of them than the script has written.
    */
   beginScript(): void {
     this.#inScript = [];
@@ -263,7 +273,7 @@ export class HashFields {
     this.leftoverCame();
   }
 
-  /** The entry goes. With the last field of a list, its hash or leftover goes too. */
+  /** Unlinks an entry that is being removed. The last field of a list takes its hash or leftover with it. */
   leave(id: number): void {
     const owner = this.ownerOf(id);
     this.detach(id);
@@ -288,7 +298,7 @@ export class HashFields {
     this.#releaseIfFree(list);
   }
 
-  /** Null: the entry has nothing to do with a hash. */
+  /** Returns the entry's place in a hash, or null if it is not a hash, a field or a leftover. */
   linkOf(id: number): HashLink | null {
     const list = this.listOf(id);
     return list < 0 ? null : { list, birth: this.#owners[list] === id ? this.#birthOf(list) : null };
@@ -306,7 +316,10 @@ export class HashFields {
     return this.#emptied.length > 0;
   }
 
-  /** Removes the hashes that have no fields after an operation. Not before its end: it may take away the last one and add another. */
+  /**
+   * Removes the hashes that have no fields left. Call it only at the end of an operation, which may remove the last
+   * field and add another.
+   */
   removeEmptied(lsn: number, index: number): void {
     const emptied = this.#emptied;
     this.#emptied = [];
@@ -315,7 +328,9 @@ export class HashFields {
     }
   }
 
-  /** Removes the next field of a leftover, and with the last one the leftover. The order is the same on all replicas. */
+  /**
+   * Removes the next field of a leftover, and with the last one the leftover. The order is the same on all replicas.
+   */
   endNext(leftover: number): void {
     const ending = this.#ending;
     const list = this.listOf(leftover);
@@ -363,7 +378,10 @@ export class HashFields {
     for (const id of fields) this.#link(id, this.#listOfLoaded(id, leftovers));
   }
 
-  /** That with the latest birth before the version of the field: a hash with the same key may have been deleted more than once. */
+  /**
+   * Returns the list of a loaded field: that of the hash or leftover with the latest birth before the field's version.
+   * A hash with the same key may have been deleted more than once.
+   */
   #listOfLoaded(id: number, leftovers: ReadonlyMap<string, readonly number[]>): number {
     const store = this.#store;
     const { database, key } = hashNameOf({ database: store.database(id), key: store.key(id) });

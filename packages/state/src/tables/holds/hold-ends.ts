@@ -1,6 +1,7 @@
 /**
- * When holds end, or are forgotten. Nearly always that is one moment in log time. A hold that is opened or extended while log time is behind the
- * clock has a {@link Deadline} of two times instead, so that it ends in time whether that clock is right or wrong (decision 0025).
+ * The times at which holds end, or are forgotten. Nearly always that is one moment in log time. A hold that is opened
+ * or extended while log time is behind the clock has a {@link Deadline} of two times instead, so that it ends on time
+ * whether that clock is right or wrong (decision 0025).
  */
 import type { ByteReader, ByteWriter } from "@quipu/core";
 import { adjusted, type Deadline, deadlineIn, isReached, laterOf, type Now } from "../../common/deadline.ts";
@@ -8,14 +9,18 @@ import type { ContentHash } from "../../common/hash.ts";
 import { ExpiryHeap, type KeyOrder } from "../../storage/expiry-heap.ts";
 
 export interface HoldEnd extends Deadline {
-  /** The longest time that the hold was given. If the clock says that more is left, it was set back. */
+  /**
+   * The longest lifetime that the hold was given. If the clock says that more is left, the clock has gone backwards.
+   */
   readonly lifetimeMs: number;
 }
 
+/** Returns the end of a hold that lasts `lifetimeMs` from `now`. */
 export function endIn(lifetimeMs: number, now: Now): HoldEnd {
   return { lifetimeMs, ...deadlineIn(lifetimeMs, now) };
 }
 
+/** Returns an end at one moment in log time. */
 export function endAt(logTimeMs: number): HoldEnd {
   return { logTimeMs, clockMs: logTimeMs, lifetimeMs: 0 };
 }
@@ -38,18 +43,21 @@ export class HoldEnds {
     return this.#byClock.get(id) ?? endAt(this.expiry.timeOf(id));
   }
 
-  /** The end as clients are told it. */
+  /** Returns the end that is reported to clients. */
   clockMs(id: number): number {
     return this.hasTwoTimes(id) ? this.of(id).clockMs : this.expiry.timeOf(id);
   }
 
-  /** The present end, or `wanted` where that is later. */
+  /** Returns the later of the current end and `wanted`. */
   extended(id: number, wanted: HoldEnd): HoldEnd {
     const present = this.of(id);
     return { ...laterOf(present, wanted), lifetimeMs: Math.max(present.lifetimeMs, wanted.lifetimeMs) };
   }
 
-  /** For an end with two times whose log time has come: one that is over, or the next moment to look at it. */
+  /**
+   * Revises an end with two times whose log time has come. Returns an end in the past if it is reached, otherwise the
+   * next time to check it.
+   */
   revised(id: number, now: Now): HoldEnd {
     const end = this.of(id);
     if (isReached(end, now)) return endAt(Math.min(end.clockMs, now.logTimeMs));

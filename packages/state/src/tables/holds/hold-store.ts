@@ -1,8 +1,8 @@
 /**
  * Holds, by database and id. Each is one entry under the slot of its id, open or ended.
  *
- * An open hold costs its id, its content and about 90 bytes. What it has taken is also in two sums at each counter
- * (held-counters.ts), so commands on counters never look at holds.
+ * An open hold costs its id, its content and about 90 bytes. Its amounts are also in two sums at each counter
+ * (held-counters.ts), so commands on counters never read holds.
  */
 import { ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -40,18 +40,18 @@ const fieldLow: number = ownerField;
 const fieldHigh: number = ownerField + 1;
 /** Double. */
 const fieldOpenedAtMs: number = ownerField + 2;
-/** 0: a tombstone. Otherwise the state, and whether it is a part. */
+/** The state of the hold and the flag for parts; 0 for a tombstone. */
 const fieldState: number = ownerField + 4;
 const stateMask = 0xff;
 const partFlag = 0x100;
 const entryWords = 6;
-/** In the first byte of a stored entry, beside its state. */
+/** The flag for an end with two times. It shares the first byte of a stored entry with the state. */
 const twoTimesFlag = 0x80;
 
 export interface NewHold extends HoldContent {
   readonly openedAtMs: number;
   readonly end: HoldEnd;
-  /** The request, to recognize a repetition. */
+  /** The fingerprint of the request, to recognize a repetition. */
   readonly fingerprint: Pick<ContentHash, "low" | "high">;
 }
 
@@ -69,7 +69,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   readonly #failpoint: CounterFailpoint | undefined;
   readonly #table: ByteTable;
   readonly #words: EntryChunks;
-  /** Contents of open and expired holds. Those of others are not needed any more. */
+  /** The contents of open and expired holds. Settled and released holds need none. */
   readonly #contents = new ByteColumn();
   readonly summaries: HoldSummaries = new HoldSummaries();
   readonly lostNames: LostNames = new LostNames(this);
@@ -78,13 +78,13 @@ export class HoldStore implements EndingTable, TrackedEntries {
   readonly #ends: HoldEnds;
   readonly expiry: ExpiryHeap;
   readonly tracker: ChangeTracker;
-  /** Parts whose time has come. Their shard has to ask the primary. */
+  /** Parts that are due. Their shard has to ask the primary shard if the hold has ended. */
   readonly #overdueParts = new Set<number>();
   #size = 0;
   #open = 0;
   #storedBytes = 0;
 
-  /** `retentionMs`: how long an ended hold is remembered. */
+  /** `retentionMs` is the time for which an ended hold is remembered. */
   constructor(
     counters: CounterStore,
     { seed, retentionMs, failpoint }: HoldStoreOptions,
@@ -138,12 +138,12 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return (this.#words.word(id, fieldState) & stateMask) === holdOpen;
   }
 
-  /** An open part does not end by itself. */
+  /** True if the entry is a part of a cross-shard hold. An open part does not end by itself. */
   isPart(id: number): boolean {
     return (this.#words.word(id, fieldState) & partFlag) !== 0;
   }
 
-  /** The open parts that need an answer of their primary. */
+  /** Yields the open parts that need an answer from their primary shard. */
   *overdueParts(): Generator<{ readonly name: KeyName; readonly primary: KeyName }, void> {
     for (const id of this.#overdueParts) {
       const { spread } = this.content(id);
@@ -166,7 +166,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return this.#words.double(id, fieldOpenedAtMs);
   }
 
-  /** When the hold ends, or has ended. */
+  /** Returns the time at which the hold ends, or has ended. */
   endsAtMs(id: number): number {
     return this.#ends.clockMs(id) - (this.isOpen(id) ? 0 : this.#retentionMs);
   }
@@ -191,12 +191,12 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return readHoldContent(this.#reader);
   }
 
-  /** The size of that content. */
+  /** Returns the size of a hold's encoded content. */
   contentBytes(id: number): number {
     return this.#contents.lengthOf(id);
   }
 
-  /** The live counter from which the hold has taken the amount; -1 if it is gone, or the amount was taken from a name. */
+  /** Returns the live counter of a held amount; -1 if it is gone, or the amount was reserved under a name. */
   counterOf(id: number, { key, mark }: HeldAmount): number {
     if (mark === null) return -1;
     const counter = this.#counters.find(this.database(id), key);
@@ -259,7 +259,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#contents.delete(id);
   }
 
-  /** False: it was settled or released, so its content is not needed any more. */
+  /** True if the hold is open or expired. A settled or released hold has no content. */
   hasContent(id: number): boolean {
     return this.state(id) === holdOpen || this.state(id) === holdExpired;
   }
@@ -292,7 +292,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return this.lostNames.count === 0 ? undefined : this.lostNames;
   }
 
-  /** Stores a hold that a flush has outdated as it is read. */
+  /** Rewrites a hold that a flush has outdated, so that its stored content equals what readers get. */
   rewrite(id: number): void {
     const content = this.content(id);
     this.tracker.beforeChange(id);
@@ -302,7 +302,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#setContent(id, this.#writer.copy(), content);
   }
 
-  /** The open hold does not end before `end`. */
+  /** Extends an open hold, so that it does not end before `end`. */
   extend(id: number, end: HoldEnd): void {
     this.tracker.beforeChange(id);
     this.#setEnd(id, this.#ends.extended(id, end));
@@ -315,7 +315,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     }
   }
 
-  /** Open holds end later, and ended ones are remembered longer. */
+  /** Postpones the ends of open holds, and the time until which ended ones are remembered, by `byMs`. */
   postpone(byMs: number): void {
     for (let id = 0; id < this.idLimit; id++) {
       if (!this.isPresent(id)) continue;
@@ -329,7 +329,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     }
   }
 
-  /** Ends an open or expired hold, whose amounts were given back. It is remembered from `atMs` on, a time of the clock. */
+  /** Ends an open or expired hold, whose amounts were given back. Its retention counts from the clock time `atMs`. */
   close(id: number, state: Exclude<HoldState, typeof holdOpen>, atMs: number): void {
     this.tracker.beforeChange(id);
     if (this.isOpen(id)) this.#open--;
@@ -344,8 +344,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
   }
 
   /**
-   * The time of an open hold is over, or an ended one is forgotten. While a transaction over shards settles or releases
-   * a hold, it stays open.
+   * Handles a due entry: an open hold expires, and an ended one is forgotten. A hold stays open while a cross-shard
+   * transaction settles or releases it.
    */
   end(id: number, context: EndContext): void {
     if (!this.isOpen(id)) return this.#remove(id);
@@ -365,7 +365,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
   }
 
   /**
-   * Ends the hold and forgets it, each if its time has come. False: the entry is gone, so `id` must not be used any more.
+   * Ends the hold, and then forgets it, each if it is due. Returns false if the entry is gone, so that `id` must not be
+   * used any more.
    */
   endIfDue(id: number, context: EndContext): boolean {
     while (this.expiry.timeOf(id) <= context.logTimeMs) {
@@ -395,13 +396,13 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return this.lostNames.has(id) ? this.storeValueWith(id, this.content(id)) : this.storeValue(id);
   }
 
-  /** Removes the hold with this name, if there is one. What it holds comes back. */
+  /** Removes the hold with this name, if there is one, and gives its amounts back. */
   drop(database: number, name: Uint8Array): void {
     const id = this.find(database, name);
     if (id >= 0) this.dropEntry(id);
   }
 
-  /** Removes the entry, if it is present. What it holds comes back. */
+  /** Removes the entry, if it is present, and gives its amounts back. */
   dropEntry(id: number): void {
     if (!this.isPresent(id)) return;
     if (this.isOpen(id)) this.giveBack(id, this.content(id).amounts);
@@ -484,7 +485,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return id;
   }
 
-  /** The sums at the counters are not stored. */
+  /** Rebuilds the sums at the counters, which are not stored. */
   finishLoad(): void {
     for (let id = 0; id < this.idLimit; id++) if (this.isOpen(id)) this.take(id, this.content(id).amounts);
   }

@@ -31,7 +31,7 @@ export class HoldSummaries {
     this.#counters.set(id, bits);
   }
 
-  /** A test that all holds with this counter and owner pass, and few others. Null: any. */
+  /** Returns a test that all holds with this counter and owner pass, and few others. A null argument matches all. */
   filter(counter: Uint8Array | null, owner: Uint8Array | null): (id: number) => boolean {
     const bits = counter === null ? 0 : bitsOf(counter);
     const hash = owner === null ? undefined : hashOf(owner);

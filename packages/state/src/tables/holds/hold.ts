@@ -1,4 +1,4 @@
-/** A hold: amounts of counters that are taken for a while, and its encoding. */
+/** The content of a hold, which reserves amounts of counters for a limited time, and its encoding. */
 import { type ByteReader, type ByteWriter, DecodeError, type Int64 } from "@quipu/core";
 import { keySlot, slot, tagOfSlot } from "@quipu/routing";
 import {
@@ -18,15 +18,18 @@ export interface Amount {
   readonly delta: Int64;
 }
 
-/** What a hold has taken of one counter. */
+/** The amount that a hold has reserved of one counter. */
 export interface HeldAmount extends Amount {
-  /** The mark of the counter (held-counters.ts). Null: the key did not exist, so the hold takes from the name. */
+  /**
+   * The mark of the counter (held-counters.ts). Null if the key did not exist, so that the amount is reserved under the
+   * name.
+   */
   readonly mark: Position | null;
 }
 
 /**
- * A hold whose counters are on several shards consists of one entry under its id, the primary, and parts: one for each
- * other slot that has counters of it. Parts do not end by themselves; their shards ask the primary.
+ * The role of an entry in a cross-shard hold. Such a hold has one entry under its id, the primary, and one part for
+ * each other slot with counters. Parts do not end by themselves; their shards ask the primary shard.
  */
 export type Spread =
   | {
@@ -35,7 +38,7 @@ export type Spread =
       readonly places: readonly number[];
       readonly parts: readonly HoldPart[];
     }
-  /** `primary`: the id of the hold. */
+  /** `primary` is the id of the hold. */
   | { readonly type: "part"; readonly primary: Uint8Array };
 
 export interface HoldPart {
@@ -45,10 +48,10 @@ export interface HoldPart {
   readonly counters: readonly Uint8Array[];
 }
 
-/** First byte of the names of parts, and of no id. */
+/** The first byte of the name of every part. No id of a hold begins with it. */
 export const partMark = 0;
 
-/** The name of the part for the counters in a slot: its hash tag puts it there. */
+/** Returns the name of the part for the counters in a slot. Its hash tag places it in that slot. */
 function partName(of: number, id: Uint8Array): Uint8Array {
   const tag = tagOfSlot(slot(of));
   const name = new Uint8Array(tag.length + 3 + id.length);
@@ -68,7 +71,10 @@ export interface HoldShare<Each extends Amount> {
   readonly places: number[];
 }
 
-/** Divides amounts by slot. The share of the primary comes first, also if it is empty; then the parts, in the order of their first counters. */
+/**
+ * Divides amounts by slot. The share of the primary comes first, also if it is empty; then the parts, in the order of
+ * their first counters.
+ */
 export function sharesOfHold<Each extends Amount>(
   id: Uint8Array,
   amounts: readonly Each[],
@@ -85,7 +91,7 @@ export function sharesOfHold<Each extends Amount>(
   return [primary, ...[...bySlot.values()].slice(1)];
 }
 
-/** The id in the name of a part; undefined: it is no such name. */
+/** Returns the id in the name of a part, or undefined if the name is not that of a part. */
 export function idOfPart(name: Uint8Array): Uint8Array | undefined {
   return name[0] === partMark ? name.subarray(name.indexOf(closingBrace) + 1) : undefined;
 }
@@ -93,22 +99,27 @@ export function idOfPart(name: Uint8Array): Uint8Array | undefined {
 const openingBrace = 0x7b;
 const closingBrace = 0x7d;
 
-/** A share of a request knows the fingerprint of the whole, so that every entry of the hold recognizes a repetition. */
+/**
+ * The fingerprint of a whole request. Every share carries it, so that every entry of the hold recognizes a repetition.
+ */
 export interface SharedRequest {
   readonly low: number;
   readonly high: number;
 }
 
-/** The part of a hold that does not change. */
+/** The immutable content of a hold. */
 export interface HoldContent {
-  /** Who made the hold, for Q.HOLDS. */
+  /** The owner that the client named, for Q.HOLDS. */
   readonly owner: Uint8Array | null;
   readonly amounts: readonly HeldAmount[];
-  /** Null: all its counters are on the shard of its id. */
+  /** Null if all counters of the hold are on the shard of its id. */
   readonly spread: Spread | null;
 }
 
-/** Number of parts besides the entry itself. Whoever settles or releases a hold must reach all of them. */
+/**
+ * Returns the number of parts besides the entry itself. A command that settles or releases the hold must reach all of
+ * them.
+ */
 export function partsOf(spread: Spread | null): number {
   return spread?.type === "primary" ? spread.parts.length : 0;
 }
@@ -116,7 +127,7 @@ export function partsOf(spread: Spread | null): number {
 export const holdOpen = 1;
 export const holdSettled = 2;
 export const holdReleased = 3;
-/** It came back by itself. It can still be settled, if there is room. */
+/** The hold has expired and given its amounts back. It can still be settled, if they fit. */
 export const holdExpired = 4;
 
 export type HoldState = typeof holdOpen | typeof holdSettled | typeof holdReleased | typeof holdExpired;
@@ -130,7 +141,7 @@ export function holdStateOf(state: number): HoldState {
 /** No counter has this mark: positions in the log begin at 1. */
 const noMark: Position = { lsn: 0 as Position["lsn"], index: 0 };
 
-/** Amounts first, because most of what is read is the amounts. */
+/** Encodes the content. The amounts come first, because they are read most often. */
 export function writeHoldContent(writer: ByteWriter, { owner, amounts, spread }: HoldContent): void {
   writer.varint(amounts.length);
   for (const { key, delta, mark } of amounts) {
@@ -142,7 +153,7 @@ export function writeHoldContent(writer: ByteWriter, { owner, amounts, spread }:
   writeSpread(writer, spread);
 }
 
-/** Its byte strings are views. Throws DecodeError. */
+/** Decodes the content of a hold. Its byte strings are views. Throws DecodeError. */
 export function readHoldContent(reader: ByteReader): HoldContent {
   // A key, an amount and a mark have at least 1 + 5 + 2 bytes.
   const count = reader.itemCount(itemsMax, 8);

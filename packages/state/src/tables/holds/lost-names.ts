@@ -1,8 +1,10 @@
 /**
- * The holds that have taken from names (held-counters.ts), and those among them that FLUSHDB has outdated (decision 0068).
+ * Tracks the holds that have reserved under names (held-counters.ts), and those among them that FLUSHDB has outdated
+ * (decision 0068).
  *
- * FLUSHDB deletes all counters, so these holds lose what they have taken, as other holds do. There may be millions, so it only
- * counts itself. Whoever reads an outdated hold gets it without the names, and each replica rewrites them at its own pace.
+ * FLUSHDB deletes all counters, so these holds lose their amounts, as other holds do. There may be millions, so a flush
+ * only increments a generation number. A reader of an outdated hold gets it without the names, and each replica
+ * rewrites such holds at its own pace.
  */
 import { databaseCount } from "../../common/codec-fields.ts";
 import type { Position } from "../../common/keys.ts";
@@ -10,9 +12,13 @@ import { Int32Column } from "../../storage/columns.ts";
 import { skipCost } from "../../storage/copied-entries.ts";
 import type { HoldContent } from "./hold.ts";
 
-/** No counter has this mark. It takes as many bytes as no mark, so the size of a hold does not show whether it was rewritten. */
+/**
+ * No counter has this mark. It takes as many bytes as no mark, so the size of a hold does not show whether it was
+ * rewritten.
+ */
 const lostMark: Position = { lsn: 0 as Position["lsn"], index: 1 };
 
+/** Returns the content with every amount that was reserved under a name marked as gone. */
 export function withoutNames(content: HoldContent): HoldContent {
   return {
     ...content,
@@ -20,7 +26,7 @@ export function withoutNames(content: HoldContent): HoldContent {
   };
 }
 
-/** What this needs of the holds. */
+/** The methods of the hold table that this module uses. */
 interface Holds {
   database(id: number): number;
   /** Stores the outdated hold without its names. */
@@ -31,11 +37,11 @@ export class LostNames {
   /** The number of outdated holds. */
   count = 0;
   readonly #holds: Holds;
-  /** By database. It begins at 1, and grows with each flush. */
+  /** The generation of each database. It begins at 1, and grows with each flush. */
   readonly #generations = new Int32Array(databaseCount).fill(1);
-  /** By database: holds of the present generation. */
+  /** By database: the number of holds that have reserved under names in the current generation. */
   readonly #named = new Int32Array(databaseCount);
-  /** By hold: the generation in which it took from names. 0: it took from none. */
+  /** By hold: the generation in which it reserved under names, or 0 if it did not. */
   readonly #takenIn = new Int32Column();
   /** No id below it is outdated. */
   #sweptBelow = 0;
@@ -44,7 +50,7 @@ export class LostNames {
     this.#holds = holds;
   }
 
-  /** The hold has got this content. */
+  /** Registers the new content of a hold. */
   add(id: number, { amounts }: HoldContent): void {
     if (amounts.every(({ mark }) => mark !== null)) return;
     const database = this.#holds.database(id);
@@ -53,7 +59,7 @@ export class LostNames {
     this.#named[database] = (this.#named[database] as number) + 1;
   }
 
-  /** The hold loses its content. */
+  /** Unregisters a hold whose content is dropped. */
   delete(id: number): void {
     if (this.#takenIn.get(id) === 0) return;
     const database = this.#holds.database(id);

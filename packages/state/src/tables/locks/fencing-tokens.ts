@@ -1,8 +1,8 @@
 /**
- * The highest fencing token that was given out in each slot. It is never deleted, so that the tokens of a lock only grow, also if nobody
- * holds the lock for years. There is not enough memory for the names of all locks that ever were.
+ * The highest fencing token that was issued in each slot. It is never deleted, so that the tokens of a lock only grow,
+ * even if nobody holds the lock for years. There is not enough memory to keep a token for every lock that ever existed.
  *
- * A slot has its own tokens, so that a machine which follows only one slot gives out the same (decision 0047).
+ * Each slot has its own tokens, so that a machine that replays only one slot issues the same ones (decision 0047).
  */
 import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
@@ -28,7 +28,7 @@ export class FencingTokens implements StateTable, TrackedEntries {
     this.tracker = new ChangeTracker(this, sum);
   }
 
-  /** The highest token of the slot; 0: there was none. */
+  /** Returns the highest token of the slot, or 0 if none was issued. */
   highest(slot: number): number {
     return this.#highest.get(slot);
   }
@@ -45,7 +45,7 @@ export class FencingTokens implements StateTable, TrackedEntries {
     return highest;
   }
 
-  /** All later tokens are higher by at least `count` than the earlier ones, and than `above`. */
+  /** Skips tokens, so that all later ones exceed both the earlier ones and `above` by at least `count`. */
   skip(above: number, count: number): void {
     for (let slot = 0; slot < slotCount; slot++) this.#set(slot, Math.max(this.highest(slot), above) + count);
   }

@@ -1,9 +1,9 @@
 /**
- * The locks that somebody holds or waits for, by database and name. A free lock has no entry: what stays of it is the highest token
- * (fencing-tokens.ts).
+ * The locks that have holders or waiters, by database and name. A free lock has no entry; only the highest token
+ * remains (fencing-tokens.ts).
  *
- * Waiters get the lock strictly in the order of their tokens. So tokens can be given out when a request comes, and a repeated request has
- * the same one.
+ * Waiters get the lock strictly in the order of their tokens. So a token can be issued when a request arrives, and a
+ * repeated request has the same one.
  */
 import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -34,7 +34,7 @@ const kind: EntryKind<Lock> = {
 export interface LockStoreOptions {
   readonly limits: Pick<MachineLimits, "lockAnswerMs" | "lockAbsenceMs">;
   readonly failpoint: CounterFailpoint | undefined;
-  /** Takes the outcome of a command that has waited. */
+  /** Receives the outcome of a command that has waited. */
   readonly answer: (resumed: Resumed) => void;
 }
 
@@ -53,7 +53,7 @@ export class LockStore implements EndingTable {
     this.entries = new KeptEntries(kind, writer, sum);
   }
 
-  /** Locks that somebody holds or waits for. */
+  /** The number of locks with holders or waiters. */
   get size(): number {
     return this.entries.size;
   }
@@ -62,7 +62,7 @@ export class LockStore implements EndingTable {
     return this.entries.expiry;
   }
 
-  /** May be behind by what ends now: see {@link LockStore.advance}. */
+  /** Returns the lock, which may still have leases and waits that are due: see {@link LockStore.advance}. */
   find({ database, key }: KeyName): Lock | undefined {
     return this.#byName.size === 0 ? undefined : this.#byName.get(keyText(database, key));
   }
@@ -79,7 +79,7 @@ export class LockStore implements EndingTable {
     );
   }
 
-  /** Puts a request in line. It gets the lock at once if nobody is before it. */
+  /** Adds a request to the wait queue. It gets the lock at once if the lock has room and nobody is ahead of it. */
   enter(name: KeyName, waiter: Waiter, now: Now): void {
     const lock = this.find(name) ?? this.#add(name);
     this.entries.beforeChange(lock.entry);
@@ -109,7 +109,7 @@ export class LockStore implements EndingTable {
     this.storedBytes += sign * (owner?.length ?? 0);
   }
 
-  /** The client gives the lock back, or leaves the line. Returns what it had. */
+  /** Releases the lock, or leaves its wait queue. Returns what the token was doing. */
   leave(lock: Lock, token: number, now: Now): "held" | "waited" | "nothing" {
     const isOther = (place: Holder | Waiter): boolean => place.token !== token;
     const holder = lock.holders.find((place) => !isOther(place));
@@ -123,7 +123,7 @@ export class LockStore implements EndingTable {
     if (waiter !== undefined) this.#answer(waiter, nil);
     this.#settle(lock, now);
     if (waiter !== undefined) return "waited";
-    // Its owner has come back, so nobody has to wait for the end of the lock-delay.
+    // A holder that had lost the lock has come back to release it, so nobody has to wait for the end of the lock-delay.
     return holder?.isLost === true ? "nothing" : "held";
   }
 
@@ -136,7 +136,7 @@ export class LockStore implements EndingTable {
     return holder.ends.clockMs;
   }
 
-  /** The command at `place` gets its outcome when the waiter has the lock, or at the latest after `lockAnswerMs`. */
+  /** Defers the outcome of the command at `place` until the waiter has the lock, or for `lockAnswerMs` at most. */
   answerLater(lock: Lock, waiter: Waiter, place: LinePlace, now: Now): void {
     this.entries.beforeChange(lock.entry);
     // The client has asked again, over another connection.
@@ -147,7 +147,10 @@ export class LockStore implements EndingTable {
     this.#schedule(lock);
   }
 
-  /** The shard is split, so each command that waits is sent again, to the shard that has the lock then. */
+  /**
+   * Answers all waiting commands with "not yet" when the shard is split, so that each is sent again to the shard that
+   * then has the lock.
+   */
   answerAll(): void {
     for (const lock of this.entries.items()) {
       if (lock.waiters.every(({ answerTo }) => answerTo === null)) continue;
@@ -156,14 +159,20 @@ export class LockStore implements EndingTable {
     }
   }
 
-  /** Tells the command that waits, if there is one: {@link one} it has the lock, {@link zero} not yet, {@link nil} it will not get it. */
+  /**
+   * Answers the waiter's command, if there is one: {@link one} if it has the lock, {@link zero} if not yet, {@link nil}
+   * if it will not get it.
+   */
   #answer(waiter: Waiter, outcome: OutcomeValue): void {
     if (waiter.answerTo === null) return;
     this.#options.answer({ ...waiter.answerTo, type: "outcome", outcome });
     waiter.answerTo = null;
   }
 
-  /** A time has come. While a transaction over shards relies on the lock, it keeps its holders. */
+  /**
+   * Handles a lock with a lease or a wait that is due. While a cross-shard transaction has an intent on the lock, it
+   * keeps its holders.
+   */
   end(id: number, context: EndContext): void {
     const { name } = this.entries.item(id);
     if (context.isNameClaimed(name.database, name.key)) {
@@ -173,7 +182,9 @@ export class LockStore implements EndingTable {
     this.advance(this.entries.item(id), context);
   }
 
-  /** Ends what has to end by now, and gives the lock to the next. Afterwards the lock may have no entry any more. */
+  /**
+   * Ends the leases and waits that are due, and grants the lock to the next waiters. This may remove the lock's entry.
+   */
   advance(lock: Lock, now: Now): void {
     if (this.expiry.timeOf(lock.entry) > now.logTimeMs) return;
     this.entries.beforeChange(lock.entry);
@@ -182,7 +193,7 @@ export class LockStore implements EndingTable {
     this.#settle(lock, now);
   }
 
-  /** True if the holder does not take a place any more. */
+  /** Ends a lease or a lock-delay if it is due. True if the holder no longer takes a place. */
   #endLease(holder: Holder, now: Now): boolean {
     holder.ends = adjusted(holder.ends, holder.isLost ? holder.delayMs : holder.leaseMs, now);
     if (!isReached(holder.ends, now)) return false;
@@ -201,7 +212,7 @@ export class LockStore implements EndingTable {
     const gone = new Set<Waiter>();
     for (const waiter of lock.waiters) {
       const due = adjusted(waiter.due, lockAbsenceMs, now);
-      // A clock that was set back moves the end of the wait with it.
+      // If the clock has gone backwards, the end of the wait moves with it.
       if (due !== waiter.due) waiter.untilMs += due.clockMs - waiter.due.clockMs;
       waiter.due = due;
       if (!isReached(due, now)) continue;
@@ -218,7 +229,7 @@ export class LockStore implements EndingTable {
     if (gone.size > 0) lock.waiters = lock.waiters.filter((waiter) => !gone.has(waiter));
   }
 
-  /** After any change: the first waiters get the lock, if there is a place. */
+  /** Grants the lock to the first waiters while there is room. Called after every change. */
   #settle(lock: Lock, now: Now): void {
     for (let next = this.#next(lock); next !== undefined; next = this.#next(lock)) {
       lock.waiters.splice(lock.waiters.indexOf(next), 1);
@@ -247,7 +258,7 @@ export class LockStore implements EndingTable {
     this.storedBytes -= lock.name.key.length;
   }
 
-  /** Forgets a lock with its holders and waiters, which nobody is told. */
+  /** Forgets a lock with its holders and waiters, without answering them. */
   drop(id: number): void {
     const lock = this.entries.item(id);
     for (const place of [...lock.holders, ...lock.waiters]) this.#count(place, -1);

@@ -1,38 +1,40 @@
-/** A lock: who holds it, and who waits for it. */
+/** A lock with its holders and waiters, and its encoding. */
 import { type ByteReader, type ByteWriter, DecodeError, type Lsn } from "@quipu/core";
 import { readFlag, readOptionalBytes, writeFlag, writeOptionalBytes } from "../../common/codec-fields.ts";
 import { type Deadline, readDeadline, writeDeadline } from "../../common/deadline.ts";
 import type { KeyName } from "../../common/keys.ts";
 import type { LinePlace } from "../../common/resumed.ts";
 
-/** What holders and waiters have in common. */
+/** The fields that holders and waiters have in common. */
 interface Request {
   /** Fencing token: higher than that of every earlier request for the lock. Requests get the lock in this order. */
   readonly token: number;
-  /** How many may hold the lock at once for this one to be among them. 1: it is exclusive. */
+  /** The most holders, including itself, with which this request shares the lock; 1 if it is exclusive. */
   readonly permits: number;
-  /** For lists. */
+  /** The owner that the client named, for Q.LOCKS. */
   readonly owner: Uint8Array | null;
-  /** How long nobody else gets the place after the lease was lost. */
+  /** The lock-delay: the time for which nobody else gets the place after the lease was lost. */
   readonly delayMs: number;
-  /** The longest lease that it has asked for. */
+  /** The longest lease that the client has asked for. */
   leaseMs: number;
 }
 
 export interface Holder extends Request {
   readonly sinceMs: number;
-  /** The lease ends; if it is lost, the lock-delay. See deadline.ts. */
+  /** The end of the lease or, if the lease is lost, of the lock-delay. See deadline.ts. */
   ends: Deadline;
-  /** The lease has ended. The holder has lost the lock, but still takes a place until the lock-delay is over. */
+  /**
+   * True if the lease has ended. The holder has lost the lock, but still takes a place until the lock-delay is over.
+   */
   isLost: boolean;
 }
 
 export interface Waiter extends Request {
-  /** The client does not want to wait longer, by the clock. */
+  /** The clock time after which the client does not want to wait. */
   untilMs: number;
-  /** The command that gets the answer; null: the client's node has not asked, or not asked again. */
+  /** The command that gets the answer. Null if the client's node has not asked yet, or not asked again. */
   answerTo: LinePlace | null;
-  /** When the command gets an answer in any case. Without a command, the waiter leaves then. */
+  /** The time at which the command is answered in any case. If there is no command, the waiter is removed then. */
   due: Deadline;
 }
 
@@ -46,12 +48,12 @@ export interface Lock {
   entry: number;
 }
 
-/** True if the first waiter can join the holders: all of them accept so many. */
+/** True if a request with `permits` can join the holders: it and all of them must accept the new number of holders. */
 export function hasPlace({ holders }: Lock, permits: number): boolean {
   return holders.length < holders.reduce((least, holder) => Math.min(least, holder.permits), permits);
 }
 
-/** When something may change by itself, in log time. */
+/** Returns the log time at which the next lease or wait of the lock is due. */
 export function nextChangeMs({ holders, waiters }: Lock): number {
   let next = Infinity;
   for (const { ends } of holders) next = Math.min(next, ends.logTimeMs);
@@ -96,9 +98,12 @@ export function readPlaces(reader: ByteReader): Pick<Lock, "holders" | "waiters"
   return { holders, waiters };
 }
 
-/** No limit of its own: {@link MachineLimits.lockPlacesMax} has counted them. */
+/**
+ * The decoder has no limit of its own, because {@link MachineLimits.lockPlacesMax} was enforced when the places were
+ * added.
+ */
 const placesMax = Number.MAX_SAFE_INTEGER;
-/** A token, permits, a flag, a delay and a lease, and three times and a flag. */
+/** The shortest encoding of a holder or waiter: a token, permits, a flag, a delay, a lease, three times and a flag. */
 const holderBytesMin = 9;
 const waiterBytesMin = 9;
 
@@ -118,6 +123,6 @@ function readRequest(reader: ByteReader): Request {
 }
 
 function readPlace(reader: ByteReader): LinePlace {
-  const lsn = reader.varint() as Lsn; // A varint is a safe integer >= 0: all that an Lsn asks for.
+  const lsn = reader.varint() as Lsn; // A varint is a safe integer >= 0, which is all that an Lsn requires.
   return { lsn, command: reader.varint() };
 }

@@ -1,7 +1,7 @@
 /** The Gregorian calendar as arithmetic. Days are counted from 1970-01-01, months from 0. */
 
 const monthLengths = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31] as const;
-/** In 400 years. */
+/** The mean length of a year over the 400-year cycle. */
 const daysPerYear = 365.2425;
 
 function isLeap(year: number): boolean {
@@ -18,6 +18,7 @@ function firstDayOf(year: number): number {
   return (year - 1970) * 365 + leapDaysBefore(year) - leapDaysBefore(1970);
 }
 
+/** Returns the number of days from 1970-01-01 to a date. `month` counts from 0, `day` from 1. */
 export function dayNumber(year: number, month: number, day: number): number {
   let number = firstDayOf(year) + day - 1;
   for (let before = 0; before < month; before++) number += daysInMonth(year, before);
@@ -27,7 +28,7 @@ export function dayNumber(year: number, month: number, day: number): number {
 export interface CalendarDate {
   readonly year: number;
   readonly month: number;
-  /** From 1. */
+  /** The day of the month, from 1. */
   readonly day: number;
 }
 

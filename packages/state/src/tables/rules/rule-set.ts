@@ -1,8 +1,8 @@
 /**
  * Finds the rule for a key. Each property comes from the longest prefix that has it.
  *
- * The prefixes of a key that are in the list are the longest of them, and the prefixes of that one. So properties are
- * resolved once for each prefix, when the list changes.
+ * All listed prefixes of a key are also prefixes of its longest listed prefix. So properties are resolved once for each
+ * prefix, when the list changes.
  */
 import { databaseCount, systemDatabase } from "../../common/codec-fields.ts";
 import { clientKeyOf, firstFieldDatabase } from "../../common/field-name.ts";
@@ -10,7 +10,7 @@ import { compareBytes } from "../../common/store-key.ts";
 import type { Rule, RuleList, RuleProperties } from "./rule.ts";
 import { isSameWindow, WindowTimes } from "./window.ts";
 
-/** What holds for the keys whose longest prefix is the same. */
+/** The resolved properties for all keys with the same longest prefix. */
 export interface EffectiveRule extends Required<RuleProperties> {
   readonly times: WindowTimes | null;
   /** The rule from which each property comes. */
@@ -42,14 +42,14 @@ interface Entry {
 
 export class RuleSet {
   readonly list: RuleList;
-  /** 0: {@link noRule}. */
+  /** The resolved rules. Index 0 is {@link noRule}. */
   readonly effective: readonly EffectiveRule[];
-  /** True if a rule says so. Most lists have no such rule, and then commands need not look for it. */
+  /** Each flag is true if some rule has that property. Most lists have none, and then commands skip the check. */
   readonly hasOnlyUp: boolean;
   readonly hasRetention: boolean;
   readonly hasWindows: boolean;
   readonly hasWarnings: boolean;
-  /** By database, in the order of prefixes. Undefined: the database has no rules. */
+  /** The entries by database, in the order of prefixes. Undefined for a database without rules. */
   readonly #entries: (readonly Entry[] | undefined)[] = new Array<undefined>(2 * firstFieldDatabase).fill(undefined);
 
   constructor(list: RuleList) {
@@ -59,7 +59,7 @@ export class RuleSet {
       const rules = list.rules.filter((rule) => rule.database === database);
       if (rules.length > 0) this.#entries[database] = entriesOf(rules, effective);
     }
-    // The rule of a hash holds for each of its fields. But windows end the whole hash.
+    // The rule of a hash applies to each of its fields, except for windows, which end the whole hash.
     for (let database = 0; database < systemDatabase; database++) {
       const rules = list.rules.filter((rule) => rule.database === database);
       const ofFields = rules.map((rule) => (rule.window === undefined ? rule : { ...rule, window: null }));
@@ -78,7 +78,7 @@ export class RuleSet {
     return this.#entries[database] !== undefined;
   }
 
-  /** The index in {@link RuleSet.effective} of what holds for the key `bytes[start, end)`. */
+  /** Returns the index in {@link RuleSet.effective} of the rule for the key `bytes[start, end)`. */
   find(database: number, bytes: Uint8Array, start: number = 0, end: number = bytes.length): number {
     const entries = this.#entries[database];
     if (entries === undefined) return 0;
@@ -93,7 +93,10 @@ export class RuleSet {
     return this.effective[this.find(database, key)] as EffectiveRule;
   }
 
-  /** Why the list cannot be used: a prefix comes twice, or leaves no room between its bounds. Undefined: it can. */
+  /**
+   * A rule that shows why the list is invalid: a prefix appears twice, or has a minimum above its maximum. Undefined if
+   * the list is valid.
+   */
   get problem(): Rule | undefined {
     for (const entries of this.#entries) {
       for (const [index, { prefix, rule }] of (entries ?? []).entries()) {
@@ -109,8 +112,8 @@ export class RuleSet {
 }
 
 /**
- * Whether each key ends when it does under `other`: it has the same windows, and may only grow under both or neither. All keys do if the
- * prefixes of both lists do, because each key has the rule of one of them.
+ * True if every key expires at the same time under both sets: it has the same windows, and ONLYUP under both or
+ * neither. Checking the prefixes of both lists is enough, because each key has the rule of one of them.
  */
 export function haveSameEnds(one: RuleSet, other: RuleSet): boolean {
   return [...one.list.rules, ...other.list.rules].every(({ database, prefix }) => {
@@ -177,7 +180,8 @@ function numberFor(entries: readonly Entry[], bytes: Uint8Array, start: number, 
     if (isAfter((entries[middle] as Entry).prefix, bytes, start, end)) to = middle;
     else from = middle + 1;
   }
-  // What is between the longest prefix of the key and the key itself begins with that prefix.
+  // Every entry that sorts between the key's longest prefix and the key begins with that prefix, so following `shorter`
+  // finds it.
   let entry = entries[from - 1];
   while (entry !== undefined && !begins(entry.prefix, bytes, start, end)) entry = entry.shorter;
   return entry === undefined ? 0 : entry.number;

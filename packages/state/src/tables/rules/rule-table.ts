@@ -1,9 +1,8 @@
 /**
  * The rules as a table of the state with one entry. Every shard has the same list (decision 0035).
  *
- * A counter looks for its rule once, and remembers it until the list changes. Then all counters forget at once, because
- * the column of what they remember is dropped. So no record goes over all keys. The column is not stored: it follows from
- * keys and list.
+ * A counter's rule is looked up once, and cached in a column until the list changes. The whole column is then dropped,
+ * so no record has to visit all keys. The column is not stored, because it is derived from the keys and the list.
  */
 import { type ByteReader, ByteWriter, lsn } from "@quipu/core";
 import { readFlag, readPosition, systemDatabase, writeFlag, writePosition } from "../../common/codec-fields.ts";
@@ -57,16 +56,19 @@ export class RuleTable implements StateTable, TrackedEntries {
   readonly #failpoint: CounterFailpoint | undefined;
   #set = new RuleSet({ version: 0, rules: [] });
   #before: EarlierRetention = { untilMs: 0, shortestMs: 0 };
-  /** When the present windows came, in log time; and whether all counters from before are in them (windows.ts). */
+  /**
+   * The log time at which the current windows were adopted. `areWindowsSettled` is true once all older counters have
+   * them (windows.ts).
+   */
   windowsSinceMs = 0;
   areWindowsSettled = true;
-  /** Where in the log they came. */
+  /** The position at which the current windows were adopted. */
   windowsSince: Position = { lsn: lsn(0), index: 0 };
-  /** The entry in the store: all of the above. */
+  /** The encoded entry in the store: the list, the earlier retention and the fields of the windows. */
   #encoded: Uint8Array = new Uint8Array(0);
   /**
-   * By id of the counter: 1 plus the index of its rule; 0: not known. One byte, so that it stays in the processor's cache.
-   * Counters whose rule has a higher index look for it each time.
+   * By counter id: 1 plus the index of its rule, or 0 if not known. It has one byte per counter, so that it stays in
+   * the processor's cache. Rules with a higher index are looked up each time.
    */
   #known = new Uint8Column();
 
@@ -79,7 +81,7 @@ export class RuleTable implements StateTable, TrackedEntries {
     return this.#set.list;
   }
 
-  /** False: no key of the database has a rule. */
+  /** False if no key of the database has a rule. */
   has(database: number): boolean {
     return this.#set.has(database);
   }
@@ -104,19 +106,22 @@ export class RuleTable implements StateTable, TrackedEntries {
     return this.#set.hasWarnings;
   }
 
-  /** Whether the idempotency key of this time may have been forgotten under earlier rules. `defaultMs`: without a rule. */
+  /**
+   * True if an idempotency key with the time `bornAtMs` may have been forgotten under earlier rules. `defaultMs` is its
+   * retention without a rule.
+   */
   mayBeForgotten(bornAtMs: number, logTimeMs: number, defaultMs: number): boolean {
     const { untilMs, shortestMs } = this.#before;
     return bornAtMs < untilMs && bornAtMs <= logTimeMs - Math.min(defaultMs, shortestMs);
   }
 
-  /** What holds for a key that has no entry among the counters. */
+  /** Returns the rule for a key that has no entry among the counters. */
   find(database: number, bytes: Uint8Array, start: number = 0, end: number = bytes.length): EffectiveRule {
     if (this.#failpoint === "rules-ignore-absent-keys") return noRule;
     return this.#set.effective[this.#set.find(database, bytes, start, end)] as EffectiveRule;
   }
 
-  /** What holds for entry `id` of the counters. */
+  /** Returns the rule for entry `id` of the counters. */
   of(id: number, database: number, counters: ByteTable): EffectiveRule {
     if (!this.#set.has(database)) return noRule;
     const known = this.#known.get(id);
@@ -129,14 +134,15 @@ export class RuleTable implements StateTable, TrackedEntries {
     return this.#set.effective[found] as EffectiveRule;
   }
 
-  /** Another key may get the id. */
+  /** Clears the cached rule of an id, because another key may get the id. */
   forgetCounter(id: number): void {
     if (this.#known.get(id) !== 0) this.#known.set(id, 0);
   }
 
   /**
-   * Takes the list if it is newer and usable. "old": this one, or a newer one, is here already. "unsettled": some counters have
-   * not got the present windows yet, and would miss them. `bornUntilMs`: the latest time that an idempotency key can have by now.
+   * Adopts the list if it is newer and valid. Returns "old" if this version or a newer one is already here, and
+   * "unsettled" if some counters do not have the current windows yet and would miss them. `bornUntilMs` is the latest
+   * time that an existing idempotency key can have.
    */
   adopt(
     list: RuleList,
@@ -146,7 +152,7 @@ export class RuleTable implements StateTable, TrackedEntries {
   ): "adopted" | "old" | "invalid" | "unsettled" {
     if (list.version <= this.list.version) return "old";
     if (list.rules.length > rulesMax || !list.rules.every(isUsable)) return "invalid";
-    // Its prefixes are views of the copy, not of the record.
+    // Copy the list, so that its prefixes are not views of the record.
     const set = new RuleSet(decodeRules(encodeRules(list)));
     if (set.problem !== undefined) return "invalid";
     const isSame = haveSameEnds(set, this.#set);
@@ -156,14 +162,14 @@ export class RuleTable implements StateTable, TrackedEntries {
     if (!isSame) {
       this.windowsSinceMs = logTimeMs;
       this.windowsSince = at;
-      // Counters that may only grow lose the end that they had.
+      // Counters that may only grow must also be visited, to remove their old expiry.
       this.areWindowsSettled = !set.hasWindows && !set.hasOnlyUp;
     }
     this.#take(set);
     return "adopted";
   }
 
-  /** All counters from before the windows of this version are in them. */
+  /** Records that all older counters have the windows of this version. */
   settleWindows(version: number): void {
     if (version !== this.list.version || this.areWindowsSettled) return;
     this.tracker.beforeChange(0);

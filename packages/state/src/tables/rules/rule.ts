@@ -1,4 +1,4 @@
-/** What a rule says about the keys with its prefix, and its encoding. */
+/** A rule: the settings for all keys with a prefix, and its encoding. */
 import { ByteReader, ByteWriter, DecodeError, type Int64 } from "@quipu/core";
 import {
   readDatabase,
@@ -12,22 +12,22 @@ import type { Database } from "../../common/keys.ts";
 import { readWarningLevel, type WarningLevel, writeWarningLevel } from "./warning-level.ts";
 import { readWindow, type Window, writeWindow } from "./window.ts";
 
-/** A property that is missing comes from the next shorter prefix that has it. */
+/** The settings of a rule. A missing property comes from the next shorter prefix that has it. */
 export interface RuleProperties {
-  /** Null: no bound, whatever shorter prefixes say. */
+  /** The bounds. Null means no bound, whatever shorter prefixes say. */
   readonly minimum?: Int64 | null;
   readonly maximum?: Int64 | null;
   /** The counter may only grow. */
   readonly onlyUp?: boolean;
   /** Settling a hold may pass the bounds. */
   readonly overdraft?: boolean;
-  /** How long idempotency keys are remembered. Null: as long as the server's setting says. */
+  /** The time for which idempotency keys are remembered. Null means the server's setting. */
   readonly retentionMs?: number | null;
-  /** How long the refusal of a request with an idempotency key is repeated. Null: the default. */
+  /** The time for which the refusal of a request with an idempotency key is repeated. Null means the default. */
   readonly refusalRetentionMs?: number | null;
   /** The counter ends with its window. */
   readonly window?: Window | null;
-  /** Where warnings begin, at either end. */
+  /** The thresholds of warnings, at either end. */
   readonly warnBelow?: WarningLevel | null;
   readonly warnAbove?: WarningLevel | null;
 }
@@ -39,19 +39,25 @@ export interface Rule extends RuleProperties {
 
 /** The rules of all databases. */
 export interface RuleList {
-  /** Grows with each change. 0: there was never a rule. */
+  /** The version of the list, which grows with each change; 0 if there has never been a rule. */
   readonly version: number;
   readonly rules: readonly Rule[];
 }
 
-/** A counter looks for its rule only once for each list, so this limits the size of a record and of every answer. */
+/**
+ * The most rules in a list. The limit is for the size of a record and of replies; lookups are cached, and do not need
+ * it.
+ */
 export const rulesMax = 1_000;
 export const prefixBytesMax = 1_024;
-/** Longer than any retry. All idempotency keys of that time are in memory. */
+/**
+ * The longest retention that a rule may set. It is longer than any retry, and all idempotency keys of that period stay
+ * in memory.
+ */
 export const retentionMsMax: number = 366 * 24 * 3_600_000;
 
 interface Property<Value> {
-  /** Never reused. */
+  /** The tag of the property in the encoding. Never reused. */
   readonly tag: number;
   readonly write: (writer: ByteWriter, value: Value) => void;
   readonly read: (reader: ByteReader) => Value;

@@ -1,17 +1,19 @@
-/** From where on a rule warns: `WARN BELOW 10`, `WARN ABOVE 90%`. */
+/** The threshold at which a rule warns: `WARN BELOW 10`, `WARN ABOVE 90%`. */
 import type { ByteReader, ByteWriter, Int64 } from "@quipu/core";
 import { readFlag, writeFlag } from "../../common/codec-fields.ts";
 
 export interface WarningLevel {
   readonly amount: Int64;
-  /** Of the counter's maximum. */
+  /** True if `amount` is a percentage of the counter's maximum. */
   readonly isPercent: boolean;
 }
 
 export type WarningEnd = "below" | "above";
 
 const percentMax = 100;
-/** So far a product with a percentage, and its hundredth, are exact as numbers. */
+/**
+ * The largest maximum whose product with a percentage, and a hundredth of that, can be computed exactly with numbers.
+ */
 const exactMax: number = 2 ** 40;
 
 export function writeWarningLevel(writer: ByteWriter, level: WarningLevel | null): void {
@@ -27,21 +29,21 @@ export function readWarningLevel(reader: ByteReader): WarningLevel | null {
   return { isPercent, amount: reader.int64() };
 }
 
-/** False: a percentage that is none. */
+/** False if the level is a percentage outside 1 to 100. */
 export function isWarningLevel(level: WarningLevel | null | undefined): boolean {
   return level?.isPercent !== true || (level.amount >= 1 && level.amount <= percentMax);
 }
 
 /**
- * The last value without a warning; null: there is none, because the counter has no maximum of which the rule says a part. A part of a number is
- * rounded so that exactly the values beyond it are warned of.
+ * Returns the last value without a warning, or null if the level is a percentage and the counter has no maximum. A
+ * fraction is rounded so that exactly the values beyond it raise a warning.
  */
 export function limitOf(level: WarningLevel, end: WarningEnd, maximum: Int64 | null): Int64 | null {
   if (!level.isPercent) return level.amount;
   if (maximum === null) return null;
   if (typeof maximum === "number" && Math.abs(maximum) <= exactMax) {
     const part = (maximum * Number(level.amount)) / percentMax;
-    // Never -0, which is another value for encodings.
+    // `+ 0` turns -0 into 0, which would be encoded differently.
     return (end === "below" ? Math.ceil(part) : Math.floor(part)) + 0;
   }
   const product = BigInt(maximum) * BigInt(level.amount);
@@ -57,8 +59,9 @@ export function isBeyond(value: Int64, limit: Int64, end: WarningEnd): boolean {
 }
 
 /**
- * True if the value is back by a tenth of the limit, rounded up. So a counter that moves around the limit does not warn each time. `bound`: how far
- * the counter may move away from the limit on the safe side. There it is back, too, because it cannot get any further.
+ * True if the value has moved back from the limit by a tenth of the limit, rounded up, so that a counter that hovers
+ * around the limit does not warn each time. `bound` is the counter's bound on the safe side. A value at that bound is
+ * back too, because it cannot move further.
  */
 export function isBack(value: Int64, limit: Int64, end: WarningEnd, bound: Int64 | null): boolean {
   if (isBeyond(value, limit, end)) return false;

@@ -3,7 +3,7 @@ import type { Position } from "../../common/keys.ts";
 import type { EffectiveRule } from "./rule-set.ts";
 import type { RuleTable } from "./rule-table.ts";
 
-/** What this needs of the counters and their state. */
+/** The parts of the state that this module uses. */
 interface Now {
   readonly counters: {
     readonly rules: RuleTable;
@@ -17,15 +17,15 @@ interface Now {
   readonly logTimeMs: number;
 }
 
-/** When the live key expires, or -1: also for a key that has not got its window yet. */
+/** Returns the expiry time of a live key, or -1. Also correct for a key that does not have its window yet. */
 export function expiresAt(now: Now, id: number): number {
   const own = now.counters.expiresAt(id);
   return now.counters.rules.areWindowsSettled ? own : (expiryByRule(now, id) ?? own);
 }
 
 /**
- * What the rule says about the expiry of a live key; undefined: nothing. A counter that may only grow keeps its value for good when its
- * rule loses its windows. Otherwise invoice numbers would start again.
+ * Returns the expiry that the rule gives a live key, or undefined if it gives none. A counter that may only grow stops
+ * expiring when its rule loses its windows. Otherwise invoice numbers would start again.
  */
 function expiryByRule({ counters, logTimeMs }: Now, id: number): number | undefined {
   const { times, onlyUp } = counters.ruleOf(id);
@@ -34,8 +34,8 @@ function expiryByRule({ counters, logTimeMs }: Now, id: number): number | undefi
 }
 
 /**
- * True if the live key has expired, or has not got its window yet and that has ended. The expiry that an older key had before the rule
- * counts only if it had passed by then.
+ * True if the live key has expired, or has not got its window yet and that has ended. The expiry that an older key had
+ * before the rule counts only if it had passed by then.
  */
 export function hasEnded(now: Now, id: number): boolean {
   const { counters, logTimeMs } = now;
@@ -47,11 +47,15 @@ export function hasEnded(now: Now, id: number): boolean {
   if (times === null && !onlyUp) return isPast;
   const { startMs, endMs } = times?.at(logTimeMs) ?? { startMs: 0, endMs: -1 };
   if (windowsSinceMs >= startMs) return isPast && expiresAtMs <= windowsSinceMs;
-  // An old window may end together with the present one, so the same end does not tell that the key is in this one.
+  // An old window may end at the same time as the current one, so an equal end does not prove that the key is in the
+  // current one.
   return expiresAtMs !== endMs || !wasUsedSinceRule(now, id);
 }
 
-/** True if a command has changed or held the key since the present windows came. Then it is in the right window. */
+/**
+ * True if a command has changed or held the key since the current windows were adopted, which means that it is in the
+ * right window.
+ */
 function wasUsedSinceRule({ counters }: Now, id: number): boolean {
   const since = counters.rules.windowsSince;
   const isLater = (lsn: number, index: number): boolean =>

@@ -1,8 +1,9 @@
 /**
- * Windows: a counter under `EVERY day` is gone at midnight, and the next addition begins anew.
+ * Computes the windows of rules: a counter under `EVERY day` expires at midnight, and the next addition starts from
+ * zero.
  *
- * Pure arithmetic: the rule has the zone's changes of offset as data, because replicas may run on versions of Node.js with
- * different time zone tables.
+ * This is pure arithmetic. The rule carries the zone's changes of offset as data, because replicas may run on versions
+ * of Node.js with different time zone tables.
  */
 import { ByteReader, ByteWriter, DecodeError } from "@quipu/core";
 import { type CalendarDate, dateOf, dayNumber, daysInMonth } from "./calendar.ts";
@@ -14,33 +15,39 @@ export interface ZoneOffset {
 }
 
 export interface Window {
-  /** "ms": of fixed length. "day" and "month": as the clocks of the zone show them. */
+  /** The unit of `count`. "ms" gives windows of fixed length; "day" and "month" follow the local time of the zone. */
   readonly unit: "ms" | "day" | "month";
   readonly count: number;
   /**
-   * Where a window begins, from which all others are counted. For days and months: what the clocks of the zone show then, as if it
-   * were UTC. On the 31st: shorter months begin on their last day.
+   * The start of one window, from which all others are counted. For days and months, it is the local time of the zone,
+   * written as if it were UTC. With an anchor on the 31st, windows in shorter months begin on their last day.
    */
   readonly anchorMs: number;
-  /** As the user named it. */
+  /** The time zone, as the user named it. */
   readonly zone: string;
-  /** In ascending order. The first one also holds before it, the last one also after it. At least one. */
+  /**
+   * The offsets of the zone in ascending order; at least one. The first also applies before its time, and the last has
+   * no end.
+   */
   readonly offsets: readonly ZoneOffset[];
-  /** Up to here the offsets are known. Nodes renew them long before. */
+  /** The time up to which the offsets are known. Nodes renew them long before. */
   readonly knownUntilMs: number;
 }
 
 const dayMs = 86_400_000;
 const units = ["ms", "day", "month"] as const;
 const zoneBytesMax = 64;
-/** Two changes a year for a century. */
+/** The most offsets of a window: two changes a year for a century. */
 const offsetsMax = 200;
-/** Some 250,000 years: the arithmetic is exact up to here. */
+/** The latest time for which the arithmetic is exact: some 250,000 years. */
 const timeMsMax = 8e15;
-/** A thousand years of days. */
+/** The longest window in ms: a thousand years. */
 const countMax = 366_000 * dayMs;
 
-/** The window in which a time lies. It is remembered, because nearly all questions are about the present one. */
+/**
+ * Finds the window that contains a time. The last result is cached, because nearly all calls are about the current
+ * window.
+ */
 export class WindowTimes {
   readonly #window: Window;
   startMs = 0;
@@ -72,7 +79,7 @@ export class WindowTimes {
   }
 }
 
-/** When window `number` begins; the anchor begins number 0. */
+/** Returns the start of window `number`. Number 0 begins at the anchor. */
 function boundary({ unit, count, anchorMs, offsets }: Window, number: number): number {
   if (unit === "ms") return anchorMs + number * count;
   if (unit === "day") return toUtc(anchorMs + number * count * dayMs, offsets);
@@ -94,7 +101,8 @@ function monthsOf({ year, month }: CalendarDate): number {
 }
 
 /**
- * When the clocks show `localMs`: the first time, if they do so twice. If they skip it, when they are set forward.
+ * Converts a local time to UTC. If the local time occurs twice, returns the first occurrence. If it is skipped, returns
+ * the moment at which the clocks are set forward.
  */
 function toUtc(localMs: number, offsets: readonly ZoneOffset[]): number {
   for (const [index, { fromMs, offsetMs }] of offsets.entries()) {
@@ -105,7 +113,7 @@ function toUtc(localMs: number, offsets: readonly ZoneOffset[]): number {
   return localMs;
 }
 
-/** Whether two rules have the same windows. Offsets that a node has renewed do not matter. */
+/** True if two rules have the same windows. Offsets are ignored, because nodes renew them. */
 export function isSameWindow(left: Window | null, right: Window | null): boolean {
   if (left === null || right === null) return left === right;
   const { unit, count, anchorMs, zone } = right;
@@ -126,7 +134,7 @@ export function writeWindow(writer: ByteWriter, window: Window | null): void {
   }
 }
 
-/** Throws DecodeError, also for windows that cannot be counted. */
+/** Decodes a window, or null for none. Throws DecodeError, also if its length, anchor or offsets are invalid. */
 export function readWindow(reader: ByteReader): Window | null {
   const tag = reader.u8();
   if (tag === units.length) return null;

@@ -1,6 +1,6 @@
 /**
- * The scripts that EVALSHA can run, by the SHA-1 hash of their text. They belong to the state of every shard, so a client that has loaded
- * a script can rely on it after a restart, a failover, a split or a restore.
+ * The scripts that EVALSHA can run, by the SHA-1 hash of their text. They belong to the state of every shard, so a
+ * client that has loaded a script can rely on it after a restart, a failover, a split or a restore.
  */
 import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
 import { readUserName, writeUserName } from "../../common/codec-fields.ts";
@@ -12,9 +12,9 @@ import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../../storage/kept-entries.ts";
 import type { StateTable } from "../../storage/state-table.ts";
 
-/** A longer script takes too long to parse. */
+/** The longest script in bytes. A longer one would take too long to parse. */
 export const scriptBytesMax: number = 64 * 1024;
-/** An application has some dozens. */
+/** The most scripts in a shard. An application typically has a few dozen. */
 const scriptsMax = 10_000;
 const allScriptsBytesMax: number = 16 * 1024 * 1024;
 
@@ -23,31 +23,34 @@ const prefix = 0x65; // e
 
 export const hashBytes = 20;
 
-/** What is asked of a script: EVAL and its relatives. */
+/** A call of a script, by EVAL or a related command. */
 export interface ScriptCall {
   readonly database: Database;
   readonly keys: readonly Uint8Array[];
   readonly args: readonly Uint8Array[];
   /** SHA-1 of the text. */
   readonly hash: Uint8Array;
-  /** Null: the shard has to know it. A text that comes with a call is not stored. */
+  /** The text of the script, or null if the shard must already have it. A text that comes with a call is not stored. */
   readonly source: Uint8Array | null;
 }
 
-/** Runs scripts: see script-runner.ts. `nowMs`: only reads, at this time. */
+/** Runs scripts: see script-runner.ts. `read` runs a read-only script at the time `nowMs`. */
 export interface ScriptRunner {
   run(call: ScriptCall): OutcomeValue;
   read(call: ScriptCall, bytesMax: number, nowMs: number): OutcomeValue;
   /** The error if the text cannot be compiled or has another hash; otherwise undefined. */
   check(hash: Uint8Array, source: Uint8Array): OutcomeValue | undefined;
-  /** About the most steps that the script has taken lately on this replica. Undefined: it has not run here, or long ago. */
+  /**
+   * Returns roughly the most steps that the script has recently taken on this replica. Undefined if it has not run here
+   * recently.
+   */
   stepsOf(hash: Uint8Array): number | undefined;
 }
 
 interface Script {
   readonly hash: Uint8Array;
   readonly source: Uint8Array;
-  /** The user who has loaded it first. All users can run it. */
+  /** The user who loaded the script first. All users can run it. */
   readonly owner: string | undefined;
 }
 
@@ -70,7 +73,7 @@ export class ScriptStore implements StateTable {
   readonly #ids = new Map<string, number>();
   readonly owned: OwnerUsage = new OwnerUsage();
   #bytes = 0;
-  /** The machine sets it, because it needs all operations. */
+  /** The runner of scripts. The machine sets it, because a runner depends on all operations. */
   runner: ScriptRunner | undefined;
 
   constructor(writer: ByteWriter, sum: HashSum) {
@@ -86,7 +89,7 @@ export class ScriptStore implements StateTable {
     return id === undefined ? undefined : this.entries.item(id).source;
   }
 
-  /** False: there is no room. */
+  /** Stores a script. Returns false if there is no room. */
   keep(hash: Uint8Array, source: Uint8Array, owner?: string): boolean {
     const name = scriptName(hash);
     if (this.#ids.has(name)) return true;
@@ -97,7 +100,7 @@ export class ScriptStore implements StateTable {
     return true;
   }
 
-  /** True if the user has less than its share of the room. */
+  /** True if the user has not used up its share of the script cache. */
   hasRoomOf(owner: string | undefined): boolean {
     return (
       isWithinShare(this.owned.countOf(owner), this.#ids.size, scriptsMax) &&
@@ -106,8 +109,8 @@ export class ScriptStore implements StateTable {
   }
 
   /**
-   * Scripts that EVAL has brought get only half of the room: applications that write numbers into the texts of their scripts, instead of
-   * arguments, would otherwise leave none for SCRIPT LOAD.
+   * True if there is room for a script that came with EVAL. Such scripts get only half of the cache: applications that
+   * write numbers into the texts of their scripts, instead of arguments, would otherwise leave no room for SCRIPT LOAD.
    */
   get hasRoomForEval(): boolean {
     return this.#ids.size < scriptsMax / 2 && this.#bytes < allScriptsBytesMax / 2;
@@ -138,7 +141,7 @@ export function scriptName(hash: Uint8Array): string {
   return Reflect.apply(String.fromCharCode, undefined, hash) as string;
 }
 
-/** In hexadecimal digits, as clients send it. */
+/** Formats a hash in hexadecimal digits, as clients send it. */
 export function hashText(hash: Uint8Array): string {
   let text = "";
   for (const byte of hash) text += (byte >>> 4).toString(16) + (byte & 15).toString(16);

@@ -1,8 +1,8 @@
 /**
- * Idempotency entries: fingerprint of the request and its outcome, until they expire.
+ * Idempotency entries: the fingerprint of a request and its outcome, until they expire.
  *
- * Small outcomes (safe integers, OK, nil, errors) lie inline: such an entry costs about 70 bytes besides its id.
- * The name space of the table is the slot, the scope of the id.
+ * Small outcomes (safe integers, OK, nil, errors) are stored inline: such an entry costs about 70 bytes besides its id.
+ * The name space of the table is the slot, which is the scope of the id.
  */
 import { ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
 import { readFlag, writeFlag } from "../../common/codec-fields.ts";
@@ -36,12 +36,12 @@ const tagInteger = 1;
 const tagOk = 2;
 const tagNil = 3;
 const tagEncoded = 4;
-/** Encoded: the outcome, and a description of the counter. */
+/** The tag of an entry that stores an encoded outcome and a description of the counter. */
 const tagDescribed = 5;
-/** The number of the error code is added. */
+/** The base of the tags of errors; the number of the error code is added to it. */
 const tagError = 256;
 
-/** For one id, with its owner. */
+/** A buffer for one id, with its owner. */
 const scratch = new Uint8Array(512);
 
 export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable {
@@ -105,7 +105,7 @@ export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable
     return this.#idBytes - (this.departed?.sizes[0] ?? 0);
   }
 
-  /** Bytes of ids, and of outcomes. */
+  /** Adds the bytes of the entry's id to `sizes[0]`, and those of its outcome to `sizes[1]`. */
   addSizes(id: number, sizes: Float64Array, sign: 1 | -1): void {
     sizes[0] = (sizes[0] as number) + sign * this.#table.keyLength(id);
     if (this.#isEncoded(id)) sizes[1] = (sizes[1] as number) + sign * this.#encoded.lengthOf(id);
@@ -136,7 +136,7 @@ export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable
   }
 
   /**
-   * Adds an entry. `found`: the result of the lookup just before, -1 or a tombstone. Set its outcome in the same
+   * Adds an entry. `found` is the result of the lookup just before: -1 or a tombstone. Set its outcome in the same
    * command.
    */
   add(
@@ -163,13 +163,13 @@ export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable
     return id;
   }
 
-  /** Only for an entry that was just added. */
+  /** Sets an integer outcome. Only for an entry that was just added. */
   setInteger(id: number, value: number): void {
     this.#words.setWord(id, fieldTag, tagInteger);
     this.#words.setDouble(id, fieldInteger, value);
   }
 
-  /** Only for an entry that was just added. */
+  /** Sets the outcome. Only for an entry that was just added. */
   setOutcome(id: number, outcome: OutcomeValue, description?: OutcomeValue): void {
     if (description !== undefined) return this.#encode(id, outcome, description);
     if (outcome.type === "integer" && typeof outcome.value === "number") return this.setInteger(id, outcome.value);
@@ -212,7 +212,7 @@ export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable
     }
   }
 
-  /** Undefined: the request did not ask for a description. */
+  /** Returns the stored description, or undefined if the request did not ask for one. */
   description(id: number): OutcomeValue | undefined {
     if (this.#words.word(id, fieldTag) !== tagDescribed) return undefined;
     this.#reader.reset(this.#encoded.get(id));
@@ -281,7 +281,7 @@ export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable
     this.setOutcome(id, outcome, readFlag(reader) ? readOutcome(reader) : undefined);
   }
 
-  /** All entries end later. */
+  /** Postpones the expiry of all entries by `byMs`. */
   postpone(byMs: number): void {
     for (let id = 0; id < this.idLimit; id++) {
       if (!this.isPresent(id)) continue;

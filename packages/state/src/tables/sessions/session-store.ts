@@ -1,8 +1,9 @@
 /**
- * Sessions (RIFL: Lee et al., SOSP 2015): for each the lowest number that is still open, and the replies from there on.
+ * Sessions (RIFL: Lee et al., SOSP 2015). Each has the lowest batch number that is still open, and the replies from
+ * there on.
  *
- * The name and the expiry identify a session. Its entry exists exactly until then; it is never evicted or renewed. An admin
- * can revoke it: then it has no replies and no open number, and does not count.
+ * A session is identified by its name and its expiry. Its entry exists exactly until that expiry; it is never evicted
+ * or renewed. An admin can revoke it: it then has no replies and no open number, and does not count against limits.
  */
 import { type ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
 import { ContentHash, HashSum } from "../../common/hash.ts";
@@ -21,7 +22,7 @@ const expiryBytes = 8;
 /** Sessions do not belong to a key, so all are in slot 0. */
 const sessionSlot = 0;
 
-/** As `lowestOpen`: the session is revoked. No batch has this number. */
+/** The value of `lowestOpen` in a revoked session. No batch has this number. */
 export const revoked: number = Number.MAX_SAFE_INTEGER;
 
 interface Session {
@@ -43,7 +44,7 @@ export class SessionStore implements EndingTable, TrackedEntries {
   readonly #replyHash = new ContentHash();
   readonly expiry: ExpiryHeap;
   readonly tracker: ChangeTracker;
-  /** Sessions and bytes of replies. */
+  /** The number of sessions and the bytes of replies of each user. */
   readonly owned: OwnerUsage = new OwnerUsage();
   #size = 0;
   #replyBytes = 0;
@@ -127,13 +128,13 @@ export class SessionStore implements EndingTable, TrackedEntries {
     return this.#session(id).replies.get(number);
   }
 
-  /** Whether the session may keep one more reply. */
+  /** True if the session has room for one more reply. */
   hasRoom(id: number, repliesMax: number, bytesMax: number): boolean {
     const session = this.#session(id);
     return session.replies.size < repliesMax && session.replyBytes < bytesMax;
   }
 
-  /** Deletes the replies below `lowestOpen`. It never decreases. */
+  /** Deletes the replies below `lowestOpen`. The session's lowest open number never decreases. */
   acknowledge(id: number, lowestOpen: number): void {
     const session = this.#session(id);
     if (lowestOpen <= session.lowestOpen) return;
@@ -161,7 +162,7 @@ export class SessionStore implements EndingTable, TrackedEntries {
     this.#countReplyBytes(session, reply.length);
   }
 
-  /** Replaces each reply by `cut` of it; undefined drops it. */
+  /** Replaces each reply by the result of `cut`, or drops it if that is undefined. */
   cutReplies(id: number, cut: (reply: Uint8Array) => Uint8Array | undefined): void {
     const { replies } = this.#session(id);
     for (const [number, reply] of [...replies]) {
@@ -197,7 +198,7 @@ export class SessionStore implements EndingTable, TrackedEntries {
     return this.storeValueWith(id, (reply) => reply);
   }
 
-  /** The value with `cut` of each reply; undefined: without this one. */
+  /** Returns the stored value with each reply replaced by the result of `cut`, or left out if that is undefined. */
   storeValueWith(id: number, cut: (reply: Uint8Array) => Uint8Array | undefined): Uint8Array {
     const { lowestOpen, replies } = this.#session(id);
     const stored: [number: number, reply: Uint8Array][] = [];

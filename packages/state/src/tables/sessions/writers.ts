@@ -1,11 +1,12 @@
 /**
- * Checks the ids of records. For each node, it knows the present incarnation and the number of its last record.
+ * Checks the ids of records. For each node, it knows the current incarnation and the number of its last record.
  *
  * Only the next number is applied. A lower number is a duplicate. A higher one is void: a record before it was lost,
  * and the node appends again from there. The first record of a new incarnation makes all later records of older ones
  * void.
  *
- * The records of a node without a replica (a guest) count for themselves: when the node gets a replica, both may write for a moment.
+ * The records of a forwarding node, which has no replica, are numbered separately: when the node gets a replica, both
+ * may write for a moment.
  */
 import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
 import type { HashSum } from "../../common/hash.ts";
@@ -25,10 +26,10 @@ interface Writer {
   lastNumber: number;
 }
 
-/** Behind the node in the store key of a guest. */
+/** The byte after the node in the store key of a forwarding node. */
 const forwarderMark = 1;
 
-/** Nodes have 32 bits. */
+/** Returns the map key of a writer. Node numbers have 32 bits, so the next bit can mark a forwarding node. */
 function numberOf(node: number, isRemote: boolean): number {
   return isRemote ? node + 2 ** 32 : node;
 }
@@ -72,7 +73,10 @@ export class Writers implements StateTable {
     return id === undefined ? undefined : this.entries.item(id);
   }
 
-  /** 0 if this incarnation of the node has written no record, or is not the present one. */
+  /**
+   * Returns the number of the last record of this incarnation of the node; 0 if it has written none, or is not the
+   * current incarnation.
+   */
   lastNumber(node: number, incarnation: number, isRemote: boolean): number {
     const writer = this.#get(node, isRemote);
     return writer?.incarnation === incarnation ? writer.lastNumber : 0;

@@ -1,6 +1,6 @@
 /**
- * The answers to the steps of a transaction (`commands.ts`). In logs, stores and outcomes, an answer is an array whose
- * first item is the number of its kind.
+ * The answers to the steps of a transaction (`record/step-commands.ts`). In logs, stores and outcomes, an answer is an
+ * array whose first item is the number of its kind.
  */
 import type { ErrorCode } from "@quipu/core";
 import type { ErrorDetail, OutcomeValue } from "../../common/outcome.ts";
@@ -20,18 +20,21 @@ export interface PlacedOutcome {
 }
 
 export type StepAnswer =
-  /** `prepare`: yes. Outcomes of operations that read or replace; those of adds are known at the finish. */
+  /**
+   * `prepare`: the participant votes yes. Has the outcomes of operations that read or replace; those of additions are
+   * known only at the finish.
+   */
   | { readonly type: "prepared"; readonly outcomes: readonly PlacedOutcome[] }
   /**
    * `decide`, `finish`, `resolve`: committed, with the outcomes of this shard's branch, and the log time of the
    * decision.
    */
   | { readonly type: "committed"; readonly outcomes: readonly PlacedOutcome[]; readonly decidedAtMs: number }
-  /** It was aborted, now or before. */
+  /** The transaction is aborted, by this step or an earlier one. */
   | { readonly type: "aborted" }
   /**
-   * `prepare`, `decide`: an older transaction claims a key. The coordinator aborts this attempt and makes a new one
-   * with the same `startedAtMs`.
+   * `prepare`, `decide`: an older transaction has an intent on a key. The coordinator aborts this attempt and makes a
+   * new one with the same `startedAtMs`.
    */
   | { readonly type: "die" }
   /** `prepare`, `decide`: a watched key was changed. */
@@ -55,7 +58,10 @@ export type StepAnswer =
       readonly deadlineMs: number;
       readonly participants: readonly number[];
     }
-  /** `attempt`, `preCommit`: promised, or accepted. `accepted`: what was pre-committed here last, if anything. */
+  /**
+   * `attempt`, `preCommit`: the attempt is promised, or the decision accepted. `accepted` is the last pre-commit on
+   * this shard, if any.
+   */
   | {
       readonly type: "promised";
       readonly accepted: Accepted | null;
@@ -66,9 +72,9 @@ export type StepAnswer =
   /** `complete`, `forget`. */
   | { readonly type: "done" }
   /**
-   * This shard does not know the transaction: it is complete or forgotten, or its step never came. `resolve` answers so
-   * only after the deadline. Then a node that still has a reservation may abort it, because no transaction is complete
-   * before all participants have finished.
+   * This shard does not know the transaction: it is complete or forgotten, or its step never came. `resolve` gives this
+   * answer only after the deadline. A node that still has a reservation may then abort it, because no transaction is
+   * complete before all participants have finished.
    */
   | { readonly type: "unknown" }
   /** Nothing was done: a limit is reached (OVERLOADED), or the step is malformed. */

@@ -1,4 +1,4 @@
-/** The branches that this shard has prepared and not forgotten, with their claims on keys. */
+/** The branches that this shard has prepared and not forgotten, with their intents on keys. */
 import { type ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
 import type { HashSum } from "../../common/hash.ts";
 import { outcomeBytes } from "../../common/outcomes.ts";
@@ -34,7 +34,9 @@ export class BranchStore implements EndingTable {
   /** Keys and bytes for which the reservations need room. */
   reservedKeys = 0;
   reservedBytes = 0;
-  /** Branches that this replica has prepared or loaded, and those that it has finished. Not a part of the state. */
+  /**
+   * The numbers of branches that this replica has prepared or loaded, and that it has finished. Not part of the state.
+   */
   preparedCount = 0;
   finishedCount = 0;
   /** Approximate size of the outcomes. */
@@ -95,8 +97,8 @@ export class BranchStore implements EndingTable {
   }
 
   /**
-   * Ends the branch's claim on a key. Pass the claim to {@link WaitQueue.changed}, because a waiting command may now
-   * run.
+   * Removes the branch's intent on a key. Pass the result to {@link WaitQueue.changed}, because a waiting command may
+   * be able to run.
    */
   release(branch: Branch, reservation: Reservation): KeyIntents {
     const { database, key, room, mode } = reservation;
@@ -118,7 +120,7 @@ export class BranchStore implements EndingTable {
     for (const { entry } of branch.slots) this.entries.beforeChange(entry);
   }
 
-  /** The branch is decided, and has no reservations any more. */
+  /** Records that the branch is decided and has no reservations any more. */
   settled(branch: Branch): void {
     this.finishedCount++;
     if (branch.state === "aborted" && isPendingReply(branch.head)) this.#replies.remove(branch.head);
@@ -134,7 +136,7 @@ export class BranchStore implements EndingTable {
     if (branch.state !== "aborted" && isPendingReply(branch.head)) this.#replies.remove(branch.head);
   }
 
-  /** Removes the part of a branch that is in one slot, which goes to another shard. Returns the claims that it had. */
+  /** Removes the part of a branch in one slot, which moves to another shard. Returns the intents that it had. */
   cut(id: number): readonly KeyIntents[] {
     const { branch, slot, reservations, outcomes } = this.entries.item(id);
     const intents = reservations.map((reservation) => this.release(branch, reservation));

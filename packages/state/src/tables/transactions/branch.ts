@@ -1,7 +1,8 @@
 /**
- * A branch: what this shard has promised to a transaction. It has the reservations, and what other nodes need to
- * complete the transaction without its coordinator. A branch is stored under the slots of its keys, so that slots can
- * move to other shards. Each slot's entry also contains the head of the branch, but only the first has the participants.
+ * A branch: the prepared part of a transaction on this shard. It has the reservations, and the data that other nodes
+ * need to complete the transaction without its coordinator. A branch is stored under the slots of its keys, so that
+ * slots can move to other shards. Each slot's entry also contains the head of the branch, but only the first has the
+ * participants.
  */
 import type { Int64 } from "@quipu/core";
 import type { CounterContent } from "../../common/counter-entry.ts";
@@ -13,9 +14,9 @@ import type { OfTransaction } from "./transaction-map.ts";
 
 /** The change of one counter, hash or field. */
 export interface EntryChange extends KeyName {
-  /** True if the entry was removed, before it got its content. */
+  /** True if the old entry was removed before it got the new content. */
   readonly wasRemoved: boolean;
-  /** Null: the entry does not exist afterwards. */
+  /** The new content, or null if the entry does not exist afterwards. */
   readonly content: CounterContent | null;
 }
 
@@ -23,11 +24,11 @@ export interface EntryChange extends KeyName {
 export interface KeyChanges {
   /** The entry of the key, and those of its fields if it is or was a hash. */
   readonly entries: readonly EntryChange[];
-  /** The new entry of the hold with this id. Null: no change. */
+  /** The new entry of the hold with this id, or null if it does not change. */
   readonly hold: Uint8Array | null;
 }
 
-/** The memory that a reservation takes of the limits. */
+/** The keys and bytes that a reservation counts against the limits of the shard. */
 export interface ReservedRoom {
   readonly keys: number;
   readonly bytes: number;
@@ -61,17 +62,17 @@ export interface BranchHead {
 }
 
 export class Branch implements Age, OfTransaction<Branch> {
-  /** Replaced only during a load, by the one that has the participants. */
+  /** The head of the branch. It is replaced only during a load, by the head that has the participants. */
   head: BranchHead;
   state: "prepared" | "committed" | "aborted" = "prepared";
   /** Its number among the branches that this replica has prepared or loaded, from 1. Not a part of the state. */
   ordinal = 0;
   /** Set if the branch is committed. */
   decidedAtMs = 0;
-  /** Three-phase: the branch ignores lower attempts. */
+  /** Three-phase: the highest attempt promised. The branch ignores lower ones. */
   promisedAttempt = 0;
   accepted: Accepted | null = null;
-  /** In ascending order, so that the order of arrival does not matter. */
+  /** The parts of the branch in ascending order of slots, so that the order of arrival does not matter. */
   readonly #slots: BranchSlot[] = [];
   nextAlike: Branch | undefined = undefined;
 
@@ -104,7 +105,7 @@ export class Branch implements Age, OfTransaction<Branch> {
     return this.#slots[this.#placeOf(slot)]?.slot === slot;
   }
 
-  /** The part in `slot`; empty if it is new. */
+  /** Returns the part in `slot`, and creates an empty one if needed. */
   in(slot: number): BranchSlot {
     const place = this.#placeOf(slot);
     const present = this.#slots[place];

@@ -1,10 +1,10 @@
-/** Answers of steps as outcomes, and back: an array whose first item is the number of the kind. */
+/** Converts the answers of steps to outcomes and back: an array whose first item is the number of the kind. */
 import { InvariantViolation, unreachable } from "@quipu/core";
 import type { OutcomeValue } from "../../common/outcome.ts";
 import { array, failure, integer, nil, one, zero } from "../../common/outcomes.ts";
 import type { Accepted, PlacedOutcome, StepAnswer } from "./answers.ts";
 
-/** Stable for ever: answers travel between nodes. */
+/** The number of each kind of answer. These never change, because answers travel between nodes. */
 const kinds: Readonly<Record<Exclude<StepAnswer["type"], "failed">, number>> = {
   prepared: 1,
   committed: 2,
@@ -61,13 +61,13 @@ export function encodeStepAnswer(answer: StepAnswer): OutcomeValue {
   }
 }
 
-/** `items`, and behind them each outcome with its place. */
+/** Appends each outcome with its place to `items`. */
 function withPlaced(items: OutcomeValue[], outcomes: readonly PlacedOutcome[]): readonly OutcomeValue[] {
   for (const { place, outcome } of outcomes) items.push(integer(place), outcome);
   return items;
 }
 
-/** What a step answered. Only for outcomes of steps: anything else is a bug of the caller. */
+/** Decodes the answer of a step. Passing any other outcome is a bug of the caller. */
 export function decodeStepAnswer(outcome: OutcomeValue): StepAnswer {
   if (outcome.type === "error") return { type: "failed", code: outcome.code };
   const items = outcome.type === "array" ? outcome.items : [];
@@ -100,7 +100,7 @@ function plainOf(kind: number): StepAnswer {
   throw new InvariantViolation(`no step answers kind ${kind}`);
 }
 
-/** From `items[first]` on. */
+/** Reads pairs of place and outcome from `items[first]` on. */
 function placedOf(items: readonly OutcomeValue[], first: number): readonly PlacedOutcome[] {
   const placed: PlacedOutcome[] = [];
   for (let at = first; at + 1 < items.length; at += 2) {

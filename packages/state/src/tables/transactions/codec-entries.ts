@@ -26,14 +26,17 @@ import { Branch, type BranchHead, type BranchSlot, type EntryChange, type Reserv
 
 const branchStates: readonly Branch["state"][] = ["prepared", "committed", "aborted"];
 const modes: readonly Reservation["mode"][] = ["add", "read", "write", "fields"];
-/** A mode, a database, a length and the room. */
+/** The shortest encoding of a reservation: a mode, a database, a length and the room. */
 const reservationBytesMin = 5;
-/** A database, a length and two flags. */
+/** The shortest encoding of a change: a database, a length and two flags. */
 const changeBytesMin = 4;
-/** A place and an outcome. */
+/** The shortest encoding of a placed outcome: a place and a tag. */
 const outcomeBytesMin = 2;
 
-/** `isFirst`: it is the lowest slot of its branch. Only that has the participants, because both may be thousands. */
+/**
+ * Encodes one slot of a branch. `isFirst` is true for its lowest slot. Only that one has the participants, because
+ * there may be thousands of both slots and participants.
+ */
 export function writeBranchSlot(
   writer: ByteWriter,
   part: BranchSlot,
@@ -61,7 +64,7 @@ export function writeBranchSlot(
   writePlacedOutcomes(writer, outcomes);
 }
 
-/** `known`: the branch, if another slot of it is loaded already. */
+/** Decodes one slot of a branch. `known` is the branch, if another of its slots is already loaded. */
 export function readBranchSlot(
   reader: ByteReader,
   transaction: TransactionId,

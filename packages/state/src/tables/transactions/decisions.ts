@@ -1,9 +1,10 @@
 /**
- * What was decided here about transactions, and must not be decided otherwise: by this shard as the primary, or as a participant that
- * heard of an abort before it was asked to prepare.
+ * The final decisions on transactions that this shard has recorded: as the primary shard, or as a participant that
+ * learned of an abort before it was asked to prepare.
  *
- * Aborts, and what of a commitment is complete, are remembered until the deadline has passed: nothing can be prepared or decided
- * then. They concern no key, so they lie under the primary's slot, and a split has to copy them, as it does sessions.
+ * Aborted and complete transactions are remembered until their deadline has passed, after which nothing can be prepared
+ * or decided. They concern no key, so they are stored under the primary slot, and a split has to copy them, like
+ * sessions.
  */
 import { type ByteReader, type ByteWriter, DecodeError, invariant, NumberMap } from "@quipu/core";
 import type { HashSum } from "../../common/hash.ts";
@@ -43,7 +44,10 @@ export interface Commitment {
 export class Decision implements OfTransaction<Decision> {
   readonly transaction: TransactionId;
   readonly deadlineMs: number;
-  /** A commitment until the transaction is complete on all shards. Afterwards, and for an aborted one, only a word. */
+  /**
+   * A commitment until the transaction is complete on all shards; then "complete". An aborted transaction has only
+   * "aborted".
+   */
   state: Commitment | "aborted" | "complete";
   /** Id among the entries of the table. */
   entry = -1;
@@ -70,7 +74,7 @@ export class DecisionStore implements EndingTable {
   readonly commitments: NumberMap<Commitment> = new NumberMap();
   readonly #replies: PendingReplies;
   #byteLength = 0;
-  /** No client waits until a decision is forgotten, so no record is written for it earlier. */
+  /** A due decision may wait this long for a tick, because no client waits for it to be forgotten. */
   readonly tickDelayMs = 10_000;
 
   constructor(replies: PendingReplies, writer: ByteWriter, sum: HashSum) {
@@ -91,7 +95,7 @@ export class DecisionStore implements EndingTable {
     return this.#decisions.get(transaction);
   }
 
-  /** The transaction must not have another decision here. */
+  /** Adds a decision. The transaction must not have another one here. */
   add(transaction: TransactionId, deadlineMs: number, state: Decision["state"]): void {
     const decision = new Decision(transaction, deadlineMs, state);
     this.#decisions.add(decision);
@@ -107,7 +111,10 @@ export class DecisionStore implements EndingTable {
     this.entries.expiry.set(entry, deadlineMs + 1);
   }
 
-  /** The transaction is complete on all shards. After its deadline no step can ask for it any more. */
+  /**
+   * Records that the transaction is complete on all shards. It is forgotten after its deadline, when no step can ask
+   * for it any more.
+   */
   complete(decision: Decision, logTimeMs: number): void {
     const commitment = decision.state;
     invariant(typeof commitment === "object", "completed what is not committed");
@@ -120,7 +127,7 @@ export class DecisionStore implements EndingTable {
     this.#rememberUntilDeadline(decision);
   }
 
-  /** Removes a commitment whose primary goes to another shard. */
+  /** Removes a commitment whose primary slot moves to another shard. */
   cut(id: number): void {
     const commitment = this.commitments.get(id);
     invariant(commitment !== undefined, "cut what is not committed");
@@ -139,7 +146,7 @@ export class DecisionStore implements EndingTable {
     return this.entries.expiry;
   }
 
-  /** Log time is after the deadline, so no step of the transaction can come any more. */
+  /** Forgets a decision. Log time is after its deadline, so no step of the transaction can be applied any more. */
   end(id: number): void {
     this.#remove(this.entries.item(id));
   }
@@ -161,7 +168,7 @@ function bytesOf({ outcomes }: Commitment): number {
   return bytes;
 }
 
-/** By number. */
+/** The states of a decision, by their tag in the encoding. */
 const states = ["committed", "aborted", "complete"] as const;
 
 function encode(writer: ByteWriter, { state, deadlineMs }: Decision): void {

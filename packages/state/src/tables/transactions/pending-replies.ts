@@ -1,5 +1,6 @@
 /**
- * Idempotency keys of transactions that this shard has as primary and that are not complete. Their replies will come.
+ * The idempotency keys of incomplete transactions for which this is the primary shard. Their replies are not stored
+ * yet.
  */
 import type { CommitProtocol, TransactionId, TransactionOnce } from "../../common/transaction-id.ts";
 import { ByteTable } from "../../storage/byte-table.ts";
@@ -29,12 +30,12 @@ export class PendingReplies {
   /** By id in the table. */
   readonly #replies: (PendingReply | undefined)[] = [];
 
-  /** `seed`: of the table. */
+  /** `seed` is the hash seed of the table. */
   constructor(seed: number) {
     this.#seed = seed;
   }
 
-  /** Under the id `bytes[start, end)` in the scope of `slot`. */
+  /** Returns the pending reply for the id `bytes[start, end)` in the scope of `slot`, if any. */
   get(slot: number, bytes: Uint8Array, start: number = 0, end: number = bytes.length): PendingReply | undefined {
     if (this.#table === undefined || this.#table.size === 0) return undefined;
     const id = this.#table.find(slot, bytes, start, end);

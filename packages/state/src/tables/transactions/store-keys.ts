@@ -23,7 +23,7 @@ export function transactionStoreKeyTie(prefix: number, slot: number, transaction
   return tieWithVarint(tieWithVarint(tieWithVarint(anchored, node), incarnation), number);
 }
 
-/** With the bytes that {@link ByteWriter.varint} writes. */
+/** Adds to a tie the bytes that {@link ByteWriter.varint} writes for `value`. */
 function tieWithVarint(tie: number, value: number): number {
   let result = tie;
   let rest = value;

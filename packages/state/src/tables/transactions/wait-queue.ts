@@ -1,7 +1,7 @@
 /**
- * Commands that wait for keys that transactions claim. Each command is in the line of every key that it needs. It runs
- * when it is the first in all these lines and the claims allow it, so commands of one connection on one key keep their
- * order. The state contains the waiting commands, so they need no second record.
+ * The commands that wait for keys with intents. Each command is in the queue of every key that it needs. It runs when
+ * it is first in all these queues and the intents allow it, so commands of one connection on one key keep their order.
+ * Waiting commands are part of the state, so they need no second record.
  */
 import { type ByteReader, type ByteWriter, DecodeError, type Lsn } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -52,11 +52,11 @@ export class WaitQueue implements EndingTable {
   #wave: Waiting[] = [];
   #bytes = 0;
   /**
-   * Outcomes of commands that do not run any more, because they were refused or have waited for a lock, until the owner of the machine
-   * takes them. In no order.
+   * The outcomes of waiting commands that will not run: they were refused, or have waited for a lock. They stay here,
+   * in no order, until the owner of the machine takes them.
    */
   ended: Resumed[] = [];
-  /** The command that runs now. It finds all its keys free. */
+  /** The waiting command that is being run. All its keys are free for it. */
   running: Waiting | undefined;
 
   constructor(intents: IntentTable, writer: ByteWriter, sum: HashSum) {
@@ -73,7 +73,7 @@ export class WaitQueue implements EndingTable {
     return this.#bytes;
   }
 
-  /** When commands are refused because they have waited too long. */
+  /** The times at which commands are refused because they have waited too long. */
   get expiry(): ExpiryHeap {
     return this.entries.expiry;
   }
@@ -84,18 +84,18 @@ export class WaitQueue implements EndingTable {
     this.#refuse(waiting, isStep ? encodeStepAnswer({ type: "die" }) : failure("CONFLICT"));
   }
 
-  /** The transaction is aborted, so its steps do not wait any longer. */
+  /** Refuses the waiting steps of a transaction that was aborted. */
   cancelSteps(transaction: TransactionId): void {
     const steps = [...(this.#steps.get(transactionText(transaction)) ?? [])];
     for (const waiting of steps) this.#refuse(waiting, encodeStepAnswer({ type: "aborted" }));
   }
 
   /**
-   * The shard is split, so nothing waits here any longer: steps answer as if an older transaction was before them, and
-   * the writers of other commands send them again, in the order in which they came.
+   * Empties the queue when the shard is split. Steps answer as if an older transaction were ahead of them. Other
+   * commands are returned to their writers, which send them again in their original order.
    */
   returnAll(): void {
-    // They are taken from the end.
+    // In reverse order, because `ended` is read from the end.
     for (const waiting of [...this.entries.items()].sort((left, right) => right.compare(left))) {
       const { lsn, command, transaction, bytes } = waiting.fields;
       if (transaction !== null) {
@@ -162,8 +162,9 @@ export class WaitQueue implements EndingTable {
   }
 
   /**
-   * Commands that were behind one on everything, and behind no other, now wait only for their keys. Otherwise new
-   * commands would wait for them, but not on a replica that was restored in the meantime.
+   * Removes commands from the `everything` queue once no command on a whole database is ahead of them, so that they
+   * wait only for their keys. Otherwise new commands would wait for them, but not on a replica that was restored in the
+   * meantime.
    */
   #passEverything(): void {
     const { everything } = this.#intents;
@@ -175,7 +176,7 @@ export class WaitQueue implements EndingTable {
     }
   }
 
-  /** Call this when a transaction has released a key, or a command has left the line. */
+  /** Call this when a transaction has released a key, or a command has left its queue. */
   changed(intent: KeyIntents): void {
     if (intent.first === undefined) this.#intents.dropIfIdle(intent);
     else this.#candidates.add(intent.first.waiting);
@@ -193,7 +194,7 @@ export class WaitQueue implements EndingTable {
     return this.#wave.pop();
   }
 
-  /** True if the command is the first in all its lines and the claims allow it. */
+  /** True if the command is first in all its queues and the intents allow it. */
   mayRun(waiting: Waiting): boolean {
     return (
       this.entries.item(waiting.entry) === waiting &&
@@ -228,7 +229,7 @@ export class WaitQueue implements EndingTable {
     waiting.entry = this.entries.add(waiting);
   }
 
-  /** Puts loaded commands in line, in the order of their arrival. */
+  /** Queues the loaded commands in the order of their arrival. */
   finishLoad(needsOfBytes: (bytes: Uint8Array) => Needs): void {
     const loaded = [...this.entries.items()].sort((left, right) => left.compare(right));
     for (const [place, waiting] of loaded.entries()) {

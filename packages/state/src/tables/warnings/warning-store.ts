@@ -1,6 +1,6 @@
 /**
- * The last warnings of a shard, and up to where they were delivered to the webhook (decision 0053). This belongs to the replicated state, so no
- * warning is lost when another node leads.
+ * The latest warnings of a shard, and the position up to which they were delivered to the webhook (decision 0053). They
+ * are part of the replicated state, so no warning is lost when the leader changes.
  */
 import { type ByteReader, type ByteWriter, DecodeError, type Lsn } from "@quipu/core";
 import { readPosition, writePosition } from "../../common/codec-fields.ts";
@@ -14,13 +14,16 @@ import { comparePositions, noPosition, readWarning, type Warning, warningSlot, w
 /** First byte of its keys in the store. */
 const prefix = 0x61; // a
 
-/** Of each shard: a megabyte or two. Who wants more of them at once looks at the counters. */
+/**
+ * The most warnings that a shard keeps: a megabyte or two. If more are raised at once, a user has to read the counters
+ * instead.
+ */
 export const warningsMax = 10_000;
 
 /** LSN and index. */
 const positionBytes = 12;
 
-/** All warnings up to there were delivered. */
+/** The entry with the position up to which all warnings were delivered. */
 interface Delivered {
   readonly deliveredUpTo: Position;
 }
@@ -58,7 +61,7 @@ export class WarningStore implements StateTable {
     return this.#ids.length;
   }
 
-  /** The oldest goes if there are too many. */
+  /** Adds a warning, and drops the oldest if there are too many. */
   add(warning: Warning): void {
     if (this.#ids.length === warningsMax) this.entries.remove(this.#ids.shift() as number);
     this.#ids.push(this.entries.add(warning));
@@ -69,14 +72,14 @@ export class WarningStore implements StateTable {
     return (this.entries.item(this.#deliveredId) as Delivered).deliveredUpTo;
   }
 
-  /** Never goes back. */
+  /** Advances the delivered position; it never goes back. */
   delivered(upTo: Position): void {
     if (comparePositions(upTo, this.deliveredUpTo) <= 0) return;
     if (this.#deliveredId >= 0) this.entries.remove(this.#deliveredId);
     this.#deliveredId = this.entries.add({ deliveredUpTo: upTo });
   }
 
-  /** Those after the position, the oldest first; up to `count`. */
+  /** Returns up to `count` warnings after the position, the oldest first. */
   after(position: Position, count: number = warningsMax): readonly Warning[] {
     let from = 0;
     let to = this.#ids.length;
@@ -88,7 +91,7 @@ export class WarningStore implements StateTable {
     return this.#ids.slice(from, from + count).map((id) => this.entries.item(id) as Warning);
   }
 
-  /** Those of later records. */
+  /** Returns the warnings of the records after `lsn`. */
   afterRecord(lsn: number): readonly Warning[] {
     return this.after({ lsn: lsn as Lsn, index: Number.POSITIVE_INFINITY });
   }
@@ -97,13 +100,13 @@ export class WarningStore implements StateTable {
     return this.entries.item(this.#ids[index] as number) as Warning;
   }
 
-  /** The warning is on another shard from now on. */
+  /** Removes a warning that has moved to another shard. */
   drop(id: number): void {
     this.entries.remove(id);
     this.#ids.splice(this.#ids.indexOf(id), 1);
   }
 
-  /** The slot of a warning. Undefined: the entry says how far they are delivered. */
+  /** Returns the slot of a warning, or undefined for the entry with the delivered position. */
   slotOf(id: number): number | undefined {
     const entry = this.entries.item(id);
     return "deliveredUpTo" in entry ? undefined : warningSlot(entry);

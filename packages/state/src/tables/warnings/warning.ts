@@ -1,4 +1,4 @@
-/** What a rule has warned of, and its encoding (decision 0053). */
+/** A warning that a rule has raised, and its encoding (decision 0053). */
 import { type ByteReader, type ByteWriter, type Int64, type Lsn } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { readDatabase, readFlag, writeDatabase, writeFlag } from "../../common/codec-fields.ts";
@@ -6,7 +6,7 @@ import { clientDatabaseOf, clientKeyOf, fieldOf, firstFieldDatabase } from "../.
 import type { KeyName, Position } from "../../common/keys.ts";
 import type { WarningEnd } from "../rules/warning-level.ts";
 
-/** A counter, or a field of a hash, was beyond a limit of its rule after a record. */
+/** A report that a counter, or a field of a hash, was beyond a threshold of its rule after a record. */
 export interface Warning extends KeyName {
   /** The record, and a number among the warnings of that record. */
   readonly position: Position;
@@ -14,11 +14,11 @@ export interface Warning extends KeyName {
   readonly atMs: number;
   readonly end: WarningEnd;
   readonly limit: Int64;
-  /** After the record. */
+  /** The value after the record. */
   readonly value: Int64;
 }
 
-/** As clients know the name. `field`: null for a counter. */
+/** The name in a warning, as clients know it. `field` is null for a counter. */
 export interface WarnedName extends KeyName {
   readonly field: Uint8Array | null;
 }
@@ -32,7 +32,7 @@ export function warningSlot({ key }: Warning): number {
   return keySlot(key);
 }
 
-/** Everything but the position, which is in the key. */
+/** Encodes a warning without its position, which is in the store key. */
 export function writeWarning(writer: ByteWriter, warning: Warning): void {
   writeDatabase(writer, warning.database);
   writer.bytesWithLength(warning.key);
@@ -42,7 +42,7 @@ export function writeWarning(writer: ByteWriter, warning: Warning): void {
   writer.int64(warning.value);
 }
 
-/** Bytes are copied. Throws DecodeError. */
+/** Decodes a warning, and copies its bytes. Throws DecodeError. */
 export function readWarning(reader: ByteReader, position: Position): Warning {
   const database = readDatabase(reader);
   const key = reader.bytes().slice();
@@ -51,7 +51,7 @@ export function readWarning(reader: ByteReader, position: Position): Warning {
   return { position, database, key, atMs, end, limit: reader.int64(), value: reader.int64() };
 }
 
-/** Negative: `left` comes first. */
+/** Compares two positions; negative if `left` comes first. */
 export function comparePositions(left: Position, right: Position): number {
   return left.lsn - right.lsn || left.index - right.index;
 }
