@@ -5,8 +5,8 @@
  * - `npm test` runs the quick tests at a tenth of their effort, and checks their processor time (test/times.ts).
  * - `npm run test:deep` runs the slow tests at a tenth, then the core of the deep tests and one turn of the others at
  *   full effort (test/plan.ts).
- * - `npm run test:all` runs every test at full effort, with all new seeds. Then it runs them on the current long-term release of
- *   Node.js at a tenth, without the long simulations. `TEST_NODE=24` runs any of the three on that version.
+ * - `npm run test:all` runs every test at full effort, with all new seeds. Then it runs them on the current long-term
+ *   release of Node.js at a tenth, without the long simulations. `TEST_NODE=24` runs any of the three on that version.
  *
  * Arguments go to vitest and select from all tests: `npm test -- packages/log -t "torn tail"`. The build comes first,
  * because the tests run on it.

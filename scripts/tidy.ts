@@ -1,5 +1,5 @@
 /**
- * Runs the checks that no other tool has: layering, import circles, texts that must not be in the repository, a first
+ * Runs the checks that no other tool has: layering, import circles, links, texts that must not be in the repository, a first
  * comment in each file, and a reason for each dependency. Prints each problem in one line, `file:line: what`, and exits
  * with 1 if there is any.
  */
@@ -8,6 +8,7 @@ import { existsSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { checkCircles } from "./tidy-circles.ts";
 import { checkLayers } from "./tidy-layers.ts";
+import { checkLinks } from "./tidy-links.ts";
 
 const root = path.resolve(import.meta.dirname, "..");
 
@@ -83,6 +84,7 @@ const problems = [
   ...checkCircles(root),
   ...checkTexts(),
   ...checkOpenings(),
+  ...checkLinks(root, trackedFiles()),
   ...checkDependencyReasons(),
 ];
 for (const problem of problems) process.stdout.write(`${problem}\n`);

@@ -7,8 +7,8 @@ import path from "node:path";
 export const longTermNode = 26;
 
 /**
- * Returns the directory of the program `node` with this major version. Installs it with micromamba if it is not there yet.
- * Throws if that fails.
+ * Returns the directory of the program `node` with this major version. Installs it with micromamba if it is not there
+ * yet. Throws if that fails.
  */
 export function nodeDirectory(root: string, major: number): string {
   if (process.versions.node.startsWith(`${major}.`)) return path.dirname(process.execPath);

@@ -1,4 +1,7 @@
-/** Chooses the files of a deep run: a core set that always runs, and one turn of all others (decision 0060). */
+/**
+ * Chooses the files of a deep run: a core set that always runs, and one turn of all others
+ * (docs/design/workspace.md#test-tiers).
+ */
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { importsOf } from "../tidy-layers.ts";

@@ -50,7 +50,10 @@ const quipu: Program = {
   commands: commandLoaders,
 };
 
-/** Loads only the command `named`, the first word of the command line. If there is none of that name, loads all, for help and suggestions. */
+/**
+ * Loads only the command `named`, the first word of the command line. If there is none of that name, loads all, for
+ * help and suggestions.
+ */
 async function createProgram(
   { name, description, examples, commands: loaders }: Program,
   terminal: Terminal,

@@ -1,6 +1,7 @@
 /**
- * The budget of one request, in steps (decision 0063). Scripts, patterns and all other work that the length of a
- * request does not limit spend from it. A step takes at most about 100 ns: `npm run bench -- --only steps` checks that.
+ * The budget of one request, in steps (docs/design/state-machine.md#step-budget). Scripts, patterns and all other work
+ * that the length of a request does not limit spend from it. A step takes at most about 100 ns: `npm run bench --
+ * --only steps` checks that.
  *
  * Steps decide outcomes. So they may depend only on the request and the state, never on a cache or a table's layout.
  */

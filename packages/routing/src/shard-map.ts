@@ -2,9 +2,10 @@
  * Maps slots to shards. A shard is a set of slot ranges with its own log; every slot belongs to exactly one shard. A
  * map is immutable: a change of the assignment gives a new map with a higher epoch.
  *
- * A shard is split in two steps (decision 0041). First the split is announced, which fixes the new shard's number and
- * slots. When the shard has applied the split, the map is updated ({@link ShardMap.divide}). Each node updates its own
- * map when its own clients switch over, so a node may know of splits that its map does not show yet.
+ * A shard is split in two steps (docs/design/sharding.md#splits). First the split is announced, which fixes the new
+ * shard's number and slots. When the shard has applied the split, the map is updated ({@link ShardMap.divide}). Each
+ * node updates its own map when its own clients switch over, so a node may know of splits that its map does not show
+ * yet.
  */
 import { invariant } from "@quipu/core";
 import { slotCount } from "./slot.ts";

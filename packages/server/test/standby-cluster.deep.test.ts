@@ -54,7 +54,8 @@ test("a server follows a cluster and takes over from it", { timeout: 300_000 }, 
   expect(await reading.counter("stock").get()).toBe(-3n);
   const writing = await connect(replica.url, { requestTimeoutMs: 1_000 });
   stops.push(() => writing.close().catch(() => undefined));
-  // The SDK sends the call again until its timeout. If an attempt has no reply yet at that moment, the outcome is unknown.
+  // The SDK sends the call again until its timeout. If an attempt has no reply yet at that moment, the outcome is
+  // unknown.
   const refusal = (): Promise<unknown> =>
     writing
       .counter("stock")

@@ -1,6 +1,6 @@
 /**
  * Users are kept apart: none reaches the idempotency keys and sessions of another, or takes what the others need
- * (decision 0077).
+ * (docs/design/security.md#user-isolation).
  */
 import { silentLog } from "@quipu/platform/process/log";
 import { defaultLimits } from "@quipu/state";

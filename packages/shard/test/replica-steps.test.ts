@@ -1,4 +1,7 @@
-/** Many costly requests do not add up to one long pause, and none of them fails for that (decision 0063). */
+/**
+ * Many costly requests do not add up to one long pause, and none of them fails for that
+ * (docs/design/state-machine.md#step-budget).
+ */
 import { scriptOf } from "@quipu/state/testing";
 import { expect, test } from "vitest";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";

@@ -1,4 +1,7 @@
-/** All scripts and patterns of a request share one budget of steps, the same on every replica (decision 0063). */
+/**
+ * All scripts and patterns of a request share one budget of steps, the same on every replica
+ * (docs/design/state-machine.md#step-budget).
+ */
 import { keySlot } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
 import type { OutcomeValue } from "../src/common/outcome.ts";

@@ -1,4 +1,7 @@
-/** No script reaches an error or a limit of the host: it would not be the same on every replica (decision 0063). */
+/**
+ * No script reaches an error or a limit of the host: it would not be the same on every replica
+ * (docs/design/state-machine.md#step-budget).
+ */
 import { execFileSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { LuaTable } from "@quipu/lua";

@@ -1,6 +1,6 @@
 /**
- * No user can take all of a pool of the state, and a user that has exhausted a resource gets no more of it (decision
- * 0077).
+ * No user can take all of a pool of the state, and a user that has exhausted a resource gets no more of it
+ * (docs/design/security.md#user-isolation).
  */
 import { createHash } from "node:crypto";
 import { lsn } from "@quipu/core";

@@ -1,5 +1,6 @@
 /**
- * Archives the logs of a node's shards, a few seconds after they are written (decisions 0045, 0071).
+ * Archives the logs of a node's shards, a few seconds after they are written (docs/design/backup.md#backups,
+ * docs/design/backup.md#log-retention).
  *
  * The leader of a shard stores its new records. But a leader that started from a snapshot lacks the earlier records. So
  * every replica keeps its log until it sees the records in the archive, and stores those that stay missing. Pieces may
@@ -120,8 +121,8 @@ const readMsMax = 5_000;
  */
 const askedAgainMsMax = 2_000;
 /**
- * An idle log gets an empty record this often. After a restart, log time continues from the last record (decision
- * 0025), and a restore cannot go beyond the log time of any shard.
+ * An idle log gets an empty record this often. After a restart, log time continues from the last record
+ * (docs/design/state-machine.md#clocks), and a restore cannot go beyond the log time of any shard.
  */
 const idleMsMax = 20_000;
 /** The maximum size of the records that are in memory at a time. */

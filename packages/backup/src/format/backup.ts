@@ -1,4 +1,4 @@
-/** Types of a backup, and the interfaces of its source and its store (decision 0045). */
+/** Types of a backup, and the interfaces of its source and its store (docs/design/backup.md#backups). */
 import type { StoredMap } from "@quipu/cluster";
 
 /**

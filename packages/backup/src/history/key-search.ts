@@ -1,4 +1,4 @@
-/** Finds the changes of one key in backups and archived logs (decision 0047). */
+/** Finds the changes of one key in backups and archived logs (docs/design/backup.md#history). */
 import { fromStoredMap } from "@quipu/cluster";
 import { type Int64, lsn } from "@quipu/core";
 import { keySlot } from "@quipu/routing";

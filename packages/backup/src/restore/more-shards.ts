@@ -1,4 +1,6 @@
-/** Splits restored shards into more shards, in the same way as a running cluster does (decision 0041). */
+/**
+ * Splits restored shards into more shards, in the same way as a running cluster does (docs/design/sharding.md#splits).
+ */
 import { type Clock, lsn, QuipuError } from "@quipu/core";
 import { ShardMap, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
 import { divideState } from "@quipu/shard";

@@ -1,6 +1,6 @@
 /**
  * Initializes an empty data directory as a new single-node cluster, whose logs continue above the states of a backup
- * (decision 0045). The identity is written last, and no server starts on the directory without it.
+ * (docs/design/backup.md#backups). The identity is written last, and no server starts on the directory without it.
  */
 import {
   clusterMetadataDirectory,

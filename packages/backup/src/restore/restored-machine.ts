@@ -73,7 +73,7 @@ export interface RestoredMachinesOptions {
 
 /**
  * A change with a log time before the cut, which the clock of its writer dates after it: log time was behind after a
- * start (decision 0025).
+ * start (docs/design/state-machine.md#clocks).
  */
 export interface LateByClock {
   readonly logTimeMs: number;

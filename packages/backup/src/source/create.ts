@@ -1,5 +1,5 @@
 /**
- * Writes a backup of a cluster, while clients write (decision 0045).
+ * Writes a backup of a cluster, while clients write (docs/design/backup.md#backups).
  *
  *   open the states of all shards → cut: the highest log time → logs up to the cut → logs once more → states
  */

@@ -1,6 +1,6 @@
 /**
- * Keeps a standby up to date (decision 0048): polls the logs of the primary cluster's shards, applies them, and stores
- * them like an archive.
+ * Keeps a standby up to date (docs/design/backup.md#standby): polls the logs of the primary cluster's shards, applies
+ * them, and stores them like an archive.
  *
  * Clients read through {@link StandbyFollower.clientsHandler}. The standby has the same shards as the primary cluster,
  * and repeats its splits.
@@ -343,7 +343,7 @@ export class StandbyFollower implements ShardSet {
     const pastMs = shards.length === 1 || failpoint === "replica-complete-too-early" ? 0 : timeMs;
     await this.#catchUpAll(pastMs);
     // A primary shard may have forgotten a decision before that time, while the finish reached another shard only after
-    // we read that shard (decision 0045).
+    // we read that shard (docs/design/backup.md#backups).
     if (shards.length > 1) await this.#catchUpAll(0);
     // If a shard was split meanwhile, the next call advances the moment.
     if (this.#shards.size === shards.length) this.#completeMs = timeMs;

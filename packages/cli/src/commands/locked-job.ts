@@ -1,5 +1,6 @@
 /**
- * The command that `quipu lock` runs, together with all processes that it starts (decision 0074).
+ * The command that `quipu lock` runs, together with all processes that it starts
+ * (docs/design/interfaces.md#recount-and-jobs).
  *
  * Two things identify the processes of the job: its session, which it has only if there is no terminal, and an
  * environment variable, which Linux shows in /proc. The variable also finds a process that has started its own session.

@@ -1,6 +1,7 @@
 /**
- * Signal handling of a server process (decision 0028). SIGTERM and SIGINT stop it gracefully; a second one ends it at
- * once. Signals that log rotation and terminals send to many servers are only logged, as in Redis.
+ * Signal handling of a server process (docs/design/interfaces.md#overload). SIGTERM and SIGINT stop it gracefully; a
+ * second one ends it at once. Signals that log rotation and terminals send to many servers are only logged, as in
+ * Redis.
  */
 import { constants } from "node:os";
 import { isatty } from "node:tty";

@@ -1,6 +1,6 @@
 /**
  * Learns the daily pattern of a cluster's demand: one average for each half hour, in UTC. The forecast is this pattern,
- * scaled by how today compares with it (decision 0044).
+ * scaled by how today compares with it (docs/design/sharding.md#autoscaler).
  */
 
 /** The learned daily pattern, as it is stored. Its size does not grow with the age of the cluster. */

@@ -1,6 +1,7 @@
 /**
- * Lets external-log nodes void a command (decision 0064). They cannot talk to each other, so a node whose replica has
- * stopped reports this in a register of the service, and polls the service for the operator's decision.
+ * Lets external-log nodes void a command (docs/design/state-machine.md#failed-commands). They cannot talk to each
+ * other, so a node whose replica has stopped reports this in a register of the service, and polls the service for the
+ * operator's decision.
  */
 import type { Clock, Random } from "@quipu/core";
 import type { MetadataStore, Register, Subscription } from "@quipu/log";

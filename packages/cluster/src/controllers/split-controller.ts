@@ -1,6 +1,6 @@
 /**
- * Executes the splits that are announced in the cluster's metadata (decision 0041). Each pass derives the next step
- * from the metadata, so another node continues if this one fails, and every announced split is completed.
+ * Executes the splits that are announced in the cluster's metadata (docs/design/sharding.md#splits). Each pass derives
+ * the next step from the metadata, so another node continues if this one fails, and every announced split is completed.
  *
  *   1. pin the shard, so that it does not move
  *   2. give the new shard a placement and a log

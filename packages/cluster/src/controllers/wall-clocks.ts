@@ -1,7 +1,7 @@
 /**
  * Tracks the wall clocks of a cluster's voters. Each node sends its time to the others once a second, outside the log,
  * even if it writes nothing. Log time can then follow the majority of clocks, and a minority of wrong clocks does not
- * move it (decision 0025).
+ * move it (docs/design/state-machine.md#clocks).
  */
 import { type Configuration, isVoter, type MemberId, membersOf } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";

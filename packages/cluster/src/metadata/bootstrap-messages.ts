@@ -59,7 +59,7 @@ export interface JoinRequest {
   readonly dialled: string;
   /** The node's labels, each as `key=value`. */
   readonly labels: readonly string[];
-  /** The newest feature level that the node understands (decision 0012). */
+  /** The newest feature level that the node understands (docs/design/state-machine.md#feature-levels). */
   readonly featureLevelMax: number;
   /** The number of shards that the node's operator expects the cluster to have. Null if not specified. */
   readonly shards: number | null;

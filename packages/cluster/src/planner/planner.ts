@@ -2,7 +2,7 @@
  * The planner: computes the next few moves, splits and leader changes from the current state of the cluster. It is a
  * pure function without memory, so any node can make the next plan, and a step that was lost is simply planned again.
  *
- * Each shard gets at most one step. In order of priority (decision 0043):
+ * Each shard gets at most one step. In order of priority (docs/design/sharding.md#planner):
  *
  *   1. replace lost or missing replicas
  *   2. split shards that are too large

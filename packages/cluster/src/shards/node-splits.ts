@@ -1,6 +1,6 @@
 /**
- * Applies splits to one node's routing (decision 0041). The node updates its own shard map at the moment when its
- * clients switch to the new shard, and resubmits the requests that were in flight.
+ * Applies splits to one node's routing (docs/design/sharding.md#splits). The node updates its own shard map at the
+ * moment when its clients switch to the new shard, and resubmits the requests that were in flight.
  *
  * If the local replica serves the clients, that moment is when it applies the split. If a remote shard serves them, it
  * is when that has no record of the old epoch in flight any more. So the maps of two nodes may differ for a while.

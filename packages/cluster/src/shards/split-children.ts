@@ -1,5 +1,6 @@
 /**
- * Hands the state of a split child from the parent's replica, which creates it, to the child's replica (decision 0041).
+ * Hands the state of a split child from the parent's replica, which creates it, to the child's replica
+ * (docs/design/sharding.md#splits).
  *
  * The parent writes no checkpoint above the split until the child's state is in the store. So after a crash, the
  * parent's replica applies the split again and produces the same state.

@@ -1,6 +1,6 @@
 /**
  * Shows that the forecast pays off. On recorded days, the autoscaler asks for nodes earlier with it, so the cluster is
- * short of nodes for less time, and uses no more of them over the day (decision 0044).
+ * short of nodes for less time, and uses no more of them over the day (docs/design/sharding.md#autoscaler).
  */
 import { readFileSync } from "node:fs";
 import path from "node:path";

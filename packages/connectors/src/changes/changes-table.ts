@@ -2,7 +2,7 @@
  * Writes values of counters into `quipu_changes`, together with the position up to which the table has all changes.
  *
  * Each write is conditional on the version that the previous one stored. So this process notices if the database was
- * rolled back, or if another process writes (decision 0058).
+ * rolled back, or if another process writes (docs/design/interfaces.md#changes-table).
  */
 import pg from "pg";
 import { randomUUID } from "node:crypto";

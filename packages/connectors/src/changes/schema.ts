@@ -9,7 +9,7 @@ export const writerSetting = "quipu.writes_changes";
 /**
  * The SQL that creates the tables. `round` is internal to `quipu changes`: after it has read all counters again, rows
  * of an older round belong to counters that no longer exist. The second table has the position up to which changes are
- * written. Its `version` changes with each write (decision 0058).
+ * written. Its `version` changes with each write (docs/design/interfaces.md#changes-table).
  *
  * If anybody else changes the rows, the trigger clears all positions, so that the counters are read again. It runs
  * before the statement, so that both writers lock the position first, and with the rights of its owner, so that the

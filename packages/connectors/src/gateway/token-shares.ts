@@ -1,7 +1,7 @@
 /**
- * Counts a gateway's connections by the tokens that they have sent, so that no user can take all connections (decision
- * 0077). The gateway does not know users and cannot check tokens. But a wrong token counts only against itself, and its
- * connection is evicted in favour of any other.
+ * Counts a gateway's connections by the tokens that they have sent, so that no user can take all connections
+ * (docs/design/security.md#user-isolation). The gateway does not know users and cannot check tokens. But a wrong token
+ * counts only against itself, and its connection is evicted in favour of any other.
  */
 import { createHash } from "node:crypto";
 import type { Duplex } from "node:stream";

@@ -1,4 +1,6 @@
-/** Computes the change that an import must make in Quipu so that it matches Redis (decision 0073). */
+/**
+ * Computes the change that an import must make in Quipu so that it matches Redis (docs/design/interfaces.md#import).
+ */
 import { type Entry, type EntryName, integerOf, isEqual } from "./entry.ts";
 import type { Taken } from "./entry-file.ts";
 

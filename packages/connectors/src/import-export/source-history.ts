@@ -1,6 +1,6 @@
 /**
  * Tells from `INFO` whether a Redis is the one that an import has read before, and whether it may have lost data since
- * (decision 0073). The fields are those of https://redis.io/docs/latest/commands/info/.
+ * (docs/design/interfaces.md#import). The fields are those of https://redis.io/docs/latest/commands/info/.
  */
 
 /** The identity and statistics of one primary at one moment. */

@@ -3,7 +3,8 @@
  * answered.
  *
  * `AT` says when the row was first sent. So if Quipu has forgotten the key since, it refuses the command instead of
- * running it twice. `Q.FENCE` refuses the command if another process has taken the table's lock (decision 0055).
+ * running it twice. `Q.FENCE` refuses the command if another process has taken the table's lock
+ * (docs/design/interfaces.md#outbox).
  */
 import { type Clock, redisErrorText } from "@quipu/core";
 import { appendCommand, ReplyError, type ReplyValue } from "@quipu/protocol";

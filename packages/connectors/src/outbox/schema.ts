@@ -1,6 +1,7 @@
 /**
  * The table `quipu_outbox`. An application inserts commands in its own transactions; `quipu outbox` runs them and
- * deletes their rows, or writes the result into them. Decisions 0055 and 0074.
+ * deletes their rows, or writes the result into them. docs/design/interfaces.md#outbox,
+ * docs/design/interfaces.md#recount-and-jobs.
  */
 
 /** The longest command. It is limited because the commands of a thousand rows are in memory together. */

@@ -2,7 +2,7 @@
  * Times the polls for new rows: soon after rows were found, and then less often.
  *
  * Applications do not notify the process, because PostgreSQL cannot prepare a transaction that has used NOTIFY
- * (decision 0074).
+ * (docs/design/interfaces.md#recount-and-jobs).
  */
 import type { Clock } from "@quipu/core";
 

@@ -1,7 +1,7 @@
 /**
  * Multi-Paxos, slot by slot (Lamport, "Paxos Made Simple" §3), as a pure core: the entry point for inputs and effects.
  * The rules are in the files beside this one, by subject: acceptor, proposer (phase 1), leader and replication (phase
- * 2), election and rounds, reads, transfer. Decision 0013 explains the design.
+ * 2), election and rounds, reads, transfer. docs/design/consensus.md#multi-paxos explains the design.
  */
 import { invariant, unreachable } from "@quipu/core";
 import type {

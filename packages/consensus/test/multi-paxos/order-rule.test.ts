@@ -1,7 +1,7 @@
 /**
  * The order rule: an abandoned record does not appear after records that were proposed later. Multi-Paxos with
  * independent slots does not guarantee this: an old value that one acceptor has in a higher slot may still be chosen
- * (decision 0013).
+ * (docs/design/consensus.md#multi-paxos).
  */
 import { type LogIndex, type MemberId, memberId, type MultiPaxosFailpoint, type PaxosMessage } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";

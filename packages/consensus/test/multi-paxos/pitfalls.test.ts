@@ -252,7 +252,7 @@ describe("phase 2", () => {
     const leader = leaderOf(cluster);
     if (leader !== undefined) propose(cluster, leader, "b");
     cluster.stabilize();
-    // The value is lost. So a node must give a member without its disk a new id (decision 0011).
+    // The value is lost. So a node must give a member without its disk a new id (docs/design/membership.md#bootstrap).
     expect(deliveredTexts(cluster.seat(memberId(3)))).toEqual(["b"]);
   });
 });

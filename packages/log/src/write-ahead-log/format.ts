@@ -1,5 +1,5 @@
 /**
- * The bytes of the write-ahead log: numbers, names and the frame header. docs/decisions/0002-write-ahead-log-format.md
+ * The bytes of the write-ahead log: numbers, names and the frame header. docs/design/log.md#write-ahead-log
  * shows the layout and the reasons.
  */
 import { crc32 } from "node:zlib";

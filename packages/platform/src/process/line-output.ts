@@ -1,7 +1,7 @@
 /**
- * Writes lines to standard output and standard error without ever blocking the process (decision 0028). A reader that
- * is slow or gone, or a full disk, can only cost lines. Lines that cannot be written now are held, up to a limit, and
- * retried; further lines are dropped and counted.
+ * Writes lines to standard output and standard error without ever blocking the process
+ * (docs/design/interfaces.md#overload). A reader that is slow or gone, or a full disk, can only cost lines. Lines that
+ * cannot be written now are held, up to a limit, and retried; further lines are dropped and counted.
  */
 import { closeSync, constants, fstatSync, openSync, writeSync } from "node:fs";
 

@@ -1,6 +1,6 @@
 /**
- * One datagram between nodes: header, type, body. docs/decisions/0008-peer-frames.md shows the layout and the reasons.
- * Every message has exactly one encoding; anything else is refused as a whole.
+ * One datagram between nodes: header, type, body. docs/design/consensus.md#peer-frames shows the layout and the
+ * reasons. Every message has exactly one encoding; anything else is refused as a whole.
  */
 import { crc32 } from "../crc32.ts";
 import type { MemberId, PaxosMessage, RaftMessage } from "@quipu/consensus";

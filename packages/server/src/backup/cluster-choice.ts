@@ -1,7 +1,8 @@
 /**
  * Chooses the cluster whose backups a command reads. One directory or bucket may hold several clusters: a restored
  * cluster and its predecessor, a restore drill, an empty server that a supervisor started after a disk was lost, or
- * another application. Dates cannot tell which one is meant, so the operator has to choose (decision 0072).
+ * another application. Dates cannot tell which one is meant, so the operator has to choose
+ * (docs/design/backup.md#choosing-a-backup).
  */
 import { QuipuError } from "@quipu/core";
 import { archivedShards, ArchiveFiles } from "./archive-files.ts";

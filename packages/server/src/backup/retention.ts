@@ -1,6 +1,7 @@
 /**
  * Decides when a cluster needs a backup, and which backups may be removed. Any clock may be wrong, so in doubt there is
- * one backup more, never one less (decision 0072). The backups of other clusters are never touched.
+ * one backup more, never one less (docs/design/backup.md#choosing-a-backup). The backups of other clusters are never
+ * touched.
  */
 import { ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type BackupFilesOptions, type ListedBackup } from "./backup-files.ts";

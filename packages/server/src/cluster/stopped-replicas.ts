@@ -1,4 +1,7 @@
-/** Reports replicas that have stopped at a record, and voids the command if no replica can apply it (decision 0064). */
+/**
+ * Reports replicas that have stopped at a record, and voids the command if no replica can apply it
+ * (docs/design/state-machine.md#failed-commands).
+ */
 import type { ClusterNode } from "@quipu/cluster";
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { lsn, QuipuError } from "@quipu/core";

@@ -1,4 +1,4 @@
-/** The resources for which an admin can give a user a limit (decision 0077). */
+/** The resources for which an admin can give a user a limit (docs/design/security.md#user-isolation). */
 import { type StateResource, stateResources } from "@quipu/state";
 import { z } from "zod";
 

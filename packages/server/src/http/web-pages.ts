@@ -5,7 +5,7 @@
  * any open page. So the browser's headers decide: `Origin` and `Sec-Fetch-Site` say which page sent a request, and a
  * page can forge neither. A page whose owner points its host name at 127.0.0.1 (DNS rebinding) has the same origin, but
  * its `Host` is not one of ours. If tokens are required, a page would have to know one, and none of this is needed
- * (decision 0027).
+ * (docs/design/security.md#untrusted-clients).
  */
 import type { IncomingHttpHeaders } from "node:http";
 import { isIP } from "node:net";

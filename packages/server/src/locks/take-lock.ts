@@ -2,8 +2,9 @@
  * Takes a lock for a client, and waits in the lock's wait queue if necessary. The RESP and HTTP servers share this
  * code.
  *
- * The wait queue is part of the replicated state (decision 0049). The record that frees the lock also answers the
- * waiter, so nobody polls. If a node or a shard fails meanwhile, the wait is resumed with the same place in the queue.
+ * The wait queue is part of the replicated state (docs/design/state-machine.md#locks). The record that frees the lock
+ * also answers the waiter, so nobody polls. If a node or a shard fails meanwhile, the wait is resumed with the same
+ * place in the queue.
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { RequestHandler } from "@quipu/shard";

@@ -1,7 +1,7 @@
 /**
- * Changes the rules of a cluster (decision 0035). The first shard has the authoritative list: a change replaces the
- * version that it has read, or starts over. Then every shard adopts the new list, and the change is acknowledged when
- * all have it.
+ * Changes the rules of a cluster (docs/design/state-machine.md#rules). The first shard has the authoritative list: a
+ * change replaces the version that it has read, or starts over. Then every shard adopts the new list, and the change is
+ * acknowledged when all have it.
  */
 import { QuipuError } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";

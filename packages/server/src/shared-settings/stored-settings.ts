@@ -1,6 +1,6 @@
 /**
- * Decides which settings a cluster has after a node has started, and whether that node can comply with them (decision
- * 0076).
+ * Decides which settings a cluster has after a node has started, and whether that node can comply with them
+ * (docs/design/membership.md#cluster-settings).
  */
 import { z } from "zod";
 import { type SharedName, sharedNames } from "../config/shared-names.ts";

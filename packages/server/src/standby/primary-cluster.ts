@@ -1,6 +1,6 @@
 /**
  * The primary cluster as a standby sees it during a promotion: checks whether that cluster is lost, and otherwise stops
- * it without losing changes (decision 0048).
+ * it without losing changes (docs/design/backup.md#standby).
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import { askCluster, type ClientEnvironment, fetchStatus } from "../api/endpoint.ts";

@@ -1,6 +1,6 @@
 /**
- * Makes a primary cluster refuse changes after its standby was promoted (decision 0048). The standby sends a notice,
- * which is stored in the replicated state, so that every node knows of it, even after a restart.
+ * Makes a primary cluster refuse changes after its standby was promoted (docs/design/backup.md#standby). The standby
+ * sends a notice, which is stored in the replicated state, so that every node knows of it, even after a restart.
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { Closers } from "@quipu/platform/process/closers";

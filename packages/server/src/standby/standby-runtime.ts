@@ -1,7 +1,7 @@
 /**
- * The runtime of a standby, which follows a primary cluster until it is promoted (decision 0048). On promotion it
- * restores the stored copy, opens an ordinary cluster runtime on it, and delegates everything to that. Clients stay
- * connected.
+ * The runtime of a standby, which follows a primary cluster until it is promoted (docs/design/backup.md#standby). On
+ * promotion it restores the stored copy, opens an ordinary cluster runtime on it, and delegates everything to that.
+ * Clients stay connected.
  */
 import { StandbyFollower, mayAnswerLater, type StoredBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";

@@ -1,4 +1,7 @@
-/** Ends the sessions of a user and releases its holds, when an admin asks for it (decision 0077). */
+/**
+ * Ends the sessions of a user and releases its holds, when an admin asks for it
+ * (docs/design/security.md#user-isolation).
+ */
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
 import { presentMsOf } from "@quipu/shard";

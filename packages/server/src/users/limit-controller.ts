@@ -1,6 +1,7 @@
 /**
- * Records in the list of users which of them have reached a limit, and which have room again (decision 0077). All nodes
- * then mark the commands of users at a limit, and the state machine refuses those that would take more.
+ * Records in the list of users which of them have reached a limit, and which have room again
+ * (docs/design/security.md#user-isolation). All nodes then mark the commands of users at a limit, and the state machine
+ * refuses those that would take more.
  */
 import type { Log } from "@quipu/platform/process/log";
 import { defaultLimits, type StateResource } from "@quipu/state";

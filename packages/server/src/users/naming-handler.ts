@@ -1,6 +1,6 @@
 /**
- * A request handler that sets the user's name on each caller, so that it is recorded in the log (decision 0047). It is
- * for callers that make only one request, as over HTTP.
+ * A request handler that sets the user's name on each caller, so that it is recorded in the log
+ * (docs/design/backup.md#history). It is for callers that make only one request, as over HTTP.
  */
 import type { Caller, RequestHandler, HandlerRequest } from "@quipu/shard";
 import { DelegatingHandler } from "../common/delegating-handler.ts";

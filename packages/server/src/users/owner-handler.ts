@@ -1,6 +1,6 @@
 /**
  * A request handler that scopes idempotency keys, sessions and loaded scripts to its user, so that no other user can
- * reach them (decision 0077).
+ * reach them (docs/design/security.md#user-isolation).
  */
 import type { Caller, RequestHandler, HandlerRequest } from "@quipu/shard";
 import { type Operation, operationsOf, ownedId } from "@quipu/state";

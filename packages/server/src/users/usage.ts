@@ -1,6 +1,6 @@
 /**
- * Measures how much of the replicated state each user has, and finds the users that have reached a limit (decision
- * 0077).
+ * Measures how much of the replicated state each user has, and finds the users that have reached a limit
+ * (docs/design/security.md#user-isolation).
  */
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";

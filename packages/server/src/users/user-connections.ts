@@ -1,4 +1,7 @@
-/** Counts each user's connections to this node, over all ports, so that no user can take them all (decision 0077). */
+/**
+ * Counts each user's connections to this node, over all ports, so that no user can take them all
+ * (docs/design/security.md#user-isolation).
+ */
 import { isWithinShare, OwnerUsage } from "@quipu/state";
 import type { User } from "./rights.ts";
 

@@ -1,7 +1,7 @@
 /**
- * Chooses the external-log node that sends warnings, since these nodes have no leader (decision 0053). The sender is
- * the node that holds a lock in the replicated state. A node asks for the lock only while it has something to send, so
- * an idle node writes nothing.
+ * Chooses the external-log node that sends warnings, since these nodes have no leader
+ * (docs/design/state-machine.md#warnings). The sender is the node that holds a lock in the replicated state. A node
+ * asks for the lock only while it has something to send, so an idle node writes nothing.
  */
 import type { Clock } from "@quipu/core";
 import type { RequestHandler } from "@quipu/shard";

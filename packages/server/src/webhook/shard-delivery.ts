@@ -1,4 +1,7 @@
-/** Chooses the warnings of a shard to send next, and tracks the point up to which all are delivered (decision 0053). */
+/**
+ * Chooses the warnings of a shard to send next, and tracks the point up to which all are delivered
+ * (docs/design/state-machine.md#warnings).
+ */
 import type { CounterMachine, Warning } from "@quipu/state";
 
 /** The age at which a warning is given up. It is longer than a weekend. */

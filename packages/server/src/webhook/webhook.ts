@@ -1,6 +1,6 @@
 /**
- * Sends the warnings of rules to a URL (decision 0053). The leader of a shard sends that shard's warnings; among
- * external-log nodes, one sends them all.
+ * Sends the warnings of rules to a URL (docs/design/state-machine.md#warnings). The leader of a shard sends that
+ * shard's warnings; among external-log nodes, one sends them all.
  *
  * The replicated state holds the warnings, and the position up to which they are delivered. So a new leader continues
  * from there. It resends, with the same ids, any warnings that were delivered but not yet recorded as such.

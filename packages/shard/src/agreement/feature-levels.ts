@@ -1,4 +1,7 @@
-/** The feature levels that the members of a cluster support, as far as this node knows (decision 0012). */
+/**
+ * The feature levels that the members of a cluster support, as far as this node knows
+ * (docs/design/state-machine.md#feature-levels).
+ */
 import { type Configuration, type MemberId, membersOf } from "@quipu/consensus";
 import { firstFeatureLevel } from "@quipu/state";
 

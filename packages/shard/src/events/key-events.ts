@@ -1,6 +1,7 @@
 /**
- * Reports changes of keys to the clients that watch them (decision 0052). This node derives the events from the records
- * that its replicas apply. So events are not replicated, and a reader can resume from its position on any other node.
+ * Reports changes of keys to the clients that watch them (docs/design/interfaces.md#events). This node derives the
+ * events from the records that its replicas apply. So events are not replicated, and a reader can resume from its
+ * position on any other node.
  *
  *   replica → machine → ShardEvents → EventReader → a client that watches a key or a prefix
  *

@@ -1,4 +1,4 @@
-/** Limits for readers of events (decision 0052). */
+/** Limits for readers of events (docs/design/interfaces.md#events). */
 
 /** The maximum number of readers on one node. Each has a connection. */
 export const readersMax = 1_000;

@@ -1,7 +1,7 @@
 /**
- * The request handler for a shard of which this node has no replica (decision 0040). Like a replica, it builds records
- * from its callers' commands, under its own writer identity. The forwarding service of a node with a replica appends
- * them and returns the outcomes:
+ * The request handler for a shard of which this node has no replica (docs/design/sharding.md#forwarding). Like a
+ * replica, it builds records from its callers' commands, under its own writer identity. The forwarding service of a
+ * node with a replica appends them and returns the outcomes:
  *
  *   caller → batcher → proposer → service-link ──► service → log → its replica
  *   caller ◄ applier ◄ remote-commands ◄────────── outcomes of the whole record

@@ -22,7 +22,7 @@ import type { WriteGate } from "../requests/write-gate.ts";
 import type { WriteTimes } from "../requests/write-times.ts";
 import type { SnapshotLink, SnapshotSettings } from "../snapshot/settings.ts";
 
-/** The node's hooks for splits of a shard (decision 0041). */
+/** The node's hooks for splits of a shard (docs/design/sharding.md#splits). */
 export interface ShardSplits {
   /**
    * For a split child whose state is not in the store yet: resolves to the machine that the parent's replica on this

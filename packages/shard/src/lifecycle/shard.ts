@@ -8,7 +8,8 @@
  *        └── install: store, then log ◄── fetch a snapshot ◄── replica and checkpointer stopped ◄────────┘
  *
  * An incarnation also ends if applying a record throws. The state is then fetched in the same way, from a replica that
- * could apply it. If an operator voids the command first, the next incarnation starts from the store (decision 0064).
+ * could apply it. If an operator voids the command first, the next incarnation starts from the store
+ * (docs/design/state-machine.md#failed-commands).
  */
 import { type MemberId, membersOf } from "@quipu/consensus";
 import { DiskError, type Lsn, lsn, QuipuError } from "@quipu/core";

@@ -1,7 +1,7 @@
 /**
- * Linearizable reads that wait for prepared transactions (decision 0065). Another shard may already show its part of
- * such a transaction, so the read must not miss the part on this one. A read waits only for the transactions that were
- * prepared when it arrived, and delays no other caller.
+ * Linearizable reads that wait for prepared transactions (docs/design/transactions.md#reads). Another shard may already
+ * show its part of such a transaction, so the read must not miss the part on this one. A read waits only for the
+ * transactions that were prepared when it arrived, and delays no other caller.
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { CounterMachine, ReadOperation } from "@quipu/state";

@@ -1,4 +1,7 @@
-/** Tracks the feature level that all members of a cluster are known to support (decision 0012). */
+/**
+ * Tracks the feature level that all members of a cluster are known to support
+ * (docs/design/state-machine.md#feature-levels).
+ */
 import { invariant } from "@quipu/core";
 import { type Command, type CounterMachine, featureLevelOf } from "@quipu/state";
 

@@ -1,7 +1,7 @@
 /**
  * The clock for the timestamps of records: the monotonic clock plus an offset. If the wall clock is set while the
  * process runs, the offset follows it slowly, in both directions, so that a clock that is wrong for a moment makes
- * nothing expire (decision 0025).
+ * nothing expire (docs/design/state-machine.md#clocks).
  *
  * After a start, only the wall clock tells how long the process was down, and it may be wrong. If it is far ahead of
  * log time, timestamps continue from log time, and the wall clock is trusted only after it has run evenly beside the
@@ -243,7 +243,7 @@ export class LogClock {
 
   /**
    * Returns the wall-clock time if the clock was set far back and has stayed there, otherwise 0. It may have been wrong
-   * at the start, so records report it (decision 0075).
+   * at the start, so records report it (docs/design/security.md#before-login).
    */
   #clockIfSetBack(): number {
     if ((this.#cluster?.offsetMs ?? this.#offsetMs) - this.#wallOffsetMs <= setBackMsMin) return 0;

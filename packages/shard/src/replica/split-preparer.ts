@@ -1,6 +1,6 @@
 /**
- * Copies the entries that an announced split will move while the replica serves (decision 0041), so that the split is a
- * short pause.
+ * Copies the entries that an announced split will move while the replica serves (docs/design/sharding.md#splits), so
+ * that the split is a short pause.
  */
 import type { Clock } from "@quipu/core";
 import type { CounterMachine } from "@quipu/state";

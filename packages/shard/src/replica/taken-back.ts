@@ -1,6 +1,6 @@
 /**
- * Commands that were in flight to a shard when it was split (decision 0041). None of them was executed there, or ever
- * will be. The replica returns them in order, and the router resends them according to the new map.
+ * Commands that were in flight to a shard when it was split (docs/design/sharding.md#splits). None of them was executed
+ * there, or ever will be. The replica returns them in order, and the router resends them according to the new map.
  */
 import type { Clock, Lsn, QuipuError } from "@quipu/core";
 import { commandsOf, type CounterMachine, isRead, isStep, type SplitCommand } from "@quipu/state";

@@ -18,8 +18,8 @@ import type { RecordTimes } from "./write-times.ts";
  */
 export interface Caller {
   /**
-   * The name of the user whose requests these are, for the log (decision 0047). A request may be written long after it
-   * was submitted, so the name must not change while one is in progress.
+   * The name of the user whose requests these are, for the log (docs/design/backup.md#history). A request may be
+   * written long after it was submitted, so the name must not change while one is in progress.
    */
   user?: string | undefined;
   /** The router's state for this caller. Only the router uses it. */

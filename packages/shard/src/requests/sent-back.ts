@@ -1,7 +1,7 @@
 /**
- * The error for commands that were in flight when their shard was split (decision 0041). They were certainly not
- * executed. The router and the transaction coordinators resend them according to the new map, so clients do not see
- * this error.
+ * The error for commands that were in flight when their shard was split (docs/design/sharding.md#splits). They were
+ * certainly not executed. The router and the transaction coordinators resend them according to the new map, so clients
+ * do not see this error.
  */
 import { QuipuError } from "@quipu/core";
 

@@ -1,6 +1,7 @@
 /**
- * Scans every entry of a shard, when rules change (decision 0035) or for the limits of users (decision 0077). The
- * search runs on a node with a replica, in slices, outside the log. Other nodes ask such a node to run it.
+ * Scans every entry of a shard, when rules change (docs/design/state-machine.md#rules) or for the limits of users
+ * (docs/design/security.md#user-isolation). The search runs on a node with a replica, in slices, outside the log. Other
+ * nodes ask such a node to run it.
  */
 import type { Clock } from "@quipu/core";
 import {

@@ -1,7 +1,7 @@
 /**
- * Decides if clients may change data through this node (decision 0048). The gate closes when a standby has been
- * promoted in place of this cluster, or this node was removed from its cluster. Steps of transactions that have begun
- * still pass, and so do changes of the cluster's own data.
+ * Decides if clients may change data through this node (docs/design/backup.md#standby). The gate closes when a standby
+ * has been promoted in place of this cluster, or this node was removed from its cluster. Steps of transactions that
+ * have begun still pass, and so do changes of the cluster's own data.
  */
 import type { QuipuError } from "@quipu/core";
 import { type Command, isRead, isStep, systemDatabase } from "@quipu/state";

@@ -1,7 +1,7 @@
 /**
  * Resends one shard's part of a command over several shards, if that shard was split before it executed the part
- * (decision 0041). Only this part is resent: the other parts may be done, and the caller's later commands may be in
- * flight to their shards.
+ * (docs/design/sharding.md#splits). Only this part is resent: the other parts may be done, and the caller's later
+ * commands may be in flight to their shards.
  */
 import type { Lsn, QuipuError } from "@quipu/core";
 import type { ShardMap, SlotSet } from "@quipu/routing";

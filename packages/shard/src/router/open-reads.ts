@@ -1,7 +1,7 @@
 /**
- * Keeps a caller's writes from overtaking its own earlier reads (decision 0065). In the pipeline `INCR x, GET a, INCR
- * a`, the GET may wait for a prepared transaction, and must not see the second INCR. But the read is not in the log, so
- * the state machine does not know of it.
+ * Keeps a caller's writes from overtaking its own earlier reads (docs/design/transactions.md#reads). In the pipeline
+ * `INCR x, GET a, INCR a`, the GET may wait for a prepared transaction, and must not see the second INCR. But the read
+ * is not in the log, so the state machine does not know of it.
  *
  * So before such a write, the router logs a barrier: EXISTS of the keys of the read. If these keys are reserved, the
  * barrier waits in their wait queues, and the write waits behind it. A read that no write on its slot follows needs no

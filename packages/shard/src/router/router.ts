@@ -1,9 +1,9 @@
 /**
- * The request handler of a cluster with several shards. Clients use it like the replica of a single shard (decision
- * 0019).
+ * The request handler of a cluster with several shards. Clients use it like the replica of a single shard
+ * (docs/design/sharding.md#shards).
  *
  *   keys on one shard             → to this shard
- *   keys on several shards        → a transaction over them (decision 0018)
+ *   keys on several shards        → a transaction over them (docs/design/transactions.md#commit)
  *   a batch of an SDK session     → its share to each shard
  *   DBSIZE, SCAN, FLUSHALL …      → to every shard, not atomic
  *

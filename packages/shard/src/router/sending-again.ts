@@ -1,6 +1,6 @@
 /**
- * Resends the commands that were in flight to a shard when it was split (decision 0041): in order, according to the new
- * map, and before any newer command of the same client. So clients notice nothing.
+ * Resends the commands that were in flight to a shard when it was split (docs/design/sharding.md#splits): in order,
+ * according to the new map, and before any newer command of the same client. So clients notice nothing.
  */
 import type { Lsn } from "@quipu/core";
 import type { ShardMap, SlotSet } from "@quipu/routing";

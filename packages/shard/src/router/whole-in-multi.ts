@@ -1,6 +1,6 @@
 /**
- * Runs a MULTI that has commands on whole databases (decision 0069). They go to every shard, as outside of a MULTI, and
- * the commands on keys are one transaction in between:
+ * Runs a MULTI that has commands on whole databases (docs/design/transactions.md#same-replies). They go to every shard,
+ * as outside of a MULTI, and the commands on keys are one transaction in between:
  *
  *   MULTI  DBSIZE   INCR a  INCR b   KEYS *  DBSIZE  EXEC
  *          before   on keys          after

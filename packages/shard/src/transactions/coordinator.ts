@@ -1,5 +1,6 @@
 /**
- * Runs commands whose keys are on several shards (decision 0018), and answers as one state machine would.
+ * Runs commands whose keys are on several shards (docs/design/transactions.md#commit), and answers as one state machine
+ * would.
  *
  *   MSET a 1 b 2                   a is on shard 1 (the primary shard: lowest slot), b on shard 2
  *

@@ -150,7 +150,7 @@ export class Steps {
   /**
    * Calls `send` for a step of a large transaction with about `keys` keys, after the steps that wait already. Between
    * the steps, the commands of other clients get into the logs. Otherwise they would wait for all shards and phases
-   * together (decision 0063).
+   * together (docs/design/state-machine.md#step-budget).
    */
   async inTurn<Result>(keys: number, send: () => Promise<Result>): Promise<Result> {
     const end = await new Promise<() => void>((start) => {

@@ -1,6 +1,8 @@
 /** Reads a few fields of a peer frame without decoding it. */
 
-/** The offset of the message type in a frame, and the type of a snapshot chunk (docs/decisions/0008). */
+/**
+ * The offset of the message type in a frame, and the type of a snapshot chunk (docs/design/consensus.md#peer-frames).
+ */
 const typeAt = 26;
 const snapshotChunkType = 39;
 /** The types of messages about links and disks, which a node may send before the others have confirmed its disk. */

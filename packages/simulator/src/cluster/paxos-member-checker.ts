@@ -136,9 +136,9 @@ export class PaxosMemberChecker implements BookedMember {
   }
 
   /**
-   * Forgets a slot. A member that moves to a later ballot drops the slots that its leader did not find (decision 0013),
-   * even if it has told others that it accepted them. If one had been chosen, the leader's own slots would show that.
-   * At a start, no slot may be missing.
+   * Forgets a slot. A member that moves to a later ballot drops the slots that its leader did not find
+   * (docs/design/consensus.md#multi-paxos), even if it has told others that it accepted them. If one had been chosen,
+   * the leader's own slots would show that. At a start, no slot may be missing.
    */
   #drop(index: number): void {
     this.#slots.delete(index);

@@ -1,6 +1,6 @@
 /**
  * Two commit protocols as textbooks describe them, with one process for each role and no replication. Documents and
- * tests use them to show failures that Quipu's protocols do not have (decision 0018).
+ * tests use them to show failures that Quipu's protocols do not have (docs/design/transactions.md#commit).
  *
  * Two-phase commit: Gray, "Notes on Data Base Operating Systems" (1978). A site that has voted yes and hears nothing
  * more waits.

@@ -215,9 +215,9 @@ const lagMsMin = 60_000;
 
 /**
  * Returns the ms to add to the time in a client's key to get log time, if log time started from a clock that was ahead
- * (decision 0075). The writer's clock alone is not trusted, since it may be wrong too. Every stored key was at least
- * `keyLagMs` behind the log time at which it was stored, so if no more than that is added, a key whose entry has
- * expired is still too old.
+ * (docs/design/state-machine.md#at-the-first-start). The writer's clock alone is not trusted, since it may be wrong
+ * too. Every stored key was at least `keyLagMs` behind the log time at which it was stored, so if no more than that is
+ * added, a key whose entry has expired is still too old.
  */
 function lagOfClients({ clockLagMs, keyLagMs }: State): number {
   const lagMs = Math.min(clockLagMs, keyLagMs);

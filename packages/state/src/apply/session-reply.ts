@@ -1,6 +1,7 @@
 /**
  * The stored reply to a batch of an SDK session: `position with length | varint count | (u16 slot | u8 opcode |
- * outcome) for each operation`. If the shard is split, each half keeps the outcomes of its slots (decision 0041).
+ * outcome) for each operation`. If the shard is split, each half keeps the outcomes of its slots
+ * (docs/design/sharding.md#splits).
  */
 import { ByteReader, ByteWriter } from "@quipu/core";
 import { keySlot } from "@quipu/routing";

@@ -1,8 +1,8 @@
 /**
  * The deadline of a lease, a wait or a hold. After a start, log time may lag the clock for a minute, until it is
- * corrected (decision 0025). A deadline by the clock alone would be reached only after the correction, and one in log
- * time alone would be reached too early when log time jumps. So a deadline is reached when both have advanced far
- * enough. This works within that minute as well as later, and is never early.
+ * corrected (docs/design/state-machine.md#clocks). A deadline by the clock alone would be reached only after the
+ * correction, and one in log time alone would be reached too early when log time jumps. So a deadline is reached when
+ * both have advanced far enough. This works within that minute as well as later, and is never early.
  */
 import type { ByteReader, ByteWriter } from "@quipu/core";
 

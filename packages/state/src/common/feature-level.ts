@@ -1,6 +1,6 @@
 /**
- * Feature levels (decision 0012). During an upgrade, the level in force decides what commands mean, so that all
- * replicas do the same. A new command, or a change of meaning, raises the highest level.
+ * Feature levels (docs/design/state-machine.md#feature-levels). During an upgrade, the level in force decides what
+ * commands mean, so that all replicas do the same. A new command, or a change of meaning, raises the highest level.
  */
 
 /** The level of a new cluster. */

@@ -1,8 +1,8 @@
 /**
- * The owners of idempotency keys, sessions and cached scripts: each belongs to the user who created it (decision 0077).
- * The protocol server puts the name of the user before an id: `0 | length of the name | name | id`. So two users never
- * share an entry, and a table can count the entries of each. The ids of the user admin, and of a server without users,
- * have no owner.
+ * The owners of idempotency keys, sessions and cached scripts: each belongs to the user who created it
+ * (docs/design/security.md#user-isolation). The protocol server puts the name of the user before an id: `0 | length of
+ * the name | name | id`. So two users never share an entry, and a table can count the entries of each. The ids of the
+ * user admin, and of a server without users, have no owner.
  */
 
 const ownedMark = 0;

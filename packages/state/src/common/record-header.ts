@@ -6,7 +6,7 @@
  * - `hasUsers`: `marks of users (record-users.ts) | u32 their length`.
  * - `hasClock`: `f64 the writer's clock in ms`; with `isHeard` too, the time by the clocks of other nodes.
  * - `hasVoided`: `(f64 position | u32 index) of each voided command | u32 their number`. No log contains this flag: a
- *   node adds it when it reads the record (decision 0064).
+ *   node adds it when it reads the record (docs/design/state-machine.md#failed-commands).
  */
 import { ByteReader, ByteWriter, type Lsn } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
@@ -15,17 +15,20 @@ import type { LinePlace } from "./resumed.ts";
 
 const recordFormat = 3;
 export const recordHeaderBytes = 36;
-/** The writer's clock is ahead of log time, and not trusted yet (decision 0025). */
+/** The writer's clock is ahead of log time, and not trusted yet (docs/design/state-machine.md#clocks). */
 const hasClock = 1;
 /** The time comes from the clocks of other nodes, because the writer's clock is wrong or outvoted. */
 const isHeard = 2;
-/** The writer has no replica of the shard, so replicas remember the outcomes for it (decision 0040). */
+/**
+ * The writer has no replica of the shard, so replicas remember the outcomes for it
+ * (docs/design/sharding.md#forwarding).
+ */
 const ofForwarder = 4;
-/** Users sent some of the commands (decision 0047). */
+/** Users sent some of the commands (docs/design/backup.md#history). */
 const hasUsers = 8;
 /** An operator has voided commands that this record would apply. */
 const hasVoided = 16;
-/** One of the users who sent the commands has exhausted a resource (decision 0077). */
+/** One of the users who sent the commands has exhausted a resource (docs/design/security.md#user-isolation). */
 const ofExhausted = 32;
 const voidedBytes = 12;
 const voidedCountBytes = 4;
@@ -66,8 +69,8 @@ export class RecordHeader {
   isRemote = false;
   commandCount = 0;
   /**
-   * The shard's epoch as the writer knew it. If the shard's slots have changed since, the record is void (decision
-   * 0041).
+   * The shard's epoch as the writer knew it. If the shard's slots have changed since, the record is void
+   * (docs/design/sharding.md#splits).
    */
   epoch: number = firstEpoch;
   featureLevel: number = firstFeatureLevel;

@@ -1,4 +1,4 @@
-/** The resources of the replicated state that are limited for each user (decision 0077). */
+/** The resources of the replicated state that are limited for each user (docs/design/security.md#user-isolation). */
 import type { OutcomeValue } from "./outcome.ts";
 import { failure } from "./outcomes.ts";
 

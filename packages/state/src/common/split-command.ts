@@ -1,6 +1,6 @@
 /**
- * The command that splits a shard (decision 0041): some of its slots go to a new shard. It is alone in its record.
- * After it, the two shards are independent.
+ * The command that splits a shard (docs/design/sharding.md#splits): some of its slots go to a new shard. It is alone in
+ * its record. After it, the two shards are independent.
  */
 import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
 import { isRange, type Slots, SlotSet, slotCount } from "@quipu/routing";

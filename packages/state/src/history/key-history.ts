@@ -1,6 +1,6 @@
 /**
- * Finds all changes of one key in a log, by replaying it (decision 0047). It leaves out the commands on keys in other
- * slots, as long as nothing ties them to this one.
+ * Finds all changes of one key in a log, by replaying it (docs/design/backup.md#history). It leaves out the commands on
+ * keys in other slots, as long as nothing ties them to this one.
  */
 import { ByteReader, DecodeError, type Int64, type Lsn } from "@quipu/core";
 import { keySlot } from "@quipu/routing";

@@ -1,6 +1,6 @@
 /**
- * Decides if a command matters for one slot. A shard can have any set of slots (decision 0041), so a machine with only
- * this slot computes the same values, unless a command ties keys of the slot to keys of other slots.
+ * Decides if a command matters for one slot. A shard can have any set of slots (docs/design/sharding.md#splits), so a
+ * machine with only this slot computes the same values, unless a command ties keys of the slot to keys of other slots.
  */
 import { keySlot } from "@quipu/routing";
 import { systemDatabase } from "../common/codec-fields.ts";

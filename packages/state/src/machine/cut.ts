@@ -1,6 +1,6 @@
 /**
- * Cuts the log at one moment in log time, for restores (decision 0045). Log time can also advance within a record,
- * because a cross-shard transaction carries the time of another shard.
+ * Cuts the log at one moment in log time, for restores (docs/design/backup.md#backups). Log time can also advance
+ * within a record, because a cross-shard transaction carries the time of another shard.
  */
 import { type ByteReader, DecodeError } from "@quipu/core";
 import { readStep } from "../record/codec-steps.ts";

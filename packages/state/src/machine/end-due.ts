@@ -6,7 +6,7 @@ import { applyFinish } from "../transactions/finish.ts";
 
 /**
  * Ends due entries of all tables, the earliest first, and at most `expiriesPerRecordMax`, so that no record takes long
- * (decision 0006). The others stay due, so the replica writes the next tick at once.
+ * (docs/design/state-machine.md#expiry). The others stay due, so the replica writes the next tick at once.
  *
  * Due entries that have to stay do not count against the limit: a replica that has just loaded its state meets them
  * again, and must end the same entries as the other replicas.

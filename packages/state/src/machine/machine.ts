@@ -521,7 +521,7 @@ export class CounterMachine extends MachineView {
 
   /**
    * Postpones the ends of idempotency keys and holds by `byMs`. The cluster did not run for this time, so nobody could
-   * repeat a request or settle a hold (decision 0045).
+   * repeat a request or settle a hold (docs/design/backup.md#backups).
    */
   postponeEnds(byMs: number): void {
     invariant(!this.#inRecord && byMs >= 0, `ends move by ${byMs} ms`);
@@ -531,9 +531,9 @@ export class CounterMachine extends MachineView {
 
   /**
    * Forgets all locks and skips fencing tokens, because other clients may have held the locks after the moment to which
-   * the state was restored (decision 0049). New tokens are far above `highestToken`, the highest that any cluster is
-   * known to have issued. The number skipped is the date `nowMs`, so a second restore stays ahead of an unknown first
-   * one, unless that issued more than one token per ms in one slot.
+   * the state was restored (docs/design/state-machine.md#locks). New tokens are far above `highestToken`, the highest
+   * that any cluster is known to have issued. The number skipped is the date `nowMs`, so a second restore stays ahead
+   * of an unknown first one, unless that issued more than one token per ms in one slot.
    */
   forgetLocks(highestToken: number = 0, nowMs: number = 0): void {
     invariant(!this.#inRecord, "locks forgotten inside a record");

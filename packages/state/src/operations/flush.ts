@@ -1,7 +1,8 @@
 /**
  * FLUSHDB, FLUSHALL (database null): ok. Data of the cluster itself stays.
  *
- * The keys are hidden at once, however many there are, and each replica removes them later (decision 0068).
+ * The keys are hidden at once, however many there are, and each replica removes them later
+ * (docs/design/state-machine.md#flush).
  */
 import { tableWalkSteps } from "@quipu/core";
 import { slotCount } from "@quipu/routing";

@@ -19,7 +19,10 @@ interface Kind<Operation extends { readonly type: string }> {
   readonly type: Operation["type"];
   /** First byte of the encoding. Never reused, because new code replays old logs. */
   readonly opcode: number;
-  /** The feature level that a reader needs (decision 0012). A new operation raises `featureLevelMax`. */
+  /**
+   * The feature level that a reader needs (docs/design/state-machine.md#feature-levels). A new operation raises
+   * `featureLevelMax`.
+   */
   readonly level: number;
   /**
    * The type that its keys must have if they exist; others get WRONG_TYPE. Default: counters and strings. "anything" is

@@ -1,7 +1,7 @@
 /**
- * Encodes the user who sent each command of a record (decision 0047), and the resources that this user had exhausted at
- * the time (decision 0077). The state machine reads these marks only if the header says that some user had exhausted
- * one.
+ * Encodes the user who sent each command of a record (docs/design/backup.md#history), and the resources that this user
+ * had exhausted at the time (docs/design/security.md#user-isolation). The state machine reads these marks only if the
+ * header says that some user had exhausted one.
  *
  * There is a mark wherever the user changes: `varint commands since the last mark | varint user`. User 0 means no user,
  * as before the first mark. The others are numbered from 1 in their record, and the first mark of each is followed by

@@ -1,4 +1,4 @@
-/** Reads commands back from records, to send them again after a split (decision 0041). */
+/** Reads commands back from records, to send them again after a split (docs/design/sharding.md#splits). */
 import { ByteReader } from "@quipu/core";
 import { RecordHeader } from "../common/record-header.ts";
 import { opcodeRun, readRun } from "../common/run-layout.ts";

@@ -1,7 +1,7 @@
 /**
- * The commands of a transaction over several shards (decision 0018). Its current coordinator appends them to the logs
- * of the participating shards. Each may come any number of times, from any node, in any order; none takes effect twice.
- * Their answers are in `answers.ts`.
+ * The commands of a transaction over several shards (docs/design/transactions.md#commit). Its current coordinator
+ * appends them to the logs of the participating shards. Each may come any number of times, from any node, in any order;
+ * none takes effect twice. Their answers are in `answers.ts`.
  *
  *   two-phase      participants   prepare ───────────── finish ── forget
  *                  primary shard             decide ───────────── complete

@@ -1,5 +1,6 @@
 /**
- * Runs scripts as one operation of the state machine. A script that fails changes nothing (decision 0050).
+ * Runs scripts as one operation of the state machine. A script that fails changes nothing
+ * (docs/design/state-machine.md#scripts).
  *
  * A script may use only the keys that it names, because permissions, intents of transactions and the choice of the
  * shard depend on them.

@@ -1,4 +1,4 @@
-/** Finds the counters that may only grow, in slices. A restore moves them ahead (decision 0045). */
+/** Finds the counters that may only grow, in slices. A restore moves them ahead (docs/design/backup.md#backups). */
 import type { Int64 } from "@quipu/core";
 import { maximumEnd } from "../common/counter-entry.ts";
 import type { KeyName } from "../common/keys.ts";

@@ -1,7 +1,7 @@
 /**
- * Counts the resources that each user has in a shard (decision 0077). Keys, holds and locks have no owner, so they
- * count for every user who may write their names. This means visiting each of them, which is done in slices, outside
- * the log.
+ * Counts the resources that each user has in a shard (docs/design/security.md#user-isolation). Keys, holds and locks
+ * have no owner, so they count for every user who may write their names. This means visiting each of them, which is
+ * done in slices, outside the log.
  */
 import { systemDatabase } from "../common/codec-fields.ts";
 import { clientKeyOf, firstFieldDatabase, isLeftoverDatabase } from "../common/field-name.ts";

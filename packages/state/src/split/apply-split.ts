@@ -1,6 +1,6 @@
 /**
- * Splits the shard (decision 0041). From this command on it has fewer slots, and records that were sent to it before
- * are void. Its state still has to be divided: see {@link StateSplit}.
+ * Splits the shard (docs/design/sharding.md#splits). From this command on it has fewer slots, and records that were
+ * sent to it before are void. Its state still has to be divided: see {@link StateSplit}.
  */
 import type { OutcomeValue } from "../common/outcome.ts";
 import { failure, ok } from "../common/outcomes.ts";

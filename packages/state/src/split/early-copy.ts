@@ -1,7 +1,7 @@
 /**
  * Copies the entries of a large table to the new shard ahead of a split, while the old shard still applies records
- * (decision 0041). An entry that changes loses its copy, and is copied again. So at the split, only the last changes
- * are left to copy.
+ * (docs/design/sharding.md#splits). An entry that changes loses its copy, and is copied again. So at the split, only
+ * the last changes are left to copy.
  */
 import { IdList, Uint8Column } from "../storage/columns.ts";
 import { CopiedEntries, type LargeTable } from "../storage/copied-entries.ts";

@@ -1,6 +1,6 @@
 /**
  * Makes parts of a hold whose counters are no longer on one shard, as the coordinator does for a hold on several shards
- * (decision 0036): one for each slot besides that of the id.
+ * (docs/design/state-machine.md#holds): one for each slot besides that of the id.
  */
 import { type HoldContent, sharesOfHold } from "../tables/holds/hold.ts";
 

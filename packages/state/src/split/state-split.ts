@@ -1,6 +1,6 @@
 /**
- * Divides the state of a shard that is split (decision 0041), in slices, so that a million keys do not block the
- * process.
+ * Divides the state of a shard that is split (docs/design/sharding.md#splits), in slices, so that a million keys do not
+ * block the process.
  *
  * Counters and idempotency keys are copied ahead, while the shard still applies records. After the record that splits
  * it, the shard applies none until the rest is divided. The new shard gets all copies first, and only then are the

@@ -1,11 +1,11 @@
 /**
- * The entries of a large table that were copied to the new shard ahead of a split (decision 0041).
+ * The entries of a large table that were copied to the new shard ahead of a split (docs/design/sharding.md#splits).
  *
  * After the split they are *departed*: no command sees them and no size counts them, but they still take memory. Each
  * replica removes them at its own pace, and before it hashes or stores its state. So the old shard serves again at
  * once, however many entries have left.
  *
- * The counters of a flushed database are departed in the same way (decision 0068).
+ * The counters of a flushed database are departed in the same way (docs/design/state-machine.md#flush).
  */
 import { databaseEnd } from "../common/field-name.ts";
 import { OwnerUsage } from "../common/owners.ts";

@@ -1,6 +1,7 @@
 /**
- * Distinguishes the entries that FLUSHDB has deleted from later ones, without visiting each of them (decision 0068).
- * The deleted ones stay in the table as departed entries, until the replica has swept them (storage/copied-entries.ts).
+ * Distinguishes the entries that FLUSHDB has deleted from later ones, without visiting each of them
+ * (docs/design/state-machine.md#flush). The deleted ones stay in the table as departed entries, until the replica has
+ * swept them (storage/copied-entries.ts).
  */
 import { Uint8Column } from "./columns.ts";
 

@@ -16,7 +16,7 @@ export interface Meta {
   keyLagMs: number;
   expiredKeys: number;
   featureLevel: number;
-  /** The epoch of the shard's slots. Records of another epoch are void (decision 0041). */
+  /** The epoch of the shard's slots. Records of another epoch are void (docs/design/sharding.md#splits). */
   epoch: number;
   /** The slots of the shard. Undefined if it still has those that it got when the cluster was bootstrapped. */
   slots: SlotSet | undefined;

@@ -1,5 +1,6 @@
 /**
- * The undo journal: rolls back a failed script, a refused transaction, or the trial run of a `prepare` (decision 0067).
+ * The undo journal: rolls back a failed script, a refused transaction, or the trial run of a `prepare`
+ * (docs/design/state-machine.md#undo-journal).
  *
  * While it is open, the first change of an entry saves its old content. So no operation needs to know of the journal,
  * and nothing depends on which keys an operation names. Journals nest, since a script can fail inside a transaction

@@ -1,6 +1,6 @@
 /**
- * Finds the prepared transactions that would change what a read sees. A linearizable read waits for them (decision
- * 0065).
+ * Finds the prepared transactions that would change what a read sees. A linearizable read waits for them
+ * (docs/design/transactions.md#reads).
  */
 import { firstFieldDatabase } from "../common/field-name.ts";
 import { eachKey, type ReadOperation } from "../operations/operations.ts";

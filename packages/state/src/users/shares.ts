@@ -1,6 +1,6 @@
 /**
- * Decides if an owner may take more of the pools of a shard (decision 0077). `owner` is undefined for entries without
- * one.
+ * Decides if an owner may take more of the pools of a shard (docs/design/security.md#user-isolation). `owner` is
+ * undefined for entries without one.
  */
 import { isNearlyFull, isWithinShare } from "../common/owners.ts";
 import { resourceBits } from "../common/resources.ts";

@@ -1,6 +1,6 @@
 /**
- * Finds the keys that have changed after a position, in slices, for readers of events that were disconnected (decision
- * 0052).
+ * Finds the keys that have changed after a position, in slices, for readers of events that were disconnected
+ * (docs/design/interfaces.md#events).
  */
 import type { Lsn } from "@quipu/core";
 import { systemDatabase } from "../common/codec-fields.ts";

@@ -1,5 +1,6 @@
 /**
- * Finds the counters that a record has moved beyond a warning threshold of their rule (decision 0053).
+ * Finds the counters that a record has moved beyond a warning threshold of their rule
+ * (docs/design/state-machine.md#warnings).
  *
  * It compares the values after each record, because nobody can read those between its commands. A counter that has
  * raised a warning gets a mark, which is cleared when the value has moved back by a tenth of the threshold. The marks

@@ -1,5 +1,5 @@
 /**
- * Finds the watched keys that a record has changed (decision 0052).
+ * Finds the watched keys that a record has changed (docs/design/interfaces.md#events).
  *
  * It listens to the change tracker, which sees every change: commands, expiry, transactions, scripts. While no key is
  * watched, this costs one comparison for each record.

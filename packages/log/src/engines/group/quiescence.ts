@@ -1,5 +1,5 @@
 /**
- * Quiesces an idle group (docs/decisions/0020-quiesced-groups.md): time stops on all its members, so there are no
+ * Quiesces an idle group (docs/design/consensus.md#quiescence): time stops on all its members, so there are no
  * heartbeats, elections or other ticks. The leader proposes quiescence once all members have the whole log, and
  * quiesces when all have agreed. A request to any member wakes it, and a member that wakes also wakes its leader.
  *

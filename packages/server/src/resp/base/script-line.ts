@@ -1,8 +1,8 @@
 /**
- * A wait queue that admits the long scripts of all connections to the log one after another (decision 0063). Everything
- * in the log has to be applied before the next command of any client, so long scripts wait here, where other commands
- * can overtake them. None is refused. Users take turns, so that one with many connections delays the others no more
- * than one with a single connection.
+ * A wait queue that admits the long scripts of all connections to the log one after another
+ * (docs/design/state-machine.md#step-budget). Everything in the log has to be applied before the next command of any
+ * client, so long scripts wait here, where other commands can overtake them. None is refused. Users take turns, so that
+ * one with many connections delays the others no more than one with a single connection.
  *
  * A script is expected to take as many steps as it has taken lately on this node. Short ones never wait. Loops mostly
  * depend on arguments, so a call with much larger arguments than earlier calls counts as long.

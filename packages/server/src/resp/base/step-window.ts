@@ -1,7 +1,8 @@
 /**
- * Limits the costly requests of one connection that wait for the log (decision 0063). Other clients wait behind them,
- * and the duration of a script is not known in advance. So the window works like TCP's: it starts small, doubles while
- * replies are fast, and shrinks when they are slow. A request beyond the window waits in the socket; none is refused.
+ * Limits the costly requests of one connection that wait for the log (docs/design/state-machine.md#step-budget). Other
+ * clients wait behind them, and the duration of a script is not known in advance. So the window works like TCP's: it
+ * starts small, doubles while replies are fast, and shrinks when they are slow. A request beyond the window waits in
+ * the socket; none is refused.
  */
 
 /**

@@ -1,6 +1,6 @@
 /**
  * The keyspace notifications of Redis: `SUBSCRIBE __keyspace@0__:stock:7` and `PSUBSCRIBE __keyevent@0__:*`. They are
- * Quipu's events (decision 0052) in Redis' format. Quipu has no other channels.
+ * Quipu's events (docs/design/interfaces.md#events) in Redis' format. Quipu has no other channels.
  */
 import { encodeUtf8 } from "@quipu/protocol";
 import type { ChangeEvent, EventQuery, EventReader, KeyEvents } from "@quipu/shard";

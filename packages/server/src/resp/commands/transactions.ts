@@ -78,7 +78,8 @@ const wholeCommandsMax = 16;
 
 /**
  * Returns the reason why a MULTI's commands on whole databases are refused, or undefined. Anything that several shards
- * cannot do is refused on one shard too, so that a split breaks no application (decision 0069).
+ * cannot do is refused on one shard too, so that a split breaks no application
+ * (docs/design/transactions.md#same-replies).
  */
 function refusalOfWhole(command: TransactionCommand, outer: string | undefined): string | undefined {
   const count = command.operations.filter(isOnDatabase).length;

@@ -1,6 +1,6 @@
 /**
- * The names of recently removed keys, for watchers that missed the removal (decision 0052). This is not part of the
- * state: each replica remembers what it has applied since it started.
+ * The names of recently removed keys, for watchers that missed the removal (docs/design/interfaces.md#events). This is
+ * not part of the state: each replica remembers what it has applied since it started.
  */
 import type { Lsn } from "@quipu/core";
 import type { KeyName } from "../../common/keys.ts";

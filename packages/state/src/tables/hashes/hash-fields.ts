@@ -3,8 +3,9 @@
  * exists as long as it has fields. It has the expiry, and its version changes with each change of a field.
  *
  * A hash may have millions of fields, so deleting it does not touch them. Their list moves to a *leftover*, an entry
- * that is due at once, and each record removes some of its fields, just as it ends expired keys (decision 0006). No
- * command sees them meanwhile, even if there is a new hash under the same key.
+ * that is due at once, and each record removes some of its fields, just as it ends expired keys
+ * (docs/design/state-machine.md#expiry). No command sees them meanwhile, even if there is a new hash under the same
+ * key.
  */
 import { ByteReader, DecodeError, type Int64, type Lsn } from "@quipu/core";
 import {

@@ -1,7 +1,7 @@
 /**
  * The times at which holds end, or are forgotten. Nearly always that is one moment in log time. A hold that is opened
  * or extended while log time is behind the clock has a {@link Deadline} of two times instead, so that it ends on time
- * whether that clock is right or wrong (decision 0025).
+ * whether that clock is right or wrong (docs/design/state-machine.md#clocks).
  */
 import type { ByteReader, ByteWriter } from "@quipu/core";
 import { adjusted, type Deadline, deadlineIn, isReached, laterOf, type Now } from "../../common/deadline.ts";

@@ -1,6 +1,6 @@
 /**
  * Tracks the holds that have reserved under names (held-counters.ts), and those among them that FLUSHDB has outdated
- * (decision 0068).
+ * (docs/design/state-machine.md#flush).
  *
  * FLUSHDB deletes all counters, so these holds lose their amounts, as other holds do. There may be millions, so a flush
  * only increments a generation number. A reader of an outdated hold gets it without the names, and each replica

@@ -2,7 +2,8 @@
  * The highest fencing token that was issued in each slot. It is never deleted, so that the tokens of a lock only grow,
  * even if nobody holds the lock for years. There is not enough memory to keep a token for every lock that ever existed.
  *
- * Each slot has its own tokens, so that a machine that replays only one slot issues the same ones (decision 0047).
+ * Each slot has its own tokens, so that a machine that replays only one slot issues the same ones
+ * (docs/design/backup.md#history).
  */
 import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
 import { slotCount } from "@quipu/routing";

@@ -1,5 +1,5 @@
 /**
- * The rules as a table of the state with one entry. Every shard has the same list (decision 0035).
+ * The rules as a table of the state with one entry. Every shard has the same list (docs/design/state-machine.md#rules).
  *
  * A counter's rule is looked up once, and cached in a column until the list changes. The whole column is then dropped,
  * so no record has to visit all keys. The column is not stored, because it is derived from the keys and the list.

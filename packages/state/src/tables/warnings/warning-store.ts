@@ -1,6 +1,7 @@
 /**
- * The latest warnings of a shard, and the position up to which they were delivered to the webhook (decision 0053). They
- * are part of the replicated state, so no warning is lost when the leader changes.
+ * The latest warnings of a shard, and the position up to which they were delivered to the webhook
+ * (docs/design/state-machine.md#warnings). They are part of the replicated state, so no warning is lost when the leader
+ * changes.
  */
 import { type ByteReader, type ByteWriter, DecodeError, type Lsn } from "@quipu/core";
 import { readPosition, writePosition } from "../../common/codec-fields.ts";

@@ -1,4 +1,4 @@
-/** A warning that a rule has raised, and its encoding (decision 0053). */
+/** A warning that a rule has raised, and its encoding (docs/design/state-machine.md#warnings). */
 import { type ByteReader, type ByteWriter, type Int64, type Lsn } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { readDatabase, readFlag, writeDatabase, writeFlag } from "../../common/codec-fields.ts";
