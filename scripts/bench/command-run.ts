@@ -17,7 +17,7 @@ export interface CommandRun {
  * The interval at which memory is sampled, since it can be read only while the process runs. Sampling must be cheap,
  * because the measured clients share this event loop.
  */
-const lookMs = 100;
+const checkIntervalMs = 100;
 
 /** Runs the command. Rejects unless it ends with the exit code 0. */
 export async function runCommand(words: readonly string[]): Promise<CommandRun> {
@@ -30,7 +30,7 @@ export async function runCommand(words: readonly string[]): Promise<CommandRun> 
     if (megabytes > 0) Object.assign(last, { cpuSeconds, megabytes });
   };
   // The last sample may fail because the process has ended.
-  const timer = setInterval(() => void look().catch(() => {}), lookMs);
+  const timer = setInterval(() => void look().catch(() => {}), checkIntervalMs);
   try {
     await running;
   } finally {

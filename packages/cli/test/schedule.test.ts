@@ -173,7 +173,7 @@ test.each([new QuipuError("BACKUP_PLACE_UNUSABLE", "the store does not know the 
   },
 );
 
-test("a cluster that was set back to an older copy keeps its fresh backups, and gets them no more often", async () => {
+test("a cluster that was rolled back to an older copy keeps its fresh backups, and gets them no more often", async () => {
   const world = new World();
   world.position = 1_000;
   await world.runHours(6);

@@ -77,6 +77,6 @@ export { defaultPlannerSettings } from "./planner/planner-settings.ts";
 export { planCluster } from "./planner/planner.ts";
 export { upperHalf } from "./planner/splits.ts";
 export type { PlannerStep } from "./planner/steps.ts";
-export type { LeftShard } from "./recovery/left-logs.ts";
+export type { SurvivingShard } from "./recovery/surviving-logs.ts";
 export { recoverCluster, type RecoverClusterOptions, type RecoveryReport } from "./recovery/recovery.ts";
 export { NodeShards, watchedShards } from "./shards/node-shards.ts";

@@ -151,7 +151,7 @@ describe("snapshots", () => {
   });
 
   test("one of the last position of a segment outlives the segment", async () => {
-    world.settings = { ...world.settings, publisher: { logRecordsMin: 1, lookMs: 20 } };
+    world.settings = { ...world.settings, publisher: { logRecordsMin: 1, checkIntervalMs: 20 } };
     const one = await world.start(world.disk());
     await addMany(one, "x", 10);
     await world.until("a snapshot of everything", () => publishedUpTo() === one.openShard?.machine.appliedLsn);
@@ -209,7 +209,7 @@ describe("a service that is away", () => {
 
   test("that is full refuses writes, definitely; reads go on, and writes when a snapshot has made room", async () => {
     const full = new ExternalLogWorld(4_000);
-    const publisher = { logRecordsMin: 1_000_000, lookMs: 100 };
+    const publisher = { logRecordsMin: 1_000_000, checkIntervalMs: 100 };
     full.settings = { ...full.settings, publisher };
     const node = await full.start(full.disk());
     let reply: unknown = 0;

@@ -68,7 +68,7 @@ export class ExternalLogWorld {
   readonly nodes: ClusterNode[] = [];
   settings: ClusterNodeSettings = {
     checkpoints: { intervalMs: 200 },
-    publisher: { logRecordsMin: 20, lookMs: 100 },
+    publisher: { logRecordsMin: 20, checkIntervalMs: 100 },
   };
   #seed = 1;
 

@@ -6,7 +6,7 @@ import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { addMany, allFine, Power, settings, startAgain, storedPosition, trimAll } from "./power-failures.ts";
 
-describe("P2 etcd 14685, 17780: maintenance interrupted by a crash lost data or went back", () => {
+describe("etcd 14685, 17780: maintenance interrupted by a crash lost data or went back", () => {
   test.each(["all", "none"] as const)(
     "installing a snapshot with a power failure at each I/O operation that keeps %s",
     async (keeps) => {

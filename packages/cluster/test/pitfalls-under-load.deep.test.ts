@@ -142,7 +142,7 @@ class Pausing {
 /** The answer must be current, or there must be none. */
 const presentOrNone = ["1:2", "1:!OVERLOADED/definite"];
 
-describe("P15 leases under drift, pause, suspend: Quipu uses no leases, and a leader returns no stale reads", () => {
+describe("leases under drift, pause, suspend: Quipu uses no leases, and a leader returns no stale reads", () => {
   async function firstAnswer(
     aheadMs: number,
     wallAheadMs: number,
@@ -211,7 +211,7 @@ async function write(cluster: TestCluster, number: number, command: Command): Pr
   return caller.replies[0] as string;
 }
 
-describe("P16 tigerbeetle on_client_eviction: an expired session must not be treated as a new one", () => {
+describe("tigerbeetle on_client_eviction: an expired session must not be treated as a new one", () => {
   const lifetimeMs = 12_000;
 
   test("on every node, a retry is answered from the snapshot, and refused forever after the session has expired", async () => {
@@ -293,7 +293,7 @@ class Load {
   }
 }
 
-describe("P17 tigerbeetle, June 2025: a member that lags under sustained load never catches up", () => {
+describe("tigerbeetle, June 2025: a member that lags under sustained load never catches up", () => {
   const kibibyte = 1024;
   const checkpoints = { intervalMs: 300 };
 

@@ -33,7 +33,7 @@ class HashLedger {
   }
 }
 
-describe("P1 etcd 13766: the applied index was durable without the state, and replicas differed undetected", () => {
+describe("etcd 13766: the applied index was durable without the state, and replicas differed undetected", () => {
   /** The power of node 3 fails during checkpoints, one I/O operation later each time. */
   async function crashesInCheckpoints(options: Partial<ClusterNodeOptions>): Promise<HashLedger> {
     const ledger = new HashLedger();
@@ -79,7 +79,7 @@ describe("P1 etcd 13766: the applied index was durable without the state, and re
   });
 });
 
-describe("P2 etcd 14685, 17780: maintenance interrupted by a crash lost data or went back", () => {
+describe("etcd 14685, 17780: maintenance interrupted by a crash lost data or went back", () => {
   test.each(["all", "none"] as const)(
     "checkpoint and trim with a power failure at each I/O operation that keeps %s",
     async (keeps) => {
@@ -127,7 +127,7 @@ describe("P2 etcd 14685, 17780: maintenance interrupted by a crash lost data or 
   );
 });
 
-describe("P12 CTRL (FAST'18): a voter whose log is damaged forgets what it acknowledged", () => {
+describe("CTRL (FAST'18): a voter whose log is damaged forgets what it acknowledged", () => {
   /**
    * Nodes 2 and 3 acknowledge a write that node 1 misses. Then 3 is down and the log of 2 is damaged, so no running
    * node has the write. If 2 voted under its old identity, the write would be lost.

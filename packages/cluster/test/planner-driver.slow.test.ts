@@ -48,7 +48,7 @@ class PlannedCluster extends PlacedCluster {
       map: () => host.up.shards.map,
       isInCharge: () => !this.isPaused && host.node?.metadataGroup?.inspect().role === "leader",
       isMember: () => true,
-      look: () => this.#look(),
+      look: () => this.#reconcile(),
       clock: this.clock,
       random: new SeededRandom(number),
       settings: { ...defaultPlannerSettings, lostMs },
@@ -58,7 +58,7 @@ class PlannedCluster extends PlacedCluster {
     });
   }
 
-  #look(): SeenCluster {
+  #reconcile(): SeenCluster {
     const nowMs = this.clock.monotonicMs();
     const nodes = this.hosts.map(({ number, node }) => ({
       node: number,

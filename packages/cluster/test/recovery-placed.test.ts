@@ -27,13 +27,13 @@ async function lostMajority(): Promise<{ readonly cluster: PlacedCluster; readon
 async function recover(
   cluster: PlacedCluster,
   { disk, store }: TestHost,
-  isMeant: boolean,
+  isConfirmed: boolean,
   ...others: readonly TestHost[]
 ): Promise<RecoveryReport | string> {
   const onFatal = (error: unknown): never => {
     throw error;
   };
-  const options = { disk, store, clock: cluster.clock, random: new SeededRandom(77), wal, isMeant, onFatal };
+  const options = { disk, store, clock: cluster.clock, random: new SeededRandom(77), wal, isConfirmed, onFatal };
   let outcome: RecoveryReport | string | undefined;
   recoverCluster({ ...options, others }).then(
     (report) => (outcome = report),

@@ -11,7 +11,13 @@ import { RecordingCaller } from "@quipu/shard/testing";
 import type { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { type ClusterNode, type LeftShard, prepareCluster, recoverCluster, type RecoveryReport } from "../src/mod.ts";
+import {
+  type ClusterNode,
+  type SurvivingShard,
+  prepareCluster,
+  recoverCluster,
+  type RecoveryReport,
+} from "../src/mod.ts";
 
 const wal = { segmentBytes: 256 * 1024, frameBytesMax: 64 * 1024, groupsMax: 8 };
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -67,22 +73,30 @@ async function lostQuorum(): Promise<{ readonly number: number; readonly left: L
 }
 
 /** The result, with its data about the first shard. */
-type Report = RecoveryReport & LeftShard;
+type Report = RecoveryReport & SurvivingShard;
 
 /** Runs until the action has ended, or hangs because the power failed. */
 async function recover(
   cluster: TestCluster,
   { disk, store }: Left,
-  isMeant = true,
+  isConfirmed = true,
   limits: typeof wal = wal,
 ): Promise<Report | undefined> {
   let report: Report | undefined;
   let failure: unknown;
   const fatal: unknown[] = [];
   const onFatal = (error: unknown): void => void fatal.push(error);
-  const options = { disk, store, clock: cluster.clock, random: new SeededRandom(77), wal: limits, isMeant, onFatal };
+  const options = {
+    disk,
+    store,
+    clock: cluster.clock,
+    random: new SeededRandom(77),
+    wal: limits,
+    isConfirmed,
+    onFatal,
+  };
   recoverCluster(options).then(
-    (result) => (report = { ...result, ...(result.shards[0] as LeftShard) }),
+    (result) => (report = { ...result, ...(result.shards[0] as SurvivingShard) }),
     (error: unknown) => (failure = error),
   );
   for (let ms = 0; ms < 200 && report === undefined && failure === undefined; ms += 10) await cluster.run(10);
@@ -276,8 +290,8 @@ describe("recovery", () => {
     await apart.run(100);
     apart.crash(number);
     const outsider = { code: "INVALID_CONFIGURATION", message: expect.stringContaining("wal.damaged-") as unknown };
-    for (const isMeant of [false, true]) {
-      await expect(recover(apart, apart.host(number), isMeant)).rejects.toMatchObject(outsider);
+    for (const isConfirmed of [false, true]) {
+      await expect(recover(apart, apart.host(number), isConfirmed)).rejects.toMatchObject(outsider);
     }
 
     const gone = copyOf(left);

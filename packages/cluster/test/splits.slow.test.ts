@@ -323,7 +323,7 @@ test("one node that is left has both shards, also if no checkpoint has seen the 
   const fatal: unknown[] = [];
   const wal = { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 };
   const onFatal = (error: unknown): void => void fatal.push(error);
-  recoverCluster({ ...left, clock: cluster.clock, random, wal, isMeant: true, onFatal }).then(
+  recoverCluster({ ...left, clock: cluster.clock, random, wal, isConfirmed: true, onFatal }).then(
     (report) => reports.push(report),
     onFatal,
   );

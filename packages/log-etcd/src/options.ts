@@ -52,7 +52,7 @@ export interface EtcdOptions {
    * The interval at which the database's size is checked and it is compacted. Default: 5 s, in which a busy log writes
    * a few megabytes.
    */
-  readonly lookEveryMs?: number;
+  readonly checkIntervalMs?: number;
   /** Called when the pressure level has changed. */
   readonly onPressure?: (pressure: Pressure) => void;
 }
@@ -70,7 +70,7 @@ const defaults = {
   quotaBytes: 2048 * mebibyte,
   valueBytesMax: mebibyte,
   compactAfterMs: 5 * 60_000,
-  lookEveryMs: 5000,
+  checkIntervalMs: 5000,
   presentLimits: () => undefined,
 };
 

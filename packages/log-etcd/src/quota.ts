@@ -55,7 +55,7 @@ export class Quota {
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
     }
-    if (!this.#isClosed) this.#endTimer = this.#client.later(this.#settings.lookEveryMs, () => void this.look());
+    if (!this.#isClosed) this.#endTimer = this.#client.later(this.#settings.checkIntervalMs, () => void this.look());
   }
 
   close(): void {

@@ -46,7 +46,7 @@ describe.skipIf(etcdMissing() !== undefined)("limits of etcd", () => {
     try {
       const seen: Pressure[] = [];
       const options = { endpoints: members.endpoints, quotaBytes: 12 * mebibyte, compactAfterMs: 0 };
-      const { service, engine } = makeNode({ ...options, lookEveryMs: 50, onPressure: (now) => seen.push(now) });
+      const { service, engine } = makeNode({ ...options, checkIntervalMs: 50, onPressure: (now) => seen.push(now) });
       const log = await engine.open(await engine.prepare());
       const fill = async (): Promise<void> => {
         for (let i = 0; i < 100; i++) {
@@ -88,12 +88,12 @@ describe.skipIf(etcdMissing() !== undefined)("limits of etcd", () => {
           (error: Error) => error.message.includes("compacted"),
         );
       };
-      const off = makeNode({ endpoints: members.endpoints, compactAfterMs: 0, lookEveryMs: 20 });
+      const off = makeNode({ endpoints: members.endpoints, compactAfterMs: 0, checkIntervalMs: 20 });
       const log = await off.engine.open(await off.engine.prepare());
       for (let i = 0; i < 5; i++) await log.append([new Uint8Array(1)]);
       await pause(200);
       expect(await isCompacted()).toBe(false);
-      const on = makeNode({ endpoints: members.endpoints, compactAfterMs: 100, lookEveryMs: 20 });
+      const on = makeNode({ endpoints: members.endpoints, compactAfterMs: 100, checkIntervalMs: 20 });
       await on.service.registers.get("x");
       while (!(await isCompacted())) await pause(20);
       expect(await log.append([new Uint8Array(1)])).toEqual({ first: 6, last: 6 });

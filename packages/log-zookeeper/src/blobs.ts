@@ -25,12 +25,12 @@ export class ZooKeeperBlobs implements BlobStore {
     const client = await this.#client();
     const { bucket, path } = blobPath(this.#layout, name);
     for (let attempt = 0; attempt < putAttemptsMax; attempt++) {
-      const created = await client.createSurely(path, bytes);
+      const created = await client.createWithRetry(path, bytes);
       if (created === code.ok) return;
       if (created === code.noNode) {
-        const made = await client.createSurely(bucket, noValue);
+        const made = await client.createWithRetry(bucket, noValue);
         if (made === code.noNode) throw client.error("LOG_CORRUPT", `${this.#layout.blobs} is missing`);
-      } else if ((await client.setSurely(path, bytes)) === code.ok) return;
+      } else if ((await client.setWithRetry(path, bytes)) === code.ok) return;
     }
     throw client.error("LOG_CORRUPT", `${path} keeps appearing and disappearing: another client changes it`);
   }

@@ -105,7 +105,7 @@ export class Client {
   }
 
   /** Repeats the transaction until it is answered; only for idempotent ones. */
-  transactSurely(operations: readonly Operation[]): Promise<TransactionResult> {
+  transactWithRetry(operations: readonly Operation[]): Promise<TransactionResult> {
     return this.#insist("write", () => this.#transact(operations));
   }
 
@@ -121,7 +121,7 @@ export class Client {
    * Creates a node, with retries. Returns 0, `noNode` (the parent is missing) or `nodeExists`. Use it only if creating
    * the node twice is harmless.
    */
-  createSurely(path: string, value: Uint8Array): Promise<number> {
+  createWithRetry(path: string, value: Uint8Array): Promise<number> {
     return this.#insist("write", async () =>
       this.#codeOf(path, await this.#session.ask(create(path, value, this.#access))),
     );
@@ -131,7 +131,7 @@ export class Client {
    * Sets the value regardless of the version, with retries. Returns 0 or `noNode`. Use it only if setting the value
    * twice is harmless.
    */
-  setSurely(path: string, value: Uint8Array): Promise<number> {
+  setWithRetry(path: string, value: Uint8Array): Promise<number> {
     return this.#insist("write", async () =>
       this.#codeOf(path, await this.#session.ask(setData(path, value, anyVersion))),
     );

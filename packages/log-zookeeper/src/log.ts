@@ -57,7 +57,7 @@ export class ZooKeeperLog implements ExternalLog {
   /** Creates the log. Idempotent: an existing log is not changed. */
   async make(): Promise<void> {
     const { log, open, head, trim, batches } = this.#paths;
-    const made = await this.#client.transactSurely([
+    const made = await this.#client.transactWithRetry([
       { type: "create", path: log, value: logValue },
       { type: "create", path: open, value: openValue },
       { type: "create", path: head, value: encodeHead(1, lsn(1)) },
@@ -141,7 +141,7 @@ export class ZooKeeperLog implements ExternalLog {
 
   async seal(): Promise<void> {
     const { open } = this.#paths;
-    const result = await this.#client.transactSurely([
+    const result = await this.#client.transactWithRetry([
       { type: "setData", path: open, value: sealedValue, version: unsealedVersion },
     ]);
     if (result.done) return;
@@ -200,7 +200,7 @@ export class ZooKeeperLog implements ExternalLog {
     const { nextBatch, tail } = await this.head();
     if (nextBatch > 1) await this.trim(nextBatch, lsn(tail - 1));
     const paths = [batches, trim, head, open, log];
-    const result = await this.#client.transactSurely(
+    const result = await this.#client.transactWithRetry(
       paths.map((path): Operation => ({ type: "delete", path, version: anyVersion })),
     );
     if (result.done) return;
@@ -269,7 +269,7 @@ export class ZooKeeperLog implements ExternalLog {
       const next = change(present, nextBatch);
       if (next === undefined) return present;
       const { version } = this.#present(nodes[2], this.#paths.trim);
-      const result = await this.#client.transactSurely([
+      const result = await this.#client.transactWithRetry([
         { type: "setData", path: this.#paths.trim, value: encodeTrim(next), version },
       ]);
       if (result.done) return next;
@@ -279,7 +279,7 @@ export class ZooKeeperLog implements ExternalLog {
 
   async #removeBatches(from: number, end: number): Promise<void> {
     const paths = Array.from({ length: end - from }, (_, i) => this.#paths.batch(from + i));
-    const result = await this.#client.transactSurely(
+    const result = await this.#client.transactWithRetry(
       paths.map((path): Operation => ({ type: "delete", path, version: anyVersion })),
     );
     if (result.done) return;

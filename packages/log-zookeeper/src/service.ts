@@ -140,7 +140,7 @@ class ZooKeeperService implements ExternalService {
     const { prefix, format, logs, registers, blobs } = this.#layout;
     if (!prefixIsThere) await this.#makeParents(prefix);
     const own: readonly Operation[] = prefixIsThere ? [] : [{ type: "create", path: prefix, value: noValue }];
-    await this.#client.transactSurely([
+    await this.#client.transactWithRetry([
       ...own,
       { type: "create", path: format, value: formatValue },
       ...[logs, registers, blobs].map((path): Operation => ({ type: "create", path, value: noValue })),
@@ -150,7 +150,7 @@ class ZooKeeperService implements ExternalService {
   async #makeParents(prefix: string): Promise<void> {
     const parts = prefix.split("/").slice(1, -1);
     for (let count = 1; count <= parts.length; count++) {
-      const made = await this.#client.createSurely(`/${parts.slice(0, count).join("/")}`, noValue);
+      const made = await this.#client.createWithRetry(`/${parts.slice(0, count).join("/")}`, noValue);
       if (made === code.noNode) return; // Another client removed the parent: the next attempt checks again.
     }
   }

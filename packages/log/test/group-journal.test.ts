@@ -298,7 +298,7 @@ class Member {
       engine: "multi-paxos",
       settings,
       failpoint: undefined,
-      runAsleep: (job: () => void) => job(),
+      runWithoutWaking: (job: () => void) => job(),
     };
     const { state, journal } = this.disk.read();
     const hooks = {

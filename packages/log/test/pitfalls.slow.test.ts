@@ -90,7 +90,7 @@ class Upkeep {
   }
 }
 
-describe("P2 etcd 14685 (defragmentation), 17780 (compaction): upkeep that a crash interrupts loses data, or goes back", () => {
+describe("etcd 14685 (defragmentation), 17780 (compaction): upkeep that a crash interrupts loses data, or goes back", () => {
   test.each(crashes)(
     "trim, unlink, rewrite at the head, begin anew: the power fails at every operation, keeps %s",
     async (keeps) => {
@@ -221,7 +221,7 @@ async function recordsOf(disk: SimulatedDisk, failpoint?: LogFailpoint): Promise
   return found;
 }
 
-describe("P12 CTRL (FAST'18), etcd isTornEntry: what a crash tore, and what is corrupt", () => {
+describe("CTRL (FAST'18), etcd isTornEntry: what a crash tore, and what is corrupt", () => {
   test("only the last frame, with a whole sector still zero, was torn: it was never acknowledged, so it may be dropped", async () => {
     const { disk, from, to } = await withLastFrame();
     for (let sector = from; sector < to; sector += 512) {
@@ -266,7 +266,7 @@ describe("P12 CTRL (FAST'18), etcd isTornEntry: what a crash tore, and what is c
   });
 });
 
-describe("P13 fsync failure (ATC'20): the pages are clean, the next sync succeeds, the data are gone", () => {
+describe("fsync failure (ATC'20): the pages are clean, the next sync succeeds, the data are gone", () => {
   /**
    * One record is durable, the sync of the second fails once. Returns what was acknowledged, and what a restart finds.
    */
@@ -369,7 +369,7 @@ function checkOrder(operations: readonly DiskOperation[], directory: string): vo
   }
 }
 
-describe("P14 ALICE (OSDI'14), etcd 6378: names that are not durable, writes that change places", () => {
+describe("ALICE (OSDI'14), etcd 6378: names that are not durable, writes that change places", () => {
   /** Fills several segments; resolves to what was acknowledged. */
   async function segments(
     disk: SimulatedDisk,
@@ -436,7 +436,7 @@ describe("P14 ALICE (OSDI'14), etcd 6378: names that are not durable, writes tha
   });
 });
 
-describe("P15 no lease: a leader that was paused, or whose clock stands still or jumps, does not answer from the past", () => {
+describe("no lease: a leader that was paused, or whose clock stands still or jumps, does not answer from the past", () => {
   /**
    * Suspends and resumes the leader, then asks it for a tail. By then its timers have seen as much of the pause as
    * `clockSees` says. Meanwhile the others have acknowledged a record.

@@ -4,7 +4,7 @@ import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { describe, expect, test } from "vitest";
 import { leastWords, readSyntax } from "../src/resp/base/command-syntax.ts";
-import type { CommandEntry } from "../src/resp/base/connection-face.ts";
+import type { CommandEntry } from "../src/resp/base/connection-interface.ts";
 import { commandTable } from "../src/resp/commands/command-table.ts";
 
 const entries: readonly CommandEntry[] = [...commandTable.entries()].flatMap((entry) =>

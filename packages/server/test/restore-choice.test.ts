@@ -143,7 +143,7 @@ test("without an archive, a restore to a moment names the backup before it", asy
   expect(await chosenFrom(filled, { backup })).toBe(`1 ${momentOf(0)}`);
 });
 
-test("if a cluster was set back to an older copy, the operator chooses between its two histories", async () => {
+test("if a cluster was rolled back to an older copy, the operator chooses between its two histories", async () => {
   const filled = await placeOf("set back", [
     { cluster: "1", from: 0, position: 900 },
     { cluster: "1", from: 5, position: 600 },

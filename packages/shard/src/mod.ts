@@ -53,7 +53,7 @@ export { ReadQueue } from "./replica/read-queue.ts";
 export type { ReplicaOptions, WriterIdentity } from "./replica/replica-options.ts";
 export { Replica } from "./replica/replica.ts";
 export { type BusySlot, SlotSampler } from "./replica/slot-sampler.ts";
-export { divideState, refuseAll, type SplitApplied, type TakenBack } from "./replica/taken-back.ts";
+export { splitState, refuseAll, type SplitApplied, type TakenBack } from "./replica/taken-back.ts";
 export { storeVoided, VoidedCommands, voidedKey } from "./replica/voided-commands.ts";
 export {
   type AddRequest,

@@ -362,7 +362,7 @@ test("a session read for a position that is not reached fails", async () => {
   expect(caller.replies.slice(1)).toEqual(["4:1", "3:1", "2:!OVERLOADED/definite"]);
 });
 
-describe("limits (P9)", () => {
+describe("limits", () => {
   test("if the queue is full, a new command is refused in order and not logged", async () => {
     const { clock, add, log } = await world({ queuedItemsMax: 2, recordsInFlightMax: 1 });
     const caller = new RecordingCaller();

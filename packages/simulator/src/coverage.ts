@@ -42,9 +42,7 @@ export class CoverageTable<State extends string> {
     ];
     const width = (column: number): number => Math.max(...rows.map((row) => (row[column] as string).length));
     return rows
-      .map((row) =>
-        row.map((cluster, i) => (i === 0 ? cluster.padEnd(width(0)) : cluster.padStart(width(i) + 2))).join(""),
-      )
+      .map((row) => row.map((cell, i) => (i === 0 ? cell.padEnd(width(0)) : cell.padStart(width(i) + 2))).join(""))
       .join("\n");
   }
 }

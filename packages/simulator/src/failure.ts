@@ -30,7 +30,7 @@ export type CheckName =
   | "promise-not-durable"
   | "durable-lost"
   | "slot-owner"
-  | "set-back"
+  | "disk-rollback"
   | "went-back"
   | "log-order"
   | "state-diverged"

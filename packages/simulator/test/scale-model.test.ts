@@ -16,7 +16,7 @@ const costs: ScaleCosts = {
   aloneUs: 1024,
   replicaUs: 4,
   followerUs: 8,
-  hostUs: 16,
+  forwardingServiceUs: 16,
   packetUs: 64,
   turnUs: 32,
   syncUs: 128,

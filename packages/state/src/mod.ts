@@ -70,7 +70,7 @@ export {
   withoutCommands,
   withVoided,
 } from "./common/record-header.ts";
-export { ApplyFailure, linePlaceText } from "./apply/apply-failure.ts";
+export { ApplyFailure, commandPlaceText } from "./apply/apply-failure.ts";
 export { removalPlace } from "./tables/counters/removals.ts";
 export { readBehindCut } from "./machine/cut.ts";
 export { type Breach, BreachSearch, firstBreaches } from "./searches/breach-search.ts";
@@ -92,7 +92,7 @@ export {
 } from "./tables/rules/rule.ts";
 export { sharesOfHold } from "./tables/holds/hold.ts";
 export { holdFingerprint } from "./holds/open-hold.ts";
-export type { LinePlace, Resumed } from "./common/resumed.ts";
+export type { CommandPlace, Resumed } from "./common/resumed.ts";
 export { commandOf, commandsOf } from "./record/sent-commands.ts";
 export type { SplitCommand } from "./common/split-command.ts";
 export { scriptBytesMax, scriptName } from "./tables/scripts/script-store.ts";

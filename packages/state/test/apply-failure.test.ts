@@ -74,7 +74,7 @@ test("a command that has waited for a transaction is voided in the record that l
   const machine = new CounterMachine({ beforeApply });
   records.forEach((record, at) => machine.apply(lsn(at + 1), at === 2 ? withVoided(record, [place]) : record));
   expect(valueOf(machine, "a")).toBe("i:6");
-  expect(machine.claimedKeys).toBe(0);
+  expect(machine.keysWithIntents).toBe(0);
 });
 
 test("a transaction that names a key one byte above the limit throws nothing", () => {

@@ -117,7 +117,7 @@ describe("a transaction over shards", () => {
       const [first, second, third, fourth] = outcomes;
       expect([first, second, third]).toEqual([["SETTLED", "3"], [["SETTLED", "2"]], ["SETTLED", "1"]]);
       expect(fourth?.[2]).toEqual([["SETTLED", "0"]]);
-      expect(each.machine.claimedKeys).toBe(0);
+      expect(each.machine.keysWithIntents).toBe(0);
     }
     expect(copy.machine.stateHash()).toBe(shard.machine.stateHash());
   });

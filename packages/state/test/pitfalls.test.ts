@@ -29,7 +29,7 @@ function torn(position: readonly Entry[], state: readonly Entry[]): Entry[] {
   return entries.sort((left, right) => (textOf(left.key) < textOf(right.key) ? -1 : 1));
 }
 
-describe("P1 etcd 13766: the applied index was durable without the state, or the state without the index", () => {
+describe("etcd 13766: the applied index was durable without the state, or the state without the index", () => {
   /** A machine before and after a record, and that record. */
   function twoMoments(): {
     earlier: Entry[];
@@ -95,7 +95,7 @@ const lifetimeMs = 9_000;
 const batchOf = (bench: Bench, number: number, session = "s", expiresAtMs = bornMs + lifetimeMs): Plain =>
   bench.run({ type: "session", session: bytes(session), expiresAtMs, number, lowestOpen: 1, operations: [add()] });
 
-describe("P16 tigerbeetle on_client_eviction, dragonboat LRU: a session that is gone must not be taken for a new one", () => {
+describe("tigerbeetle on_client_eviction, dragonboat LRU: a session that is gone must not be taken for a new one", () => {
   /** Returns the machine itself, one started from its store, and one started from a snapshot. */
   function lives(bench: Bench): readonly Bench[] {
     const entries = [...bench.machine.snapshot()];

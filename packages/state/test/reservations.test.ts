@@ -66,7 +66,7 @@ test("adds go on beside what is reserved for long, on its own key as far as ther
     expect(each.run({ ...once, command: add("stock", -1) })).toBe("waits");
     each.step(finish(1, true));
     expect(each.takeResumed().map(([, outcome]) => outcome)).toEqual(["OUT_OF_BOUNDS"]);
-    expect([each.get("stock"), each.get("new"), each.machine.claimedKeys]).toEqual(["0", "3", 0]);
+    expect([each.get("stock"), each.get("new"), each.machine.keysWithIntents]).toEqual(["0", "3", 0]);
   }
   expect(restored.machine.stateHash()).toBe(shard.machine.stateHash());
 });

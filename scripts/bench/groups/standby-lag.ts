@@ -43,7 +43,7 @@ export async function benchmarkStandbyLag({ pairs, scale, nodes }: BenchOptions)
     // The first run is a warm-up.
     for (let run = 0; run <= pairs; run++) runs.push(await lagUnder(peak / 2, port, replica, secondsPerRun * scale));
     const of = (field: keyof Lag): ReturnType<typeof spread> => spread(runs.slice(1).map((run) => run[field]));
-    print(`\n### Lag of a cluster that follows ${cluster.name}: median (range)\n`);
+    print(`\n### Lag of a standby ${cluster.name}: median (range)\n`);
     print("| peak, per s | load, per s | lag p50, ms | lag p99, ms | target p99 |\n|--:|--:|--:|--:|--:|");
     const lags = `${withRange(of("p50Ms"), 0)} | ${withRange(of("p99Ms"), 0)}`;
     print(`| ${(peak / 1000).toFixed(1)}k | ${thousands(of("perSecond"))} | ${lags} | < 200 |`);

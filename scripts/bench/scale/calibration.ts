@@ -60,7 +60,7 @@ export function calibrate(samplesOf: (nodes: number) => Samples, { cores, shards
   );
   const copies = replicasPerShard(4, shards);
   const forwarded = 1 - copies / 4;
-  const hostUs = median(four.loaded, (each) => {
+  const forwardingServiceUs = median(four.loaded, (each) => {
     const knownUs =
       (copies - 1 + forwarded) * each.commands * copyUs + (each.recordsApplied / replicas) * clusterRecordUs;
     return Math.max(0, ofRecordsUs(each, 4) - knownUs) / ((forwarded * each.recordsApplied) / copies);
@@ -69,7 +69,7 @@ export function calibrate(samplesOf: (nodes: number) => Samples, { cores, shards
   // costs.
   const recordUs = aloneRecordUs / 2;
   const replicaUs = (clusterRecordUs - recordUs) / (replicas + (replicas - 1) / 2);
-  const ofRecords = { recordUs, aloneUs: recordUs, replicaUs, followerUs: replicaUs / 2, hostUs };
+  const ofRecords = { recordUs, aloneUs: recordUs, replicaUs, followerUs: replicaUs / 2, forwardingServiceUs };
   const clientUs = median(alone.loaded, (each) => (1e6 * each.clientCpuSeconds) / each.commands);
   // The shortest syncs have not waited for a core.
   const wholeSyncUs = Math.min(...alone.loaded.map((each) => (1e6 * each.syncSeconds) / each.syncs));

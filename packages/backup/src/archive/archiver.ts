@@ -479,7 +479,7 @@ export class LogArchiver {
 function setBack(shard: number, position: number): QuipuError {
   return new QuipuError(
     "INVALID_CONFIGURATION",
-    `the data of this cluster was set back to an older copy: the archive has changes of shard ${shard}, up to position ${position}, that the cluster lacks. ` +
+    `the data of this cluster was rolled back to an older copy: the archive has changes of shard ${shard}, up to position ${position}, that the cluster lacks. ` +
       "Nothing is archived, because a restore would mix the two. To get these changes back, use quipu restore. " +
       "To go on without them, restart a node with another place in --archive, and --change-settings archive",
   );

@@ -3,7 +3,7 @@
  */
 import { type Clock, lsn, QuipuError } from "@quipu/core";
 import { ShardMap, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
-import { divideState } from "@quipu/shard";
+import { splitState } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import { RestoreWriter } from "./restore-writer.ts";
 
@@ -98,7 +98,7 @@ export async function divideShard(
       const text = `shard ${shard} cannot be split: a transaction on a hold was open at that moment; restore without --shards`;
       throw new QuipuError("CONFLICT", text);
     }
-    const divided = (await divideState(machine, clock, () => false)) as CounterMachine;
+    const divided = (await splitState(machine, clock, () => false)) as CounterMachine;
     const childWriter = new RestoreWriter(divided, initialMember, machine.logTimeMs);
     await divideShard(child, divided, childWriter, options);
   }

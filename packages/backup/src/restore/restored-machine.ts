@@ -5,7 +5,7 @@
 import { fromStoredMap } from "@quipu/cluster";
 import { type Clock, int64FromBigInt, type Lsn, QuipuError } from "@quipu/core";
 import { keySlot, type ShardSplit, type SlotSet } from "@quipu/routing";
-import { type BackupFailpoint, divideState, recordNotUnderstood } from "@quipu/shard";
+import { type BackupFailpoint, splitState, recordNotUnderstood } from "@quipu/shard";
 import {
   CounterMachine,
   type FinishCommand,
@@ -308,7 +308,7 @@ async function replay(
 /** Carries out the machine's pending split and returns the split child. */
 export async function divided(shard: number, machine: CounterMachine, clock: Pick<Clock, "endOfTurn">): Promise<Born> {
   const { child, epoch, leaving } = (machine.stateSplit as NonNullable<CounterMachine["stateSplit"]>).split;
-  const state = (await divideState(machine, clock, () => false)) as CounterMachine;
+  const state = (await splitState(machine, clock, () => false)) as CounterMachine;
   return { shard: child, split: { shard, child, epoch, leaving }, machine: state };
 }
 

@@ -11,7 +11,7 @@ import { ChunkBuilder } from "../format/content.ts";
 import { Pace } from "./pace.ts";
 
 /** The interval at which a replica's progress is polled. */
-const lookMs = 10;
+const checkIntervalMs = 10;
 /** The timeout for a log that makes no progress. It is longer than an election. */
 const timeoutMs = 10_000;
 /** The maximum size of the records that are buffered for a reader that is slower than the log. */
@@ -152,7 +152,7 @@ export class NodeBackupSource implements FollowedCluster {
     for (let replica = this.#replica(shard); !holds(replica); replica = this.#replica(shard)) {
       if (clock.monotonicMs() - sinceMs > timeoutMs) throw stalled(shard);
       push?.(replica);
-      await new Promise<void>((resolve) => void clock.setTimer(lookMs, resolve));
+      await new Promise<void>((resolve) => void clock.setTimer(checkIntervalMs, resolve));
     }
   }
 }

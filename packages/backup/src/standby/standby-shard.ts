@@ -67,7 +67,7 @@ export class StandbyShard implements ReplicaHandler {
       if (commandCount > 0) this.changedMs = machine.logTimeMs;
       if (machine.stateSplit !== undefined) break;
     }
-    if (!machine.isDividing) this.#applier.owed.releaseReads();
+    if (!machine.isSplitting) this.#applier.owed.releaseReads();
     this.#reads.advance(machine.appliedLsn + 1);
     // A standby writes no checkpoints. This costs no extra memory: each entry is marked as changed only once, and a
     // removed entry is dropped immediately.

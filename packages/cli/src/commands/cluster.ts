@@ -83,7 +83,7 @@ export function clusterCommand(): Command {
     drainCommand(),
     replaceCommand(),
     recoverCommand(),
-    promoteReplicaCommand(),
+    promoteStandbyCommand(),
     plannerCommand(),
     replicasCommand(),
     autoscaleCommand(),
@@ -170,11 +170,11 @@ function asking(
     });
 }
 
-function promoteReplicaCommand(): Command {
+function promoteStandbyCommand(): Command {
   return new Command("promote-standby")
-    .description("let a server that follows another cluster take over from it: it accepts changes from then on")
+    .description("promote a standby cluster, so that it accepts changes")
     .option("--force", "although the other cluster still answers: it accepts no changes from then on")
-    .addOption(endpointOption("HTTP address of the server that is to take over"))
+    .addOption(endpointOption("HTTP address of the standby"))
     .addOption(outputOption())
     .action(async ({ force, endpoint, output }: ClusterOptions & { readonly force?: true }) => {
       const answer = await askCluster(endpoint, { type: "promoteStandby", force: force === true }, process.env);

@@ -59,6 +59,6 @@ export function localProvisioner(options: LocalProviderOptions, tell: (text: str
     return { ...present, planning: { ...present.planning, autoscale: { ...limits, wanted: null, reason: null } } };
   };
   const provider = new LocalProvider(options);
-  const settings = { lookMs: 1_000, timeoutMs, lostMs: timeoutMs, pauseMsMin: 2_000 };
+  const settings = { checkIntervalMs: 1_000, timeoutMs, lostMs: timeoutMs, pauseMsMin: 2_000 };
   return new Provisioner({ provider, status, ask, clock: new NodeClock(), tell, settings });
 }

@@ -32,9 +32,9 @@ export function devCommand(): Command {
       parsePort,
       7379,
     )
-    .option("--http-port <PORT>", "the same for HTTP", parsePort, 7380)
-    .option("--peer-port <PORT>", "the same for the other nodes", parsePort, 7381)
-    .option("--cluster-port <PORT>", "the same for Redis Cluster clients", parsePort, 7382)
+    .option("--http-port <PORT>", "HTTP port of the first node", parsePort, 7380)
+    .option("--peer-port <PORT>", "peer port of the first node", parsePort, 7381)
+    .option("--cluster-port <PORT>", "Redis Cluster port of the first node", parsePort, 7382)
     .option("--autoscale", "start and stop nodes as the load asks for it, from 3 to 7 nodes", false)
     .addHelpText(
       "after",

@@ -24,7 +24,7 @@ interface ApplyOptions extends CommonOptions {
 
 export function rulesCommand(): Command {
   return new Command("rules")
-    .description("show and change what holds for all counters with a prefix")
+    .description("show and change the rules for key prefixes")
     .addHelpText(
       "after",
       `

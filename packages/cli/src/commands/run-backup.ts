@@ -39,7 +39,7 @@ interface CreateOptions extends Omit<PlaceOptions, "from"> {
  */
 const attemptsMax = 3;
 const splitMsMax = 120_000;
-const splitLookMs = 200;
+const splitCheckMs = 200;
 
 export async function runCreate({ to, keyFile, endpoint, output }: CreateOptions): Promise<void> {
   lowerPriority();
@@ -90,7 +90,7 @@ export async function create(files: BackupFiles, source: BackupSource, attempt: 
  */
 async function untilNoSplit(source: BackupSource): Promise<void> {
   const endMs = performance.now() + splitMsMax;
-  while (((await source.cluster()).map.splits ?? []).length > 0 && performance.now() < endMs) await pause(splitLookMs);
+  while (((await source.cluster()).map.splits ?? []).length > 0 && performance.now() < endMs) await pause(splitCheckMs);
 }
 
 export async function runList({ from, keyFile, output }: PlaceOptions): Promise<void> {

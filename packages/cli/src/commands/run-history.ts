@@ -30,7 +30,7 @@ interface HistoryOptions {
   readonly output: OutputForm;
 }
 
-const memoryLookMs = 100;
+const memoryCheckMs = 100;
 
 export async function runHistory(key: string, options: HistoryOptions): Promise<void> {
   const document = options.from === undefined ? await asked(key, options) : await read(key, options.from, options);
@@ -58,7 +58,7 @@ function limitMemory(mebibytes: number): void {
     process.stderr.write(`${describeError(new QuipuError("OVERLOADED", text))}\n`);
     process.exit(exitFailure);
   };
-  setInterval(look, memoryLookMs).unref();
+  setInterval(look, memoryCheckMs).unref();
 }
 
 async function asked(key: string, options: HistoryOptions): Promise<HistoryDocument> {

@@ -48,7 +48,7 @@ const forwarded: readonly NodeJS.Signals[] = ["SIGINT", "SIGTERM", "SIGHUP", "SI
  * The interval between checks for processes that the command has left behind. Each check reads two small files for
  * every process on the machine.
  */
-const lookMs = 100;
+const checkIntervalMs = 100;
 
 /** Resolves to the exit code of the command, when all its processes have ended. */
 async function run(lock: Lock, words: readonly string[], graceMs: number): Promise<number> {
@@ -65,7 +65,7 @@ async function run(lock: Lock, words: readonly string[], graceMs: number): Promi
   // Kill repeatedly, because a process may start another one meanwhile.
   const kill = (): void => {
     job.signal("SIGKILL");
-    killTimer = setTimeout(kill, lookMs);
+    killTimer = setTimeout(kill, checkIntervalMs);
   };
   const stop = (): void => {
     job.signal("SIGTERM");
@@ -97,6 +97,6 @@ async function untilNoneIsLeft(job: LockedJob, { name, signal }: Lock): Promise<
         `quipu: the command has ended; keeping the lock ${name} until its processes have too: ${left}\n`,
       );
     }
-    await pause(lookMs);
+    await pause(checkIntervalMs);
   }
 }

@@ -19,7 +19,7 @@ interface ScheduleFlags {
 /** The pause after a failure. A node may be starting, or a store may be briefly unavailable. */
 const retryMs = 60_000;
 /** The longest pause between two checks. If the cluster was restored meanwhile, it needs a backup at once. */
-const lookMs = 5 * 60_000;
+const checkIntervalMs = 5 * 60_000;
 
 export async function runSchedule({ to, keyFile, endpoint, every, keep }: ScheduleFlags): Promise<void> {
   const source = new RemoteSource([endpoint], process.env);
@@ -66,7 +66,7 @@ export class Schedule {
     try {
       const cluster = await this.#options.cluster();
       const dueMs = dueInMs(await this.#backupsOf(cluster), retention.everyMs, nowMs());
-      if (dueMs > 0) return Math.min(dueMs, lookMs);
+      if (dueMs > 0) return Math.min(dueMs, checkIntervalMs);
       await this.#create(cluster);
       await this.#tidy(cluster).catch((error: unknown) => {
         warn(`${describeError(error)}; old backups stay, and new ones are made as before`);

@@ -51,7 +51,7 @@ function voidCommand(): Command {
     .argument("<SHARD>", "number of the shard", parseShard)
     .argument("<COMMAND>", "the command, as quipu status names it: 1204/3")
     .option("--accept-loss", "void it, although a replica may have acknowledged it before a crash")
-    .option("--others-are-lost", "for nodes in front of a service: all that have not stopped too are gone for good")
+    .option("--others-are-lost", "for external-log nodes: all that have not stopped too are gone for good")
     .addOption(endpointOption("HTTP address of any node"))
     .addOption(outputOption())
     .addHelpText(

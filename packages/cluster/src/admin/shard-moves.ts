@@ -244,7 +244,7 @@ export function moveText(
   if (!isCopied) return `the data is copied to each of ${names(nodes)} that lacks it`;
   return leaving.length > 0
     ? `what is in progress on ${names(leaving)} is answered`
-    : "the log lets the old replicas go";
+    : "the old replicas are removed from the log";
 }
 
 function nodesOf(members: readonly MemberId[]): readonly number[] {

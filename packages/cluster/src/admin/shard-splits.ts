@@ -13,7 +13,7 @@ import { isMoving } from "../placement/placement.ts";
 export async function requestSplit(node: ClusterNode, shard: number, leaving: SlotSet): Promise<ShardSplit> {
   const { metadata, placements } = node;
   if (metadata === undefined) {
-    throw new QuipuError("INVALID_ARGUMENT", "nodes in front of a service have one shard, which cannot be split");
+    throw new QuipuError("INVALID_ARGUMENT", "external-log nodes have one shard, which cannot be split");
   }
   const placement = placements?.of(shard);
   if (placement !== undefined && isMoving(placement)) {

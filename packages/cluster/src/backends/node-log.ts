@@ -13,10 +13,10 @@ import {
   setAside,
 } from "@quipu/log";
 import type { ClusterFailpoint, WriterIdentity } from "@quipu/shard";
-import { RollbackCheck, type SetBack } from "../disk-rollback/rollback-check.ts";
+import { RollbackCheck, type Rollback } from "../disk-rollback/rollback-check.ts";
 import { WatermarkRegister } from "../disk-rollback/watermark-register.ts";
 import { type ClusterChainOptions, openClusterChain, type OpeningChain } from "../logs/cluster-chain.ts";
-import { keepsAlone } from "../logs/kept-alone.ts";
+import { hasOnlyCopy } from "../logs/kept-alone.ts";
 import { clusterWalDirectory, isDamage, isUsed, openWal, type WalOptions } from "../logs/node-wal.ts";
 import { onlyVoterDamage, OnlyVoterRegister, onlyVoterSetBack } from "../logs/only-voter.ts";
 import { metadataGroup } from "../metadata/group-numbers.ts";
@@ -56,16 +56,16 @@ export interface ClusterLog extends LogBackend {
   /** The addresses of the cluster's nodes, stored for the next start. */
   readonly known: KnownClusterRegister;
   /** The check of whether other nodes have seen a later state of this disk, which means that it was rolled back. */
-  readonly ages: Pick<RollbackCheck, "setBack" | "settled">;
+  readonly rollbackCheck: Pick<RollbackCheck, "rollback" | "settled">;
   /**
    * Handles a rolled-back disk: closes the log, and makes the next open use a new member id. Rejects with LOG_CORRUPT
    * if no other node has the lost data.
    */
-  leaveMember(found: SetBack): Promise<void>;
+  leaveMember(found: Rollback): Promise<void>;
 }
 
 /** The parts of a {@link ClusterLog} that exist as soon as the files are open. */
-type OpenFiles = Pick<ClusterLog, "identity" | "known" | "hub" | "opening" | "damage" | "ages" | "suspend">;
+type OpenFiles = Pick<ClusterLog, "identity" | "known" | "hub" | "opening" | "damage" | "rollbackCheck" | "suspend">;
 
 export const clusterMetadataDirectory = "metadata";
 
@@ -83,7 +83,7 @@ export async function openClusterLog(options: ClusterLogOptions): Promise<Cluste
   };
   try {
     const opened = await open(options, closers);
-    const leaveMember = async ({ text, isOnlyCopy }: SetBack): Promise<void> => {
+    const leaveMember = async ({ text, isOnlyCopy }: Rollback): Promise<void> => {
       const metadata = closers.shift();
       await close();
       try {
@@ -128,14 +128,14 @@ async function open(options: ClusterLogOptions, closers: Closers): Promise<OpenF
   let damage = await identify(options, identity, metadataDamage);
   const onlyVoter = new OnlyVoterRegister(metadata);
   await onlyVoter.load();
-  const ages = new WatermarkRegister(metadata, options.clock);
-  await ages.load();
+  const rollbackCheck = new WatermarkRegister(metadata, options.clock);
+  await rollbackCheck.load();
   // Ignore a failed write, as on a full disk: the other nodes report their watermarks again.
-  closers.push(() => ages.close().catch(() => undefined));
-  const files = { identity, metadata, onlyVoter, ages };
+  closers.push(() => rollbackCheck.close().catch(() => undefined));
+  const files = { identity, metadata, onlyVoter, rollbackCheck };
   let member = await openMember(options, files, closers);
   if (typeof member === "string") {
-    const isOnlyCopy = onlyVoter.isOnlyVoter(identity.present) || (await keepsAlone(metadata, identity.present));
+    const isOnlyCopy = onlyVoter.isOnlyVoter(identity.present) || (await hasOnlyCopy(metadata, identity.present));
     if (isOnlyCopy) throw onlyVoterDamage(member);
     damage = member;
     await becomeAnother(options, identity);
@@ -149,7 +149,7 @@ interface Files {
   readonly identity: IdentityRegister;
   readonly metadata: MetadataStore;
   readonly onlyVoter: OnlyVoterRegister;
-  readonly ages: WatermarkRegister;
+  readonly rollbackCheck: WatermarkRegister;
 }
 
 /**
@@ -158,9 +158,9 @@ interface Files {
  */
 async function openMember(
   options: ClusterLogOptions,
-  { identity, metadata, onlyVoter, ages: register }: Files,
+  { identity, metadata, onlyVoter, rollbackCheck: register }: Files,
   closers: Closers,
-): Promise<Pick<ClusterLog, "hub" | "opening" | "ages" | "suspend"> | string> {
+): Promise<Pick<ClusterLog, "hub" | "opening" | "rollbackCheck" | "suspend"> | string> {
   const isNew = identity.present.state === "new";
   if (!isNew) await requireMetadataGroup(metadata, identity.present);
   const wal = await openWal(options, identity);
@@ -170,7 +170,7 @@ async function openMember(
   const own = openPeerHub({ network: options.network ?? noNetwork, cluster: options.cluster, member: identity.member });
   let opening: OpeningChain | undefined;
   const configuration = (): Configuration | undefined => opening?.engines.group(metadataGroup)?.configuration;
-  const ages = new RollbackCheck({
+  const rollbackCheck = new RollbackCheck({
     hub: own,
     clock: options.clock,
     register,
@@ -184,14 +184,14 @@ async function openMember(
     isAlone: async (member) => {
       const { voters = [] } = configuration() ?? {};
       const isOnlyVoter = voters.length === 1 && voters.some((voter) => nodeOf(voter) === nodeOf(member));
-      return isOnlyVoter || (await keepsAlone(metadata, identity.present, member));
+      return isOnlyVoter || (await hasOnlyCopy(metadata, identity.present, member));
     },
     onFatal: options.onFatal,
     isBelieved: believesDisk(options),
     hasPeers: options.network !== undefined,
   });
-  closers.push(() => Promise.resolve(ages.close()));
-  const { hub } = ages;
+  closers.push(() => Promise.resolve(rollbackCheck.close()));
+  const { hub } = rollbackCheck;
   try {
     const opened = await openClusterChain(options, hub, { wal, file: metadata, identity, onlyVoter });
     opening = opened;
@@ -199,9 +199,9 @@ async function openMember(
     // Wait until the segments in the chains are open, so that lost data is found before anything relies on it. Stop
     // waiting if the disk was rolled back: it may name segments that are deleted or unreachable, and other nodes send
     // no updates to such a member.
-    if (opening.isKnown && !isNew) await Promise.race([opening.opened, ages.setBack]);
+    if (opening.isKnown && !isNew) await Promise.race([opening.opened, rollbackCheck.rollback]);
     opening.opened.catch(() => undefined);
-    return { hub, opening, ages, suspend: (reason) => wal.wal.suspend(reason) };
+    return { hub, opening, rollbackCheck, suspend: (reason) => wal.wal.suspend(reason) };
   } catch (error) {
     // If the write-ahead log is intact but the data of an engine or chain in it is not, the log also counts as lost.
     if (isNew || !isDamage(error) || opening?.isOfService(error) === true) throw error;
@@ -214,7 +214,7 @@ const noNetwork: Network = { listen: () => undefined, send: () => undefined, pee
 
 /** Tests only. */
 function believesDisk({ failpoints }: ClusterLogOptions): boolean {
-  return failpoints?.cluster === "set-back-disk-believed" || failpoints?.cluster === "rejoin-under-old-identity";
+  return failpoints?.cluster === "rolled-back-disk-trusted" || failpoints?.cluster === "rejoin-under-old-identity";
 }
 
 /**

@@ -6,7 +6,7 @@
 import type { Clock, Random } from "@quipu/core";
 import type { MetadataStore, Register, Subscription } from "@quipu/log";
 import { isBeyondRetry, Recurring, voidedKey } from "@quipu/shard";
-import { type ApplyFailure, linePlaceText } from "@quipu/state";
+import { type ApplyFailure, commandPlaceText } from "@quipu/state";
 import type { NodeNumbers } from "./node-numbers.ts";
 
 export interface StopReportsOptions {
@@ -79,5 +79,5 @@ export class StopReports {
 }
 
 function reportOf({ position, place }: ApplyFailure): string {
-  return `stopped at ${position} in ${place === undefined ? "no command" : linePlaceText(place)}`;
+  return `stopped at ${position} in ${place === undefined ? "no command" : commandPlaceText(place)}`;
 }

@@ -239,7 +239,7 @@ export class BootstrapProtocol {
     if (damaged.length > 0) {
       const lost = `the data directory of ${damaged.join(", ")} has lost the identity of its node`;
       return this.#wait(
-        `${lost}: its cluster takes it back, but none can be bootstrapped with it. Empty it to found one.`,
+        `${lost}: its cluster takes it back, but none can be bootstrapped with it. Empty it to bootstrap a new cluster.`,
       );
     }
     const absent = this.#others.filter((name) => !fresh.has(name));

@@ -32,41 +32,41 @@ export interface ChainControllerOptions {
 }
 
 /** The interval between two passes. */
-const lookMs = 1_000;
+const checkIntervalMs = 1_000;
 /**
  * A log's tail is checked only once in this many passes, because with an external service that takes an extra request.
  */
-const looksPerTail = 5;
+const passesPerTail = 5;
 /**
  * The number of consecutive passes that must want the same members before a segment is started. This skips the
  * intermediate step of replacing a node.
  */
-const looksBeforeChange = 2;
+const passesBeforeChange = 2;
 
 /** The background task that completes engine switches, drops trimmed segments and starts new ones. */
 export class ChainController {
   readonly #options: ChainControllerOptions;
   /** The state of each shard's chain. Splits add entries. */
-  readonly #kept: Map<number, KeptChain> = new Map();
-  readonly #looks: Recurring;
+  readonly #kept: Map<number, ChainMaintenance> = new Map();
+  readonly #loop: Recurring;
 
   constructor(options: ChainControllerOptions) {
     this.#options = options;
     const { clock, random } = options;
-    this.#looks = new Recurring({ clock, random, everyMs: lookMs, run: () => this.#look() });
+    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run: () => this.#reconcile() });
   }
 
   /** Stops the controller. It does not wait for a pass in progress, which ends when the logs are closed. */
   close(): void {
-    void this.#looks.close();
+    void this.#loop.close();
   }
 
   /** Runs one pass. Shards are handled one at a time, because a switch of all shards is not urgent. */
-  async #look(): Promise<void> {
+  async #reconcile(): Promise<void> {
     const { logs } = this.#options;
     for (const [shard, log] of [...logs]) {
-      if (this.#looks.isClosed) return;
-      const kept = this.#kept.get(shard) ?? new KeptChain(shard, log, this.#options, () => logs.size === 1);
+      if (this.#loop.isClosed) return;
+      const kept = this.#kept.get(shard) ?? new ChainMaintenance(shard, log, this.#options, () => logs.size === 1);
       this.#kept.set(shard, kept);
       try {
         await kept.look();
@@ -78,7 +78,7 @@ export class ChainController {
   }
 }
 
-class KeptChain {
+class ChainMaintenance {
   readonly #shard: number;
   readonly #view: LogView;
   readonly #metadataGroup: ChainControllerOptions["metadataGroup"];
@@ -86,10 +86,10 @@ class KeptChain {
   readonly #isDraining: ChainControllerOptions["isDraining"];
   readonly #engineOfSeveral: string;
   readonly #isOnly: () => boolean;
-  /** The members that should replace the current ones, as text. `#wantedLooks` counts the passes that wanted them. */
+  /** The members that should replace the current ones, as text. `#wantedPasses` counts the passes that wanted them. */
   #wanted = "";
-  #wantedLooks = 0;
-  #looksTaken = 0;
+  #wantedPasses = 0;
+  #passes = 0;
 
   constructor(
     shard: number,
@@ -108,7 +108,7 @@ class KeptChain {
 
   async look(): Promise<void> {
     const { log } = this.#view;
-    this.#looksTaken += 1;
+    this.#passes += 1;
     if (log.chain().next !== undefined || this.#mayAskTail()) await log.finishSealedChain();
     await log.dropTrimmed();
     if (this.#isOnly()) this.#alignLeaders();
@@ -124,7 +124,7 @@ class KeptChain {
     if (this.#metadataGroup === undefined) return true;
     const { segment } = this.#view;
     const isGroup = segment !== undefined && isClusterEngine(segment.engine);
-    return this.#looksTaken % looksPerTail === 0 && (this.#isOnly() || !isGroup);
+    return this.#passes % passesPerTail === 0 && (this.#isOnly() || !isGroup);
   }
 
   #alignLeaders(): void {
@@ -149,10 +149,10 @@ class KeptChain {
     const view = this.#metadataGroup()?.inspect();
     if (view?.role !== "leader") return;
     const wanted = this.#membersInstead(view.configuration);
-    this.#wantedLooks = wanted === this.#wanted ? this.#wantedLooks + 1 : 1;
+    this.#wantedPasses = wanted === this.#wanted ? this.#wantedPasses + 1 : 1;
     this.#wanted = wanted;
     const isSettled = !isJoint(view.configuration) && view.configurationIndex <= view.committed;
-    const membersChange = wanted !== "" && isSettled && this.#wantedLooks >= looksBeforeChange;
+    const membersChange = wanted !== "" && isSettled && this.#wantedPasses >= passesBeforeChange;
     // Passing `segment` makes this a no-op if the log has just been switched to another segment.
     const engine = membersChange && segment.engine === "local" ? this.#engineOfSeveral : segment.engine;
     if (membersChange || log.wearsOut()) await log.reconfigure(engine, undefined, segment);

@@ -34,7 +34,7 @@ export interface LeaderSpreadOptions {
   readonly isDraining: (node: number) => boolean;
 }
 
-const lookMs = 1_000;
+const checkIntervalMs = 1_000;
 /**
  * The time for which a member must be healthy before it gets a leadership. It outlasts an election, and a process that
  * keeps restarting.
@@ -98,19 +98,19 @@ export class LeaderSpread {
    */
   #apart: ReadonlySet<MemberId> = new Set();
   #apartBefore: ReadonlySet<MemberId> = new Set();
-  readonly #looks: Recurring;
+  readonly #loop: Recurring;
 
   constructor(options: LeaderSpreadOptions) {
     this.#options = options;
     const { clock, random } = options;
-    this.#looks = new Recurring({ clock, random, everyMs: lookMs, run: () => this.#look() });
+    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run: () => this.#reconcile() });
   }
 
   close(): void {
-    void this.#looks.close();
+    void this.#loop.close();
   }
 
-  #look(): Promise<void> {
+  #reconcile(): Promise<void> {
     const { logs, hub, isDraining } = this.#options;
     // With a single log there is nothing to spread, so its leader stays unless it is being drained.
     if (logs.size === 1 && !isDraining(nodeOf(hub.member))) return Promise.resolve();

@@ -35,7 +35,7 @@ export interface PlacementControllerOptions {
   readonly failpoint?: ClusterFailpoint | undefined;
 }
 
-const lookMs = 200;
+const checkIntervalMs = 200;
 /** A node that has been silent this long is assumed to have no client commands in flight. */
 const goneMs = 10_000;
 
@@ -87,7 +87,7 @@ export function nextPlacement(placement: Placement, log: PlacedLog): Placement {
 /** The background task that advances the moves of the shards that this node leads. */
 export class PlacementController {
   readonly #options: PlacementControllerOptions;
-  readonly #looks: Recurring;
+  readonly #loop: Recurring;
   /**
    * The time at which this node became the leader of each shard. A new leader may not have heard from a live member
    * yet.
@@ -97,15 +97,15 @@ export class PlacementController {
   constructor(options: PlacementControllerOptions) {
     this.#options = options;
     const { clock, random } = options;
-    this.#looks = new Recurring({ clock, random, everyMs: lookMs, run: () => this.#look() });
+    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run: () => this.#reconcile() });
   }
 
   /** Stops the controller. It does not wait for a pass in progress, which ends when the logs are closed. */
   close(): void {
-    void this.#looks.close();
+    void this.#loop.close();
   }
 
-  async #look(): Promise<void> {
+  async #reconcile(): Promise<void> {
     for (const [shard, view] of this.#options.logs) {
       const placement = this.#options.placements.of(shard);
       if (placement === undefined) continue;
@@ -119,7 +119,7 @@ export class PlacementController {
         // Expected errors (no quorum, no leader) are retried by the next pass.
         if (!(error instanceof QuipuError)) this.#options.onFatal(error);
       }
-      if (this.#looks.isClosed) return;
+      if (this.#loop.isClosed) return;
     }
   }
 

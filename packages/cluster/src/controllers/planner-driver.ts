@@ -43,7 +43,7 @@ export interface PlannerDriverOptions {
   /** The time for which a new leader collects reports from the other nodes before it plans. */
   readonly listenMs?: number;
   /** The interval between two plans. */
-  readonly lookMs?: number;
+  readonly checkIntervalMs?: number;
   readonly onStep?: (step: PlannerStep) => void;
   readonly onFailure?: (step: PlannerStep, error: QuipuError) => void;
   /** Called with an unexpected error, such as a broken invariant. */
@@ -67,7 +67,7 @@ interface ShardMemory {
 /** The background task that runs the planner and executes its steps, while this node leads the cluster. */
 export class PlannerDriver {
   readonly #options: PlannerDriverOptions;
-  readonly #looks: Recurring;
+  readonly #loop: Recurring;
   /** The times of recent steps and the backoff, for each shard on which this node has executed a step. */
   readonly #memory: Map<number, ShardMemory> = new Map();
   #inChargeSinceMs: number | undefined;
@@ -75,13 +75,13 @@ export class PlannerDriver {
 
   constructor(options: PlannerDriverOptions) {
     this.#options = options;
-    const { clock, random, lookMs = lookMsDefault } = options;
-    this.#looks = new Recurring({ clock, random, everyMs: lookMs, run: () => this.#look() });
+    const { clock, random, checkIntervalMs = lookMsDefault } = options;
+    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run: () => this.#reconcile() });
   }
 
   /** Stops the driver. Resolves when no step is in progress any more. */
   close(): Promise<void> {
-    return this.#looks.close();
+    return this.#loop.close();
   }
 
   /** The planner's notes on what it cannot do at present, and why. Empty on nodes that do not run the planner. */
@@ -89,7 +89,7 @@ export class PlannerDriver {
     return this.#remarks;
   }
 
-  async #look(): Promise<void> {
+  async #reconcile(): Promise<void> {
     const { clock, isInCharge, onFatal, listenMs = listenMsDefault } = this.#options;
     if (!isInCharge()) {
       this.#inChargeSinceMs = undefined;
@@ -104,7 +104,7 @@ export class PlannerDriver {
       const { steps, remarks } = planCluster(picture, this.#settings);
       this.#remarks = remarks;
       for (const step of steps) {
-        if (this.#looks.isClosed || !isInCharge()) return;
+        if (this.#loop.isClosed || !isInCharge()) return;
         await this.#carryOut(step, picture);
       }
     } catch (error) {

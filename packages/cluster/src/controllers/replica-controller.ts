@@ -38,13 +38,13 @@ export interface ReplicaControllerOptions {
 }
 
 /** The interval at which failed steps are retried. A change of a placement is handled immediately. */
-const lookMs = 500;
+const checkIntervalMs = 500;
 
 /** The background task that adds and removes this node's replicas to match the placements. */
 export class ReplicaController {
   readonly #options: ReplicaControllerOptions;
   readonly #node: number;
-  readonly #looks: Recurring;
+  readonly #loop: Recurring;
   readonly #watch: { close(): void };
   /** The shards with a step in progress. The value is true if the shard must be checked again after the step. */
   readonly #busy: Map<number, boolean> = new Map();
@@ -56,20 +56,25 @@ export class ReplicaController {
     this.#options = options;
     this.#node = nodeOf(options.member);
     const { clock, random, placements } = options;
-    this.#looks = new Recurring({ clock, random, everyMs: lookMs, run: () => Promise.resolve(this.#look()) });
-    this.#watch = placements.watch(() => this.#look());
-    this.#look();
+    this.#loop = new Recurring({
+      clock,
+      random,
+      everyMs: checkIntervalMs,
+      run: () => Promise.resolve(this.#reconcile()),
+    });
+    this.#watch = placements.watch(() => this.#reconcile());
+    this.#reconcile();
   }
 
   /** Stops the controller. Resolves when no step is in progress any more. */
   async close(): Promise<void> {
     this.#watch.close();
-    await this.#looks.close();
+    await this.#loop.close();
     await Promise.all(this.#steps);
   }
 
-  #look(): void {
-    if (this.#looks?.isClosed === true) return;
+  #reconcile(): void {
+    if (this.#loop?.isClosed === true) return;
     const { shards, logs } = this.#options;
     for (const shard of shards.map.shards) {
       // Skip a shard that was just created and whose log is not open yet.
@@ -95,7 +100,7 @@ export class ReplicaController {
         const again = isMore || this.#busy.get(shard) === true;
         this.#busy.delete(shard);
         this.#steps.delete(step);
-        if (again && !this.#looks.isClosed) this.#follow(shard);
+        if (again && !this.#loop.isClosed) this.#follow(shard);
       });
     this.#steps.add(step);
   }
@@ -113,7 +118,7 @@ export class ReplicaController {
       return isWanted;
     }
     if (!isWanted) {
-      if (!this.#isLetGo(chain, placement) || !shards.mayLeave(shard)) return false;
+      if (!this.#isRemoved(chain, placement) || !shards.mayLeave(shard)) return false;
       return await this.#giveUpUnlessNeeded(shard, chain, placement);
     }
     const { blockedBy } = chain;
@@ -167,7 +172,7 @@ export class ReplicaController {
     this.#cleared.delete(shard);
     const log = await chain.reopen(true);
     onLog(shard, log);
-    if (this.#looks.isClosed) return;
+    if (this.#loop.isClosed) return;
     shards.open(shard, log, () => {
       chain.follow(shards.find(shard));
       this.#follow(shard);
@@ -188,7 +193,7 @@ export class ReplicaController {
    * True if this node may discard its part of the log. The placement names the configuration from which the node is no
    * longer a member. But a leader that did not know the placement yet may have added it again since.
    */
-  #isLetGo(chain: ShardChain, { settled }: Placement): boolean {
+  #isRemoved(chain: ShardChain, { settled }: Placement): boolean {
     const { groups, member, failpoint } = this.#options;
     if (failpoint === "forgets-while-it-votes") return true;
     return chain.groupsNamed.every((number) => {
@@ -213,7 +218,7 @@ export class ReplicaController {
     chain.isForgetting = true;
     try {
       const isHasty = this.#options.failpoint === "forgets-while-it-votes";
-      if (!isHasty && !(await chain.confirmLetGo(settled.group))) return false;
+      if (!isHasty && !(await chain.confirmRemoval(settled.group))) return false;
       const placement = this.#options.placements.of(shard);
       if (placement === undefined || this.#isWanted(placement)) return true;
       await this.#giveUp(shard, chain);

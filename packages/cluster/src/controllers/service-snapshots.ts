@@ -36,19 +36,19 @@ interface Publishing {
 }
 
 /** The interval of the check for an engine switch. */
-const lookMs = 1_000;
+const checkIntervalMs = 1_000;
 
 export class ServiceSnapshots {
   readonly #options: ServiceSnapshotsOptions;
   #publishing: Publishing | undefined;
   /** The repositories in services that the log has switched away from. They still have to be cleared. */
   readonly #left: Set<SnapshotRepository> = new Set();
-  readonly #looks: Recurring;
+  readonly #loop: Recurring;
 
   constructor(options: ServiceSnapshotsOptions) {
     this.#options = options;
     const { clock, random } = options;
-    this.#looks = new Recurring({ clock, random, everyMs: lookMs, run: () => this.#look() });
+    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run: () => this.#reconcile() });
   }
 
   /** The highest position up to which the log may be trimmed, regardless of the nodes' checkpoints. */
@@ -59,7 +59,7 @@ export class ServiceSnapshots {
   }
 
   async close(): Promise<void> {
-    await this.#looks.close();
+    await this.#loop.close();
     await this.#publishing?.publisher.close();
   }
 
@@ -71,7 +71,7 @@ export class ServiceSnapshots {
     return segment === undefined ? undefined : this.#options.places.placeOf(this.#options.number, segment);
   }
 
-  async #look(): Promise<void> {
+  async #reconcile(): Promise<void> {
     try {
       await this.#follow();
       await this.#clearLeft();
@@ -89,7 +89,7 @@ export class ServiceSnapshots {
     if (place === present?.place) return;
     const isNeeded = segment !== undefined && place !== undefined;
     const repository = isNeeded ? await places.repositoryOf(number, segment) : undefined;
-    if (this.#looks.isClosed) return;
+    if (this.#loop.isClosed) return;
     if (isNeeded && present !== undefined && repository === present.repository) {
       this.#publishing = { ...present, place };
       return;
@@ -99,13 +99,13 @@ export class ServiceSnapshots {
       this.#left.add(present.repository);
       await present.publisher.close();
     }
-    if (!isNeeded || repository === undefined || this.#looks.isClosed) return;
+    if (!isNeeded || repository === undefined || this.#loop.isClosed) return;
     this.#publishing = { place, repository, publisher: this.#publisherTo(repository) };
   }
 
   /** Removes the snapshots from services that keep no segment of the log any more. */
   async #clearLeft(): Promise<void> {
-    if (this.#left.size === 0 || this.#looks.isClosed) return;
+    if (this.#left.size === 0 || this.#loop.isClosed) return;
     const { places, number, view } = this.#options;
     const { segments } = view.log.chain();
     const inUse = new Set(await Promise.all(segments.map((segment) => places.repositoryOf(number, segment))));

@@ -51,7 +51,7 @@ export interface SplitControllerOptions {
   readonly onFatal: (error: unknown) => void;
 }
 
-const lookMs = 100;
+const checkIntervalMs = 100;
 /**
  * The delay between opening the new shard's log and splitting. The other replicas open the log meanwhile, which
  * shortens the pause for clients.
@@ -61,7 +61,7 @@ const openedMs = 500;
 /** The background task that executes announced splits. */
 export class SplitController {
   readonly #options: SplitControllerOptions;
-  readonly #looks: Recurring;
+  readonly #loop: Recurring;
   readonly #watch: { close(): void };
   /** The shards whose logs are being opened. */
   readonly #opening = new Set<number>();
@@ -71,7 +71,7 @@ export class SplitController {
   constructor(options: SplitControllerOptions) {
     this.#options = options;
     const { clock, random, metadata } = options;
-    this.#looks = new Recurring({ clock, random, everyMs: lookMs, run: () => this.#look() });
+    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run: () => this.#reconcile() });
     this.#watch = metadata.watch?.(() => this.#learn()) ?? { close: () => undefined };
     this.#learn();
   }
@@ -79,7 +79,7 @@ export class SplitController {
   /** Stops the controller. It does not wait for a pass in progress, which ends when the logs are closed. */
   close(): void {
     this.#watch.close();
-    void this.#looks.close();
+    void this.#loop.close();
   }
 
   /**
@@ -103,7 +103,7 @@ export class SplitController {
 
   #open(shard: number): void {
     const { open, onLog, shards, chainOf, clock } = this.#options;
-    if (this.#opening.has(shard) || this.#looks?.isClosed === true) return;
+    if (this.#opening.has(shard) || this.#loop?.isClosed === true) return;
     const opened = open(shard);
     if (opened === undefined) return;
     this.#opening.add(shard);
@@ -113,7 +113,7 @@ export class SplitController {
           onLog(shard, log);
           this.#openedMs.set(shard, clock.monotonicMs());
           const chain = chainOf(shard);
-          if (this.#looks.isClosed || !chain.hasReplica) return;
+          if (this.#loop.isClosed || !chain.hasReplica) return;
           shards.expect(shard, log);
           chain.follow(shards.find(shard));
         },
@@ -127,12 +127,12 @@ export class SplitController {
     if (!(error instanceof QuipuError)) this.#options.onFatal(error);
   }
 
-  async #look(): Promise<void> {
+  async #reconcile(): Promise<void> {
     const register = this.#learn();
     if (register === undefined) return;
     for (const split of register.splits) this.#prepare(split);
     for (const split of register.splits) {
-      if (this.#looks.isClosed) return;
+      if (this.#loop.isClosed) return;
       if (this.#leads(split.shard)) await this.#carryOn(register, split).catch((error: unknown) => this.#failed(error));
     }
     for (const shard of register.shards) {

@@ -17,7 +17,7 @@ import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
 import type { PeerHandler, PeerHub, PeerHubStatistics, PeerMessageType } from "@quipu/log";
 import type { DiskWatermark as DiskWatermarkTold, DiskWatermarkSeen, PeerMessage } from "@quipu/protocol";
-import { type DiskWatermark, type DiskStart, isSetBack } from "./watermark.ts";
+import { type DiskWatermark, type DiskStart, isRolledBack } from "./watermark.ts";
 import type { WatermarkRegister } from "./watermark-register.ts";
 
 export interface RollbackCheckOptions {
@@ -47,7 +47,7 @@ export interface RollbackCheckOptions {
 }
 
 /** A detected rollback of this node's disk. */
-export interface SetBack {
+export interface Rollback {
   /** A description of the rollback, for operators. */
   readonly text: string;
   /** True if a peer knows that no other node has the data that this disk has lost. */
@@ -77,7 +77,7 @@ const timeoutMs = 250;
  */
 export class RollbackCheck {
   /** Resolves if the disk turns out to have been rolled back. */
-  readonly setBack: Promise<SetBack>;
+  readonly rollback: Promise<Rollback>;
   /**
    * Resolves when every member of the cluster has confirmed this start, when the wait times out, or when the check is
    * closed.
@@ -99,14 +99,14 @@ export class RollbackCheck {
   #isClosed = false;
   readonly #beganMs: number;
   #cancelTimer: () => void = () => undefined;
-  #onSetBack: (found: SetBack) => void = () => undefined;
+  #onSetBack: (found: Rollback) => void = () => undefined;
   #onSettled: () => void = () => undefined;
 
   constructor(options: RollbackCheckOptions) {
     this.#options = options;
     this.#beganMs = options.clock.monotonicMs();
     this.#start = { tag: options.tag, frames: options.durableFrames() };
-    this.setBack = new Promise((resolve) => (this.#onSetBack = resolve));
+    this.rollback = new Promise((resolve) => (this.#onSetBack = resolve));
     this.settled = new Promise((resolve) => (this.#onSettled = resolve));
     const { hub } = options;
     this.hub = new ConfirmedHub(hub, (member) => this.#isSettled && this.#confirmed.has(member));
@@ -187,7 +187,7 @@ export class RollbackCheck {
     const own = this.#watermark;
     if (own === undefined || this.#isClosed) return;
     const { register, isBelieved } = this.#options;
-    if (!isBelieved && isSetBack(register.history, own.frames, seen)) {
+    if (!isBelieved && isRolledBack(register.history, own.frames, seen)) {
       this.close();
       this.#confirmed.clear();
       this.#onSetBack({ text: textOf(from, own, seen), isOnlyCopy: seen.alone });
@@ -227,7 +227,7 @@ export class RollbackCheck {
 function textOf(from: MemberId, own: DiskWatermark, seen: DiskWatermark): string {
   const has = `start ${own.starts} with ${own.frames} writes in its log`;
   const had = `start ${seen.starts} with ${seen.frames}`;
-  return `the disk was set back to an earlier state: it is at ${has}, and node ${nodeOf(from)} remembers ${had}`;
+  return `the disk was rolled back to an earlier state: it is at ${has}, and node ${nodeOf(from)} remembers ${had}`;
 }
 
 /**

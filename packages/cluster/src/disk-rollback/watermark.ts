@@ -29,7 +29,7 @@ export interface DiskHistory {
  * True if this disk was rolled back. `seen` is the watermark that a peer remembers of it. The counters alone cannot
  * show this, because the disk may have been started and written to many times since the rollback.
  */
-export function isSetBack({ starts, recent }: DiskHistory, framesNow: number, seen: DiskWatermark): boolean {
+export function isRolledBack({ starts, recent }: DiskHistory, framesNow: number, seen: DiskWatermark): boolean {
   if (seen.starts > starts) return true;
   const at = recent.length - 1 - (starts - seen.starts);
   const start = recent[at];

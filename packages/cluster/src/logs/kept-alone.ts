@@ -13,7 +13,7 @@ import { decodeState } from "../metadata/registers.ts";
  * Resolves to true if a segment is stored only by `member`, which defaults to this node. Needs neither an open log nor
  * a quorum. Rejects with LOG_CORRUPT if the file does not decode.
  */
-export async function keepsAlone(
+export async function hasOnlyCopy(
   file: MetadataStore,
   identity: ClusterIdentity,
   member: MemberId = memberOf(identity.node, identity.generation),

@@ -16,7 +16,7 @@ import { type Configuration, type MemberId, memberOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
-import { keepsAlone } from "./kept-alone.ts";
+import { hasOnlyCopy } from "./kept-alone.ts";
 
 interface StoredVoter {
   /** The member to which the value applies. It says nothing about other members, even earlier ones on the same disk. */
@@ -100,7 +100,7 @@ export async function mayRefetch(metadata: MetadataStore): Promise<boolean> {
   if (identity?.state !== "member") return false;
   const register = new OnlyVoterRegister(metadata);
   await register.load();
-  return !register.isOnlyVoter(identity) && !(await keepsAlone(metadata, identity));
+  return !register.isOnlyVoter(identity) && !(await hasOnlyCopy(metadata, identity));
 }
 
 /** Returns the error for a damaged log that must not be moved aside, because no other node has its data. */

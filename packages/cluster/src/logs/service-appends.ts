@@ -26,7 +26,7 @@ export interface ServiceAppendsOptions {
 /** The timeout for the writer's reply: several times as long as a service takes on a busy machine. */
 const answerMsMax = 3_000;
 /** The interval of the check for timeouts and for a change of the writer. */
-const lookMs = 100;
+const checkIntervalMs = 100;
 /** The maximum number of appends without an outcome. A replica has only a few records in flight. */
 const appendsMax = 1024;
 /** The number of requests in one stream. A request's number encodes its stream and its index in the stream. */
@@ -122,7 +122,7 @@ export class ServiceAppends {
       const again: Append[] = [];
       for (const { append, request } of this.#sent.splice(0)) {
         // If a later request is already in the log, a retry would break the order.
-        if (request < this.#appended) append.reject(new QuipuError("OVERLOADED", "who writes to the log refused it"));
+        if (request < this.#appended) append.reject(new QuipuError("OVERLOADED", "the leader refused the append"));
         else again.push({ ...append, isRefused: true });
       }
       this.#waiting = [...again, ...this.#waiting];
@@ -175,7 +175,7 @@ export class ServiceAppends {
   }
 
   #lookLater(): void {
-    this.#cancelLook ??= this.#options.clock.setTimer(lookMs, () => {
+    this.#cancelLook ??= this.#options.clock.setTimer(checkIntervalMs, () => {
       this.#cancelLook = undefined;
       this.#look();
       if (this.#sent.length > 0) this.#lookLater();

@@ -210,7 +210,7 @@ export class ShardChain {
    * relies on this node. Otherwise it rewrites the chain unchanged, so that a concurrent switch that names this node
    * has to retry, and then sees that the node has been dropped.
    */
-  async confirmLetGo(settled: number): Promise<boolean> {
+  async confirmRemoval(settled: number): Promise<boolean> {
     const { metadata, shard, link } = this.#options;
     const key = chainKey(shard);
     const stored = await metadata.get(key);

@@ -48,7 +48,7 @@ async function storedMap({ metadata, shards, mayFound, given }: ShardMapOptions)
   if (!mayFound) return await appears(metadata);
   if (given?.epoch === 1 && shards !== undefined && shards !== given.shards.length) {
     const text = `the data that are there make a cluster of ${count(given.shards.length)}, not of ${shards}`;
-    throw new QuipuError("INVALID_CONFIGURATION", `${text}: found the cluster empty, or leave --shards out`);
+    throw new QuipuError("INVALID_CONFIGURATION", `${text}: bootstrap an empty cluster, or leave --shards out`);
   }
   const map = given ?? ShardMap.even(shards ?? 1);
   if (await metadata.compareAndSet(mapKey, 0, encode(map))) return map;

@@ -22,7 +22,7 @@ import { NodePlacement } from "../controllers/node-placement.ts";
 import { ServiceSnapshots } from "../controllers/service-snapshots.ts";
 import { SplitController } from "../controllers/split-controller.ts";
 import { WallClocks } from "../controllers/wall-clocks.ts";
-import type { SetBack } from "../disk-rollback/rollback-check.ts";
+import type { Rollback } from "../disk-rollback/rollback-check.ts";
 import type { ShardLogs } from "../logs/cluster-chain.ts";
 import { leadsLog } from "../logs/leads-log.ts";
 import { LogView } from "../logs/log-view.ts";
@@ -124,7 +124,7 @@ export class ClusterNode {
   }
 
   async #startInCluster(options: ClusterNodeOptions & ClusterMember): Promise<void> {
-    for (let setBack: SetBack | undefined; ;) {
+    for (let rollback: Rollback | undefined; ;) {
       const mayDrop = (shard: number, upTo: number): boolean =>
         this.#shards?.mayDrop(shard, upTo) ?? options.isArchived?.() !== true;
       const opening = openClusterLog({ ...clusterLogOptions(options, () => this.#isStopped), mayDrop });
@@ -132,40 +132,40 @@ export class ClusterNode {
       const log = await opening;
       this.#backend = this.#log = log;
       this.#isLeaving = false;
-      this.#damage = setBack?.text ?? log.damage;
+      this.#damage = rollback?.text ?? log.damage;
       if (this.#damage !== undefined) this.#options.onDamage?.(this.#damage);
       if (this.#isStopped) await this.stop();
-      setBack = await this.#serveUnlessSetBack(log);
-      if (setBack === undefined) return;
+      rollback = await this.#serveUnlessRolledBack(log);
+      if (rollback === undefined) return;
       // The node has not served clients or sent any group's messages yet, so it can restart as a new member with the
       // same state.
       await this.#stopServing();
       if (this.#isStopped) throw new QuipuError("SHUTTING_DOWN", "the node is stopping");
-      await log.leaveMember(setBack);
+      await log.leaveMember(rollback);
     }
   }
 
   /**
    * Resolves to undefined when the node serves, or to the rollback if one is detected first. A later rollback is fatal.
    */
-  async #serveUnlessSetBack(log: ClusterLog): Promise<SetBack | undefined> {
-    const { setBack } = log.ages;
+  async #serveUnlessRolledBack(log: ClusterLog): Promise<Rollback | undefined> {
+    const { rollback } = log.rollbackCheck;
     const serving = this.#serveCluster(log);
-    const found = await Promise.race([serving.then(() => undefined), setBack]);
+    const found = await Promise.race([serving.then(() => undefined), rollback]);
     if (found !== undefined) {
       this.#isLeaving = true;
       serving.catch(() => undefined);
       return found;
     }
-    void setBack.then(({ text }) => {
-      if (!this.#isStopped) this.#options.onFatal(setBackWhileServing(text));
+    void rollback.then(({ text }) => {
+      if (!this.#isStopped) this.#options.onFatal(rolledBackWhileServing(text));
     });
     return undefined;
   }
 
   async #serveCluster(log: ClusterLog): Promise<void> {
     const opened = await log.opened;
-    await log.ages.settled;
+    await log.rollbackCheck.settled;
     // After a rollback, the log of the previous member may finish opening late. It is closed, so ignore it.
     if (this.#isLeaving || this.#log !== log) return;
     await this.#serve(log, opened, log);
@@ -550,7 +550,7 @@ type GroupsOfLogs = ConstructorParameters<typeof LogView>[1];
 /** The groups of an external-log node: it has none. */
 const noGroups = { group: (): undefined => undefined };
 
-function setBackWhileServing(text: string): QuipuError {
+function rolledBackWhileServing(text: string): QuipuError {
   return new QuipuError(
     "LOG_CORRUPT",
     `${text}. This process ends; at its next start the node joins its cluster anew.`,

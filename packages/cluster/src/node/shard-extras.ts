@@ -45,7 +45,7 @@ export function shardExtras(options: ClusterNodeOptions): Partial<ShardOptions> 
 function isNodes(failpoint: ClusterFailpoint): failpoint is Exclude<ClusterFailpoint, ShardFailpoint> {
   return (
     failpoint === "rejoin-under-old-identity" ||
-    failpoint === "set-back-disk-believed" ||
+    failpoint === "rolled-back-disk-trusted" ||
     failpoint === "incarnation-not-raised" ||
     failpoint === "forgets-while-it-votes" ||
     failpoint === "comes-back-without-memory" ||

@@ -31,7 +31,7 @@ export function planLeaders(draft: Draft): void {
  */
 function leaveDraining(draft: Draft, shard: DraftShard): void {
   if (shard.leader === undefined || draft.standingOf(shard.leader) !== "draining") return;
-  const taker = smallest(heirsOf(draft, shard), (node) => [(node.leading + leaderWork(shard)) / node.size]);
+  const taker = smallest(leaderCandidates(draft, shard), (node) => [(node.leading + leaderWork(shard)) / node.size]);
   if (taker === undefined) return;
   handOver(draft, shard, taker, `${draft.nameOf(shard.leader)} is drained`);
 }
@@ -44,7 +44,11 @@ function evenOut(draft: Draft): boolean {
     const most = share(giver) - gainMin * average;
     const options = draft.shards.flatMap((shard) => {
       if (shard.leader !== giver.node || !mayHandOver(draft, shard)) return [];
-      return heirsOf(draft, shard).map((taker) => ({ shard, taker, busier: busierAfter(shard, giver, taker) }));
+      return leaderCandidates(draft, shard).map((taker) => ({
+        shard,
+        taker,
+        busier: busierAfter(shard, giver, taker),
+      }));
     });
     const best = smallest(options, ({ busier }) => [busier]);
     if (best === undefined || best.busier >= most) continue;
@@ -71,7 +75,7 @@ function mayHandOver(draft: Draft, shard: DraftShard): boolean {
 }
 
 /** Returns the nodes that can take over as the shard's leader. */
-function heirsOf(draft: Draft, shard: DraftShard): readonly DraftNode[] {
+function leaderCandidates(draft: Draft, shard: DraftShard): readonly DraftNode[] {
   return draft.nodes.filter(
     ({ node, standing }) =>
       standing === "well" && node !== shard.leader && shard.nodes.includes(node) && isServing(shard, node),

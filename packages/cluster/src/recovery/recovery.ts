@@ -32,21 +32,21 @@ import {
 } from "../metadata/identity.ts";
 import { type Recovery, RecoveryRegister } from "../metadata/recovery-register.ts";
 import { fromStoredMap, toStoredMap } from "../metadata/stored-map.ts";
-import { type OtherDirectory, withOthers } from "./left-copies.ts";
+import { type OtherDirectory, withOthers } from "./surviving-copies.ts";
 import {
-  type LeftLogs,
+  type SurvivingLogs,
   type LeftLogsOptions,
-  type LeftShard,
+  type SurvivingShard,
   type ShardElsewhere,
   nothing,
   replayLeftLogs,
   storeLacks,
   storesOf,
-} from "./left-logs.ts";
+} from "./surviving-logs.ts";
 
 export interface RecoverClusterOptions extends LeftLogsOptions {
   /** False for a dry run, which only reports what would be done. */
-  readonly isMeant: boolean;
+  readonly isConfirmed: boolean;
   /** The data directories of other surviving nodes. */
   readonly others?: readonly OtherDirectory[];
 }
@@ -62,7 +62,7 @@ export interface RecoveryReport {
   /** The id of the new cluster. Undefined after a dry run. */
   readonly toCluster: number | undefined;
   /** The recovered shards, sorted by number. */
-  readonly shards: readonly LeftShard[];
+  readonly shards: readonly SurvivingShard[];
   /** The shards that none of the directories has. It can be non-empty only after a dry run. */
   readonly elsewhere: readonly ShardElsewhere[];
   /** The voters of the old cluster. */
@@ -74,7 +74,7 @@ export interface RecoveryReport {
  * recover or a shard is missing, and with LOG_CORRUPT or STORE_CORRUPT if the data is damaged.
  */
 export async function recoverCluster(options: RecoverClusterOptions): Promise<RecoveryReport> {
-  const { disk, clock, random, isMeant, onFatal } = options;
+  const { disk, clock, random, isConfirmed, onFatal } = options;
   if (!(await isUsed(disk, clusterMetadataDirectory))) throw nothing("is empty, or lacks its metadata/");
   const metadata = await fileMetadataStore(disk, clusterMetadataDirectory, onFatal);
   try {
@@ -93,7 +93,7 @@ export async function recoverCluster(options: RecoverClusterOptions): Promise<Re
     const left = await withOthers(options, present, own, options.others ?? []);
     const { shards, elsewhere, voters } = left;
     const report = { node: present.node, fromCluster: present.cluster, shards, elsewhere, oldVoters: voters };
-    if (!isMeant) return { outcome: "would", toCluster: undefined, ...report };
+    if (!isConfirmed) return { outcome: "would", toCluster: undefined, ...report };
     if (elsewhere.length > 0) throw incomplete(elsewhere);
     let recovery = register.pendingFor(present);
     if (recovery === undefined) {
@@ -113,7 +113,7 @@ async function finish(
   options: RecoverClusterOptions,
   identity: IdentityRegister,
   { cluster, generation }: Recovery,
-  { map, shards }: LeftLogs,
+  { map, shards }: SurvivingLogs,
 ): Promise<void> {
   const { present } = identity;
   const initialMember = memberOf(present.node, generation);
@@ -130,7 +130,7 @@ async function finish(
   await setAside(options.disk, clusterWalDirectory);
 }
 
-function startsOf(map: ShardMap, shards: readonly LeftShard[]): Pick<ClusterIdentity, "startsAfter" | "shards"> {
+function startsOf(map: ShardMap, shards: readonly SurvivingShard[]): Pick<ClusterIdentity, "startsAfter" | "shards"> {
   const startsAfter = shards.find(({ shard }) => shard === 0)?.position ?? 0;
   if (shards.length === 1) return { startsAfter };
   const others = shards.filter(({ shard }) => shard !== 0);
@@ -143,13 +143,13 @@ function startsOf(map: ShardMap, shards: readonly LeftShard[]): Pick<ClusterIden
 
 /** Handles a repeated call, or a crash after the new identity was stored. */
 async function alreadyRecovered(
-  { disk, store, clock, isMeant }: RecoverClusterOptions,
+  { disk, store, clock, isConfirmed }: RecoverClusterOptions,
   present: ClusterIdentity,
   { from }: Recovery,
 ): Promise<RecoveryReport> {
   const map = present.shards === undefined ? ShardMap.even(1) : fromStoredMap(present.shards.map);
   const storeOf = storesOf(store, map);
-  const shards: LeftShard[] = [];
+  const shards: SurvivingShard[] = [];
   for (const shard of map.shards) {
     const machine = new CounterMachine({});
     await loadMachine(storeOf(shard), machine, clock);
@@ -160,7 +160,7 @@ async function alreadyRecovered(
     const rest = { keptRecords: 0, missing: undefined, isOwn: true } as const;
     shards.push({ shard, storedPosition: position, position, machine, store, ...rest });
   }
-  if (isMeant && (await isUsed(disk, clusterWalDirectory))) await setAside(disk, clusterWalDirectory);
+  if (isConfirmed && (await isUsed(disk, clusterWalDirectory))) await setAside(disk, clusterWalDirectory);
   return {
     outcome: "already",
     node: present.node,

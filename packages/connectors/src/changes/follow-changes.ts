@@ -15,7 +15,7 @@ const retryMs = 200;
  * The interval between checks of the table. If no counter changes, nothing else would notice that the database was
  * rolled back.
  */
-const lookMs = 1_000;
+const checkIntervalMs = 1_000;
 
 export interface FollowOptions {
   readonly table: Pick<ChangesTable, "progress" | "write" | "isAsLeft">;
@@ -100,9 +100,9 @@ async function follow(options: FollowOptions, { position, round }: Progress): Pr
   const look = (): void => {
     isLookDue = true;
     startWriting();
-    cancelLook = clock.setTimer(lookMs, look);
+    cancelLook = clock.setTimer(checkIntervalMs, look);
   };
-  let cancelLook = clock.setTimer(lookMs, look);
+  let cancelLook = clock.setTimer(checkIntervalMs, look);
   // oxlint-disable-next-line no-restricted-properties -- Neither is a timeout, and their controllers live as long.
   const ends = AbortSignal.any([signal, failing.signal]);
   try {

@@ -46,7 +46,7 @@ export class GatewayNodes {
   readonly #balancer: Balancer;
   readonly #nodes = new Map<string, GatewayNode>();
   readonly #refused = new Set<string>();
-  #looks: readonly Recurring[] = [];
+  #loop: readonly Recurring[] = [];
 
   constructor(options: GatewayNodesOptions) {
     this.#options = options;
@@ -66,7 +66,7 @@ export class GatewayNodes {
     await this.#discover(true);
     await this.#probeAll();
     const { clock, random } = this.#options;
-    this.#looks = [
+    this.#loop = [
       new Recurring({ clock, random, everyMs: discoveryMs, run: () => this.#discover(false) }),
       new Recurring({ clock, random, everyMs: probeMs, run: () => this.#probeAll() }),
     ];
@@ -74,7 +74,7 @@ export class GatewayNodes {
 
   /** Does not wait for a check in progress, which may be waiting for a dead node. */
   close(): void {
-    for (const look of this.#looks) void look.close();
+    for (const look of this.#loop) void look.close();
   }
 
   /**

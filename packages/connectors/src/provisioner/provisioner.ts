@@ -30,7 +30,7 @@ export interface ProvisionerOptions {
 }
 
 export interface ProvisionerSettings {
-  readonly lookMs: number;
+  readonly checkIntervalMs: number;
   /** The time within which a new node must have joined the cluster, and a leaving node must have left it. */
   readonly timeoutMs: number;
   /** The time after which an unreachable node counts as lost. */
@@ -40,7 +40,7 @@ export interface ProvisionerSettings {
 }
 
 const defaults: ProvisionerSettings = {
-  lookMs: 2_000,
+  checkIntervalMs: 2_000,
   timeoutMs: 600_000,
   lostMs: 600_000,
   pauseMsMin: 10_000,
@@ -82,7 +82,7 @@ export class Provisioner {
       try {
         await this.#look();
         this.#pauseMs = 0;
-        await this.#wait(this.#settings.lookMs);
+        await this.#wait(this.#settings.checkIntervalMs);
       } catch (error) {
         if (!(error instanceof ProviderFailure || error instanceof QuipuError)) throw error;
         if (this.#isStopped) return;
@@ -201,7 +201,7 @@ export class Provisioner {
 
   /** Drains a node, removes it from the cluster, and only then returns its machine. */
   async #giveBack({ name, node }: ClusterNodeStatus): Promise<void> {
-    this.#tell(`${name} is drained`);
+    this.#tell(`draining ${name}`);
     await this.#repeat({ type: "drain", name, isCancelled: false });
     const machine = node === null ? undefined : { name, node };
     // Record the machine before removing the node, because afterwards only this record shows that it exists.
@@ -265,7 +265,7 @@ export class Provisioner {
         const isInProgress =
           error instanceof QuipuError && (error.code === "OVERLOADED" || error.outcome === "unknown");
         if (!isInProgress || this.#isStopped || this.#options.clock.monotonicMs() >= untilMs) throw error;
-        await this.#wait(this.#settings.lookMs);
+        await this.#wait(this.#settings.checkIntervalMs);
       }
     }
   }
@@ -285,7 +285,7 @@ export class Provisioner {
       const status = await this.#options.status().catch(() => undefined);
       const found = status === undefined ? undefined : find(status.nodes);
       if (found !== undefined || this.#isStopped || this.#options.clock.monotonicMs() >= untilMs) return found;
-      await this.#wait(this.#settings.lookMs);
+      await this.#wait(this.#settings.checkIntervalMs);
     }
   }
 

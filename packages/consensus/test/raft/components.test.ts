@@ -127,7 +127,7 @@ describe("durability", () => {
     expect([durability.persisted, durability.completedToken]).toEqual([5, 2]);
   });
 
-  test("P6: an answer for entries that were replaced says nothing about those in their place", () => {
+  test("an answer for entries that were replaced says nothing about those in their place", () => {
     const durability = new Durability(at(0), undefined);
     durability.issued(1, at(10)); // 1..10
     durability.truncatedFrom(at(5));

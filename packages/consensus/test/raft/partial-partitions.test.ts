@@ -89,7 +89,7 @@ class Net {
   }
 }
 
-describe("P10 partial partitions", () => {
+describe("partial partitions", () => {
   test.each(seeds)("quorum loss: only one member reaches a quorum, and the leader is another (seed %i)", (seed) => {
     const net = new Net(5, seed);
     net.elect(1);

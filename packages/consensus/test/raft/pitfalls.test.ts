@@ -24,7 +24,7 @@ const startOf = (index: number, termNumber: number, voters = [1, 2, 3]): LogStar
   return { index: logIndex(index), term: term(termNumber), configuration: bootstrapConfiguration(ids(...voters)) };
 };
 
-describe("P3 etcd 14370: a single member acknowledged before its own fsync", () => {
+describe("etcd 14370: a single member acknowledged before its own fsync", () => {
   test("nothing is committed before the disk has it", () => {
     const one = new Lone({ voters: [1] });
     one.win();
@@ -46,8 +46,8 @@ describe("P3 etcd 14370: a single member acknowledged before its own fsync", () 
   });
 });
 
-describe("P4 stale reads", () => {
-  test("P4a etcd 7331: a new leader answers only after it committed in its own term", () => {
+describe("stale reads", () => {
+  test("etcd 7331: a new leader answers only after it committed in its own term", () => {
     const one = new Lone({ log: [1, 1, 1] });
     one.win();
     read(one);
@@ -58,7 +58,7 @@ describe("P4 stale reads", () => {
     expect(one.effectsOf("barrierReady")).toMatchObject([{ index: 4 }]);
   });
 
-  test("P4b etcd 20418: a reply to an old heartbeat does not confirm a request with the same id", () => {
+  test("etcd 20418: a reply to an old heartbeat does not confirm a request with the same id", () => {
     const one = new Lone();
     one.lead();
     const request = one.request();
@@ -72,7 +72,7 @@ describe("P4 stale reads", () => {
     expect(one.effectsOf("barrierReady")).toHaveLength(1);
   });
 
-  test("P4b also over terms: barriers of an earlier reign confirm nothing in a later one", () => {
+  test("also over terms: barriers of an earlier reign confirm nothing in a later one", () => {
     const one = new Lone();
     one.lead();
     for (let count = 0; count < 3; count++) {
@@ -89,7 +89,7 @@ describe("P4 stale reads", () => {
     expect(one.effectsOf("barrierReady")).toEqual([]);
   });
 
-  test("P4c etcd 21375: a leader that steps down drops its reads before it reports the change, and answers none afterwards", () => {
+  test("etcd 21375: a leader that steps down drops its reads before it reports the change, and answers none afterwards", () => {
     const one = new Lone();
     one.lead();
     read(one);
@@ -102,7 +102,7 @@ describe("P4 stale reads", () => {
     expect(one.effectsOf("barrierReady")).toEqual([]);
   });
 
-  test("P4d etcd-io/raft 99: while leadership is transferred reads need a quorum like ever; there is no lease to keep", () => {
+  test("etcd-io/raft 99: while leadership is transferred reads need a quorum like ever; there is no lease to keep", () => {
     const one = new Lone();
     one.lead();
     one.step({ type: "transferLeadership", to: memberId(2) });
@@ -114,7 +114,7 @@ describe("P4 stale reads", () => {
   });
 });
 
-describe("P5 openraft io_ordering: entries on disk before the term they came in", () => {
+describe("openraft io_ordering: entries on disk before the term they came in", () => {
   test("term and entries are in one persist, or the term in an earlier one", () => {
     const one = new Lone();
     one.input({ type: "receive", from: memberId(2), message: append({ term: 5, terms: [5] }) });
@@ -134,7 +134,7 @@ describe("P5 openraft io_ordering: entries on disk before the term they came in"
   });
 });
 
-describe("P6 etcd-raft async_storage_writes_append_aba_race: an answer of the disk for what was overwritten", () => {
+describe("etcd-raft async_storage_writes_append_aba_race: an answer of the disk for what was overwritten", () => {
   test("entries 2, 3 of term 1, replaced by others of term 2 while in progress, are not durable when the first write is", () => {
     const one = new Lone({ log: [1] });
     one.input({ type: "receive", from: memberId(2), message: append({ term: 1, previous: [1, 1], terms: [1, 1] }) });
@@ -190,7 +190,7 @@ describe("P6 etcd-raft async_storage_writes_append_aba_race: an answer of the di
   });
 });
 
-describe("P7 openraft 9540c904: a late message cut off what matched", () => {
+describe("openraft 9540c904: a late message cut off what matched", () => {
   test("an old message with fewer entries takes nothing away", () => {
     const one = new Lone();
     const early = append({ term: 1, terms: [1] });
@@ -210,7 +210,7 @@ describe("P7 openraft 9540c904: a late message cut off what matched", () => {
   });
 });
 
-describe("P8 openraft a48a3282: logs compared part by part", () => {
+describe("openraft a48a3282: logs compared part by part", () => {
   test("a later last term wins over any length", () => {
     const one = new Lone({ log: [1, 1, 1, 1], term: 3 });
     expect(one.ask(2, requestVote({ term: 4, last: [1, 2] }))).toEqual(voteReply(4, true));
@@ -219,7 +219,7 @@ describe("P8 openraft a48a3282: logs compared part by part", () => {
   });
 });
 
-describe("P9 membership", () => {
+describe("membership", () => {
   const joint = enterChange(bootstrapConfiguration(ids(1, 2, 3)), ids(1, 4, 5), []);
 
   test("Ongaro 2015: no change before an entry of the own term is committed", () => {
@@ -288,7 +288,7 @@ describe("P9 membership", () => {
   });
 });
 
-describe("P11 snapshots", () => {
+describe("snapshots", () => {
   test("openraft eed681d5: installed while entries are being committed and delivered", () => {
     const one = new Lone();
     one.receive(2, append({ term: 1, terms: [1, 1, 1] }));

@@ -7,7 +7,7 @@ import type { OpenSegment } from "./open-segment.ts";
 /**
  * The number of checks without progress after which a reader skips a sealed segment. There is about one check a second.
  */
-const looksBeforeGap = 5;
+const checksBeforeGap = 5;
 
 export class ChainReader implements Subscription {
   /** Returns the current segments, which change over time. */
@@ -19,9 +19,9 @@ export class ChainReader implements Subscription {
   #segment: OpenSegment | undefined;
   #subscription: Subscription | undefined;
   #closed = false;
-  /** The reader's position at the last check; `#looks` counts the checks in which it has not moved. */
+  /** The reader's position at the last check; `#loop` counts the checks in which it has not moved. */
   #lookedAt = 0;
-  #looks = 0;
+  #loop = 0;
   readonly #failpoint: VirtualLogFailpoint | undefined;
 
   constructor(
@@ -48,9 +48,9 @@ export class ChainReader implements Subscription {
     this.#lookedAt = this.#next;
     const { end } = this.#segment ?? {};
     const mayPass = end !== undefined && end > this.#next && storedElsewhere >= end - 1;
-    this.#looks = isWaiting && mayPass ? this.#looks + 1 : 0;
-    if (end === undefined || this.#looks < looksBeforeGap) return;
-    this.#looks = 0;
+    this.#loop = isWaiting && mayPass ? this.#loop + 1 : 0;
+    if (end === undefined || this.#loop < checksBeforeGap) return;
+    this.#loop = 0;
     this.#subscription?.close();
     this.#next = end;
     this.#onDelivery({ type: "gap", trimmedUpTo: lsn(end - 1) });

@@ -4,7 +4,7 @@ import type { LogFailpoint } from "./failpoint.ts";
 import { writeAllAndSync } from "./segment.ts";
 
 /** Like `writeAllAndSync`, but with the failpoint's bug. */
-export async function writeMutated(
+export async function writeWithFailpoint(
   failpoint: LogFailpoint,
   file: DiskFile,
   path: string,

@@ -10,7 +10,7 @@ import { frameKind } from "./format.ts";
 import type { GroupWrite } from "./group-write.ts";
 import type { LogTables } from "./log-tables.ts";
 import type { LogFailpoint } from "./failpoint.ts";
-import { writeMutated } from "./failpoint-write.ts";
+import { writeWithFailpoint } from "./failpoint-write.ts";
 import {
   checkLimits,
   reserveBytes,
@@ -392,7 +392,7 @@ export class WriteAheadLog {
     const { bytes, checksum } = frame.close(kind, this.durableFrames + 1, this.#frameChecksum, segment);
     const { path, endPosition } = segment;
     if (this.#failpoint === undefined) await writeAllAndSync(this.#file, path, bytes, endPosition);
-    else await writeMutated(this.#failpoint, this.#file, path, bytes, endPosition);
+    else await writeWithFailpoint(this.#failpoint, this.#file, path, bytes, endPosition);
     segment.endPosition += bytes.length;
     this.durableFrames++;
     this.#frameChecksum = checksum;

@@ -42,7 +42,7 @@ const registrySchema: z.ZodType<NodeRegistry> = z.object({
   nextNode: z.number().int().min(1),
 });
 
-const entry = new SystemEntry("nodeRegistry", registrySchema);
+const entry = new SystemEntry("node registry", registrySchema);
 
 /** The key under which the state stores the node registry. */
 export const registryName: KeyName = entry.name;

@@ -61,8 +61,8 @@ function ofOneHistory(backups: readonly ListedBackup[], from: string): readonly 
   if (latest.description.cutMs - furthest.description.cutMs <= clockDifferenceMsMax) return backups;
   throw new QuipuError(
     "INVALID_CONFIGURATION",
-    `cluster ${latest.description.cluster} was set back to an older copy of its data, and ${from} has backups of both histories. Nothing was changed. Name one:\n` +
-      `  --backup ${furthest.id}: of ${momentOf(furthest)}, before it was set back\n  --backup ${latest.id}: of ${momentOf(latest)}, after that`,
+    `cluster ${latest.description.cluster} was rolled back to an older copy of its data, and ${from} has backups of both histories. Nothing was changed. Name one:\n` +
+      `  --backup ${furthest.id}: of ${momentOf(furthest)}, before it was rolled back\n  --backup ${latest.id}: of ${momentOf(latest)}, after that`,
   );
 }
 

@@ -44,7 +44,7 @@ const electionMsMax = 2_000;
 
 /** The types of requests that wait for the cluster, and that a new leader can resume. */
 const lengthy: ReadonlySet<LeaderRequest["type"]> = new Set(["drain", "remove", "promote", "replace", "moveShard"]);
-const ofLostLead: ReadonlySet<ErrorCode> = new Set(["OVERLOADED", "NOQUORUM"]);
+const lostLeadershipCodes: ReadonlySet<ErrorCode> = new Set(["OVERLOADED", "NOQUORUM"]);
 
 function refuse(message: string): QuipuError {
   return new QuipuError("INVALID_ARGUMENT", message);
@@ -117,7 +117,7 @@ export class ClusterOperations {
     } catch (error) {
       // The cluster may change its leader by itself, for example after an engine switch. Forward the request, so that
       // the operator need not repeat it.
-      const mayGoOn = lengthy.has(request.type) && error instanceof QuipuError && ofLostLead.has(error.code);
+      const mayGoOn = lengthy.has(request.type) && error instanceof QuipuError && lostLeadershipCodes.has(error.code);
       if (!mayGoOn || !(await this.#hasSuccessor())) throw error;
       return await this.#askLeader(request);
     }

@@ -19,7 +19,7 @@ import type { WorkReport } from "../api/work-report.ts";
 import type { OwnClusterSettings } from "../config/cluster-settings.ts";
 import { isLoopback } from "../config/loopback.ts";
 import type { RuntimeSettings } from "../core/runtime-start.ts";
-import type { NodeAddress } from "../resp/base/connection-face.ts";
+import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import { AbandonedJoins } from "./abandoned-joins.ts";
 import { Admissions } from "./admissions.ts";
 import { ControlChannel, type ReachedPeer } from "./control-channel.ts";
@@ -49,7 +49,7 @@ export class ClusterPeers {
   readonly reports: Map<string, NodeReport> = new Map();
   readonly #options: ClusterPeersOptions;
   readonly #control: ControlChannel;
-  readonly #nodeRegistry: NodeRegistryController;
+  readonly #registryController: NodeRegistryController;
   readonly #joins: AbandonedJoins;
   #transport: PeerTransport | undefined;
   #turn = 0;
@@ -60,7 +60,7 @@ export class ClusterPeers {
     this.#options = options;
     const { cluster, clock, log, onWaiting } = options;
     this.#control = new ControlChannel(cluster.name, { clock, random: new CryptoRandom() });
-    this.#nodeRegistry = new NodeRegistryController({ cluster, clock, log, onWaiting });
+    this.#registryController = new NodeRegistryController({ cluster, clock, log, onWaiting });
     this.#joins = new AbandonedJoins({ clock, log, operate: options.operate });
   }
 
@@ -78,13 +78,13 @@ export class ClusterPeers {
       log,
       onControl: (from, message) => this.#control.receive(from, message),
       onReachable: (name, isReachable) => this.#onReachable(name, isReachable),
-      admit: (hello) => this.#nodeRegistry.refusalOf(hello),
+      admit: (hello) => this.#registryController.refusalOf(hello),
     });
     this.#transport = transport;
     this.#control.attach(transport);
     this.#control.onReport = (from, report) => {
       this.reports.set(from, report);
-      this.#nodeRegistry.introduced(from, report);
+      this.#registryController.introduced(from, report);
     };
     this.#control.onRequest = (_from, request) => operate(leaderRequestSchema.parse(request));
   }
@@ -105,7 +105,7 @@ export class ClusterPeers {
 
   /** The address at which other nodes reach this one. */
   get address(): PeerAddress {
-    return this.#nodeRegistry.address;
+    return this.#registryController.address;
   }
 
   get peers(): readonly ReachedPeer[] {
@@ -150,12 +150,12 @@ export class ClusterPeers {
    * quorum, because the other members may be waiting for these answers.
    */
   belongTo({ cluster, node, bootstrappedWith }: ClusterMembership): void {
-    this.#nodeRegistry.bootstrappedWith = bootstrappedWith;
-    this.#nodeRegistry.cluster = cluster;
+    this.#registryController.bootstrappedWith = bootstrappedWith;
+    this.#registryController.cluster = cluster;
     const { clock, settings, askLeader: ask } = this.#options;
     const admissions = new Admissions({
       cluster,
-      nodeRegistry: this.#nodeRegistry,
+      nodeRegistry: this.#registryController,
       transport: this.#opened,
       clock,
       settings,
@@ -165,7 +165,7 @@ export class ClusterPeers {
     void new BootstrapResponder({
       link: this.bootstrapLink,
       cluster,
-      numberOf: (name) => this.#nodeRegistry.numberOf(name),
+      numberOf: (name) => this.#registryController.numberOf(name),
       join: (from, request) => admissions.join(from, request),
     });
     this.#opened.setSelf({ name: this.#options.cluster.name, cluster, node });
@@ -188,7 +188,7 @@ export class ClusterPeers {
   nameOf(member: number): string | undefined {
     const number = nodeOf(member as MemberId);
     const isIt = ({ node }: { readonly node: number | undefined }): boolean => node === number;
-    return (this.#nodeRegistry.nodeRegistry?.nodes.find(isIt) ?? this.peers.find(isIt))?.name;
+    return (this.#registryController.nodeRegistry?.nodes.find(isIt) ?? this.peers.find(isIt))?.name;
   }
 
   /**
@@ -196,14 +196,17 @@ export class ClusterPeers {
    * undefined until its log is open.
    */
   follow(node: ClusterNode | undefined): void {
-    if (this.#transport !== undefined) this.#nodeRegistry.follow(node, this.#transport);
+    if (this.#transport !== undefined) this.#registryController.follow(node, this.#transport);
     const { clock, log, onFatal } = this.#options;
     const reports = (): ReadonlyMap<string, NodeReport> => this.reportsNow;
     if (node?.isServing === true) this.#planning ??= new ClusterPlanning({ node, clock, log, reports, onFatal });
     this.#planning?.measure();
     const isLeading = node?.isServing === true && node.metadataGroup?.leadership.role === "leader";
     const present = isLeading ? this.reportsNow : undefined;
-    this.#joins.look(isLeading ? this.#nodeRegistry.nodeRegistry : undefined, (name) => present?.has(name) === true);
+    this.#joins.look(
+      isLeading ? this.#registryController.nodeRegistry : undefined,
+      (name) => present?.has(name) === true,
+    );
   }
 
   /** Sends a request to another node, and resolves to its answer. */

@@ -22,7 +22,13 @@ import { slotCount } from "@quipu/routing";
 import type { RequestHandler } from "@quipu/shard";
 import type { ClusterAnswer, ClusterRequest, LeaderRequest } from "../api/cluster-requests.ts";
 import type { NodeReport } from "../api/node-report.ts";
-import { clockLimitsOf, type CoreOptions, RuntimeStart, loadingText, sharedLimitsOf } from "../core/runtime-start.ts";
+import {
+  clockLimitsOf,
+  type RuntimeOptions,
+  RuntimeStart,
+  loadingText,
+  sharedLimitsOf,
+} from "../core/runtime-start.ts";
 import type { RuntimeStatus, NodeRuntime } from "../core/node-runtime.ts";
 import {
   type DataDirectory,
@@ -35,7 +41,7 @@ import { isOfMissingFile } from "../data-directory/directory-watch.ts";
 import { type ExternalLogBackend, externalLogBackendOf } from "../engines/external-log-backend.ts";
 import { ServiceEngines } from "../engines/service-engines.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
-import type { NodeAddress } from "../resp/base/connection-face.ts";
+import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import type { ClusterStatus, NodeEndpoints } from "../status/node-status.ts";
 import { awayText, chainOf, presentEngine, shardStatus } from "../status/shard-status.ts";
 import { admittedNodes } from "./admitted-nodes.ts";
@@ -59,7 +65,7 @@ const reportMs = 500;
 /** A node that has known no leader for this long stops counting as serving. It is longer than an election takes. */
 const leaderlessMsMax = 3_000;
 
-export async function openClusterRuntime(options: CoreOptions): Promise<NodeRuntime> {
+export async function openClusterRuntime(options: RuntimeOptions): Promise<NodeRuntime> {
   const runtime = new ClusterRuntime(options);
   await runtime.open();
   return runtime;
@@ -67,7 +73,7 @@ export async function openClusterRuntime(options: CoreOptions): Promise<NodeRunt
 
 class ClusterRuntime implements NodeRuntime {
   dataDirectory = "";
-  readonly #options: CoreOptions;
+  readonly #options: RuntimeOptions;
   readonly #start: RuntimeStart;
   readonly #startMode: StartMode;
   /** Undefined unless this is an external-log node. */
@@ -90,7 +96,7 @@ class ClusterRuntime implements NodeRuntime {
   #preparing: Promise<unknown> = Promise.resolve();
   #isClosed = false;
 
-  constructor(options: CoreOptions) {
+  constructor(options: RuntimeOptions) {
     this.#options = options;
     const { configuration, ports, log } = options;
     const { cluster } = configuration;

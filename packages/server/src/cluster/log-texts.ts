@@ -42,5 +42,5 @@ export function removalText(
 export const divergenceText: Readonly<Record<DivergenceReport["whose"], string>> = {
   ours: "a majority has another one than this node, which fetches theirs",
   "another's": "a majority has that of this node",
-  undecided: "no majority has spoken yet",
+  undecided: "no majority has reported its hash yet",
 };

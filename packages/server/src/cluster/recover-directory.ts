@@ -45,12 +45,12 @@ export interface RecoveryAnswer {
 }
 
 /**
- * Recovers a data directory or, unless `isMeant`, only reports what would happen. `also` lists data directories of
+ * Recovers a data directory or, unless `isConfirmed`, only reports what would happen. `also` lists data directories of
  * other surviving nodes, or copies of them, which are only read.
  */
 export async function recoverDirectory(
   directory: string,
-  isMeant: boolean,
+  isConfirmed: boolean,
   also: readonly string[] = [],
 ): Promise<RecoveryAnswer> {
   for (const each of [directory, ...also]) requireDataDirectory(each);
@@ -65,7 +65,7 @@ export async function recoverDirectory(
       store: data.store,
       clock: ports.clock,
       random: new CryptoRandom(),
-      isMeant,
+      isConfirmed,
       others: others.map((other) => ({ disk: ports.openDisk(other.path), store: other.store })),
       onFatal: (error) => (failure ??= error),
     });
@@ -175,10 +175,10 @@ const halfThere: readonly string[] = [
 
 function missingFrom({ shard, position, missingOn }: ShardAnswer, isOnly: boolean): readonly string[] {
   if (missingOn === null) return [];
-  const controller = missingOn === "local" ? "another node alone" : missingOn;
+  const storedOn = missingOn === "local" ? "another node alone" : missingOn;
   return [
-    `MISSING${isOnly ? "" : ` of shard ${shard}`}: everything that was acknowledged after position ${position}. The log went on on ${controller}, and this command does not`,
-    `read it. If ${controller} can come back, bring it back instead: nothing is lost then. Else recover the node whose position is the`,
+    `MISSING${isOnly ? "" : ` of shard ${shard}`}: everything that was acknowledged after position ${position}. The log went on on ${storedOn}, and this command does not`,
+    `read it. If ${storedOn} can come back, bring it back instead: nothing is lost then. Else recover the node whose position is the`,
     "highest; one that still runs writes down all that it has when it is stopped (SIGTERM).",
   ];
 }
@@ -187,7 +187,7 @@ function next({ outcome, name, others }: Facts): readonly string[] {
   const rest = others.length === 0 ? "the other nodes" : others.join(" and ");
   const steps = [
     `1. Be sure that no node of the old cluster runs any more, and none will: ${rest} must not serve beside this one.`,
-    ...(outcome === "would" ? ["2. Say it again with --yes."] : []),
+    ...(outcome === "would" ? ["2. Repeat the command with --yes."] : []),
   ];
   const number = steps.length + 1;
   return [

@@ -7,7 +7,7 @@ import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { lsn, QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { storeVoided } from "@quipu/shard";
-import { linePlaceText } from "@quipu/state";
+import { commandPlaceText } from "@quipu/state";
 import type { ClusterAnswer, ProgressRequest, ReplicaProgress, VoidRequest } from "../api/cluster-requests.ts";
 import type { StoppedReplica } from "../status/node-status.ts";
 
@@ -16,7 +16,7 @@ export function stoppedReplicas(node: ClusterNode | undefined): readonly Stopped
   return [...(node?.openShards?.entries() ?? [])].flatMap(([shard, { failure }]) => {
     if (failure === undefined) return [];
     const { position, place, what } = failure;
-    return [{ shard, position: String(position), command: place === undefined ? null : linePlaceText(place), what }];
+    return [{ shard, position: String(position), command: place === undefined ? null : commandPlaceText(place), what }];
   });
 }
 

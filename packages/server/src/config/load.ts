@@ -156,14 +156,14 @@ function checkSecretsAlone(configuration: Configuration, given: ReadonlyMap<Sett
 }
 
 /** The settings that a standby cannot have, because they would change or share its log. */
-const notOfReplicas: readonly SettingName[] = ["join", "cluster-peers", "engine", "shards"];
+const notForStandbys: readonly SettingName[] = ["join", "cluster-peers", "engine", "shards"];
 
 function readStandbyOf(given: ReadonlyMap<SettingName, Given>): Pick<Configuration, "standbyOf"> {
   const found = given.get("standby-of");
   if (found === undefined) return {};
-  const other = notOfReplicas.map((name) => given.get(name)).find((each) => each !== undefined);
+  const other = notForStandbys.map((name) => given.get(name)).find((each) => each !== undefined);
   if (other !== undefined) {
-    throw refuse(`${other.where} does not work with --standby-of: use it when this server has taken over`);
+    throw refuse(`${other.where} does not work with --standby-of: use it after this standby was promoted`);
   }
   const standbyOf = readSetting("standby-of", settings["standby-of"].schema, found).split(",");
   const wrong = standbyOf.find((address) => !/^https?:\/\/[^/]/.test(address) || !URL.canParse(address));

@@ -167,7 +167,7 @@ export const settings: Settings = {
     argument: "URL",
     isRepeatable: true,
     description:
-      "HTTP address of a node of another cluster, which this server follows: it answers reads, and can take over (quipu cluster promote-standby)",
+      "HTTP address of a node of the primary cluster. This server is its standby: it answers reads, and can be promoted (quipu cluster promote-standby)",
   },
   webhook: {
     schema: text,

@@ -8,7 +8,7 @@ import type { RequestHandler, WatchedShards } from "@quipu/shard";
 import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
 import type { OpenTransactions } from "../api/transaction-requests.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
-import type { NodeAddress } from "../resp/base/connection-face.ts";
+import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import type { NodeEndpoints, NodeStatus } from "../status/node-status.ts";
 
 /** The part of a node's status that the runtime knows. The servers add the rest. */

@@ -30,7 +30,7 @@ export interface RuntimeSettings {
   requireFitting(joining: string): void;
 }
 
-export interface CoreOptions {
+export interface RuntimeOptions {
   readonly configuration: Configuration;
   readonly log: Log;
   readonly ports: NodePorts;

@@ -21,7 +21,7 @@ export interface WatchedDirectory {
  * The interval between checks. It is short because changes acknowledged between a loss and the next check are on no
  * disk. A check takes about ten system calls.
  */
-const lookMs = 1_000;
+const checkIntervalMs = 1_000;
 
 export class DirectoryWatch {
   readonly #clock: Clock;
@@ -57,7 +57,7 @@ export class DirectoryWatch {
 
   #lookLater(): void {
     if (this.#isStopped) return;
-    this.#cancelTimer = this.#clock.setTimer(lookMs, () => {
+    this.#cancelTimer = this.#clock.setTimer(checkIntervalMs, () => {
       this.#looking = this.look().then(() => this.#lookLater());
     });
   }

@@ -155,9 +155,9 @@ export const nodeStatusSchema: z.ZodType<NodeStatus> = z
     engine: z.string(),
     chain: chainSchema,
     shards: z.array(shardSchema),
-    cluster: clusterSchema.nullable().describe("null: a node in front of a service"),
+    cluster: clusterSchema.nullable().describe("null on an external-log node"),
     waitingFor: z.string().nullable().exactOptional().describe("The service that it waits for before it can serve"),
-    replacedAt: z.string().exactOptional().describe("When another cluster took over from this one"),
+    replacedAt: z.string().exactOptional().describe("When a standby of this cluster was promoted"),
     stoppedReplicas: z
       .array(
         z.object({

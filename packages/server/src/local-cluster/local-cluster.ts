@@ -100,12 +100,12 @@ export class LocalCluster {
     const index = this.#options.nodes + this.#joined++;
     const { firstPorts } = this.#options;
     const peerPort = firstPorts === undefined ? await freePort() : firstPorts.peer + index * portStep;
-    const singleNode = this.#nodes.flatMap((node) => ["--join", `127.0.0.1:${node.peerPort}`]);
+    const peerArguments = this.#nodes.flatMap((node) => ["--join", `127.0.0.1:${node.peerPort}`]);
     const node = await prepareNode(this.#options, this.secretFile, {
       name: `n${index + 1}`,
       index,
       peerPort,
-      singleNode,
+      peerArguments,
     });
     this.#nodes.push(node);
     return node;
@@ -187,7 +187,7 @@ interface Place {
   readonly index: number;
   readonly peerPort: number;
   /** The arguments that tell the node where its peers are. */
-  readonly singleNode: readonly string[];
+  readonly peerArguments: readonly string[];
 }
 
 /** Returns the settings of a node that is started with --cluster-peers. */
@@ -198,13 +198,13 @@ function listedOthers(options: LocalClusterOptions, index: number, peerPorts: Re
   const seen = known.map(
     ([target, port]) => `${target}=${options.addressSeenBy?.(name, target, port) ?? `127.0.0.1:${port}`}`,
   );
-  return { name, index, peerPort, singleNode: ["--cluster-peers", seen.join(",")] };
+  return { name, index, peerPort, peerArguments: ["--cluster-peers", seen.join(",")] };
 }
 
 async function prepareNode(
   options: LocalClusterOptions,
   secretFile: string,
-  { name, index, peerPort, singleNode }: Place,
+  { name, index, peerPort, peerArguments }: Place,
 ): Promise<LocalNode> {
   const { directory, firstPorts, environment, program, startTimeoutMs } = options;
   const dataDirectory = path.join(directory, name);
@@ -219,7 +219,7 @@ async function prepareNode(
         }),
     extraArguments: [
       ...["--name", name, "--cluster-secret-file", secretFile, "--peer-port", String(peerPort)],
-      ...singleNode,
+      ...peerArguments,
       ...(options.extraArguments ?? []),
       ...(options.argumentsOf?.(name) ?? []),
     ],

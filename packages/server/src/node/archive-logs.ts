@@ -102,7 +102,7 @@ export class Archive {
 }
 
 /** The interval at which a standby checks whether it has been promoted. */
-const lookMs = 1_000;
+const checkIntervalMs = 1_000;
 
 /** Starts archiving as soon as the runtime has logs of its own. A standby has none until it is promoted. */
 export class ServerArchive {
@@ -114,7 +114,7 @@ export class ServerArchive {
     this.#begin = begin;
     const look = (): void => {
       this.#followed = this.#begin();
-      this.#cancel = this.#followed === undefined ? clock.setTimer(lookMs, look) : undefined;
+      this.#cancel = this.#followed === undefined ? clock.setTimer(checkIntervalMs, look) : undefined;
     };
     look();
   }

@@ -21,7 +21,7 @@ export function warningsOf(
       for (const shard of runtime.watched?.map.shards ?? []) {
         const machine = runtime.leads(shard) ? runtime.watched?.machineOf(shard) : undefined;
         // Skip a shard that is being split, since its warnings are moving to the new shard.
-        if (machine?.isDividing === false) led.set(shard, machine);
+        if (machine?.isSplitting === false) led.set(shard, machine);
       }
       return led;
     },

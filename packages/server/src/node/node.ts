@@ -15,7 +15,7 @@ import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { possibleClients, shareClients, type SharedClients } from "../clients/shared-clients.ts";
 import { isLoopback } from "../config/loopback.ts";
 import type { Configuration } from "../config/settings.ts";
-import { type CoreOptions, gatherMsMax } from "../core/runtime-start.ts";
+import { type RuntimeOptions, gatherMsMax } from "../core/runtime-start.ts";
 import type { NodeRuntime } from "../core/node-runtime.ts";
 import { DirectoryWatch } from "../data-directory/directory-watch.ts";
 import { HeldPort } from "../http/held-port.ts";
@@ -104,18 +104,18 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const opened = configuration.archive && (await Archive.open(configuration.archive));
   const settings = new SettingsController(configuration, clock, log);
   const [watch, gate, { writeTimes }] = [new DirectoryWatch(clock, log), new WriteGate(), metrics];
-  const runtime = await openCore({ configuration, log, ports, onFatal, closers, watch, writeTimes, gate, settings });
-  const successor = new PromotionWatch(runtime, gate, clock);
+  const runtime = await openRuntime({ configuration, log, ports, onFatal, closers, watch, writeTimes, gate, settings });
+  const promotion = new PromotionWatch(runtime, gate, clock);
   const held = await HeldPort.open(bind, httpPort);
   closers.add("the HTTP port", () => held.close());
   let phase: Phase = "starting";
   const at = (port: number): ListenAddress => ({ host: bind, port });
   // Updated when the ports are open.
   let endpoints: NodeEndpoints = { resp: at(respPort), http: at(held.port), cluster: at(clusterPort) };
-  const outlets = new Outlets({ ...options, runtime, settings, opened, metrics, successor, held, clock });
+  const outlets = new Outlets({ ...options, runtime, settings, opened, metrics, promotion, held, clock });
   const { history } = outlets;
   const status = (isHashed = false): NodeStatus =>
-    withProblems(nodeStatus(runtime, endpoints, phase, startedMs, isHashed), successor, settings, outlets);
+    withProblems(nodeStatus(runtime, endpoints, phase, startedMs, isHashed), promotion, settings, outlets);
   metrics.watch(status);
   metrics.watchDisk(new DiskUsage(runtime.dataDirectory, clock));
   const clients = shareClients(configuration, log, clock, () => phase === "starting");
@@ -126,7 +126,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const events = new KeyEvents({ shards: () => runtime.watched, clock });
   const openHttp = async (): Promise<void> => {
     const { startHttpServer } = await import("../http/http-server.ts");
-    const operations = operationsOf(runtime, successor, settings, () => phase);
+    const operations = operationsOf(runtime, promotion, settings, () => phase);
     const options = { ...shared, ...operations, status, metrics, clients, tls, history, events };
     servers.push(await startHttpServer({ ...options, resp: resp.plain }, held));
   };
@@ -147,7 +147,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   );
   await serveBothPorts(orAborted(settled, options.signal), clock, openHttp, () => {
     tellLoaded(log, runtime, startedMs);
-    successor.follow(closers);
+    promotion.follow(closers);
     followState(runtime, shared, clock, closers);
     resp.serve();
     phase = "serving";
@@ -163,7 +163,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   return { dataDirectory: runtime.dataDirectory, endpoints, status, close };
 }
 
-function openCore(options: CoreOptions): Promise<NodeRuntime> {
+function openRuntime(options: RuntimeOptions): Promise<NodeRuntime> {
   const { standbyOf, dataDirectory } = options.configuration;
   if (standbyOf !== undefined) return openStandbyRuntime(options, standbyOf);
   requireNoStandby(dataDirectory);
@@ -225,14 +225,14 @@ async function followSettings(
 /** Returns the functions through which the HTTP server operates and inspects the runtime. */
 function operationsOf(
   runtime: NodeRuntime,
-  successor: PromotionWatch,
+  promotion: PromotionWatch,
   settings: SettingsController,
   phase: () => Phase,
 ): Pick<HttpServerOptions, "operate" | "transactions" | "backup" | "watched" | "allowedHosts" | "isClosed"> {
   return {
     allowedHosts: () => settings.values["allowed-hosts"] ?? [],
     isClosed: () => phase() === "starting" && (runtime.backup !== undefined || runtime.isServing),
-    operate: (request) => successor.operate(request) ?? runtime.operate(request),
+    operate: (request) => promotion.operate(request) ?? runtime.operate(request),
     transactions: () => transactionsOf(runtime, phase()),
     backup: () => runtime.backup,
     watched: () => runtime.watched,

@@ -30,7 +30,7 @@ export interface OutletsOptions {
   readonly metrics: Metrics;
   /** The node's HTTP port. */
   readonly held: Pick<HeldPort, "port">;
-  readonly successor: Pick<PromotionWatch, "lastChangeMs">;
+  readonly promotion: Pick<PromotionWatch, "lastChangeMs">;
   readonly clock: Clock;
   readonly log: Log;
 }
@@ -121,7 +121,7 @@ export class Outlets {
   }
 
   async #updateArchive(): Promise<void> {
-    const { runtime, configuration, settings, opened, metrics, successor, clock, log } = this.#options;
+    const { runtime, configuration, settings, opened, metrics, promotion, clock, log } = this.#options;
     const value = this.#mayRun("archive") ? settings.values.archive : undefined;
     const keyFile = value?.key === undefined ? undefined : archiveKeyFileOf(configuration);
     const wanted = value && { place: value.place, keyFile };
@@ -133,7 +133,7 @@ export class Outlets {
     await before?.running.close();
     if (wanted === undefined) return;
     const archive = (areEqual(value, settings.own.values.archive) ? opened : undefined) ?? (await Archive.open(wanted));
-    const endMs = (): number => successor.lastChangeMs;
+    const endMs = (): number => promotion.lastChangeMs;
     const running = new ServerArchive(() => archive.follow(runtime, log, this.#wholeCluster(), endMs, clock), clock);
     this.#archive = { settings: wanted, running };
     this.history.archive = wanted;

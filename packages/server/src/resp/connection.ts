@@ -20,7 +20,7 @@ import { authorizingHandler } from "../users/authorizing-handler.ts";
 import { haveSameLimits, haveSameRights, type User } from "../users/rights.ts";
 import { buffersOf } from "./base/client-description.ts";
 import type { CommandRow } from "./base/command-statistics.ts";
-import type { ClientState, ServerServices, ReplyMode, RespConnection } from "./base/connection-face.ts";
+import type { ClientState, ServerServices, ReplyMode, RespConnection } from "./base/connection-interface.ts";
 import { ConnectionScripts } from "./base/connection-scripts.ts";
 import { newClient } from "./base/new-client.ts";
 import type { Plan, ReplyContext } from "./base/plan.ts";
@@ -35,7 +35,7 @@ import {
   replyMask,
   silentFlag,
 } from "./base/reply-format.ts";
-import type { Turn } from "./base/script-line.ts";
+import type { Turn } from "./base/script-queue.ts";
 import { StepWindow } from "./base/step-window.ts";
 import { heldBytesOf, TransactionState } from "./base/transaction-state.ts";
 import { dispatch } from "./dispatch.ts";
@@ -80,7 +80,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
    * True while the last command is in the wait queue of long scripts. It counts as pending, and no later one may
    * overtake it.
    */
-  #isInLine = false;
+  #isQueued = false;
   #reading: Reading;
   #hotPath: HotPath;
   /** Chunks that arrived while a command was waiting. */
@@ -266,12 +266,12 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
 
   /** Submits the request for the command, which counts as pending already. Long scripts wait for their turn first. */
   #submitInOrder(tag: number, request: Parameters<RequestHandler["submit"]>[2], command: Command): void {
-    const { scriptLine } = this.server;
-    if (!this.#countCost(command) || !scriptLine.concerns(command)) return this.#replica.submit(this, tag, request);
+    const { scriptQueue } = this.server;
+    if (!this.#countCost(command) || !scriptQueue.concerns(command)) return this.#replica.submit(this, tag, request);
     const silence = this.#silence;
-    this.#isInLine = true;
-    scriptLine.enter(this, this.client.user?.owner, command, (turn) => {
-      this.#isInLine = false;
+    this.#isQueued = true;
+    scriptQueue.enter(this, this.client.user?.owner, command, (turn) => {
+      this.#isQueued = false;
       this.#turns.push({ turn, settled: this.#settled + this.pendingOrdered });
       const later = this.#silence;
       // A refusal comes at once, and is silent if its command is.
@@ -477,7 +477,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
 
   #closed(): void {
     this.server.users.connections.assign(this.#socket, undefined);
-    if (this.server.scriptLine.leave(this)) {
+    if (this.server.scriptQueue.leave(this)) {
       this.pendingOrdered -= 1;
       this.server.turns.countPending(this);
     }
@@ -527,7 +527,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     const pendingMax = Math.min(turns.pendingMax, limits.pendingCommandsMax);
     while (!this.#isClosing && !this.#socket.destroyed) {
       if (replies.writer.length > limits.outputPauseBytes) replies.send();
-      if (replies.isFull || replies.isWaitingFull || this.#isInLine) return false;
+      if (replies.isFull || replies.isWaitingFull || this.#isQueued) return false;
       if (this.pendingOrdered + this.pendingReads >= pendingMax) return false;
       if (turns.taken - takenBefore >= commandsMax || turns.isOver) {
         this.#waitsForTurn = true;

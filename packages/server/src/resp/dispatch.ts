@@ -8,7 +8,7 @@ import { requestKeysMax, requestWordsMax } from "../common/limits.ts";
 import { suggestion } from "../config/suggest.ts";
 import type { CommandRow } from "./base/command-statistics.ts";
 import { hasArity, hasFlag, keyIndexes } from "./base/command.ts";
-import type { CommandEntry, RespConnection } from "./base/connection-face.ts";
+import type { CommandEntry, RespConnection } from "./base/connection-interface.ts";
 import { replyWhenLocked } from "./base/lock-reply.ts";
 import { planContextOf } from "./base/plan.ts";
 import { bytesOf, heldBytesOf } from "./base/transaction-state.ts";

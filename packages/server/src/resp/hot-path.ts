@@ -12,7 +12,7 @@ import { Refusal } from "../arguments/refusal.ts";
 import { keyBytesMax, valueBytesMax } from "../common/limits.ts";
 import { timeOfUuid7 } from "../common/uuid7.ts";
 import type { CommandRow, CommandStatistics } from "./base/command-statistics.ts";
-import type { RespConnection } from "./base/connection-face.ts";
+import type { RespConnection } from "./base/connection-interface.ts";
 import {
   hotBatch,
   hotCommand,

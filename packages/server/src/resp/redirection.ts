@@ -7,7 +7,7 @@ import type { CommandArguments } from "../arguments/command-arguments.ts";
 import { Refusal } from "../arguments/refusal.ts";
 import { hostFor } from "./base/cluster-replies.ts";
 import { keyIndexes } from "./base/command.ts";
-import type { CommandEntry, RespConnection } from "./base/connection-face.ts";
+import type { CommandEntry, RespConnection } from "./base/connection-interface.ts";
 
 /**
  * Throws a MOVED or CLUSTERDOWN refusal if this node does not serve a key of the command. Never CROSSSLOT, because

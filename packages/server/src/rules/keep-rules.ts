@@ -13,14 +13,14 @@ import { renewZones } from "./renew-zones.ts";
  * The interval between checks. A change takes less unless there are very many counters, so a node normally acts only on
  * an abandoned one.
  */
-const lookMs = 1_000;
+const checkIntervalMs = 1_000;
 
 /** Starts the background work. Returns a function that stops it. */
 export function keepRules(port: RulesPort): () => void {
   let unfinished = 0;
   let isWorking = false;
   const look = (): void => {
-    cancel = port.clock.setTimer(lookMs, look);
+    cancel = port.clock.setTimer(checkIntervalMs, look);
     if (isWorking) return;
     const version = missingRules(machinesOf(port.replica))?.version ?? 0;
     const isOld = version !== 0 && version === unfinished;
@@ -29,6 +29,6 @@ export function keepRules(port: RulesPort): () => void {
     // If a shard cannot be reached, the next check tries again.
     void (isOld ? finishRules(port) : renewZones(port)).catch(() => undefined).finally(() => (isWorking = false));
   };
-  let cancel = port.clock.setTimer(lookMs, look);
+  let cancel = port.clock.setTimer(checkIntervalMs, look);
   return () => cancel();
 }

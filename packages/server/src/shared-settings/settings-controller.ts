@@ -39,7 +39,7 @@ const entry = new SystemEntry("settings", storedSettingsSchema);
  * The interval between checks for changed settings. Including replication, a change takes effect on all nodes well
  * within a second.
  */
-const lookMs = 200;
+const checkIntervalMs = 200;
 
 export class SettingsController implements RuntimeSettings {
   readonly own: OwnSettings;
@@ -127,7 +127,7 @@ export class SettingsController implements RuntimeSettings {
         if (!isPassing(error) || this.#isClosed) throw error;
         if (!isTold) this.#log.info({ error: error.message }, "waiting for the settings of the cluster");
       }
-      await new Promise<void>((resolve) => void this.#clock.setTimer(lookMs, resolve));
+      await new Promise<void>((resolve) => void this.#clock.setTimer(checkIntervalMs, resolve));
     }
     this.#lookLater(core);
   }
@@ -177,10 +177,13 @@ export class SettingsController implements RuntimeSettings {
 
   #lookLater(core: NodeRuntime): void {
     if (this.#isClosed) return;
-    this.#cancel = this.#clock.setTimer(lookMs, () => void this.#look(core).finally(() => this.#lookLater(core)));
+    this.#cancel = this.#clock.setTimer(
+      checkIntervalMs,
+      () => void this.#reconcile(core).finally(() => this.#lookLater(core)),
+    );
   }
 
-  async #look(core: NodeRuntime): Promise<void> {
+  async #reconcile(core: NodeRuntime): Promise<void> {
     if (!this.#isStored) {
       return await this.#store(core, false).catch((error: unknown) => {
         if (!isPassing(error))

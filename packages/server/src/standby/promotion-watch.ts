@@ -28,7 +28,7 @@ const entry = new SystemEntry<Successor>(
 );
 
 /** The interval at which each node checks for a notice. */
-const lookMs = 100;
+const checkIntervalMs = 100;
 /** The time within which every node that can commit learns of the notice. */
 const knownToAllMs = 1_000;
 /** The longest time that a node waits for the changes that it had already accepted. */
@@ -59,7 +59,7 @@ export class PromotionWatch {
   /** Starts the periodic check. Call it when the node serves, before its ports accept commands. */
   follow(closers: Closers): void {
     const look = (): void => {
-      cancel = this.#clock.setTimer(lookMs, look);
+      cancel = this.#clock.setTimer(checkIntervalMs, look);
       this.#look();
     };
     let cancel = (): void => undefined;
@@ -108,7 +108,7 @@ export class PromotionWatch {
     const deadlineMs = this.#clock.monotonicMs() + drainMsMax;
     for (this.#look(); !holds(); this.#look()) {
       if (this.#clock.monotonicMs() > deadlineMs) throw new QuipuError("OVERLOADED", text);
-      await new Promise<void>((resolve) => void this.#clock.setTimer(lookMs / 10, resolve));
+      await new Promise<void>((resolve) => void this.#clock.setTimer(checkIntervalMs / 10, resolve));
     }
   }
 

@@ -16,11 +16,11 @@ import { restoreInto } from "../backup/restore-into.ts";
 import { serviceIdPrefix } from "../cluster/backup-source.ts";
 import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import type { Configuration } from "../config/settings.ts";
-import { type CoreOptions, RuntimeStart } from "../core/runtime-start.ts";
+import { type RuntimeOptions, RuntimeStart } from "../core/runtime-start.ts";
 import type { RuntimeStatus, NodeRuntime } from "../core/node-runtime.ts";
 import { takeDataDirectory, type TakenDirectory } from "../data-directory/data-directory.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
-import type { NodeAddress } from "../resp/base/connection-face.ts";
+import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import type { NodeEndpoints } from "../status/node-status.ts";
 import { shardStatus } from "../status/shard-status.ts";
 import { PrimaryCluster, reasonOf } from "./primary-cluster.ts";
@@ -31,7 +31,7 @@ import { StandbyFiles } from "./standby-files.ts";
 const retryMs = 1_000;
 /** The state is copied again when the log since the last copy is larger than both the state and this limit. */
 const logBytesMin = 64 * 1024 * 1024;
-const lookMs = 10_000;
+const checkIntervalMs = 10_000;
 /**
  * The amount by which ONLYUP counters jump ahead on promotion, since the last numbers that the primary cluster issued
  * may be missing here.
@@ -44,7 +44,7 @@ const noLog = { chain: () => ({ version: 1, segments: [] }), tailNow: () => unde
  * Opens a standby, or an ordinary node if the standby was already promoted. `endpoints` are HTTP addresses of the
  * primary cluster.
  */
-export async function openStandbyRuntime(options: CoreOptions, endpoints: readonly string[]): Promise<NodeRuntime> {
+export async function openStandbyRuntime(options: RuntimeOptions, endpoints: readonly string[]): Promise<NodeRuntime> {
   const { configuration, log } = options;
   const files = new StandbyFiles(configuration.dataDirectory);
   const taken = await takeDataDirectory(configuration.dataDirectory, files.isTakingOver);
@@ -77,14 +77,14 @@ export function requireNoStandby(dataDirectory: string): void {
   if (files.owner !== "standby") return;
   const next = files.isTakingOver
     ? "It was taking over from that cluster, and goes on with that"
-    : "To let it take over, run quipu cluster promote-standby then";
+    : "To promote it, run quipu cluster promote-standby then";
   const text = `${files.data} has the copy of another cluster: start the server with --standby-of as before, also if that cluster is gone. ${next}`;
   throw new QuipuError("INVALID_CONFIGURATION", text);
 }
 
 /** Keeps notifying the former primary cluster of the promotion until it has confirmed the notice. */
 async function tellReplaced(
-  { configuration, ports, log, closers }: CoreOptions,
+  { configuration, ports, log, closers }: RuntimeOptions,
   endpoints: readonly string[],
   files: StandbyFiles,
 ): Promise<void> {
@@ -108,11 +108,11 @@ function environmentOf({ adminSecrets }: Configuration): ClientEnvironment {
 
 class StandbyRuntime implements NodeRuntime {
   readonly dataDirectory: string;
-  readonly #options: CoreOptions;
+  readonly #options: RuntimeOptions;
   readonly #endpoints: readonly string[];
   readonly #files: StandbyFiles;
   readonly #source: RemoteSource;
-  readonly #first: PrimaryCluster;
+  readonly #primary: PrimaryCluster;
   readonly #start: RuntimeStart;
   /** The lock of the data directory. Undefined while another part of the process holds it. */
   #taken: TakenDirectory | undefined;
@@ -120,7 +120,7 @@ class StandbyRuntime implements NodeRuntime {
   /** The id of the primary cluster. */
   #followed: string | undefined;
   /** The runtime to which this one delegates after the promotion. */
-  #successor: NodeRuntime | undefined;
+  #promoted: NodeRuntime | undefined;
   /**
    * The resources of the successor. They are closed after the clients' ports, as if it had been there from the start.
    */
@@ -142,7 +142,7 @@ class StandbyRuntime implements NodeRuntime {
   #isPromoting = false;
   #isTakingOver = false;
 
-  constructor(options: CoreOptions, endpoints: readonly string[], taken: TakenDirectory, files: StandbyFiles) {
+  constructor(options: RuntimeOptions, endpoints: readonly string[], taken: TakenDirectory, files: StandbyFiles) {
     this.#options = options;
     this.#endpoints = endpoints;
     this.#taken = taken;
@@ -150,7 +150,7 @@ class StandbyRuntime implements NodeRuntime {
     this.dataDirectory = taken.path;
     const environment = environmentOf(options.configuration);
     this.#source = new RemoteSource(endpoints, environment);
-    this.#first = new PrimaryCluster({
+    this.#primary = new PrimaryCluster({
       name: endpoints[0] ?? "",
       source: this.#source,
       environment,
@@ -211,7 +211,7 @@ class StandbyRuntime implements NodeRuntime {
     await before?.close(this.#start.refusal());
     this.#copiedAtBytes = 0;
     const run = (): Promise<void> => this.#renew(follower, cluster);
-    this.#renewing = new Recurring({ clock: ports.clock, random, everyMs: lookMs, run });
+    this.#renewing = new Recurring({ clock: ports.clock, random, everyMs: checkIntervalMs, run });
     log.info({ cluster, endpoints: this.#endpoints }, "this server follows another cluster");
   }
 
@@ -273,14 +273,14 @@ class StandbyRuntime implements NodeRuntime {
   }
 
   #readOnly(): QuipuError {
-    const text = `this cluster follows ${this.#endpoints[0]}: send changes there, or let this one take over (quipu cluster promote-standby)`;
+    const text = `this cluster follows ${this.#endpoints[0]}: send changes there, or promote this one (quipu cluster promote-standby)`;
     return new QuipuError("READ_ONLY", text);
   }
 
   // Promotion
 
   async operate(request: ClusterRequest): Promise<ClusterAnswer> {
-    if (this.#successor !== undefined) return await this.#successor.operate(request);
+    if (this.#promoted !== undefined) return await this.#promoted.operate(request);
     if (request.type !== "promoteStandby") throw this.#readOnly();
     const follower = this.#follower;
     if (this.#isPromoting || this.#isTakingOver) {
@@ -301,7 +301,7 @@ class StandbyRuntime implements NodeRuntime {
   async #promote(follower: StandbyFollower, force: boolean): Promise<ClusterAnswer> {
     const upToDateMs = Date.now() - follower.lagMs;
     await this.#verifyFiles();
-    const isAnswering = await this.#first.serves(follower);
+    const isAnswering = await this.#primary.serves(follower);
     await this.#requireFollowing(follower);
     if (isAnswering) await this.#moveHere(follower, force);
     await this.#stopFollowing(follower);
@@ -335,7 +335,7 @@ class StandbyRuntime implements NodeRuntime {
    * cluster may be healthy.
    */
   async #requireFollowing(follower: StandbyFollower): Promise<void> {
-    const hasAllItCanGet = this.#copyingAgain === undefined || !(await this.#first.answers());
+    const hasAllItCanGet = this.#copyingAgain === undefined || !(await this.#primary.answers());
     if (hasAllItCanGet && follower === this.#follower) return;
     const next = "Run the command again when quipu status shows a small lag, or stop the nodes of that cluster";
     const text = `this server is far behind, and copies the state of ${this.#endpoints[0]} again. ${next}`;
@@ -348,10 +348,10 @@ class StandbyRuntime implements NodeRuntime {
    */
   async #moveHere(follower: StandbyFollower, force: boolean): Promise<void> {
     const cluster = this.#followed;
-    if (force && cluster !== undefined) return await this.#first.retire(follower, cluster, await this.#files.id());
+    if (force && cluster !== undefined) return await this.#primary.retire(follower, cluster, await this.#files.id());
     const next =
       cluster === undefined
-        ? "Servers in front of a service cannot be told to refuse changes: stop their clients, wait some seconds, stop the servers, and run the command again"
+        ? "External-log nodes cannot be told to refuse changes: stop their clients, wait some seconds, stop the servers, and run the command again"
         : "With --force, that cluster accepts no changes from then on, and this one has all of them";
     throw new QuipuError("CONFLICT", `${this.#endpoints[0]} still serves. ${next}`);
   }
@@ -394,7 +394,7 @@ class StandbyRuntime implements NodeRuntime {
     if (this.#isClosed) return;
     const options = { ...this.#options, closers: this.#closers };
     const runtime = await openClusterRuntime(options);
-    this.#successor = runtime;
+    this.#promoted = runtime;
     if (this.#announced !== undefined) runtime.announce(this.#announced.endpoints, this.#announced.isReady);
     await runtime.serving;
     this.#start.serve(runtime.handler);
@@ -415,11 +415,11 @@ class StandbyRuntime implements NodeRuntime {
   }
 
   get isServing(): boolean {
-    return this.#successor?.isServing ?? this.#start.hasServed;
+    return this.#promoted?.isServing ?? this.#start.hasServed;
   }
 
   status(isHashed: boolean = false): RuntimeStatus {
-    if (this.#successor?.isServing === true) return this.#successor.status(isHashed);
+    if (this.#promoted?.isServing === true) return this.#promoted.status(isHashed);
     const shards = this.#follower?.shards ?? [];
     return {
       node: 1,
@@ -443,37 +443,37 @@ class StandbyRuntime implements NodeRuntime {
 
   announce(endpoints: NodeEndpoints, isReady: boolean): void {
     this.#announced = { endpoints, isReady };
-    this.#successor?.announce(endpoints, isReady);
+    this.#promoted?.announce(endpoints, isReady);
   }
 
   get peers(): readonly PeerStatus[] {
-    return this.#successor?.peers ?? [];
+    return this.#promoted?.peers ?? [];
   }
 
   nodeAddresses(): readonly NodeAddress[] | undefined {
-    return this.#successor?.nodeAddresses?.();
+    return this.#promoted?.nodeAddresses?.();
   }
 
   redisCluster(): RedisClusterView | undefined {
-    return this.#successor?.redisCluster?.();
+    return this.#promoted?.redisCluster?.();
   }
 
   get transactions(): NodeRuntime["transactions"] {
-    return this.#successor?.transactions;
+    return this.#promoted?.transactions;
   }
 
   get backup(): NodeRuntime["backup"] {
-    return this.#successor?.backup;
+    return this.#promoted?.backup;
   }
 
   /** A standby leads nothing before its promotion, so that only the primary cluster sends warnings. */
   leads(shard: number): boolean {
-    return this.#successor?.leads(shard) === true;
+    return this.#promoted?.leads(shard) === true;
   }
 
   get watched(): NodeRuntime["watched"] {
     const follower = this.#follower;
-    if (follower === undefined) return this.#successor?.watched;
+    if (follower === undefined) return this.#promoted?.watched;
     return { map: follower.map, cluster: this.#followed, machineOf: (shard) => follower.handler(shard).machine };
   }
 }

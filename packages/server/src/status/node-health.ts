@@ -147,7 +147,7 @@ function followingText({ endpoint, lagMs, problem, isTakingOver }: StandbyStatus
   if (isTakingOver) return "This cluster takes over from the one that it followed, and accepts changes soon.";
   const lag = lagMs === null ? "" : `, ${(lagMs / 1000).toFixed(1)} s behind`;
   if (problem === null) return `This cluster follows ${endpoint}${lag}: it accepts reads, and no changes.`;
-  const todo = "If that cluster is lost for good, let this one take over: quipu cluster promote-standby";
+  const todo = "If that cluster is lost for good, promote this one: quipu cluster promote-standby";
   return `This cluster cannot follow ${endpoint} at present${lag}: ${problem}. ${todo}`;
 }
 

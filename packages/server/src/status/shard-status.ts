@@ -27,7 +27,7 @@ export function shardStatus(
   const { keys, keysWithExpiry, sessions, idempotencyEntries, expiredKeys, openHolds, locks } = machine.statistics;
   const replicas = replica?.statistics;
   const checkpoints = checkpointer?.statistics;
-  const isHashable = machine.failure === undefined && !machine.hasBacklog && !machine.isDividing;
+  const isHashable = machine.failure === undefined && !machine.hasBacklog && !machine.isSplitting;
   return {
     shard,
     chain: chainOf(log),

@@ -18,7 +18,7 @@ export interface LimitControllerOptions extends RulesPort {
   readonly limits?: PoolLimits;
 }
 
-const lookMs = 500;
+const checkIntervalMs = 500;
 /** The pause after a scan of all entries, as a multiple of the scan's duration. */
 const restFactor = 10;
 /** The pause ends early if the fullest shard has less than this share of the room that it had at the last scan. */
@@ -43,7 +43,7 @@ export class LimitController {
   constructor(options: LimitControllerOptions) {
     this.#options = options;
     this.#checks = groups.map((resources) => new LimitCheck(options, resources));
-    this.#cancel = options.clock.setTimer(lookMs, () => this.#tick());
+    this.#cancel = options.clock.setTimer(checkIntervalMs, () => this.#tick());
   }
 
   close(): void {
@@ -52,7 +52,7 @@ export class LimitController {
 
   #tick(): void {
     const { clock, isInCharge, users } = this.#options;
-    this.#cancel = clock.setTimer(lookMs, () => this.#tick());
+    this.#cancel = clock.setTimer(checkIntervalMs, () => this.#tick());
     if (!isInCharge()) return;
     const list = users.list();
     for (const check of this.#checks) check.start(list);
@@ -82,7 +82,7 @@ class LimitCheck {
   start(list: readonly ListedUser[]): void {
     if (this.#isWorking) return;
     this.#isWorking = true;
-    this.#look(list)
+    this.#reconcile(list)
       .then(
         () => void (this.#isFailing = false),
         (error: unknown) => {
@@ -94,7 +94,7 @@ class LimitCheck {
       .finally(() => (this.#isWorking = false));
   }
 
-  async #look(list: readonly ListedUser[]): Promise<void> {
+  async #reconcile(list: readonly ListedUser[]): Promise<void> {
     const [options, resources] = [this.#options, this.#resources];
     const { users, clock, log } = options;
     const isNeeded = resources.some((resource) => mayBeExhausted(options, list, this.#limits, resource));

@@ -69,7 +69,7 @@ export function usersIn(machine: CounterMachine): readonly UserAccess[] {
 }
 
 /** The interval between checks for changed users. Including replication, a change takes effect well within a second. */
-const lookMs = 200;
+const checkIntervalMs = 200;
 /** An upper bound on the difference between the log times of two nodes. */
 const timesDifferMs = 1_000;
 
@@ -115,7 +115,7 @@ export class Users {
   follow(handler: RequestHandler, clock: Pick<Clock, "setTimer">): () => void {
     this.#handler = handler;
     const look = (): void => {
-      cancel = clock.setTimer(lookMs, look);
+      cancel = clock.setTimer(checkIntervalMs, look);
       this.#look();
     };
     let cancel = (): void => undefined;

@@ -31,7 +31,7 @@ export interface WebhookOptions extends WebhookSettings {
 }
 
 /** The interval between checks for new warnings. */
-const lookMs = 200;
+const checkIntervalMs = 200;
 /** The maximum number of requests in flight to a receiver that answers. */
 const requestsMax = 16;
 /** The timeout of a request. Receivers of webhooks expect 15 to 30 seconds. */
@@ -58,7 +58,7 @@ export class Webhook {
 
   constructor(options: WebhookOptions) {
     this.#options = options;
-    this.#cancelLook = options.clock.setTimer(lookMs, () => this.#tick());
+    this.#cancelLook = options.clock.setTimer(checkIntervalMs, () => this.#tick());
   }
 
   /** The number of undelivered warnings on the shards that this node leads. */
@@ -84,7 +84,7 @@ export class Webhook {
   }
 
   #tick(): void {
-    this.#cancelLook = this.#options.clock.setTimer(lookMs, () => this.#tick());
+    this.#cancelLook = this.#options.clock.setTimer(checkIntervalMs, () => this.#tick());
     this.#look();
   }
 

@@ -1,7 +1,7 @@
 /** Requests as trees, so that they can be shrunk, and the words that a client sends for them. */
 import { createHash } from "node:crypto";
 import { type CommandFlag, keyIndexes } from "../../src/resp/base/command.ts";
-import type { CommandEntry } from "../../src/resp/base/connection-face.ts";
+import type { CommandEntry } from "../../src/resp/base/connection-interface.ts";
 import { commandTable } from "../../src/resp/commands/command-table.ts";
 
 /** One character for each byte. */

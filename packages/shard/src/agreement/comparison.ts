@@ -146,7 +146,7 @@ export class StateComparison {
    * compare these positions), and while a split is being carried out, because the state then changes without a record.
    */
   #take({ machine }: Life): void {
-    if (machine.hasBacklog || machine.isDividing) return;
+    if (machine.hasBacklog || machine.isSplitting) return;
     this.#recentHashes.addOwn(machine.appliedLsn, machine.stateHash());
     this.#judge();
   }

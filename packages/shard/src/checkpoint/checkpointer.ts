@@ -164,7 +164,7 @@ export class Checkpointer {
     this.#onFatal = options.onFatal;
     this.#isStoreMissing = options.isStoreMissing ?? ((): boolean => false);
     const { isHeld } = options;
-    this.#isHeld = (): boolean => options.machine.isDividing || isHeld?.() === true;
+    this.#isHeld = (): boolean => options.machine.isSplitting || isHeld?.() === true;
     this.#onGivenUp = options.onGivenUp ?? ((): void => {});
     this.#logStart = options.logStart;
     this.#storedLogStart = options.logStart?.stored;
@@ -348,7 +348,7 @@ export class Checkpointer {
       if (this.#isRetired) throw retired();
       await new Promise<void>((resolve) => void this.#clock.setTimer(heldPauseMs, resolve));
       // A split leaves entries to sweep.
-      if (!this.#machine.isDividing) await this.#hashChanges();
+      if (!this.#machine.isSplitting) await this.#hashChanges();
     }
     const batch = this.#failpoint === "position-not-atomic-with-state" ? this.#tornBatch() : this.#store.batch();
     const frozen = this.#machine.freezeChanges();

@@ -49,7 +49,7 @@ export type ClusterFailpoint =
   /** A node whose disk was lost or is damaged returns under its old member id, with an empty log. */
   | "rejoin-under-old-identity"
   /** A node continues as the same member although its disk was rolled back. */
-  | "set-back-disk-believed"
+  | "rolled-back-disk-trusted"
   /** Node 1 loses the bounds of a key when the key is set; the simulator's own check of the state is switched off. */
   | "state-drifts-on-one-node"
   /**

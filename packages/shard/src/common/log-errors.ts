@@ -49,7 +49,7 @@ export function tooLarge(bytesMax: number): QuipuError {
 /** The definite error for a timeout of the log: NOQUORUM if the log has no leader, otherwise OVERLOADED. */
 export function notInTime(log: Pick<VirtualLog, "isLeaderless">, text: string): QuipuError {
   if (log.isLeaderless?.() !== true) return new QuipuError("OVERLOADED", text);
-  return new QuipuError("NOQUORUM", `${text}: those who keep it have no leader, or cannot be reached`);
+  return new QuipuError("NOQUORUM", `${text}: its members have no leader, or cannot be reached`);
 }
 
 const temporaryCodes: readonly ErrorCode[] = ["OVERLOADED", "NOQUORUM", "LOG_APPEND_UNKNOWN"];

@@ -20,7 +20,7 @@ import { readersMax, waitingMaxOf } from "./limits.ts";
 import { ShardEvents } from "./shard-events.ts";
 
 /** The interval between checks for the present replicas, while there are readers. */
-const lookMs = 50;
+const checkIntervalMs = 50;
 /**
  * If a shard has no serving replica for this long, its readers are ended and must go to another node. A replica that
  * copies its state is usually back sooner.
@@ -152,7 +152,7 @@ export class KeyEvents implements ReaderHost {
   // Replicas
 
   #lookLater(): void {
-    this.#cancelLook ??= this.#options.clock.setTimer(lookMs, () => {
+    this.#cancelLook ??= this.#options.clock.setTimer(checkIntervalMs, () => {
       this.#cancelLook = undefined;
       const shards = this.#options.shards();
       if (shards !== undefined) this.#endOfOtherCluster(shards);
@@ -182,7 +182,7 @@ export class KeyEvents implements ReaderHost {
       if (machine !== undefined && machine === present?.machine) continue;
       present?.close();
       this.#shards.delete(shard);
-      if (machine === undefined || machine.isDividing) {
+      if (machine === undefined || machine.isSplitting) {
         if (!this.#missingSinceMs.has(shard)) this.#missingSinceMs.set(shard, this.#options.clock.monotonicMs());
         continue;
       }
@@ -210,7 +210,7 @@ export class KeyEvents implements ReaderHost {
 
 function presentMachine(shards: WatchedShards, shard: number): CounterMachine | undefined {
   const machine = shards.machineOf(shard);
-  return machine?.isDividing === true ? undefined : machine;
+  return machine?.isSplitting === true ? undefined : machine;
 }
 
 function isNeeded(map: ShardMap, shard: number, { key, isPrefix }: EventQuery): boolean {

@@ -17,7 +17,7 @@ import type { Interest } from "./interest.ts";
 /** The pause between two slices of a search, in which the node does other work. */
 const pauseMs = 1;
 /** The pause before a search is tried again while a split is being carried out. */
-const dividingPauseMs = 50;
+const splittingPauseMs = 50;
 
 /** A reader of a prefix that has missed the changes after `after`, up to `upTo`. */
 interface Absent {
@@ -140,7 +140,7 @@ export class ShardEvents implements KeyWatcher {
       this.#cancelSearch = undefined;
       if (this.#waiting.length === 0) return;
       // Keys leave the machine during a split.
-      if (this.machine.isDividing) this.#searchAfter(dividingPauseMs);
+      if (this.machine.isSplitting) this.#searchAfter(splittingPauseMs);
       else this.#search(new Map(this.#waiting.splice(0).map((absent) => [absent.reader, absent])));
     });
   }
@@ -156,9 +156,9 @@ export class ShardEvents implements KeyWatcher {
     });
     const step = (): void => {
       this.#cancelSearch = undefined;
-      if (this.machine.isDividing) {
+      if (this.machine.isSplitting) {
         this.#waiting.push(...[...absent.values()].map((each) => ({ ...each, found: [] })));
-        return this.#searchAfter(dividingPauseMs);
+        return this.#searchAfter(splittingPauseMs);
       }
       if (this.machine.search(search)) {
         this.#cancelSearch = clock.setTimer(pauseMs, step);

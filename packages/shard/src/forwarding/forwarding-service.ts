@@ -68,7 +68,7 @@ export class ForwardingService implements RememberedListener {
 
   /** Called when the replica has stopped. Tells the forwarding nodes to switch to another service at once. */
   stopped(): void {
-    const error = new QuipuError("LOG_APPEND_UNKNOWN", "the replica of the host has stopped");
+    const error = new QuipuError("LOG_APPEND_UNKNOWN", "the replica that serves this shard has stopped");
     for (const asker of this.#appending.values()) this.#answer(asker, { type: "refused", error, isElsewhere: true });
     this.#appending.clear();
     this.#awaited.clear();
@@ -84,7 +84,10 @@ export class ForwardingService implements RememberedListener {
       if (!(error instanceof DecodeError)) throw error;
       this.#refuse(
         asker,
-        new QuipuError("INVALID_ARGUMENT", `the host does not understand the request: ${error.message}`),
+        new QuipuError(
+          "INVALID_ARGUMENT",
+          `the node that serves this shard does not understand the request: ${error.message}`,
+        ),
       );
       return;
     }
@@ -97,7 +100,7 @@ export class ForwardingService implements RememberedListener {
     if (admission === "repeated" && this.#options.forwardingFailpoint !== "forwarded-request-handled-twice") return;
     if (admission === "unknown") {
       // An earlier process of this node may have handled it.
-      this.#refuse(asker, new QuipuError("LOG_APPEND_UNKNOWN", "the host was restarted"), true);
+      this.#refuse(asker, new QuipuError("LOG_APPEND_UNKNOWN", "the node that serves this shard was restarted"), true);
       return;
     }
     this.#handle(asker, asked);
@@ -304,5 +307,8 @@ function notServing(): QuipuError {
 }
 
 function busy(): QuipuError {
-  return new QuipuError("OVERLOADED", "the host of this shard has too much to do; nothing was changed, retry later");
+  return new QuipuError(
+    "OVERLOADED",
+    "the node that serves this shard is overloaded; nothing was changed, retry later",
+  );
 }

@@ -6,7 +6,7 @@ import { ByteReader, DecodeError, invariant, InvariantViolation, type Lsn, lsn }
 import {
   commandWaits,
   commandWasRun,
-  type LinePlace,
+  type CommandPlace,
   type OutcomeValue,
   type Resumed,
   type RunOutcome,
@@ -20,8 +20,8 @@ export class RemoteCommands implements AppliedCommands {
   #position: Lsn = lsn(0);
   #command = 0;
   /** Commands of the present record whose outcomes come later. */
-  #waiting: LinePlace[] = [];
-  readonly #resumed: { readonly place: LinePlace; readonly results: Uint8Array | undefined }[] = [];
+  #waiting: CommandPlace[] = [];
+  readonly #resumed: { readonly place: CommandPlace; readonly results: Uint8Array | undefined }[] = [];
 
   /**
    * Validates encoded results. Returns their number and the position of their record. Throws DecodeError if they are
@@ -66,7 +66,7 @@ export class RemoteCommands implements AppliedCommands {
   }
 
   /** Returns the commands that have begun to wait since the last call. */
-  takeWaiting(): readonly LinePlace[] {
+  takeWaiting(): readonly CommandPlace[] {
     const waiting = this.#waiting;
     if (waiting.length > 0) this.#waiting = [];
     return waiting;
@@ -76,7 +76,7 @@ export class RemoteCommands implements AppliedCommands {
    * Queues the result of a command that has waited, for the Applier's `endRecord` to deliver. `results` is undefined if
    * no replica remembers it.
    */
-  resume(place: LinePlace, results: Uint8Array | undefined): void {
+  resume(place: CommandPlace, results: Uint8Array | undefined): void {
     this.#resumed.push({ place, results });
   }
 

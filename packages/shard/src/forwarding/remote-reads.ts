@@ -151,7 +151,7 @@ export class RemoteReads {
         const isOver = clock.monotonicMs() >= group.untilMs || this.#closedBecause !== undefined;
         // The error is always definite, because a read changes nothing.
         const definite = error instanceof QuipuError && error.outcome === "definite" ? error : undefined;
-        const why = this.#closedBecause ?? definite ?? late("no host has answered the read");
+        const why = this.#closedBecause ?? definite ?? late("no node with a replica has answered the read");
         if (isOver || definite !== undefined) group.outcomes = operations.map(() => why);
         else await new Promise<void>((resolve) => void clock.setTimer(repeatMs, resolve));
       }

@@ -257,7 +257,7 @@ export class RemoteShard implements ShardHandler {
   async search(search: ShardSearch): Promise<SearchResult> {
     const { answer } = await this.#link.ask({ type: "search", search }, searchMsMax);
     if (answer.type === "searched") return answer.result;
-    throw new QuipuError("OVERLOADED", "the host did not search the shard; retry");
+    throw new QuipuError("OVERLOADED", "the node that serves this shard did not search the shard; retry");
   }
 
   get #logClock(): StampClock {
@@ -381,13 +381,13 @@ export class RemoteShard implements ShardHandler {
       throw unknown("a later writer of this node has begun");
     }
     if (answer.type === "forgotten" && this.#options.failpoint === "forgotten-means-refused") {
-      throw new QuipuError("OVERLOADED", "the host does not know the record");
+      throw new QuipuError("OVERLOADED", "the node that serves this shard does not know the record");
     }
     const forgottenBy = this.#forgottenBy.get(number) ?? new Set();
     this.#forgottenBy.set(number, forgottenBy.add(host));
     if (this.#link.candidates.every((candidate) => forgottenBy.has(candidate))) return "lost";
     this.#link.avoid(host);
-    throw unknown("the host does not remember the outcomes");
+    throw unknown("the node that serves this shard does not remember the outcomes");
   }
 
   /** Answers the callers of the records whose results have arrived, in order. */

@@ -6,7 +6,7 @@ import type { MemberId } from "@quipu/consensus";
 import { type ByteReader, ByteWriter, DecodeError, type ErrorCode, lsn, type Lsn, QuipuError } from "@quipu/core";
 import {
   type DatabaseStatistics,
-  type LinePlace,
+  type CommandPlace,
   type MachineStatistics,
   type OutcomeValue,
   readCommand,
@@ -40,7 +40,7 @@ export type ForwardedRequest =
    * Asks for the outcomes of commands that still waited when their records were applied. The reply comes when the first
    * outcome is known.
    */
-  | { readonly type: "waiting"; readonly places: readonly LinePlace[] }
+  | { readonly type: "waiting"; readonly places: readonly CommandPlace[] }
   /** Asks for the statistics of the shard. */
   | { readonly type: "figures" }
   | { readonly type: "search"; readonly search: ShardSearch };

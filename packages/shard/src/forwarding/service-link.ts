@@ -124,7 +124,7 @@ export class ServiceLink {
   /** Avoids the service of `member` for a while, and switches to another one if there is one. */
   avoid(member: MemberId): void {
     this.#avoided.set(member, this.#options.clock.monotonicMs() + this.#options.limits.avoidMs);
-    if (this.#host?.member === member) this.#leave("the host has failed");
+    if (this.#host?.member === member) this.#leave("the node that serves this shard has failed");
     this.#pump();
   }
 
@@ -294,7 +294,7 @@ export class ServiceLink {
       if (nowMs - call.sentMs < call.replyMsMax) continue;
       this.#sent.delete(request);
       this.#parts.drop(request);
-      call.reject(new QuipuError("LOG_APPEND_UNKNOWN", "the host did not reply"));
+      call.reject(new QuipuError("LOG_APPEND_UNKNOWN", "the node that serves this shard did not reply"));
     }
     if (this.#unservedSinceMs === undefined || nowMs - this.#unservedSinceMs < limits.unservedMsMax) return;
     this.#unservedSinceMs = undefined;

@@ -5,11 +5,11 @@
  */
 import type { MemberId } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
-import type { LinePlace } from "@quipu/state";
+import type { CommandPlace } from "@quipu/state";
 import type { ServiceLink } from "./service-link.ts";
 
 interface WaitingCommand {
-  readonly place: LinePlace;
+  readonly place: CommandPlace;
   /** The deadline after which the caller no longer waits for the outcome. */
   readonly untilMs: number;
   readonly forgottenBy: Set<MemberId>;
@@ -24,7 +24,9 @@ export interface WaitingCommandsOptions {
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   readonly deadlineMs: number;
   /** Called with commands that have ended. `results` is undefined if no replica remembers the outcome. */
-  readonly onEnded: (ended: readonly { readonly place: LinePlace; readonly results: Uint8Array | undefined }[]) => void;
+  readonly onEnded: (
+    ended: readonly { readonly place: CommandPlace; readonly results: Uint8Array | undefined }[],
+  ) => void;
 }
 
 export class WaitingCommands {
@@ -35,7 +37,7 @@ export class WaitingCommands {
     this.#options = options;
   }
 
-  add(places: readonly LinePlace[]): void {
+  add(places: readonly CommandPlace[]): void {
     const untilMs = this.#options.clock.monotonicMs() + this.#options.deadlineMs;
     const commands = places.map((place) => ({ place, untilMs, forgottenBy: new Set<MemberId>() }));
     for (let at = 0; at < commands.length; at += placesMax) void this.#ask(commands.slice(at, at + placesMax));

@@ -18,7 +18,7 @@ export async function drainInTime(
 ): Promise<void> {
   let cancel = (): void => undefined;
   const timeoutMs = isAlone === true ? drainAloneMsMax : drainMsMax;
-  const patience = new Promise<void>((resolve) => (cancel = clock.setTimer(timeoutMs, resolve)));
-  await Promise.race([replica.drain(), patience]);
+  const timeout = new Promise<void>((resolve) => (cancel = clock.setTimer(timeoutMs, resolve)));
+  await Promise.race([replica.drain(), timeout]);
   cancel(); // Otherwise, the timer would keep the process from ending.
 }

@@ -97,7 +97,7 @@ export class LogClock {
   readonly #voters: VotersClocks | undefined;
   readonly #floorMs: number;
   readonly #probationMs: number;
-  readonly #isGullible: boolean;
+  readonly #trustsWallClock: boolean;
   /** This node's time, as an offset from the monotonic clock. */
   #offsetMs: number;
   /**
@@ -134,14 +134,20 @@ export class LogClock {
   /**
    * `floorMs` is the present log time, or 0 in a new log; timestamps start from it, so that time continues after a
    * restart. `probationMs` is the time for which a clock far ahead of it must run evenly before it is trusted. `voters`
-   * is absent if the clocks of other nodes are not known. `isGullible` is the failpoint "wall-clock-believed".
+   * is absent if the clocks of other nodes are not known. `trustsWallClock` is the failpoint "wall-clock-believed".
    */
-  constructor(clock: Clock, floorMs: number, probationMs: number, voters?: VotersClocks, isGullible: boolean = false) {
+  constructor(
+    clock: Clock,
+    floorMs: number,
+    probationMs: number,
+    voters?: VotersClocks,
+    trustsWallClock: boolean = false,
+  ) {
     this.#clock = clock;
     this.#voters = voters;
     this.#floorMs = floorMs;
     this.#probationMs = probationMs;
-    this.#isGullible = isGullible;
+    this.#trustsWallClock = trustsWallClock;
     const monotonicMs = clock.monotonicMs();
     const wallMs = clock.wallMs();
     this.#lastMonotonicMs = monotonicMs;
@@ -297,12 +303,12 @@ export class LogClock {
     const evenMs = monotonicMs - this.#evenSinceMs;
     const isProven = evenMs >= this.#probationMs && wallMs >= earliestMs;
     this.#compare();
-    if (this.#hasSettled && this.#voters !== undefined && !this.#isGullible) {
+    if (this.#hasSettled && this.#voters !== undefined && !this.#trustsWallClock) {
       this.#followVoters(this.#voters, monotonicMs, Math.min(elapsedMs, evenMs));
       return;
     }
     const aheadMs = this.#wallOffsetMs - this.#offsetMs;
-    if (aheadMs <= disagreementMsMax || this.#isGullible) {
+    if (aheadMs <= disagreementMsMax || this.#trustsWallClock) {
       if (aheadMs >= -disagreementMsMax && isProven) this.#hasSettled = true;
       this.#offsetMs += Math.max(aheadMs, -elapsedMs / slewDivisor);
     } else if (this.#agrees(wallMs, monotonicMs)) this.#offsetMs = this.#wallOffsetMs;

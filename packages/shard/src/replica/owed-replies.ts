@@ -8,7 +8,7 @@
  * may also wait for prepared transactions (`held-reads.ts`).
  */
 import { type Int64, InternalError, invariant, type QuipuError } from "@quipu/core";
-import { commandOf, type LinePlace, type OutcomeValue, type ReadOperation, type Resumed } from "@quipu/state";
+import { commandOf, type CommandPlace, type OutcomeValue, type ReadOperation, type Resumed } from "@quipu/state";
 import type { Caller, ReadRequest } from "../requests/caller.ts";
 import { type RunResult, runResult, valueAt } from "../requests/run-result.ts";
 import type { AppliedCommands } from "./forwarded-results.ts";
@@ -77,7 +77,7 @@ export class OwedReplies {
   }
 
   /** Records that a caller waits for the command at `place`. */
-  wait(place: LinePlace, caller: Caller, tag: number, isInOrder: boolean): void {
+  wait(place: CommandPlace, caller: Caller, tag: number, isInOrder: boolean): void {
     const owed = this.#owe(caller, tag, { isWrite: true, isInOrder });
     append(this.#commands, placeText(place), owed);
   }
@@ -244,7 +244,7 @@ export function replyOfRun({ first, delta, admitted, rejection }: RunResult, ord
   return { type: "integer", value: valueAt(first, delta, ordinal) };
 }
 
-function placeText({ lsn, command }: LinePlace): string {
+function placeText({ lsn, command }: CommandPlace): string {
   return `${lsn}/${command}`;
 }
 

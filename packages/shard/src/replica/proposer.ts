@@ -89,7 +89,7 @@ export class Proposer {
    * Raises the incarnation if the log already has it or a higher one. That can happen after the disk was rolled back,
    * and new records would then be treated as duplicates. Call it after the replay and before the first record.
    */
-  async outrankEarlierLives(machine: CounterMachine, raise: ReplicaOptions["raiseIncarnation"]): Promise<void> {
+  async outrankEarlierIncarnations(machine: CounterMachine, raise: ReplicaOptions["raiseIncarnation"]): Promise<void> {
     const { node, incarnation } = this.#identity;
     const used = machine.currentIncarnation(node);
     if (used < incarnation) return;
@@ -287,5 +287,5 @@ function notAlone(node: number, used: number, incarnation: number): InvariantVio
 function asQuipuError(error: unknown): QuipuError {
   return error instanceof QuipuError
     ? error
-    : new QuipuError("LOG_APPEND_UNKNOWN", "the log failed without saying how", { cause: error });
+    : new QuipuError("LOG_APPEND_UNKNOWN", "the append failed with an unexpected error", { cause: error });
 }

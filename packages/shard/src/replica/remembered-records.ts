@@ -8,7 +8,7 @@ import {
   commandHasOutcome,
   commandWasRun,
   type CounterMachine,
-  type LinePlace,
+  type CommandPlace,
   type RecordId,
   type Resumed,
 } from "@quipu/state";
@@ -129,6 +129,6 @@ export class RememberedRecords {
   }
 }
 
-export function placeText({ lsn, command }: LinePlace): string {
+export function placeText({ lsn, command }: CommandPlace): string {
   return `${lsn}/${command}`;
 }

@@ -25,7 +25,7 @@ import { ReadQueue } from "./read-queue.ts";
 import { RememberedRecords } from "./remembered-records.ts";
 import type { ReplicaOptions, ReplicaStatistics } from "./replica-options.ts";
 import { SplitPreparer } from "./split-preparer.ts";
-import { divideState, refuseAll } from "./taken-back.ts";
+import { splitState, refuseAll } from "./taken-back.ts";
 import { refusedTickDelayMs, Ticker } from "./ticker.ts";
 
 export class Replica implements ReplicaHandler {
@@ -64,7 +64,7 @@ export class Replica implements ReplicaHandler {
   #isStarted = false;
   readonly #onSplit: ReplicaOptions["onSplit"];
   /** True while the state is being split. Nothing is applied meanwhile. */
-  #isDividing = false;
+  #isSplitting = false;
   /** True while applying is paused until a later turn, because records have taken many steps. */
   #isPausing = false;
   #stoppedBecause: QuipuError | undefined;
@@ -174,7 +174,7 @@ export class Replica implements ReplicaHandler {
       this.#reads.whenApplied(tail, resolve);
     });
     this.#throwIfStopped();
-    await this.#batcher.proposer.outrankEarlierLives(this.machine, this.#raiseIncarnation);
+    await this.#batcher.proposer.outrankEarlierIncarnations(this.machine, this.#raiseIncarnation);
     this.#throwIfStopped();
     // Create the clock again now that log time is known: timestamps below it would make log time stand still.
     this.#logClock = this.#newLogClock();
@@ -207,7 +207,7 @@ export class Replica implements ReplicaHandler {
   }
 
   readableNow(): CounterMachine | undefined {
-    if (this.#isOver || this.machine.claimedKeys > 0) return undefined;
+    if (this.#isOver || this.machine.keysWithIntents > 0) return undefined;
     const tail = this.#log.tailNow();
     return tail !== undefined && this.#nextPosition >= tail.tail ? this.machine : undefined;
   }
@@ -303,7 +303,7 @@ export class Replica implements ReplicaHandler {
 
   /** True if deliveries are ignored: the replica has stopped, or will read them again after a split or a pause. */
   get #isOver(): boolean {
-    return this.#stoppedBecause !== undefined || this.#isDividing || this.#isPausing;
+    return this.#stoppedBecause !== undefined || this.#isSplitting || this.#isPausing;
   }
 
   #delivered(delivery: LogDelivery): void {
@@ -407,13 +407,13 @@ export class Replica implements ReplicaHandler {
 
   /** Carries out the split that the last record has ordered. */
   #divide(): void {
-    this.#isDividing = true;
+    this.#isSplitting = true;
     void this.#batcher.hold();
     this.#reads.hold();
     const { machine } = this;
     const { split } = machine.stateSplit as NonNullable<CounterMachine["stateSplit"]>;
     const takenBack = [...this.#batcher.takeBack(split.epoch), ...this.#reads.takeBack()];
-    const child = divideState(machine, this.#clock, () => this.#stoppedBecause !== undefined).catch(
+    const child = splitState(machine, this.#clock, () => this.#stoppedBecause !== undefined).catch(
       (error: unknown): undefined => {
         this.#failed(machine.failed("the split of the shard", error));
       },
@@ -425,7 +425,7 @@ export class Replica implements ReplicaHandler {
 
   #divided(): void {
     if (this.#stoppedBecause !== undefined) return;
-    this.#isDividing = false;
+    this.#isSplitting = false;
     this.#batcher.resume();
     this.#readAgain();
     this.#reads.resume(this.#nextPosition);

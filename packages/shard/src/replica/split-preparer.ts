@@ -36,7 +36,7 @@ export class SplitPreparer {
   #work(split: ShardSplit): void {
     const machine = this.#machine;
     this.#isWorking = false;
-    if (this.#isStopped() || machine.isDividing || machine.epoch + 1 !== split.epoch) return;
+    if (this.#isStopped() || machine.isSplitting || machine.epoch + 1 !== split.epoch) return;
     this.#isWorking = machine.prepareSplit(split.leaving, entriesPerTurn);
     if (this.#isWorking) this.#clock.setTimer(pauseMs, () => this.#work(split));
     else this.#readyFor = split.epoch;

@@ -80,7 +80,7 @@ export const entriesPerTurn = 1_000;
  * Splits the state in slices, so that the other shards of the node keep running. Resolves to the child, or to undefined
  * if `isOver` ends it early.
  */
-export async function divideState(
+export async function splitState(
   machine: CounterMachine,
   clock: Pick<Clock, "endOfTurn">,
   isOver: () => boolean,

@@ -7,7 +7,7 @@
  * Backups, archives and standby clusters get the marked records, and need no register.
  */
 import { ByteReader, ByteWriter, lsn, QuipuError } from "@quipu/core";
-import { type LinePlace, withVoided } from "@quipu/state";
+import { type CommandPlace, withVoided } from "@quipu/state";
 import type { MetadataStore, Subscription } from "@quipu/log";
 
 export const voidedKey = "voided";
@@ -21,7 +21,7 @@ export interface VoidedCommand {
   readonly shard: number;
   /** The position of the record at which the replicas stopped. */
   readonly position: number;
-  readonly place: LinePlace;
+  readonly place: CommandPlace;
 }
 
 type Registers = Pick<MetadataStore, "known" | "watch">;
@@ -53,7 +53,7 @@ export class VoidedCommands {
     return this.#registers?.watch?.(onChange);
   }
 
-  #at(shard: number, position: number): readonly LinePlace[] {
+  #at(shard: number, position: number): readonly CommandPlace[] {
     return this.#known.flatMap((each) => (each.shard === shard && each.position === position ? [each.place] : []));
   }
 

@@ -71,14 +71,14 @@ export async function loadSnapshot(
   }
 }
 
-const withoutTimeout: Pick<Room, "forWork"> = { forWork: (action) => action() };
+const withoutRetry: Pick<Room, "forWork"> = { forWork: (action) => action() };
 
 /**
  * Durably replaces the state in the store with the snapshot, then updates the log. Resolves to false if it was stopped
  * before.
  */
 export async function installSnapshot(fetched: FetchedSnapshot, options: InstallOptions): Promise<boolean> {
-  const { store, member, replication, failpoint, isStopped, room = withoutTimeout } = options;
+  const { store, member, replication, failpoint, isStopped, room = withoutRetry } = options;
   const { chunks, logStart } = fetched;
   if (failpoint === "install-before-store-sync") {
     await replication.installed(logStart);

@@ -19,7 +19,7 @@ export interface PublisherSettings {
    */
   readonly logRecordsMin: number;
   /** Interval between two checks; the real pause is at least half of it. */
-  readonly lookMs: number;
+  readonly checkIntervalMs: number;
 }
 
 const mebibyte = 1024 * 1024;
@@ -28,7 +28,7 @@ export const defaultPublisherSettings: PublisherSettings = {
   // A new node reads this much log in a second or two. ZooKeeper holds all of it in memory, twice.
   logBytesMin: 8 * mebibyte,
   logRecordsMin: 20_000,
-  lookMs: 2_000,
+  checkIntervalMs: 2_000,
 };
 
 export interface PublisherOptions {
@@ -61,13 +61,18 @@ export class SnapshotPublisher {
   /** Size of the last snapshot that this node created. */
   #snapshotBytes = 0;
   #published = 0;
-  readonly #looks: Recurring;
+  readonly #loop: Recurring;
 
   constructor(options: PublisherOptions) {
     this.#options = options;
     this.#settings = { ...defaultPublisherSettings, ...options.settings };
     const { clock, random } = options;
-    this.#looks = new Recurring({ clock, random, everyMs: this.#settings.lookMs, run: () => this.#look() });
+    this.#loop = new Recurring({
+      clock,
+      random,
+      everyMs: this.#settings.checkIntervalMs,
+      run: () => this.#reconcile(),
+    });
   }
 
   get publishedUpTo(): Lsn {
@@ -80,14 +85,14 @@ export class SnapshotPublisher {
   }
 
   close(): Promise<void> {
-    return this.#looks.close();
+    return this.#loop.close();
   }
 
-  async #look(): Promise<void> {
+  async #reconcile(): Promise<void> {
     try {
       const stored = await this.#options.repository.survey();
       await this.#seen(stored.findLast(({ isPublished }) => isPublished)?.position ?? lsn(0));
-      if (this.#looks.isClosed || !this.#isDue) return;
+      if (this.#loop.isClosed || !this.#isDue) return;
       if (stored.some((each) => this.#options.repository.isGrowing(each))) return;
       await this.#publish();
     } catch (error) {
@@ -114,7 +119,7 @@ export class SnapshotPublisher {
     if (snapshot === undefined) return;
     this.#snapshotBytes = snapshot.bytes.totalBytes;
     try {
-      if (this.#looks.isClosed || !(await repository.publish(snapshot))) return;
+      if (this.#loop.isClosed || !(await repository.publish(snapshot))) return;
     } finally {
       await snapshot.bytes.close();
     }

@@ -15,11 +15,11 @@ import type { Steps } from "./steps.ts";
  * The interval between checks. The amounts of a part can stay held for this long, plus two rounds of the log, after
  * those of the primary shard.
  */
-const lookMs = 300;
+const checkIntervalMs = 300;
 /** The maximum number of parts of one shard in one record. The next check handles the rest. */
 const partsMax = 2_000;
 /** The number of checks for which a node waits per rank, so that nodes of lower rank go first. */
-const looksPerRank = 4;
+const checksPerRank = 4;
 
 interface OverduePart {
   readonly name: KeyName;
@@ -36,28 +36,28 @@ export interface HoldPartsOptions {
 
 export class HoldParts {
   readonly #options: HoldPartsOptions;
-  readonly #looks: Recurring;
+  readonly #loop: Recurring;
   /** By shard: the number of consecutive checks that found overdue parts. */
   readonly #seen = new Map<number, number>();
 
   constructor(options: HoldPartsOptions) {
     this.#options = options;
     const { clock, random } = options;
-    this.#looks = new Recurring({ clock, random, everyMs: lookMs, run: () => this.#look() });
+    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run: () => this.#reconcile() });
   }
 
   close(): Promise<void> {
-    return this.#looks.close();
+    return this.#loop.close();
   }
 
-  async #look(): Promise<void> {
+  async #reconcile(): Promise<void> {
     const { steps, rankOf } = this.#options;
     const asked: Promise<void>[] = [];
     for (const shard of steps.map.shards) {
       const parts = overdueOf(steps, shard);
       const seen = parts.length === 0 ? 0 : (this.#seen.get(shard) ?? 0) + 1;
       this.#seen.set(shard, seen);
-      if (seen > rankOf(shard) * looksPerRank) asked.push(this.#follow(parts));
+      if (seen > rankOf(shard) * checksPerRank) asked.push(this.#follow(parts));
     }
     await Promise.all(asked);
   }

@@ -13,7 +13,7 @@ import type { Steps } from "./steps.ts";
 /**
  * The interval between checks. With it and two rounds of the log, reservations end at most 2 s after their deadline.
  */
-const lookMs = 300;
+const checkIntervalMs = 300;
 /**
  * The time after the deadline that a coordinator that has just decided gets to finish. If another node is faster, the
  * coordinator does not get the reply.
@@ -51,7 +51,7 @@ export interface RecoveryOptions {
 
 export class Recovery {
   readonly #options: RecoveryOptions;
-  readonly #looks: Recurring;
+  readonly #loop: Recurring;
   /** By shard: the transactions that are being completed, as `shard:transaction`. */
   readonly #inProgress = new Map<number, Set<string>>();
   /**
@@ -64,11 +64,11 @@ export class Recovery {
     this.#options = options;
     const { clock, random } = options;
     const run = async (): Promise<void> => this.look();
-    this.#looks = new Recurring({ clock, random, everyMs: lookMs, run });
+    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run });
   }
 
   close(): Promise<void> {
-    return this.#looks.close();
+    return this.#loop.close();
   }
 
   /** Starts to complete the transactions that are overdue in the log time of their shards. */

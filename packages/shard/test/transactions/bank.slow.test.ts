@@ -81,7 +81,7 @@ describe.each(["two", "three"] as const)("%s phases", (protocol) => {
         const slot = keySlot(new TextEncoder().encode(account));
         const shard = shards.map.shardOf(slot);
         // Split only a shard on which transactions have just reserved several keys.
-        const claimed = shards.machines[shard]?.machine.claimedKeys ?? 0;
+        const claimed = shards.machines[shard]?.machine.keysWithIntents ?? 0;
         if (shards.map.shards.length > 16 || claimed < 4 || random.chance(4, 5)) return;
         // The slot of one account, or all above it.
         const leaving = SlotSet.of([[slot, random.chance(1, 2) ? slot : slotCount - 1]]);

@@ -38,7 +38,7 @@ const outageUsMax = 2_000_000;
 /** One request in this many starts an outage. */
 const requestsPerOutage = 100;
 
-export class ArchivePlace {
+export class SimulatedArchive {
   readonly #options: ArchivePlaceOptions;
   readonly #pieces: (ArchivedPiece & { readonly shard: number; readonly positions: readonly number[] })[] = [];
   /** The archive progress that the nodes have reported, keyed by node and shard. */

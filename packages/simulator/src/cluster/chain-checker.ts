@@ -8,7 +8,7 @@ import { check } from "../failure.ts";
 import type { ConsensusChecker } from "./checker.ts";
 import { metadataGroup } from "./metadata-checker.ts";
 
-export interface BookedSegment {
+export interface TrackedSegment {
   readonly engine: string;
   readonly parameters: string;
   /** The group that stores the segment. Undefined if no group of this cluster does. */
@@ -43,7 +43,7 @@ export class ChainChecker {
   readonly #versions: string[] = [];
   #chain: StoredChain | undefined;
   /** All segments that the chain ever had, in log order. */
-  readonly #segments: BookedSegment[] = [];
+  readonly #segments: TrackedSegment[] = [];
 
   constructor(options: ChainCheckerOptions) {
     this.#options = options;
@@ -58,7 +58,7 @@ export class ChainChecker {
     return `chain ${this.version}: ${this.#versions.at(-1)}`;
   }
 
-  get segments(): readonly BookedSegment[] {
+  get segments(): readonly TrackedSegment[] {
     return this.#segments;
   }
 
@@ -132,7 +132,7 @@ export class ChainChecker {
     return segment === undefined ? 0 : segment.base + index - 1;
   }
 
-  segmentAt(position: number): BookedSegment | undefined {
+  segmentAt(position: number): TrackedSegment | undefined {
     return this.#segments.findLast(({ base, end }) => base <= position && (end === undefined || position < end));
   }
 

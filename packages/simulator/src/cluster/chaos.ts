@@ -214,7 +214,7 @@ export class Chaos {
       if (random.chance(1, 2)) host.past.keep(host.disks, host.member);
       return;
     }
-    host.met("disk set back");
+    host.met("disk rolled back");
     host.setBack();
     const [second] = shuffled(others, random);
     if (second === undefined || !random.chance(1, 2)) return;

@@ -18,7 +18,7 @@ export interface CommittedLog {
 }
 
 /** The checker's record of one member of a group, across all its incarnations. */
-export interface BookedMember {
+export interface TrackedMember {
   readonly name: string;
   /** The member's state as last observed. */
   readonly view: CoreView | undefined;
@@ -45,7 +45,7 @@ export interface ConsensusChecker {
   readonly registry: CommittedLog;
   /** The last committed configuration. */
   readonly configuration: Configuration | undefined;
-  member(member: MemberId): BookedMember | undefined;
+  member(member: MemberId): TrackedMember | undefined;
   /** The living member that leads in the highest term, if any does. */
   leader(): CoreView | undefined;
   died(member: MemberId): void;

@@ -140,7 +140,7 @@ export class CounterLoad implements Load {
     if (wanted() === "none") return;
     const timeoutUs = wanted() === "new" ? swarm.timeoutUs : Math.max(swarm.timeoutUs, healedTimeoutUs);
     if (scheduler.nowUs - client.oldestSentUs > timeoutUs) {
-      seat.host.met("client's patience ends");
+      seat.host.met("client timeout");
       this.#leave(seat);
       this.#move(seat);
     } else if (client.pendingCount === 0 && random.chance(1, 30)) this.#move(seat);

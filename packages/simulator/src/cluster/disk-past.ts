@@ -77,7 +77,7 @@ export class DiskPast {
   /** Checks that a rolled-back member sends no message on which others rely: it has forgotten its promises. */
   checkSent(frame: Uint8Array): void {
     const isSilent = this.#member === undefined || !isWordOf(this.#member, frame);
-    check(isSilent, "set-back", () => `member ${this.#member} goes on though its disk was set back`);
+    check(isSilent, "disk-rollback", () => `member ${this.#member} goes on though its disk was set back`);
   }
 }
 

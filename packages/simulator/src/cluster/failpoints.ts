@@ -240,7 +240,7 @@ const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
   ],
   "snapshot-position-off-by-one": ["state-hash", snapshots],
   "rejoin-under-old-identity": ["durable-lost", damage],
-  "set-back-disk-believed": ["set-back", { ...kills, setBacks: 3_000 }],
+  "rolled-back-disk-trusted": ["disk-rollback", { ...kills, setBacks: 3_000 }],
   "state-drifts-on-one-node": [
     "state-diverged",
     { nodes: 3, initialMembers: 3, wipes: 0, kills: 0, crashEveryEvents: 0, goes: 400 },
@@ -305,14 +305,14 @@ const fullSegments: Favours = {
  */
 const log: Readonly<Record<Exclude<LogFailpoint, "synced-end-ignored" | "found-end-only-synced">, Trap>> = {
   // Only a start after the replacement shows this, so the node starts often.
-  "restart-keeps-old-records": ["set-back", { ...overtaken, kills: 800, chaosEveryUs: 8_000 }],
+  "restart-keeps-old-records": ["disk-rollback", { ...overtaken, kills: 800, chaosEveryUs: 8_000 }],
   "acknowledge-before-sync": ["promise-not-durable", powerCuts],
   "torn-tail-rule-in-mid-file": ["durable-lost", damage],
-  "fsync-error-retried": ["set-back", { ...kills, syncErrors: 100 }],
+  "fsync-error-retried": ["disk-rollback", { ...kills, syncErrors: 100 }],
   "directory-not-synced": ["durable-lost", fullSegments],
   "truncation-forgotten-at-recovery": ["durable-lost", elections],
   "overwritten-record-read": ["durable-lost", elections],
-  "write-split-in-two-frames": ["set-back", powerCuts],
+  "write-split-in-two-frames": ["disk-rollback", powerCuts],
 };
 
 /** "wall-clock-believed" is caught on a single node. */
@@ -373,12 +373,12 @@ const killedCoordinators: Favours = { ...crowd, kills: 3_000, chaosEveryUs: 100_
 
 /**
  * Three are left to the tests of the state machine: nothing expires here ("reserved-key-expires"), no client has two
- * requests in progress whose order it could see ("line-overtaken"), and the quotas need about fifty slow runs to see
+ * requests in progress whose order it could see ("wait-queue-overtaken"), and the quotas need about fifty slow runs to see
  * "reservation-refuses-addition".
  */
 const transactions: Readonly<
   Record<
-    Exclude<TransactionFailpoint, "reserved-key-expires" | "line-overtaken" | "reservation-refuses-addition">,
+    Exclude<TransactionFailpoint, "reserved-key-expires" | "wait-queue-overtaken" | "reservation-refuses-addition">,
     Trap
   >
 > = {

@@ -8,7 +8,7 @@ import { strayUsMax } from "../clock.ts";
 import { check, SimulationFailure } from "../failure.ts";
 import type { RecordHistory } from "../model/record-history.ts";
 import type { Scheduler } from "../scheduler.ts";
-import type { ArchivePlace } from "./archive-place.ts";
+import type { SimulatedArchive } from "./archive-place.ts";
 import type { ConsensusChecker } from "./checker.ts";
 import type { ClusterCoverage } from "./cluster-state.ts";
 import type { ChainCheckers } from "./chain-checkers.ts";
@@ -29,7 +29,7 @@ export interface HealingOptions {
   readonly network: SimulatedNetwork;
   readonly service: ClusterService | undefined;
   readonly hosts: readonly ClusterHost[];
-  readonly archive: ArchivePlace | undefined;
+  readonly archive: SimulatedArchive | undefined;
   readonly load: Load;
   readonly chaos: Chaos;
   readonly standing: Standing;

@@ -2,7 +2,7 @@
 import type { Random } from "@quipu/core";
 import type { RecordHistory } from "../model/record-history.ts";
 import type { Scheduler } from "../scheduler.ts";
-import type { ArchivePlace } from "./archive-place.ts";
+import type { SimulatedArchive } from "./archive-place.ts";
 import type { ConsensusChecker, ObservedGroup } from "./checker.ts";
 import type { ClusterRegistry } from "./cluster-registry.ts";
 import type { ClusterState } from "./cluster-state.ts";
@@ -27,7 +27,7 @@ export interface HostSurroundings {
   readonly split: () => Random;
   /** The external log service, if the run has one. */
   readonly service: ClusterService | undefined;
-  readonly archive: ArchivePlace | undefined;
+  readonly archive: SimulatedArchive | undefined;
   readonly planner: PlannerSurroundings;
   readonly registry: ClusterRegistry;
   readonly guard: (action: () => void) => void;

@@ -306,7 +306,11 @@ export class ClusterHost {
     this.#stores.logBegins(group, view);
     if (this.#members.at(-1) !== view.member) {
       const isNew = this.#members.length === 0 || this.isDamaged;
-      check(isNew, "set-back", () => `node ${this.node} gives up member ${this.member}, and its disk has lost nothing`);
+      check(
+        isNew,
+        "disk-rollback",
+        () => `node ${this.node} gives up member ${this.member}, and its disk has lost nothing`,
+      );
       this.#members.push(view.member);
       this.#around.note(`node ${this.node} is member ${view.member}`);
     }

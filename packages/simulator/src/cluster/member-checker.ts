@@ -4,14 +4,14 @@
  */
 import type { Configuration, CoreView } from "@quipu/consensus";
 import { check } from "../failure.ts";
-import type { BookedMember, ObservedGroup } from "./checker.ts";
+import type { TrackedMember, ObservedGroup } from "./checker.ts";
 import type { DurableTime } from "./durable-time.ts";
 import type { EntryRegistry } from "./entry-registry.ts";
 
 /** The sync number of data that was found on the disk at a start, and so is certainly durable. */
 const sinceEver = -1;
 
-export class MemberChecker implements BookedMember {
+export class MemberChecker implements TrackedMember {
   readonly name: string;
   readonly #time: DurableTime;
   /** The last sync that had completed when the process died. Undefined while it runs. */

@@ -1,7 +1,7 @@
 /** Tracks and checks one member of a Multi-Paxos group, as ./member-checker.ts does for Raft. Slots may be empty. */
 import type { CoreView, Entry } from "@quipu/consensus";
 import { check } from "../failure.ts";
-import type { BookedMember, ObservedGroup } from "./checker.ts";
+import type { TrackedMember, ObservedGroup } from "./checker.ts";
 import type { ChosenRegistry } from "./chosen-registry.ts";
 import type { DurableTime } from "./durable-time.ts";
 
@@ -16,7 +16,7 @@ interface Slot {
   readonly valueSeenAt: number;
 }
 
-export class PaxosMemberChecker implements BookedMember {
+export class PaxosMemberChecker implements TrackedMember {
   readonly name: string;
   #group: ObservedGroup | undefined;
   readonly #time: DurableTime;

@@ -7,7 +7,7 @@ import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
 import type { ConsensusChecker } from "./checker.ts";
 
-export interface BookedPlacement {
+export interface TrackedPlacement {
   readonly nodes: readonly number[];
   readonly leaving?: readonly number[];
   readonly drained?: readonly number[];
@@ -20,7 +20,7 @@ export class PlacementChecker {
   readonly #checkerOf: (group: number) => ConsensusChecker | undefined;
   /** True if the node's store has the state from before the segment of `group`. */
   readonly #hasData: (shard: number, node: number, group: number) => boolean;
-  readonly #placements = new Map<number, BookedPlacement>();
+  readonly #placements = new Map<number, TrackedPlacement>();
   /** For each shard, the nodes on which it was last settled. */
   readonly #settledNodes = new Map<number, string>();
 
@@ -35,7 +35,7 @@ export class PlacementChecker {
   }
 
   /** Returns the placement of a shard, or undefined if every node has a replica. */
-  of(shard: number): BookedPlacement | undefined {
+  of(shard: number): TrackedPlacement | undefined {
     return this.#placements.get(shard);
   }
 
@@ -71,7 +71,7 @@ export class PlacementChecker {
 
   /** Records and checks a placement that the cluster has committed. */
   stored(shard: number, value: Uint8Array): void {
-    const placement = JSON.parse(new TextDecoder().decode(value)) as BookedPlacement;
+    const placement = JSON.parse(new TextDecoder().decode(value)) as TrackedPlacement;
     const before = this.of(shard);
     this.#placements.set(shard, placement);
     const { settled } = placement;

@@ -12,7 +12,7 @@ import {
 import { membersOf, nodeOf } from "@quipu/consensus";
 
 const settings = { ...defaultPlannerSettings, lostMs: 2_000, wellMs: 200, restMs: 500, leaderRestMs: 300 };
-const paces = { listenMs: 100, lookMs: 100 };
+const paces = { listenMs: 100, checkIntervalMs: 100 };
 
 interface HeardHost {
   readonly isRetired: boolean;
@@ -22,7 +22,7 @@ interface HeardHost {
 }
 
 /** Provides the view that the cluster's leader would get from the reports of all nodes that it reaches. */
-export class ClusterEar {
+export class PlannerView {
   readonly #hosts: () => readonly HeardHost[];
   /** For each node: whether it was alive at the last check, and since when. */
   readonly #seen = new Map<number, { readonly isAlive: boolean; readonly sinceMs: number }>();
@@ -53,7 +53,7 @@ export class ClusterEar {
 }
 
 export interface PlannerSurroundings {
-  readonly look: ClusterEar["look"];
+  readonly look: PlannerView["look"];
   /** Called when the cluster has committed a placement that the planner chose. */
   readonly onChange: () => void;
 }

@@ -5,7 +5,7 @@
 import type { MemberId, PaxosMessage, RaftMessage } from "@quipu/consensus";
 import { decodePeerFrame } from "@quipu/protocol";
 import { check } from "../failure.ts";
-import type { BookedMember, ConsensusChecker } from "./checker.ts";
+import type { TrackedMember, ConsensusChecker } from "./checker.ts";
 
 /** The size of the largest frame that is checked. Larger ones carry entries, which promise nothing. */
 const promiseBytesMax = 160;
@@ -13,7 +13,7 @@ const promiseBytesMax = 160;
 /** One message of a member of a group. */
 interface Said<Message> {
   readonly checker: ConsensusChecker;
-  readonly member: BookedMember;
+  readonly member: TrackedMember;
   readonly group: number;
   readonly from: MemberId;
   readonly to: MemberId;
@@ -103,7 +103,7 @@ export class Promises {
     }
   }
 
-  #voted(member: BookedMember, key: string, candidate: MemberId, term: number): void {
+  #voted(member: TrackedMember, key: string, candidate: MemberId, term: number): void {
     const known = this.#votes.get(key);
     check(
       known === undefined || known === candidate,
@@ -116,7 +116,7 @@ export class Promises {
   }
 }
 
-function checkPromise(member: BookedMember, to: MemberId, term: number): void {
+function checkPromise(member: TrackedMember, to: MemberId, term: number): void {
   check(
     member.view?.term !== term || member.isHardStateDurable,
     "promise-not-durable",

@@ -31,13 +31,13 @@ const answerMsMax = 1_000;
 export class StandbyCluster {
   readonly #archive: MemoryArchive;
   readonly #follower: StandbyFollower;
-  readonly #source: ImpatientSource;
+  readonly #source: TimeoutSource;
   readonly #failpoint: BackupFailpoint | undefined;
 
   private constructor(
     archive: MemoryArchive,
     follower: StandbyFollower,
-    source: ImpatientSource,
+    source: TimeoutSource,
     failpoint: BackupFailpoint | undefined,
   ) {
     this.#source = source;
@@ -50,7 +50,7 @@ export class StandbyCluster {
   static async start(options: StandbyClusterOptions, onBug: (error: unknown) => void): Promise<StandbyCluster> {
     const { hosts, random, clock, backup, failpoint } = options;
     const archive = new MemoryArchive(backup);
-    const source = new ImpatientSource(new ClusterSource(hosts, random), clock);
+    const source = new TimeoutSource(new ClusterSource(hosts, random), clock);
     const follower = await StandbyFollower.load(archive, {
       source,
       sink: archive,
@@ -114,7 +114,7 @@ export class StandbyCluster {
 }
 
 /** Adds a timeout to every request to the primary cluster. */
-class ImpatientSource implements FollowedCluster {
+class TimeoutSource implements FollowedCluster {
   readonly #source: FollowedCluster;
   readonly #clock: Pick<Clock, "setTimer">;
   isCutOff = false;

@@ -97,7 +97,7 @@ class Connection implements Caller {
   }
 
   localReply(tag: number): void {
-    this.#client.ridden(this, tag);
+    this.#client.localReplied(this, tag);
   }
 
   flush(): void {
@@ -331,11 +331,11 @@ export class SimulatedClient {
     if (from === this.#connection) this.#options.guard(() => this.#answered(tag, reply()));
   }
 
-  ridden(from: Connection, tag: number): void {
+  localReplied(from: Connection, tag: number): void {
     if (from !== this.#connection) return;
     this.#options.guard(() => {
       const pending = this.#take(tag);
-      check(pending.kind === "localReply", "reply-order", () => `${this.#options.name} #${tag} is no ride`);
+      check(pending.kind === "localReply", "reply-order", () => `${this.#options.name} #${tag} is not a local reply`);
     });
   }
 
@@ -378,7 +378,7 @@ export class SimulatedClient {
       this.#options.observer?.answered(this.#observed(pending), reply, { lsn, step });
       return;
     }
-    check(operation !== undefined, "reply-order", () => `${name} #${tag} is a ride and was answered ${reply}`);
+    check(operation !== undefined, "reply-order", () => `${name} #${tag} is a local reply and was answered ${reply}`);
     if (kind === "readInOrder") {
       this.#checker.readInOrder(lsn, operation, reply);
       this.#options.observer?.answered(this.#observed(pending), reply, undefined);

@@ -97,7 +97,7 @@ export class RecordHistory {
    */
   checkState(machine: CounterMachine): void {
     // During a split, the state changes without a record.
-    if (machine.isDividing) return;
+    if (machine.isSplitting) return;
     const expected = this.hashAt(machine.appliedLsn);
     const hash = machine.stateHash();
     check(

@@ -5,7 +5,7 @@
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
 import type { ExternalFailpoint } from "@quipu/log";
-import { ArchivePlace } from "../cluster/archive-place.ts";
+import { SimulatedArchive } from "../cluster/archive-place.ts";
 import type { CheckerOptions, ConsensusChecker, ObservedGroup } from "../cluster/checker.ts";
 import { ClusterRegistry } from "../cluster/cluster-registry.ts";
 import { ClusterCoverage } from "../cluster/cluster-state.ts";
@@ -24,7 +24,7 @@ import { metadataGroup } from "../cluster/metadata-checker.ts";
 import type { ClusterFailpointSet, LinkFailpoint } from "../cluster/failpoint-set.ts";
 import { SimulatedNetwork } from "../cluster/network.ts";
 import { PaxosChecker } from "../cluster/paxos-checker.ts";
-import { ClusterEar, type PlannerSurroundings } from "../cluster/planned-cluster.ts";
+import { PlannerView, type PlannerSurroundings } from "../cluster/planned-cluster.ts";
 import { Promises } from "../cluster/promises.ts";
 import { ServiceLoss } from "../cluster/service-loss.ts";
 import { ClusterService } from "../cluster/service.ts";
@@ -92,7 +92,7 @@ export class ClusterSimulation {
   readonly #promises: Promises;
   readonly #network: SimulatedNetwork;
   readonly #service: ClusterService | undefined;
-  readonly #archive: ArchivePlace | undefined;
+  readonly #archive: SimulatedArchive | undefined;
   readonly #hosts: readonly ClusterHost[];
   readonly #load: Load;
   readonly #chaos: Chaos;
@@ -328,9 +328,9 @@ export class ClusterSimulation {
     });
   }
 
-  #makeArchive(): ArchivePlace | undefined {
+  #makeArchive(): SimulatedArchive | undefined {
     if (!this.#swarm.archives) return undefined;
-    return new ArchivePlace({
+    return new SimulatedArchive({
       random: new SeededRandom((this.#seed ^ placeSeed) >>> 0),
       scheduler: this.#scheduler,
       histories: this.#histories,
@@ -359,7 +359,7 @@ export class ClusterSimulation {
   }
 
   #makeHosts(options: ClusterSimulationOptions, split: () => Random): readonly ClusterHost[] {
-    const ear = new ClusterEar(() => this.#hosts);
+    const ear = new PlannerView(() => this.#hosts);
     const planner: PlannerSurroundings = {
       look: (nowMs, shards, draining) => ear.look(nowMs, shards, draining),
       onChange: () => this.#effects.count("planner changed a placement"),

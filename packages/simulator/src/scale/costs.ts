@@ -19,7 +19,7 @@ export interface ScaleCosts {
    * A record at a node that appends it for a forwarding node. It includes all the cost of a cluster of four that the
    * other figures do not explain.
    */
-  readonly hostUs: number;
+  readonly forwardingServiceUs: number;
   /** A packet between two nodes, half of it at each. Messages that leave in one turn share it. */
   readonly packetUs: number;
   /** A turn of the event loop in which records wait for the group commit. */
@@ -51,7 +51,7 @@ export const scaleCosts: ScaleCosts = {
   aloneUs: 12,
   replicaUs: 89,
   followerUs: 44,
-  hostUs: 829,
+  forwardingServiceUs: 829,
   packetUs: 41,
   turnUs: 5,
   syncUs: 187,

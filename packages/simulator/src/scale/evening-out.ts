@@ -34,7 +34,7 @@ interface ModelShard {
   ledMs: number;
 }
 
-const lookMs = 1_000;
+const checkIntervalMs = 1_000;
 const looksMax = 10_000;
 const evenShare = 0.2;
 
@@ -43,7 +43,7 @@ export function evenOutAfterLoss(options: EveningOutOptions): EveningOutResult {
   const cluster = new ShrunkCluster(options);
   const { lostMs } = defaultPlannerSettings;
   let repairedMs: number | undefined;
-  for (let nowMs = 0; nowMs <= looksMax * lookMs; nowMs += lookMs) {
+  for (let nowMs = 0; nowMs <= looksMax * checkIntervalMs; nowMs += checkIntervalMs) {
     cluster.plan(nowMs);
     if (repairedMs === undefined && cluster.isRepaired(nowMs)) repairedMs = nowMs;
     if (repairedMs === undefined || !cluster.isEven(nowMs)) continue;

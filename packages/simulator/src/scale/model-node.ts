@@ -45,7 +45,7 @@ export interface ClusterSurroundings {
  * The maximum of records in progress, as in packages/shard (limits.ts): two on a single node or a forwarding node,
  * otherwise one.
  */
-const inProgressMax = { alone: 2, replica: 1, guest: 2 };
+const inProgressMax = { alone: 2, replica: 1, forwarding: 2 };
 /** `votersMax` of packages/log. Further replicas are learners, and do not count for the majority. */
 const votersMax = 5;
 /**
@@ -154,7 +154,7 @@ export class ModelNode extends ModelProcess {
   #onMessage(kind: PeerMessage[0], record: ModelRecord): void {
     switch (kind) {
       case "propose":
-        if (!record.replicas.includes(record.origin)) this.#spentUs += this.#around.costs.hostUs;
+        if (!record.replicas.includes(record.origin)) this.#spentUs += this.#around.costs.forwardingServiceUs;
         return this.#lead(record);
       case "append":
         return this.#write(record);
@@ -169,12 +169,12 @@ export class ModelNode extends ModelProcess {
   #submit(shard: number): void {
     const waiting = this.#waitingFor(shard);
     const replicas = this.#around.replicasOf(shard);
-    const kind = replicas.length === 1 ? "alone" : replicas.includes(this.#node) ? "replica" : "guest";
+    const kind = replicas.length === 1 ? "alone" : replicas.includes(this.#node) ? "replica" : "forwarding";
     if (waiting.callers.length === 0 || waiting.inProgress >= inProgressMax[kind]) return;
     const record = { shard, replicas, origin: this.#node, callers: waiting.callers, stored: 0 };
     waiting.callers = [];
     waiting.inProgress += 1;
-    if (kind !== "guest") this.#inProgress += 1;
+    if (kind !== "forwarding") this.#inProgress += 1;
     this.records += 1;
     this.#spentUs += this.#around.costs.recordUs;
     const leader = replicas[0] as number;

@@ -174,7 +174,7 @@ export class Asker {
         resolve(answer);
       };
       const giveUp = (): void => {
-        host.met("client's patience ends");
+        host.met("client timeout");
         settle(new QuipuError("CONNECTION_LOST", "no answer"));
       };
       const cancel = scheduler.schedule(timeoutUs, undefined, giveUp);

@@ -51,7 +51,7 @@ export function findContradiction(transactions: readonly RegisterTransaction[]):
     if (before > 0) (graph[momentOf(before - 1)] as Dependency[]).push({ to: index, why: "before this began" });
     for (const dependency of versions.behind(index)) (graph[index] as Dependency[]).push(dependency);
   }
-  const circle = findCircle(graph);
+  const circle = findCycle(graph);
   if (circle === undefined) return undefined;
   const nameOf = (node: number): string => transactions[node]?.name ?? "…";
   return circle.map(({ from, why }) => `${nameOf(from)} [${why}]`).join(" → ");
@@ -140,7 +140,7 @@ interface Edge {
 }
 
 /** Returns the shortest cycle of the graph, or undefined if there is none. */
-function findCircle(graph: readonly (readonly Dependency[])[]): readonly Edge[] | undefined {
+function findCycle(graph: readonly (readonly Dependency[])[]): readonly Edge[] | undefined {
   const left = withoutEnds(graph);
   let shortest: readonly Edge[] | undefined;
   for (const start of left) {

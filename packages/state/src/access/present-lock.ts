@@ -24,7 +24,7 @@ export function lockOfCommand(state: State, name: KeyName): Lock | undefined {
  */
 export function presentLock(state: State, name: KeyName): Lock | undefined {
   const lock = state.locks.find(name);
-  if (lock === undefined || state.isNameClaimed(name.database, name.key)) return lock;
+  if (lock === undefined || state.nameHasIntent(name.database, name.key)) return lock;
   state.locks.advance(lock, state);
   return state.locks.find(name);
 }

@@ -1,7 +1,7 @@
 /** Describes an exception while a record is applied. It is always a bug, and leaves a state that must not be used. */
 import type { Lsn } from "@quipu/core";
 import { shownKey } from "../common/field-name.ts";
-import type { LinePlace } from "../common/resumed.ts";
+import type { CommandPlace } from "../common/resumed.ts";
 import { eachKey } from "../operations/operations.ts";
 import { type Command, operationsOf } from "../record/command.ts";
 import { isStep } from "../record/opcodes.ts";
@@ -11,7 +11,7 @@ const kindsShownMax = 5;
 const keyBytesShownMax = 100;
 
 /** The work that failed: a command, or a description of the machine's own work. */
-export type FailedWork = { readonly place: LinePlace; readonly command: Command } | string;
+export type FailedWork = { readonly place: CommandPlace; readonly command: Command } | string;
 
 /**
  * The error for an exception while a record is applied. It names the failed command, so that an operator can void it.
@@ -24,14 +24,14 @@ export class ApplyFailure extends Error {
    * The place of the command, if it can be voided. A command that waited for a transaction is from an earlier record.
    * Undefined for transaction steps, splits and expiries, because other shards or later commands rely on them.
    */
-  readonly place: LinePlace | undefined;
+  readonly place: CommandPlace | undefined;
   /** A description of the failed work that contains no keys: "command 12/3 (once: add)". */
   readonly what: string;
   /** The beginning of the command's first key, for admins only. */
   readonly key: Uint8Array | undefined;
 
   constructor(position: Lsn, work: FailedWork, cause: unknown) {
-    const what = typeof work === "string" ? work : `command ${linePlaceText(work.place)} (${kindOf(work.command)})`;
+    const what = typeof work === "string" ? work : `command ${commandPlaceText(work.place)} (${kindOf(work.command)})`;
     super(`${what} failed at position ${position}: ${cause instanceof Error ? cause.message : String(cause)}`, {
       cause,
     });
@@ -44,7 +44,7 @@ export class ApplyFailure extends Error {
 }
 
 /** Formats a place as "12/3": the LSN of the command's record, and its index in that record. */
-export function linePlaceText({ lsn, command }: LinePlace): string {
+export function commandPlaceText({ lsn, command }: CommandPlace): string {
   return `${lsn}/${command}`;
 }
 

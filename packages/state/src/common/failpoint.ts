@@ -72,7 +72,7 @@ export type TransactionFailpoint =
   | "participant-aborts-alone"
   | "snapshot-without-reservations"
   /** A command runs as soon as the intents allow it, ahead of others in the wait queue. */
-  | "line-overtaken"
+  | "wait-queue-overtaken"
   | "reserved-key-expires";
 
 /** Bugs in splits of a shard. */

@@ -11,7 +11,7 @@
 import { ByteReader, ByteWriter, type Lsn } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
 import { featureLevelMax, firstFeatureLevel } from "./feature-level.ts";
-import type { LinePlace } from "./resumed.ts";
+import type { CommandPlace } from "./resumed.ts";
 
 const recordFormat = 3;
 export const recordHeaderBytes = 36;
@@ -32,7 +32,7 @@ const hasVoided = 16;
 const ofExhausted = 32;
 const voidedBytes = 12;
 const voidedCountBytes = 4;
-const noneVoided: readonly LinePlace[] = [];
+const noneVoided: readonly CommandPlace[] = [];
 const clockBytes = 8;
 export const usersLengthBytes = 4;
 
@@ -79,7 +79,7 @@ export class RecordHeader {
   /** True if the marks of users can change outcomes. */
   hasExhausted = false;
   /** The commands to skip while this record is applied: its own, or earlier ones that resume during it. */
-  voided: readonly LinePlace[] = noneVoided;
+  voided: readonly CommandPlace[] = noneVoided;
 
   /**
    * Reads the header, and leaves the reader at the first command. False if it is invalid, or its level is above
@@ -183,7 +183,7 @@ export function withoutCommands(record: Uint8Array): Uint8Array {
  * Returns a copy of a record from a log, marked so that every machine skips the commands in `voided`, which must not be
  * empty.
  */
-export function withVoided(record: Uint8Array, voided: readonly LinePlace[]): Uint8Array {
+export function withVoided(record: Uint8Array, voided: readonly CommandPlace[]): Uint8Array {
   const writer = new ByteWriter(record.length + voided.length * voidedBytes + voidedCountBytes);
   writer.raw(record);
   for (const { lsn, command } of voided) {

@@ -3,14 +3,14 @@ import type { Lsn } from "@quipu/core";
 import type { OutcomeValue, RunOutcome } from "./outcome.ts";
 
 /** The place of a waiting command: its record, and its index there. */
-export interface LinePlace {
+export interface CommandPlace {
   readonly lsn: Lsn;
   /** The index of the command in its record. */
   readonly command: number;
 }
 
 /** The outcome of a command that has waited. */
-export type Resumed = LinePlace &
+export type Resumed = CommandPlace &
   (
     | { readonly type: "outcome"; readonly outcome: OutcomeValue }
     /** A run of additions. Reused: read it before the next command is applied. */

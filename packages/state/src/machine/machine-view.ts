@@ -8,7 +8,7 @@ import { minimumEnd } from "../common/counter-entry.ts";
 import type { KeyName } from "../common/keys.ts";
 import type { DatabaseStatistics } from "../common/keyspace.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
-import type { LinePlace } from "../common/resumed.ts";
+import type { CommandPlace } from "../common/resumed.ts";
 import { storeKeySlot } from "../common/store-key.ts";
 import { evaluateRead, type ReadOperation } from "../operations/operations.ts";
 import type { Removal } from "../tables/counters/recent-removals.ts";
@@ -58,7 +58,7 @@ export abstract class MachineView {
   }
 
   /** True if the shard was split, and its entries have not all been moved to the new shard yet. */
-  get isDividing(): boolean {
+  get isSplitting(): boolean {
     return this.state.split !== undefined;
   }
 
@@ -104,7 +104,7 @@ export abstract class MachineView {
    * Returns the last waiting command for each key that the read names. A caller with commands in these wait queues
    * reads after them.
    */
-  lineBefore(operation: ReadOperation): readonly LinePlace[] {
+  lineBefore(operation: ReadOperation): readonly CommandPlace[] {
     return lineBefore(this.state.intents, operation);
   }
 
@@ -217,7 +217,7 @@ export abstract class MachineView {
   }
 
   /** The number of keys that have intents, or that commands wait for. */
-  get claimedKeys(): number {
+  get keysWithIntents(): number {
     return this.state.intents.size;
   }
 

@@ -23,7 +23,7 @@ import type { CounterFailpoint } from "../common/failpoint.ts";
 import { type OutcomeValue, RunOutcome } from "../common/outcome.ts";
 import { failure, isZero, nil } from "../common/outcomes.ts";
 import { readRecordId, RecordHeader } from "../common/record-header.ts";
-import type { LinePlace, Resumed } from "../common/resumed.ts";
+import type { CommandPlace, Resumed } from "../common/resumed.ts";
 import { opcodeRun, readRun } from "../common/run-layout.ts";
 import type { AwaitLock } from "../operations/await-lock.ts";
 import { applyOperation } from "../operations/operations.ts";
@@ -45,7 +45,7 @@ import type { StepAnswer } from "../tables/transactions/answers.ts";
 import { encodeStepAnswer } from "../tables/transactions/codec-answer.ts";
 import { applyStep } from "../transactions/apply-step.ts";
 import { needsNow } from "../transactions/needs.ts";
-import { isAddFree, mustStillWait, Stall, stallOf, stallOfRun, standInLine } from "../transactions/stall.ts";
+import { isAddFree, mustStillWait, Stall, stallOf, stallOfRun, enqueue } from "../transactions/stall.ts";
 import { CrossingWatch } from "../watch/crossing-watch.ts";
 import { KeyWatch, type KeyWatcher } from "../watch/key-watch.ts";
 import {
@@ -178,7 +178,7 @@ export class CounterMachine extends MachineView {
     return (this.#failure ??= new ApplyFailure(this.#appliedLsn, work, cause));
   }
 
-  #commandFailed(place: LinePlace, bytes: Uint8Array, cause: unknown): ApplyFailure {
+  #commandFailed(place: CommandPlace, bytes: Uint8Array, cause: unknown): ApplyFailure {
     try {
       return this.failed({ place, command: commandOf(bytes) }, cause);
     } catch {
@@ -292,7 +292,7 @@ export class CounterMachine extends MachineView {
     this.state.index += indexes;
   }
 
-  #applyUnlessVoided(place: LinePlace, hash: number | undefined): 0 | 1 | 2 {
+  #applyUnlessVoided(place: CommandPlace, hash: number | undefined): 0 | 1 | 2 {
     if (this.#header.voided.some(({ lsn, command }) => lsn === place.lsn && command === place.command)) {
       return this.#skipVoided();
     }
@@ -386,7 +386,7 @@ export class CounterMachine extends MachineView {
   /** Adds the command that was just read to the wait queue, if there is room. */
   #wait(stall: Stall, start: number, step: TransactionStep | null): 1 | 2 {
     const reader = this.#reader;
-    if (standInLine(this.state, stall, this.#commandIndex, reader.source.slice(start, reader.position), step))
+    if (enqueue(this.state, stall, this.#commandIndex, reader.source.slice(start, reader.position), step))
       return commandWaits;
     return this.#tell(failure("OVERLOADED"));
   }

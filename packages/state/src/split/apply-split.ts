@@ -37,11 +37,11 @@ export function applySplit(state: State, command: SplitCommand, isAlone: boolean
  * True if a cross-shard transaction has prepared a new entry for a hold that the split would cut into parts. It would
  * then finish without the parts. Such a transaction soon ends, and then the shard can be split.
  */
-function isHoldInTransaction({ branches, holds }: State, half: SplitRange): boolean {
+function isHoldInTransaction({ branches, holds }: State, range: SplitRange): boolean {
   for (const { slots } of branches.all()) {
     for (const { mode, database, key } of slots.flatMap(({ reservations }) => reservations)) {
       const id = mode === "write" ? holds.find(database, key) : -1;
-      if (id >= 0 && (contentToCut(holds, half, id) !== undefined || isReplacedPart(holds, half, id))) return true;
+      if (id >= 0 && (contentToCut(holds, range, id) !== undefined || isReplacedPart(holds, range, id))) return true;
     }
   }
   return false;

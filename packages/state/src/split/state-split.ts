@@ -35,7 +35,7 @@ export class SplitPreparation<Child extends NewShard> {
   /** `childState` is the state of `child`, which must be empty. */
   constructor(state: State, leaving: SlotSet, child: Child, childState: State) {
     const { counters, idempotency, failpoint } = state;
-    const half = new SplitRange(leaving);
+    const range = new SplitRange(leaving);
     this.#state = state;
     this.leaving = leaving;
     this.child = child;
@@ -45,14 +45,14 @@ export class SplitPreparation<Child extends NewShard> {
     this.counters = new EarlyCopy({
       ...common,
       table: counters,
-      leaves: (id) => half.hasKey(counters.database(id), counters.slot(id)),
+      leaves: (id) => range.hasKey(counters.database(id), counters.slot(id)),
       standsAlone: (id) => counters.fields.listOf(id) < 0,
       takeBack: (key) => childState.counters.drop(childState.counters.find(key[3] as number, key, storeKeyHeadBytes)),
     });
     this.requests = new EarlyCopy({
       ...common,
       table: idempotency,
-      leaves: (id) => failpoint !== "split-forgets-requests" && half.hasSlot(idempotency.slot(id)),
+      leaves: (id) => failpoint !== "split-forgets-requests" && range.hasSlot(idempotency.slot(id)),
       standsAlone: () => true,
       takeBack: (key) => {
         const theirs = childState.idempotency;

@@ -31,23 +31,23 @@ export interface TableSplitter {
  * Returns the splitters of all tables, in order. Holds come first, because they must be cut while their counters are
  * still there. `lateCounters` are the counters that were not copied ahead.
  */
-export function splittersOf(state: State, half: SplitRange, lateCounters: IdList): readonly TableSplitter[] {
+export function splittersOf(state: State, range: SplitRange, lateCounters: IdList): readonly TableSplitter[] {
   const { counters, idempotency, locks, writers, line, failpoint } = state;
-  const isKey = (id: number): boolean => half.hasKey(counters.database(id), counters.slot(id));
+  const isKey = (id: number): boolean => range.hasKey(counters.database(id), counters.slot(id));
   return [
-    holdSplitter(state, half),
-    branchSplitter(state, half),
-    decisionSplitter(state, half),
+    holdSplitter(state, range),
+    branchSplitter(state, range),
+    decisionSplitter(state, range),
     { ...bySlot(counters, isKey, (id) => counters.drop(id)), ids: lateCounters },
     // All idempotency keys that leave were copied ahead.
     remaining(idempotency),
-    sessionSplitter(state, half),
+    sessionSplitter(state, range),
     bySlot(
       locks,
-      (id) => half.hasSlot(keySlot(locks.entries.item(id).name.key)),
+      (id) => range.hasSlot(keySlot(locks.entries.item(id).name.key)),
       (id) => locks.drop(id),
     ),
-    warningSplitter(state, half),
+    warningSplitter(state, range),
     copied(state.fencingTokens),
     // The places of removals do not depend on slots.
     copied(counters.removals),
@@ -77,9 +77,9 @@ function bySlot(table: StateTable, leaves: (id: number) => boolean, remove: (id:
 }
 
 /** Each slot of a branch has an entry of its own. The lowest one in each half has the participants. */
-function branchSplitter({ branches, line, failpoint }: State, half: SplitRange): TableSplitter {
+function branchSplitter({ branches, line, failpoint }: State, range: SplitRange): TableSplitter {
   const { entries } = branches;
-  const leaves = ({ slot }: BranchSlot): boolean => failpoint !== "split-keeps-reservations" && half.hasSlot(slot);
+  const leaves = ({ slot }: BranchSlot): boolean => failpoint !== "split-keeps-reservations" && range.hasSlot(slot);
   const firsts = new Set([...branches.all()].map(({ slots }) => slots.find(leaves)));
   const writer = new ByteWriter(256);
   return {
@@ -120,9 +120,9 @@ function remaining(table: StateTable): TableSplitter {
  * A commitment moves with its primary slot. Both halves must know that a transaction was aborted or is complete,
  * because a late step may reach either.
  */
-function decisionSplitter({ decisions }: State, half: SplitRange): TableSplitter {
+function decisionSplitter({ decisions }: State, range: SplitRange): TableSplitter {
   const { entries, commitments } = decisions;
-  const leaves = (id: number): boolean => half.hasSlot(entries.item(id).transaction.primarySlot);
+  const leaves = (id: number): boolean => range.hasSlot(entries.item(id).transaction.primarySlot);
   return {
     table: decisions,
     copy(id, put) {
@@ -142,19 +142,19 @@ function decisionSplitter({ decisions }: State, half: SplitRange): TableSplitter
  * Both halves get the position up to which warnings were delivered. This is safe, because the positions of the new
  * shard are higher.
  */
-function warningSplitter({ warnings }: State, half: SplitRange): TableSplitter {
+function warningSplitter({ warnings }: State, range: SplitRange): TableSplitter {
   const { entries } = warnings;
   return {
     table: warnings,
     copy(id, put) {
       const slot = warnings.slotOf(id);
-      if (slot !== undefined && !half.hasSlot(slot)) return false;
+      if (slot !== undefined && !range.hasSlot(slot)) return false;
       put(entries.storeKey(id), entries.storeValue(id));
       return true;
     },
     cut(id) {
       const slot = warnings.slotOf(id);
-      if (slot === undefined || !half.hasSlot(slot)) return false;
+      if (slot === undefined || !range.hasSlot(slot)) return false;
       warnings.drop(id);
       return true;
     },
@@ -162,12 +162,12 @@ function warningSplitter({ warnings }: State, half: SplitRange): TableSplitter {
 }
 
 /** Both halves know every session, and have the outcomes of their own slots. */
-function sessionSplitter({ sessions }: State, half: SplitRange): TableSplitter {
+function sessionSplitter({ sessions }: State, range: SplitRange): TableSplitter {
   // Outcomes of operations without keys stay.
   const leaving = (reply: Uint8Array): Uint8Array | undefined =>
-    cutReply(reply, (slot) => slot !== undefined && half.hasSlot(slot));
+    cutReply(reply, (slot) => slot !== undefined && range.hasSlot(slot));
   const staying = (reply: Uint8Array): Uint8Array | undefined =>
-    cutReply(reply, (slot) => slot === undefined || !half.hasSlot(slot));
+    cutReply(reply, (slot) => slot === undefined || !range.hasSlot(slot));
   return {
     table: sessions,
     copy(id, put) {
@@ -182,29 +182,29 @@ function sessionSplitter({ sessions }: State, half: SplitRange): TableSplitter {
 }
 
 /** A hold is in the slot of its id. If its counters are in both halves, it gets parts. */
-function holdSplitter({ holds }: State, half: SplitRange): TableSplitter {
-  const leaves = (id: number): boolean => half.hasSlot(keySlot(holds.name(id)));
+function holdSplitter({ holds }: State, range: SplitRange): TableSplitter {
+  const leaves = (id: number): boolean => range.hasSlot(keySlot(holds.name(id)));
   return {
     table: holds,
     copy(id, put) {
-      const content = contentToCut(holds, half, id);
+      const content = contentToCut(holds, range, id);
       if (content === undefined) {
-        if (!leaves(id) || isReplacedPart(holds, half, id)) return false;
+        if (!leaves(id) || isReplacedPart(holds, range, id)) return false;
         put(holds.storeKey(id), holds.storeValue(id));
         return true;
       }
       for (const { name, content: own } of spreadHold(holds.name(id), content)) {
-        if (half.hasSlot(keySlot(name))) put(storeKeyOf(holds, id, name), holds.storeValueWith(id, own));
+        if (range.hasSlot(keySlot(name))) put(storeKeyOf(holds, id, name), holds.storeValueWith(id, own));
       }
       return true;
     },
     cut(id) {
-      const content = contentToCut(holds, half, id);
+      const content = contentToCut(holds, range, id);
       if (content === undefined && !leaves(id)) return false;
       const [database, name] = [holds.database(id), holds.name(id)];
       const entries = content === undefined ? [] : spreadHold(name, content);
       const staying = entries
-        .filter((entry) => !half.hasSlot(keySlot(entry.name)))
+        .filter((entry) => !range.hasSlot(keySlot(entry.name)))
         .map((entry) => ({ name: entry.name, image: holds.storeValueWith(id, entry.content) }));
       holds.drop(database, name);
       for (const entry of entries) holds.drop(database, entry.name);
@@ -217,12 +217,12 @@ function holdSplitter({ holds }: State, half: SplitRange): TableSplitter {
 /**
  * Returns the content of a hold with counters in both halves. Undefined if it is all in one half, or already has parts.
  */
-export function contentToCut(holds: State["holds"], half: SplitRange, id: number): HoldContent | undefined {
+export function contentToCut(holds: State["holds"], range: SplitRange, id: number): HoldContent | undefined {
   if (!holds.hasContent(id)) return undefined;
   const content = holds.content(id);
   if (content.spread !== null) return undefined;
-  const leaves = half.hasSlot(keySlot(holds.name(id)));
-  return content.amounts.some(({ key }) => half.hasSlot(keySlot(key)) !== leaves) ? content : undefined;
+  const leaves = range.hasSlot(keySlot(holds.name(id)));
+  return content.amounts.some(({ key }) => range.hasSlot(keySlot(key)) !== leaves) ? content : undefined;
 }
 
 /**
@@ -230,12 +230,12 @@ export function contentToCut(holds: State["holds"], half: SplitRange, id: number
  * longer, so its id may belong to a new hold. If the split gives that hold a part of the same name, the old part is
  * dropped.
  */
-export function isReplacedPart(holds: State["holds"], half: SplitRange, id: number): boolean {
+export function isReplacedPart(holds: State["holds"], range: SplitRange, id: number): boolean {
   const name = holds.name(id);
   const holdName = idOfPart(name);
   if (holdName === undefined) return false;
   const hold = holds.find(holds.database(id), holdName);
-  const content = hold < 0 ? undefined : contentToCut(holds, half, hold);
+  const content = hold < 0 ? undefined : contentToCut(holds, range, hold);
   return content !== undefined && spreadHold(holdName, content).some((entry) => compareBytes(entry.name, name) === 0);
 }
 

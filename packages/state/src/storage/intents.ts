@@ -128,7 +128,7 @@ export class KeyIntents {
     return this.#owner;
   }
 
-  intent(owner: Owner): void {
+  addOwner(owner: Owner): void {
     if (this.#owner === undefined) this.#owner = owner;
     else (this.#others ??= new Set()).add(owner);
   }

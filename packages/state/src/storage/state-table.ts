@@ -34,9 +34,9 @@ export interface EndContext {
   /** Incremented for each entry that is due, but stays. */
   stayed: number;
   /** True if a cross-shard transaction has an intent on a key. `key` is its id among the counters. */
-  isClaimed(key: number): boolean;
+  hasIntent(key: number): boolean;
   /** True if a cross-shard transaction has an intent on the id of a hold, or on the name of a lock. */
-  isNameClaimed(database: number, name: Uint8Array): boolean;
+  nameHasIntent(database: number, name: Uint8Array): boolean;
 }
 
 /** A table with entries that end by themselves: keys expire, replies are forgotten, commands have waited too long. */

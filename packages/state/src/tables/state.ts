@@ -137,13 +137,13 @@ export class State implements EndContext, Meta {
     this.endings = endingsOf(tables.filter((table) => !this.expiresLazily || table !== this.counters));
   }
 
-  isClaimed(key: number): boolean {
+  hasIntent(key: number): boolean {
     const { intents, counters, failpoint } = this;
     if (intents.size === 0 || failpoint === "reserved-key-expires") return false;
     return intents.find(counters.database(key), counters.key(key))?.isOwned === true;
   }
 
-  isNameClaimed(database: number, name: Uint8Array): boolean {
+  nameHasIntent(database: number, name: Uint8Array): boolean {
     return this.intents.size > 0 && this.intents.find(database, name)?.isOwned === true;
   }
 

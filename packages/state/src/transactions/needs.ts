@@ -2,7 +2,7 @@
 import { ByteReader, type Int64 } from "@quipu/core";
 import { firstFieldDatabase, hashNameOf } from "../common/field-name.ts";
 import { type Database, type KeyName, keyText } from "../common/keys.ts";
-import type { LinePlace } from "../common/resumed.ts";
+import type { CommandPlace } from "../common/resumed.ts";
 import { opcodeRun, readRun } from "../common/run-layout.ts";
 import { canBeUndone, eachImpliedKey, eachKey, modeOf, type Operation } from "../operations/operations.ts";
 import { readCommand } from "../record/codec.ts";
@@ -119,7 +119,7 @@ export function onlyAddOf({
 }
 
 /** Returns the last waiting command for each key of the operation, and the last one on a whole database. */
-export function lineBefore(intents: IntentTable, operation: Operation): readonly LinePlace[] {
+export function lineBefore(intents: IntentTable, operation: Operation): readonly CommandPlace[] {
   if (intents.size === 0) return [];
   const last = new Set([intents.everything.last?.waiting]);
   eachKey(operation, (database, key) => void last.add(intents.find(database, key)?.last?.waiting));

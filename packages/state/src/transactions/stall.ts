@@ -45,7 +45,7 @@ export function stallOf(state: State, needs: Needs): Stall | undefined {
   const check = ({ database, key }: KeyName, mode: IntentMode): void => {
     const intent = intents.find(database, key);
     if (intent === undefined) return;
-    const isBehind = intent.first !== undefined && failpoint !== "line-overtaken";
+    const isBehind = intent.first !== undefined && failpoint !== "wait-queue-overtaken";
     isStalled ||= isBehind || !intent.admits(mode) || isOverdue(state, intent);
     // Count these owners even if the key is free for the command: when its turn comes, an addition may have to wait for
     // them.
@@ -133,7 +133,7 @@ export function isAddFree(state: State, reader: ByteReader): boolean {
  * Adds a command to the wait queue. `bytes` is its encoding, and `command` its index in the record. Returns false if
  * too many commands wait.
  */
-export function standInLine(
+export function enqueue(
   state: State,
   stall: Stall,
   command: number,

@@ -145,5 +145,5 @@ test("what was promised to several for a value fits it until the last of them is
   shard.tick(200);
   expect(shard.step(prepare(9, [add("a", 1)]))).toEqual({ type: "die" });
   for (const number of [0, 1, 2]) shard.step(finish(number, true));
-  expect([shard.get("a"), shard.machine.claimedKeys]).toEqual([null, 0]);
+  expect([shard.get("a"), shard.machine.keysWithIntents]).toEqual([null, 0]);
 });

@@ -128,10 +128,7 @@ export class ShardPicture {
     const entry = after?.get(planned.key);
     const value = planned.type === "add" || planned.type === "get" ? String(entry?.value ?? null) : "OK";
     const expected = after === undefined ? "OUT_OF_BOUNDS" : value;
-    must(
-      outcome === expected,
-      `T3, T4: ${planned.type} ${planned.key} ${planned.amount} answered ${outcome}, not ${expected}`,
-    );
+    must(outcome === expected, `${planned.type} ${planned.key} ${planned.amount} answered ${outcome}, not ${expected}`);
     if (after === undefined) this.refused();
     else if (planned.type !== "get") this.put(after);
   }
@@ -144,7 +141,7 @@ export class ShardPicture {
   compare(valueOf: (key: string) => string): void {
     for (const key of keys) {
       const value = this.#entries.get(key)?.value;
-      must(valueOf(key) === String(value ?? null), `T1, T8: ${key} is ${valueOf(key)}, not ${value}`);
+      must(valueOf(key) === String(value ?? null), `${key} is ${valueOf(key)}, not ${value}`);
     }
   }
 }

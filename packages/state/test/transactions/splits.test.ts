@@ -35,13 +35,14 @@ test("a prepared branch is in both halves, and each has to finish its own", () =
   shard.run(set("a", "1"));
   shard.step(prepare(1, [add("a", 2), set("b", "7"), get("c")]));
   const child = split(shard, "b", "c");
-  expect([shard.machine.claimedKeys, child.machine.claimedKeys]).toEqual([1, 2]);
+  expect([shard.machine.keysWithIntents, child.machine.keysWithIntents]).toEqual([1, 2]);
   expect(child.run(add("b", 1))).toBe("waits");
   expect(shard.run(add("b", 1))).toBe("1"); // Never sent here in practice. Nothing of the transaction is left.
   expect(shard.step(finish(1, true))).toMatchObject({ type: "committed", outcomes: [{ place: 0 }] });
   expect(child.step(finish(1, true))).toMatchObject({ type: "committed", outcomes: [{ place: 1 }, { place: 2 }] });
   expect([shard.get("a"), child.get("b")]).toEqual(["3", "8"]);
-  for (const { machine } of [shard, child]) expect([machine.claimedKeys, machine.hasTransactions]).toEqual([0, false]);
+  for (const { machine } of [shard, child])
+    expect([machine.keysWithIntents, machine.hasTransactions]).toEqual([0, false]);
 });
 
 test("a branch whose first slot leaves still has its deadline", () => {
@@ -89,7 +90,7 @@ test("commands that wait are returned in their order, and steps make their trans
   expect(resumed.map(([lsn]) => lsn)).toEqual([first, first + 1, first + 2]);
   expect(resumed.map(([, outcome]) => outcome)).toEqual(["returned", ["4"], "returned"]);
   shard.step(finish(5, true));
-  expect([shard.get("a"), shard.takeResumed(), child.machine.claimedKeys]).toEqual(["5", [], 0]);
+  expect([shard.get("a"), shard.takeResumed(), child.machine.keysWithIntents]).toEqual(["5", [], 0]);
 });
 
 test("a hold whose counters are divided gets the parts that the coordinator would have made", () => {

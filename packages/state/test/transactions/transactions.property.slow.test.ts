@@ -81,7 +81,7 @@ const failpoints: Readonly<Record<TransactionFailpoint, true>> = {
   "finish-applied-twice": true,
   "participant-aborts-alone": true,
   "snapshot-without-reservations": true,
-  "line-overtaken": true,
+  "wait-queue-overtaken": true,
   "reserved-key-expires": true,
 };
 

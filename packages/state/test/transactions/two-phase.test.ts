@@ -43,7 +43,7 @@ describe("a participant", () => {
     });
     expect(shard.step(finish(1, true))).toEqual({ type: "unknown" });
     expect([shard.get("a"), shard.get("b")]).toEqual(["7", "y"]);
-    expect(shard.machine.claimedKeys).toBe(0);
+    expect(shard.machine.keysWithIntents).toBe(0);
   });
 
   test("what becomes visible at the finish is a change of that moment, for readers of events that were past the prepare", () => {
@@ -86,7 +86,7 @@ describe("a participant", () => {
     const operations = [set("b", "1"), add("a", 1)];
     expect(shard.step(prepare(3, operations))).toEqual({ type: "refused", place: 1, code: "OUT_OF_BOUNDS" });
     expect(shard.get("b")).toBe(null);
-    expect(shard.machine.claimedKeys).toBe(0);
+    expect(shard.machine.keysWithIntents).toBe(0);
     const each = workOf(operations, { atomicity: "each" });
     expect(shard.step(prepare(4, [], { work: each }))).toMatchObject({ type: "prepared" });
     shard.step(finish(4, true));

@@ -29,7 +29,7 @@ describe("plain commands", () => {
         [first + 3, ["1"]],
       ]);
       expect([each.get("a"), each.get("b")]).toEqual([null, "1"]);
-      expect(each.machine.claimedKeys).toBe(0);
+      expect(each.machine.keysWithIntents).toBe(0);
     }
     expect(copy.machine.stateHash()).toBe(shard.machine.stateHash());
   });
@@ -116,7 +116,7 @@ describe("transactions", () => {
     expect(shard.step(finish(3, false))).toEqual({ type: "aborted" });
     expect(shard.takeResumed()).toEqual([[2, ["3"]]]);
     shard.step(finish(5, true));
-    expect(shard.machine.claimedKeys).toBe(0);
+    expect(shard.machine.keysWithIntents).toBe(0);
   });
 
   test("readers share, increments share, and neither lets the other in", () => {
@@ -141,7 +141,7 @@ test("a copy lets by whom the original lets by, once a FLUSHALL that all stood b
   for (const each of [shard, copy]) {
     expect(each.run(set("other", "1"))).toBe("OK");
     each.step(finish(1, true));
-    expect([each.get("k"), each.machine.claimedKeys]).toEqual(["2", 0]);
+    expect([each.get("k"), each.machine.keysWithIntents]).toEqual(["2", 0]);
   }
   expect(copy.machine.stateHash()).toBe(shard.machine.stateHash());
 });

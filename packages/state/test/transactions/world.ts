@@ -97,7 +97,7 @@ export class World {
       this.#wait(6_000);
       this.#compare();
     }
-    for (const shard of this.shards) must(shard.machine.claimedKeys === 0, "T6: something is held for ever");
+    for (const shard of this.shards) must(shard.machine.keysWithIntents === 0, "something is held for ever");
     for (const shard of this.shards) must(shard.machine.nextDueMs === Infinity, "time has to go on for nothing");
   }
 
@@ -159,7 +159,7 @@ export class World {
       return picture.refused();
     }
     const after = picture.tryAll(running.plan.branches[1]);
-    must(after !== undefined, "T3: prepared what does not fit");
+    must(after !== undefined, "prepared what does not fit");
     running.promised = picture.reserve(running.id.number, running.plan.branches[1], after ?? new Map());
   }
 
@@ -171,16 +171,16 @@ export class World {
     const picture = this.pictures[0] as ShardPicture;
     if (running.decision === undefined) {
       const after = picture.tryAll(running.plan.branches[0]);
-      must(after !== undefined, "T3: committed what does not fit");
+      must(after !== undefined, "committed what does not fit");
       picture.put(after ?? new Map());
     }
-    must(running.decision !== "aborted", "T5: a decision was changed");
+    must(running.decision !== "aborted", "a decision was changed");
     running.decision = "committed";
     running.decidedAtMs = answer.decidedAtMs;
   }
 
   #finished(running: Running, answer: StepAnswer | "waits"): void {
-    if (running.vote === "yes") must(answer !== "waits" && answer.type === running.decision, "T1: half a transaction");
+    if (running.vote === "yes") must(answer !== "waits" && answer.type === running.decision, "half a transaction");
     const picture = this.pictures[1] as ShardPicture;
     if (running.vote === "yes") picture.release(running.id.number, running.decision === "committed");
     running.vote = "over";
@@ -200,7 +200,7 @@ export class World {
     if (step.type === "decide" && running.decision === undefined) return;
     const answer = this.#tellStep(shard, step);
     if (answer === "waits" || step.type !== "decide") return;
-    if (running.decision === "aborted") must(answer.type !== "committed", "T5: an abort was changed");
+    if (running.decision === "aborted") must(answer.type !== "committed", "an abort was changed");
   }
 
   #step(running: Running, shard: number, step: TransactionStep): StepAnswer | "waits" {

@@ -64,7 +64,7 @@ export class ChaosCluster {
       proxies.set(name, await PeerProxy.start(ports.get(name) as number, port));
     }
     const chaos = new ChaosCluster(cluster, directory, proxies);
-    await chaos.#prepareForwarder(`n${nodes + 1}`, ports, peerPorts, settings);
+    await chaos.#prepareAddedNode(`n${nodes + 1}`, ports, peerPorts, settings);
     try {
       await Promise.all(cluster.nodes.map((node) => chaos.restart(node)));
     } catch (error) {
@@ -213,7 +213,7 @@ export class ChaosCluster {
     });
   }
 
-  async #prepareForwarder(
+  async #prepareAddedNode(
     name: string,
     ports: ReadonlyMap<string, number>,
     peerPorts: ReadonlyMap<string, number>,

@@ -69,7 +69,7 @@ export interface GroupHost {
    */
   run(job: () => void): void;
   /** Like {@link run}, but does not wake a quiesced group. */
-  runAsleep(job: () => void): void;
+  runWithoutWaking(job: () => void): void;
   /** Gives the core an input and carries out the effects. Must run inside a job. */
   step(input: LocalInput): void;
   /** Like {@link step}, for a request. Its answer comes during this step or a later one. */

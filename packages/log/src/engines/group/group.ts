@@ -222,7 +222,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   run(job: () => void): void {
     if (this.quiesce.isQuiesced) this.wake();
     this.quiesce.stir();
-    this.runAsleep(job);
+    this.runWithoutWaking(job);
   }
 
   /** Ends the group's quiescence. `by` is the member whose message wakes it. */
@@ -230,12 +230,12 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     const ticks = this.quiesce.wake(by);
     this.#onWoken();
     if (ticks === 0) return;
-    this.runAsleep(() => {
+    this.runWithoutWaking(() => {
       for (let tick = 0; tick < ticks; tick++) this.step({ type: "tick" });
     });
   }
 
-  runAsleep(job: () => void): void {
+  runWithoutWaking(job: () => void): void {
     if (!this.#isOpen) return;
     if (this.#isRunning) {
       this.#jobs.push(job);
@@ -297,7 +297,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
       if (!this.quiesce.doze(() => this.#controller.mustExpel)) return;
       this.wake();
     }
-    this.runAsleep(() => {
+    this.runWithoutWaking(() => {
       if (this.quiesce.tick(this.delivery.delivered)) return;
       this.#nowTicks++;
       const repeated = this.#repeated.take();
@@ -318,7 +318,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
       if (this.quiesce.isEndedBy(message)) this.wake(from);
     }
     if (this.#jobs.length >= this.settings.waitingInputsMax) this.#droppedInputs++;
-    else this.runAsleep(() => this.#receive(from, message));
+    else this.runWithoutWaking(() => this.#receive(from, message));
   }
 
   changeMembers(voters: readonly MemberId[], learners: readonly MemberId[]): Promise<void> {
@@ -362,7 +362,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   /** Rewrites the log into the newest segment, if it is small, so that the oldest segment can be removed. */
   rewrite(): void {
     if (this.#sizes.bytes > this.settings.rewriteBytesMax) return;
-    this.runAsleep(() => {
+    this.runWithoutWaking(() => {
       const { start, last } = this.#core.inspect();
       const entries: Entry[] = [];
       for (let index = start.index + 1; index <= last; index++) {

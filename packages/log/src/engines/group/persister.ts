@@ -151,7 +151,7 @@ export class Persister<Message> {
     this.#busy = true;
     const done = (error: QuipuError | undefined): void => {
       // Does not wake the group: a quiesced group has no writes in flight except a rewrite of its log.
-      this.#host.runAsleep(() => {
+      this.#host.runWithoutWaking(() => {
         this.#busy = false;
         if (error === undefined) planned.done();
         ended(error);

@@ -35,9 +35,9 @@ type State =
       readonly absent: readonly MemberId[];
       elapsedTicks: number;
     }
-  | Asleep;
+  | Quiesced;
 
-interface Asleep {
+interface Quiesced {
   readonly type: "quiesced";
   readonly leader: MemberId;
   /** On a follower: identifies the process of its leader. */
@@ -256,7 +256,7 @@ export class Quiescence {
     return member !== this.#host.member && this.#nodeHeartbeats.incarnationOf(member) === undefined;
   }
 
-  #isGone({ leader, incarnation }: Asleep): boolean {
+  #isGone({ leader, incarnation }: Quiesced): boolean {
     return this.#nodeHeartbeats.incarnationOf(leader) !== incarnation;
   }
 }

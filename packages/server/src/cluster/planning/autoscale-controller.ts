@@ -23,7 +23,7 @@ export interface AutoscaleControllerOptions {
   readonly log: Log;
 }
 
-const lookMs = 2_000;
+const checkIntervalMs = 2_000;
 /** The interval at which the autoscaler's state is stored. If the leader dies, anything learned since then is lost. */
 const storeMs = 600_000;
 /** The number of passes that a new leader waits before it decides, so that it has reports from all nodes. */
@@ -31,7 +31,7 @@ const listenLooks = 5;
 
 export class AutoscaleController {
   readonly #options: AutoscaleControllerOptions;
-  readonly #looks: Recurring;
+  readonly #loop: Recurring;
   /** The latest result of the autoscaler. While it is undefined, the stored result applies. */
   #wish: Wish | undefined;
   #order = "";
@@ -41,7 +41,7 @@ export class AutoscaleController {
   constructor(options: AutoscaleControllerOptions) {
     this.#options = options;
     const { clock, random } = options;
-    this.#looks = new Recurring({ clock, random, everyMs: lookMs, run: () => this.#look() });
+    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run: () => this.#reconcile() });
   }
 
   /** The wanted number of nodes as of the last pass. Undefined on nodes that do not lead the cluster. */
@@ -50,10 +50,10 @@ export class AutoscaleController {
   }
 
   close(): Promise<void> {
-    return this.#looks.close();
+    return this.#loop.close();
   }
 
-  async #look(): Promise<void> {
+  async #reconcile(): Promise<void> {
     const { machine, isInCharge, reports, clock, log } = this.#options;
     const order = isInCharge() ? planningOf(machine()).autoscale : null;
     this.#looksInCharge = order === null ? 0 : this.#looksInCharge + 1;

@@ -44,7 +44,7 @@ export async function operatePlanning(
 }
 
 async function setReplicas({ placements, machine }: ClusterNode, count: number): Promise<ClusterAnswer> {
-  if (placements === undefined) throw refuse("these nodes are in front of a service, and each has everything");
+  if (placements === undefined) throw refuse("these are external-log nodes, and each has all data");
   const { autoscale, isPaused } = planningOf(machine);
   if (autoscale !== null && autoscale.min < count) {
     const advice = `quipu cluster autoscale --min ${count} --max ${Math.max(count, autoscale.max)}`;

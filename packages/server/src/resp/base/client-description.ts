@@ -3,7 +3,7 @@
  * them by name.
  */
 import type { ClientStream } from "../../clients/client-stream.ts";
-import type { ClientBuffers, RespConnection } from "./connection-face.ts";
+import type { ClientBuffers, RespConnection } from "./connection-interface.ts";
 import { bytesOf } from "./transaction-state.ts";
 
 export function buffersOf(socket: ClientStream, input: number, reply: number): ClientBuffers {

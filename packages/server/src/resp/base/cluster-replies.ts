@@ -2,7 +2,7 @@
 import type { RespWriter } from "@quipu/protocol";
 import { slotCount } from "@quipu/routing";
 import type { RedisClusterNode, RedisClusterRoles, SlotInterval } from "./cluster-view.ts";
-import type { ClientState } from "./connection-face.ts";
+import type { ClientState } from "./connection-interface.ts";
 
 /**
  * Returns the host under which a client sees a node. If the node listens on every address, this is the address to which

@@ -1,6 +1,6 @@
 /** Commands with subcommands, such as CLIENT and CONFIG. Their HELP is made of the rows of the subcommands. */
 import type { RespWriter } from "@quipu/protocol";
-import type { CommandEntry } from "./connection-face.ts";
+import type { CommandEntry } from "./connection-interface.ts";
 
 type Head = Pick<CommandEntry, "name" | "group" | "since" | "summary">;
 

@@ -2,7 +2,7 @@
 import { InternalError, QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
 import { failureText } from "../../arguments/refusal.ts";
-import type { RespConnection } from "./connection-face.ts";
+import type { RespConnection } from "./connection-interface.ts";
 
 /** Replies when `work` is done. Later commands of the connection wait. Only allowed while nothing is pending. */
 export function replyAfter(connection: RespConnection, work: Promise<(reply: RespWriter) => void>): void {

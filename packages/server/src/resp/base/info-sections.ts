@@ -7,7 +7,7 @@ import { release, totalmem, type } from "node:os";
 import { cpuUsage, memoryUsage, pid, resourceUsage } from "node:process";
 import { machinesOf, summariesOf } from "@quipu/shard";
 import type { DatabaseStatistics } from "@quipu/state";
-import type { ServerServices } from "./connection-face.ts";
+import type { ServerServices } from "./connection-interface.ts";
 import { compatibleRedisVersion } from "./redis-version.ts";
 
 type Fields = Readonly<Record<string, string | number>>;

@@ -1,5 +1,5 @@
 /** The text of INFO, with the sections and field names of Redis, because tools read them. */
-import type { ServerServices } from "./connection-face.ts";
+import type { ServerServices } from "./connection-interface.ts";
 import { infoSections, rarelyAsked } from "./info-sections.ts";
 
 /**

@@ -4,7 +4,7 @@ import type { OnceCommand, Operation } from "@quipu/state";
 import { isWaitingLock, type LockClient, takeWaitedLock } from "../../locks/take-lock.ts";
 import { authorizingHandler } from "../../users/authorizing-handler.ts";
 import { namingHandler } from "../../users/naming-handler.ts";
-import type { RespConnection } from "./connection-face.ts";
+import type { RespConnection } from "./connection-interface.ts";
 import { replyAfter } from "./deferred-reply.ts";
 
 /**

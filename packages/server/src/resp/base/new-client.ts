@@ -1,7 +1,7 @@
 /** The state of a client that has just connected. */
 import type { ClientStream } from "../../clients/client-stream.ts";
 import { everyone } from "../../users/rights.ts";
-import type { ClientState, ServerServices } from "./connection-face.ts";
+import type { ClientState, ServerServices } from "./connection-interface.ts";
 
 export function newClient(server: ServerServices, socket: ClientStream, id: number): ClientState {
   const nowMs = server.clock.monotonicMs();

@@ -4,7 +4,7 @@
  */
 import type { CommandOf } from "./command.ts";
 import { type CommandArgument, leastWords, readSyntax } from "./command-syntax.ts";
-import type { CommandEntry } from "./connection-face.ts";
+import type { CommandEntry } from "./connection-interface.ts";
 import type { PlanCommand } from "./plan.ts";
 
 type Derived = "arity" | "keys" | "group" | "complexity" | "action";

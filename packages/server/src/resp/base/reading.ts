@@ -2,7 +2,7 @@
 import { type Lsn, lsn } from "@quipu/core";
 import type { RequestHandler, ShardPositions } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
-import type { ClientState } from "./connection-face.ts";
+import type { ClientState } from "./connection-interface.ts";
 
 /** The first shard of a cluster, which may be the only one. */
 const onlyShard = 0;

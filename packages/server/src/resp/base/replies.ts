@@ -10,7 +10,7 @@ import type { ClientMemory } from "../../clients/client-memory.ts";
 import type { ClientStream } from "../../clients/client-stream.ts";
 import { Fifo } from "../../common/fifo.ts";
 import type { RespServerLimits } from "../../common/limits.ts";
-import type { ServerServices } from "./connection-face.ts";
+import type { ServerServices } from "./connection-interface.ts";
 import type { ReplyContext } from "./plan.ts";
 import { commandNumberOf, formatByContext, replyMask, silentFlag, writeOutcome } from "./reply-format.ts";
 import type { ServerStatistics } from "./statistics.ts";

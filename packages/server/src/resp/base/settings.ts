@@ -3,7 +3,7 @@
  * are true for Quipu, and no secrets. docs/configuration.md describes the settings of Quipu itself.
  */
 import { connectionBacklog, databaseCount, valueBytesMax } from "../../common/limits.ts";
-import type { ServerServices } from "./connection-face.ts";
+import type { ServerServices } from "./connection-interface.ts";
 
 /** The maximum of `slowlog-max-len`. Each entry takes a few kilobytes at most. */
 export const slowLogLengthMax = 10_000;

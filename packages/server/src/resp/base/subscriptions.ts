@@ -7,7 +7,7 @@ import type { ChangeEvent, EventQuery, EventReader, KeyEvents } from "@quipu/sha
 import { globMatches } from "@quipu/state";
 import { Fifo } from "../../common/fifo.ts";
 import { databaseCount } from "../../common/limits.ts";
-import type { RespConnection } from "./connection-face.ts";
+import type { RespConnection } from "./connection-interface.ts";
 import { notificationWords } from "./notification-word.ts";
 
 /** The maximum number of subscriptions of one connection. */

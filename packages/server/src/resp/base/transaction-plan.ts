@@ -8,7 +8,7 @@ import { RespWriter } from "@quipu/protocol";
 import type { Operation } from "@quipu/state";
 import { Refusal } from "../../arguments/refusal.ts";
 import { carriedScriptBytesMax, loadedScriptBytesMax } from "../../common/limits.ts";
-import type { CommandEntry, RespConnection } from "./connection-face.ts";
+import type { CommandEntry, RespConnection } from "./connection-interface.ts";
 import { planContextOf, type ReplyContext } from "./plan.ts";
 import { contextOf, type PlannedReply, plannedReplyOf } from "./planned-reply.ts";
 import { formatByContext } from "./reply-format.ts";

@@ -1,6 +1,6 @@
 /** ACL: shows the client's user and the list of users, in Redis' format. Users are changed with `quipu user`. */
 import { adminName, allRights, type Rights } from "../../users/rights.ts";
-import type { CommandEntry } from "../base/connection-face.ts";
+import type { CommandEntry } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 
 /** Describes a user as Redis would: `user shop on %R~stats:* ~stock:* -@all +@read +@write`. */

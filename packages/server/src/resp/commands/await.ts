@@ -1,6 +1,6 @@
 /** `Q.AWAIT lock token`: waits for a lock after the SDK has joined its wait queue with `Q.LOCK … WAIT` in a batch. */
 import { awaitPlace } from "../../locks/take-lock.ts";
-import type { CommandEntry } from "../base/connection-face.ts";
+import type { CommandEntry } from "../base/connection-interface.ts";
 import { replyWithLock } from "../base/lock-reply.ts";
 import { lockNameAt, tokenAt } from "./locks.ts";
 

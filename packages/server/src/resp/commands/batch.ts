@@ -24,7 +24,7 @@ import { errorText, failureText, notAnIntegerText, Refusal, wrongArity } from ".
 import { batchOperationsMax, clocksDifferMsMax, keyBytesMax, sessionLifetimeMsMax } from "../../common/limits.ts";
 import { refusalOfOperation } from "../../users/authorizing-handler.ts";
 import type { User } from "../../users/rights.ts";
-import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import type { ReplyContext } from "../base/plan.ts";
 import { type PlannedReply, writeReplies } from "../base/planned-reply.ts";
 import { formatByContext, formatInteger, writeOutcome } from "../base/reply-format.ts";

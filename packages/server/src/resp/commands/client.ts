@@ -11,7 +11,7 @@ import { Refusal, syntaxError } from "../../arguments/refusal.ts";
 import { namesMax } from "../../common/limits.ts";
 import { describeClient } from "../base/client-description.ts";
 import type { CommandFlag } from "../base/command.ts";
-import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 import { nameAt } from "./connection.ts";
 
@@ -248,7 +248,7 @@ const subcommands: readonly CommandEntry[] = [
     "unblock clientid [TIMEOUT | ERROR]",
     -3,
     "5.0.0",
-    "Return 0: no command blocks its client",
+    "Return 0: it cannot end a wait for a lock or an event",
     unblock,
     adminFlags,
   ),

@@ -10,7 +10,7 @@ import { scanCountMax } from "../../common/limits.ts";
 import { clusterInfoText, nodeLine, nodesText, writeShards, writeSlots } from "../base/cluster-replies.ts";
 import type { RedisClusterRoles } from "../base/cluster-view.ts";
 import type { CommandFlag } from "../base/command.ts";
-import type { CommandEntry, ServerServices, RespConnection } from "../base/connection-face.ts";
+import type { CommandEntry, ServerServices, RespConnection } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 import { formatByContext, writeOutcome } from "../base/reply-format.ts";
 

@@ -1,6 +1,6 @@
 /** The table of all commands, and how to find one by the words of a client. */
 import { type CommandArguments, nameAt } from "../../arguments/command-arguments.ts";
-import type { CommandEntry, CommandTable, FoundCommand } from "../base/connection-face.ts";
+import type { CommandEntry, CommandTable, FoundCommand } from "../base/connection-interface.ts";
 import { aclCommands } from "./acl.ts";
 import { awaitCommands } from "./await.ts";
 import { batchCommands } from "./batch.ts";

@@ -5,7 +5,7 @@ import { globMatches } from "@quipu/state";
 import { type CommandArguments, namesFrom, shortPattern, textAt } from "../../arguments/command-arguments.ts";
 import { Refusal, syntaxError, wrongArity } from "../../arguments/refusal.ts";
 import type { CommandFlag } from "../base/command.ts";
-import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 import { redisSettings } from "../base/settings.ts";
 

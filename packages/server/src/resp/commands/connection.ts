@@ -5,7 +5,7 @@ import { Refusal, wrongArity } from "../../arguments/refusal.ts";
 import { databaseCount } from "../../common/limits.ts";
 import { everyone } from "../../users/rights.ts";
 import { tooManyConnections } from "../../users/user-connections.ts";
-import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { compatibleRedisVersion } from "../base/redis-version.ts";
 import { endSubscriptions } from "../base/subscriptions.ts";
 

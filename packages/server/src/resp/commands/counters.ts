@@ -17,7 +17,7 @@ import {
   requireOptionValue,
 } from "../../arguments/command-arguments.ts";
 import { notAFloatText, notAnIntegerText, Refusal, syntaxError, wrongArity } from "../../arguments/refusal.ts";
-import type { CommandEntry } from "../base/connection-face.ts";
+import type { CommandEntry } from "../base/connection-interface.ts";
 import { operationRows } from "../base/operation-command.ts";
 import type { Plan, PlanContext } from "../base/plan.ts";
 import { formatBulk, formatDoubles, formatInteger } from "../base/reply-format.ts";

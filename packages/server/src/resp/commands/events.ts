@@ -10,7 +10,7 @@ import { type EventReader, parsePositions, type ReadEvent } from "@quipu/shard";
 import { type CommandArguments, integerAt, keyAt, keywordAt, textAt } from "../../arguments/command-arguments.ts";
 import { Refusal, syntaxError } from "../../arguments/refusal.ts";
 import { keyText } from "../../users/authorizing-handler.ts";
-import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { replyAfter } from "../base/deferred-reply.ts";
 
 const countUsual = 100;

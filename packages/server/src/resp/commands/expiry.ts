@@ -9,7 +9,7 @@ import {
   textAt,
 } from "../../arguments/command-arguments.ts";
 import { Refusal } from "../../arguments/refusal.ts";
-import type { CommandEntry } from "../base/connection-face.ts";
+import type { CommandEntry } from "../base/connection-interface.ts";
 import { type OperationRow, operationRows } from "../base/operation-command.ts";
 import { formatInteger } from "../base/reply-format.ts";
 

@@ -2,7 +2,7 @@
  * `Q.FENCE lock token command…`: runs the command only if the token holds the lock, checked atomically. `Q.FENCE lock
  * token EXEC` does the same for the open MULTI.
  */
-import type { CommandEntry, CommandTable } from "../base/connection-face.ts";
+import type { CommandEntry, CommandTable } from "../base/connection-interface.ts";
 import { fenceName, fenceWords, isExec, keysOfInner, readInner } from "./inner-command.ts";
 import { isNotPlanned } from "./transactions.ts";
 

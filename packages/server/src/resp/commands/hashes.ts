@@ -21,7 +21,7 @@ import {
   requestKeysMax,
   scanCountMax,
 } from "../../common/limits.ts";
-import type { CommandEntry } from "../base/connection-face.ts";
+import type { CommandEntry } from "../base/connection-interface.ts";
 import { operationRows } from "../base/operation-command.ts";
 import type { Plan, PlanContext } from "../base/plan.ts";
 import type { Show } from "../base/planned-reply.ts";

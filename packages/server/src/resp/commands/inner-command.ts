@@ -7,7 +7,7 @@ import { type Condition, isOnDatabase, type Operation, type TransactionCommand }
 import { type CommandArguments, isWord, nameAt } from "../../arguments/command-arguments.ts";
 import { Refusal, unknownCommandText, wrongArity } from "../../arguments/refusal.ts";
 import { hasArity, hasFlag, keyIndexes } from "../base/command.ts";
-import type { CommandTable, RespConnection } from "../base/connection-face.ts";
+import type { CommandTable, RespConnection } from "../base/connection-interface.ts";
 import { planContextOf, type ReplyContext } from "../base/plan.ts";
 import { contextOf, onlyReply } from "../base/planned-reply.ts";
 import { formatByContext, type ReplyFormat } from "../base/reply-format.ts";

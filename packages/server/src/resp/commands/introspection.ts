@@ -12,7 +12,7 @@ import {
 import { Refusal, syntaxError } from "../../arguments/refusal.ts";
 import { categoriesOf, writeDocs, writeInfo } from "../base/command-descriptions.ts";
 import { hasArity, keyIndexes } from "../base/command.ts";
-import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-face.ts";
+import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 
 /**

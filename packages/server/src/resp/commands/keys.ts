@@ -12,7 +12,7 @@ import {
 } from "../../arguments/command-arguments.ts";
 import { Refusal, syntaxError } from "../../arguments/refusal.ts";
 import { scanCountMax } from "../../common/limits.ts";
-import type { CommandEntry } from "../base/connection-face.ts";
+import type { CommandEntry } from "../base/connection-interface.ts";
 import { operationRows } from "../base/operation-command.ts";
 import type { Plan, PlanContext } from "../base/plan.ts";
 import { formatBulk, formatInteger, formatScanOfNothing, formatType } from "../base/reply-format.ts";

@@ -6,7 +6,7 @@
 import { defaultLimits } from "@quipu/state";
 import { type CommandArguments, integerAt, keywordAt, textAt } from "../../arguments/command-arguments.ts";
 import { Refusal, syntaxError } from "../../arguments/refusal.ts";
-import type { CommandEntry } from "../base/connection-face.ts";
+import type { CommandEntry } from "../base/connection-interface.ts";
 import { operationRows } from "../base/operation-command.ts";
 import type { Plan, PlanContext } from "../base/plan.ts";
 import { formatInteger } from "../base/reply-format.ts";

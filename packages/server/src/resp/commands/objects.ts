@@ -3,7 +3,7 @@ import type { RespWriter } from "@quipu/protocol";
 import type { OutcomeValue } from "@quipu/state";
 import { type CommandArguments, int64At, isWord, keyAt } from "../../arguments/command-arguments.ts";
 import { syntaxError } from "../../arguments/refusal.ts";
-import type { CommandEntry } from "../base/connection-face.ts";
+import type { CommandEntry } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 import { operationRows } from "../base/operation-command.ts";
 import type { Plan, PlanContext } from "../base/plan.ts";

@@ -7,7 +7,7 @@ import { type CommandArguments, integerAt, isWord, keyAt, nameAt } from "../../a
 import { Refusal, syntaxError } from "../../arguments/refusal.ts";
 import { timeOfUuid7 } from "../../common/uuid7.ts";
 import { isWaitingLock } from "../../locks/take-lock.ts";
-import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-face.ts";
+import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-interface.ts";
 import { replyWhenLocked } from "../base/lock-reply.ts";
 import { isExec, keysOfInner, onceName, readInner } from "./inner-command.ts";
 import { isNotPlanned } from "./transactions.ts";

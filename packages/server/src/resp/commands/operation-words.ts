@@ -13,7 +13,7 @@ import type { Operation } from "@quipu/state";
 import { type CommandArguments, nameAt } from "../../arguments/command-arguments.ts";
 import { Refusal } from "../../arguments/refusal.ts";
 import { hasArity, hasFlag, keyIndexes } from "../base/command.ts";
-import type { CommandEntry } from "../base/connection-face.ts";
+import type { CommandEntry } from "../base/connection-interface.ts";
 import type { Plan, PlanContext } from "../base/plan.ts";
 import { type PlannedReply, plannedReplyOf } from "../base/planned-reply.ts";
 import { counterCommands } from "./counters.ts";

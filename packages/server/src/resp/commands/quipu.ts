@@ -5,7 +5,7 @@ import { presentMsOf, type ShardPositions } from "@quipu/shard";
 import { type CommandArguments, integerAt, keywordAt, textAt } from "../../arguments/command-arguments.ts";
 import { Refusal, syntaxError } from "../../arguments/refusal.ts";
 import { sessionLifetimeMsDefault, sessionLifetimeMsMax } from "../../common/limits.ts";
-import type { CommandEntry, ReadMode, RespConnection } from "../base/connection-face.ts";
+import type { CommandEntry, ReadMode, RespConnection } from "../base/connection-interface.ts";
 import { makeSessionId } from "../base/session-id.ts";
 
 /** `Q.READMODE linearizable | session [position] | stale`. */

@@ -16,7 +16,7 @@ import {
   windowOf,
 } from "../../rules/rule-words.ts";
 import { windowText } from "../../rules/window-words.ts";
-import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 import { replyAfter } from "../base/deferred-reply.ts";
 import { operationRows } from "../base/operation-command.ts";

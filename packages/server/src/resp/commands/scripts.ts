@@ -4,7 +4,7 @@ import type { RespWriter } from "@quipu/protocol";
 import { type OutcomeValue, scriptBytesMax } from "@quipu/state";
 import { type CommandArguments, integerAt, keyAt, keywordAt, textAt } from "../../arguments/command-arguments.ts";
 import { Refusal } from "../../arguments/refusal.ts";
-import type { CommandEntry } from "../base/connection-face.ts";
+import type { CommandEntry } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 import type { Plan, PlanCommand } from "../base/plan.ts";
 import type { Show } from "../base/planned-reply.ts";

@@ -2,7 +2,7 @@
 import { presentMsOf } from "@quipu/shard";
 import { type CommandArguments, int64At, integerAt, keywordAt, namesFrom } from "../../arguments/command-arguments.ts";
 import { Refusal, syntaxError } from "../../arguments/refusal.ts";
-import type { CommandEntry } from "../base/connection-face.ts";
+import type { CommandEntry } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 import { infoText } from "../base/info.ts";
 import type { Plan, PlanContext } from "../base/plan.ts";

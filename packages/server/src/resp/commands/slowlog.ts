@@ -2,7 +2,7 @@
 import type { RespWriter } from "@quipu/protocol";
 import { type CommandArguments, integerAt } from "../../arguments/command-arguments.ts";
 import { Refusal } from "../../arguments/refusal.ts";
-import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 
 const countDefault = 10;

@@ -3,7 +3,7 @@
  * needs WATCH and retries, and an operation that fails does not stop the others.
  */
 import type { SessionCommand, TransactionCommand } from "@quipu/state";
-import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { formatByContext } from "../base/reply-format.ts";
 import { keysOfTransaction, readTransaction } from "./transaction-words.ts";
 

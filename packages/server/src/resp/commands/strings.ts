@@ -14,7 +14,7 @@ import {
   valueAt,
 } from "../../arguments/command-arguments.ts";
 import { Refusal, syntaxError, wrongArity } from "../../arguments/refusal.ts";
-import type { CommandEntry } from "../base/connection-face.ts";
+import type { CommandEntry } from "../base/connection-interface.ts";
 import { operationRows } from "../base/operation-command.ts";
 import type { Plan, PlanContext } from "../base/plan.ts";
 import { formatBulk, formatInteger, formatStatus, formatWhetherSet } from "../base/reply-format.ts";

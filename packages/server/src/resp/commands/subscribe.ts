@@ -3,7 +3,7 @@ import { QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
 import { type CommandArguments, shortPattern } from "../../arguments/command-arguments.ts";
 import { failureText, Refusal } from "../../arguments/refusal.ts";
-import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { type Subscriptions, subscriptionsMax, subscriptionsOf } from "../base/subscriptions.ts";
 
 function stateOf(connection: RespConnection): Subscriptions {
@@ -84,5 +84,5 @@ export const subscribeCommands: readonly CommandEntry[] = [
     "Get no more messages from channels, or from all",
     unsubscribe(false),
   ),
-  row("punsubscribe", "[pattern [pattern ...]]", -1, "The same for patterns", unsubscribe(true)),
+  row("punsubscribe", "[pattern [pattern ...]]", -1, "Unsubscribe from patterns", unsubscribe(true)),
 ];

@@ -9,7 +9,7 @@ import { isOnDatabase, type OutcomeValue, type Position, type TransactionCommand
 import { type CommandArguments, keysFrom } from "../../arguments/command-arguments.ts";
 import { failureText, Refusal } from "../../arguments/refusal.ts";
 import type { CommandFlag } from "../base/command.ts";
-import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import type { ReplyContext } from "../base/plan.ts";
 import { transactionReply } from "../base/planned-reply.ts";
 import { formatByContext } from "../base/reply-format.ts";

@@ -13,7 +13,7 @@ import type { HistoryQuestion } from "../../history/history-reader.ts";
 import { parseDuration } from "../../rules/durations.ts";
 import { authorizingHandler } from "../../users/authorizing-handler.ts";
 import { everyone } from "../../users/rights.ts";
-import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { replyAfter } from "../base/deferred-reply.ts";
 
 function why(connection: RespConnection, args: CommandArguments): void {

@@ -16,7 +16,7 @@ type Counters = Parameters<typeof hasEnded>[0]["counters"] & {
 /** Ends a due key. A key with an intent stays until its transaction is complete (transactions/finish.ts). */
 export function endCounter(counters: Counters, id: number, context: EndContext): void {
   if (isLeftoverDatabase(counters.database(id))) return counters.fields.endNext(id);
-  if (context.isClaimed(id)) {
+  if (context.hasIntent(id)) {
     context.stayed++;
     return counters.expiry.setAside(id);
   }

@@ -355,7 +355,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
       if (this.expiry.timeOf(id) > context.logTimeMs) return;
     }
     if (this.isPart(id)) this.#overdueParts.add(id);
-    if (this.isPart(id) || context.isNameClaimed(this.database(id), this.name(id))) {
+    if (this.isPart(id) || context.nameHasIntent(this.database(id), this.name(id))) {
       context.stayed++;
       return this.expiry.setAside(id);
     }

@@ -15,7 +15,7 @@ import type { MachineLimits } from "../../common/limits.ts";
 import type { CounterFailpoint } from "../../common/failpoint.ts";
 import type { OutcomeValue } from "../../common/outcome.ts";
 import { nil, one, zero } from "../../common/outcomes.ts";
-import type { LinePlace, Resumed } from "../../common/resumed.ts";
+import type { CommandPlace, Resumed } from "../../common/resumed.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
 import type { ExpiryHeap } from "../../storage/expiry-heap.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../../storage/kept-entries.ts";
@@ -137,7 +137,7 @@ export class LockStore implements EndingTable {
   }
 
   /** Defers the outcome of the command at `place` until the waiter has the lock, or for `lockAnswerMs` at most. */
-  answerLater(lock: Lock, waiter: Waiter, place: LinePlace, now: Now): void {
+  answerLater(lock: Lock, waiter: Waiter, place: CommandPlace, now: Now): void {
     this.entries.beforeChange(lock.entry);
     // The client has asked again, over another connection.
     this.#answer(waiter, zero);
@@ -175,7 +175,7 @@ export class LockStore implements EndingTable {
    */
   end(id: number, context: EndContext): void {
     const { name } = this.entries.item(id);
-    if (context.isNameClaimed(name.database, name.key)) {
+    if (context.nameHasIntent(name.database, name.key)) {
       context.stayed++;
       return this.expiry.setAside(id);
     }

@@ -3,7 +3,7 @@ import { type ByteReader, type ByteWriter, DecodeError, type Lsn } from "@quipu/
 import { readFlag, readOptionalBytes, writeFlag, writeOptionalBytes } from "../../common/codec-fields.ts";
 import { type Deadline, readDeadline, writeDeadline } from "../../common/deadline.ts";
 import type { KeyName } from "../../common/keys.ts";
-import type { LinePlace } from "../../common/resumed.ts";
+import type { CommandPlace } from "../../common/resumed.ts";
 
 /** The fields that holders and waiters have in common. */
 interface Request {
@@ -33,7 +33,7 @@ export interface Waiter extends Request {
   /** The clock time after which the client does not want to wait. */
   untilMs: number;
   /** The command that gets the answer. Null if the client's node has not asked yet, or not asked again. */
-  answerTo: LinePlace | null;
+  answerTo: CommandPlace | null;
   /** The time at which the command is answered in any case. If there is no command, the waiter is removed then. */
   due: Deadline;
 }
@@ -122,7 +122,7 @@ function readRequest(reader: ByteReader): Request {
   return { token, permits, owner, delayMs: reader.varint(), leaseMs: reader.varint() };
 }
 
-function readPlace(reader: ByteReader): LinePlace {
+function readPlace(reader: ByteReader): CommandPlace {
   const lsn = reader.varint() as Lsn; // A varint is a safe integer >= 0, which is all that an Lsn requires.
   return { lsn, command: reader.varint() };
 }

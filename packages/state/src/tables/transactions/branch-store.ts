@@ -80,17 +80,17 @@ export class BranchStore implements EndingTable {
     if (first !== undefined && branch.state === "prepared")
       this.entries.expiry.set(first.entry, branch.head.deadlineMs + 1);
     for (const { reservations, outcomes } of branch.slots) {
-      for (const reservation of reservations) this.#intent(branch, reservation);
+      for (const reservation of reservations) this.#addIntent(branch, reservation);
       for (const { outcome } of outcomes) this.#byteLength += outcomeBytes(outcome);
     }
   }
 
-  #intent(branch: Branch, reservation: Reservation): void {
+  #addIntent(branch: Branch, reservation: Reservation): void {
     const { database, key, room, mode } = reservation;
     const intent = this.#intents.ensure(database, key);
     invariant(intent.admits(mode), "reserved what another transaction claims");
     intent.mode = mode;
-    intent.intent(branch);
+    intent.addOwner(branch);
     if (mode === "add") this.#counters.reserve(database, key, reservation.delta, 1);
     this.reservedKeys += room.keys;
     this.reservedBytes += room.bytes;

@@ -65,7 +65,7 @@ interface Waiting {
   readonly start: (turn: Turn) => void;
 }
 
-export class ScriptLine {
+export class ScriptQueue {
   readonly #clock: Pick<Clock, "endOfTurn" | "monotonicMs" | "setTimer">;
   readonly #machines: () => readonly Pick<CounterMachine, "stepsOfScript" | "wouldKeepScript">[];
   /** Expectations by script name. */
@@ -89,7 +89,7 @@ export class ScriptLine {
     this.#machines = machines;
   }
 
-  /** True if the command has scripts that are long, or new. Such a command has to {@link ScriptLine.enter}. */
+  /** True if the command has scripts that are long, or new. Such a command has to {@link ScriptQueue.enter}. */
   concerns(command: Command): boolean {
     return this.#stepsOf(callsOf(command)) >= shortStepsMax;
   }

@@ -44,7 +44,7 @@ export interface MissingLog {
 }
 
 /** A shard as it was reconstructed from a surviving node's data directory. */
-export interface LeftShard {
+export interface SurvivingShard {
   readonly shard: number;
   /** The position of the stored state. Everything up to it is known to be committed. */
   readonly storedPosition: Lsn;
@@ -73,10 +73,10 @@ export interface ShardElsewhere {
 }
 
 /** All shards that were reconstructed from the surviving nodes, and those that are missing. */
-export interface LeftLogs {
+export interface SurvivingLogs {
   readonly map: ShardMap;
   /** The shards of which there is a copy, sorted by number. */
-  readonly shards: readonly LeftShard[];
+  readonly shards: readonly SurvivingShard[];
   /** The shards of which this node has no copy. */
   readonly elsewhere: readonly ShardElsewhere[];
   /** The voters of the old cluster. */
@@ -98,7 +98,7 @@ export async function replayLeftLogs(
   options: LeftLogsOptions,
   metadata: MetadataStore,
   present: ClusterIdentity,
-): Promise<LeftLogs> {
+): Promise<SurvivingLogs> {
   if (!(await isUsed(options.disk, clusterWalDirectory))) throw damaged(`${clusterWalDirectory}/ is gone`);
   const { map: stored, segmentsOf, placementOf, decidingGroup, voided } = await chainsOf(metadata, present);
   const wal = await WriteAheadLog.open(clusterWal(options));
@@ -108,7 +108,7 @@ export async function replayLeftLogs(
     let map = stored;
     const stores = new ShardStores(options.store);
     const splitChildren = new Map<number, CounterMachine>();
-    const shards: LeftShard[] = [];
+    const shards: SurvivingShard[] = [];
     const elsewhere: ShardElsewhere[] = [];
     // Go in ascending order and update the map on the way: the replay may reveal a split that the stored map lacks, and
     // its child has a higher number.
@@ -168,7 +168,7 @@ async function replayShard(
   segments: readonly RecoverableSegment[],
   machine: CounterMachine,
   applyRecord: ApplyRecord,
-): Promise<Pick<LeftShard, "keptRecords" | "missing">> {
+): Promise<Pick<SurvivingShard, "keptRecords" | "missing">> {
   let keptRecords = 0;
   for (const { base, end, engine, group } of segments) {
     // The state already includes this whole segment.

@@ -20,7 +20,7 @@ import type { ServerSettings } from "./server-settings.ts";
 import type { LatencyEvents } from "./latency-events.ts";
 import type { Plan, ReplyContext } from "./plan.ts";
 import type { ReplyFormat } from "./reply-format.ts";
-import type { ScriptLine } from "./script-line.ts";
+import type { ScriptQueue } from "./script-queue.ts";
 import type { SlowLog } from "./slow-log.ts";
 import type { ServerStatistics } from "./statistics.ts";
 import type { TransactionState } from "./transaction-state.ts";
@@ -138,7 +138,7 @@ export interface ServerServices {
   readonly slots: ClientSlots;
   /** Chooses the connection whose commands run next. */
   readonly turns: Turns;
-  readonly scriptLine: ScriptLine;
+  readonly scriptQueue: ScriptQueue;
   readonly users: Users;
   /** Undefined if the node has no archive. */
   readonly history: Pick<HistoryReader, "read"> | undefined;

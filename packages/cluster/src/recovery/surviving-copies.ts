@@ -8,7 +8,13 @@ import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import { isUsed } from "../logs/node-wal.ts";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { toStoredMap } from "../metadata/stored-map.ts";
-import { type LeftLogs, type LeftLogsOptions, type LeftShard, nothing, replayLeftLogs } from "./left-logs.ts";
+import {
+  type SurvivingLogs,
+  type LeftLogsOptions,
+  type SurvivingShard,
+  nothing,
+  replayLeftLogs,
+} from "./surviving-logs.ts";
 
 /** The data directory of another stopped node of the same cluster. It is only read. */
 export type OtherDirectory = Pick<LeftLogsOptions, "disk" | "store">;
@@ -20,15 +26,15 @@ export type OtherDirectory = Pick<LeftLogsOptions, "disk" | "store">;
 export async function withOthers(
   options: LeftLogsOptions,
   present: ClusterIdentity,
-  own: LeftLogs,
+  own: SurvivingLogs,
   others: readonly OtherDirectory[],
-): Promise<LeftLogs> {
+): Promise<SurvivingLogs> {
   let all = own;
   for (const other of others) all = joined(all, await leftOf({ ...options, ...other }, present));
   return all;
 }
 
-async function leftOf(options: LeftLogsOptions, { cluster, node }: ClusterIdentity): Promise<LeftLogs> {
+async function leftOf(options: LeftLogsOptions, { cluster, node }: ClusterIdentity): Promise<SurvivingLogs> {
   const { disk, onFatal } = options;
   if (!(await isUsed(disk, clusterMetadataDirectory))) throw nothing("of another node lacks its metadata/");
   const metadata = await fileMetadataStore(disk, clusterMetadataDirectory, onFatal);
@@ -45,12 +51,12 @@ async function leftOf(options: LeftLogsOptions, { cluster, node }: ClusterIdenti
   }
 }
 
-function joined(own: LeftLogs, other: LeftLogs): LeftLogs {
+function joined(own: SurvivingLogs, other: SurvivingLogs): SurvivingLogs {
   if (JSON.stringify(toStoredMap(own.map)) !== JSON.stringify(toStoredMap(other.map))) {
     const what = "the data directories do not agree on which keys each shard has, because one of them is older";
     throw new QuipuError("INVALID_CONFIGURATION", `${what}. Leave out the node that was lost or stopped first`);
   }
-  const best = new Map<number, LeftShard>();
+  const best = new Map<number, SurvivingShard>();
   const copies = other.shards.map((left) => ({ ...left, isOwn: false }));
   for (const left of [...own.shards, ...copies]) {
     if (left.position > (best.get(left.shard)?.position ?? -1)) best.set(left.shard, left);

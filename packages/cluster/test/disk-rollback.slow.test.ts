@@ -16,7 +16,7 @@ function imageOf(cluster: TestCluster, number: number): Image {
   return { disk: disk.clone().crash("none"), store: store.clone().crash("none") };
 }
 
-function setBack(cluster: TestCluster, number: number, { disk, store }: Image): void {
+function rollback(cluster: TestCluster, number: number, { disk, store }: Image): void {
   cluster.crash(number);
   Object.assign(cluster.host(number), { disk: disk.clone(), store: store.clone() });
 }
@@ -43,7 +43,7 @@ const allFine = (cluster: TestCluster): void => {
   for (const { fatal } of cluster.hosts) expect(fatal).toEqual([]);
 };
 
-describe.each(["raft", "multi-paxos"])("of a cluster on %s, a node whose disk was set back", (initialEngine) => {
+describe.each(["raft", "multi-paxos"])("of a cluster on %s, a node whose disk was rolled back", (initialEngine) => {
   test("returns as a new member, catches up, and votes again", async () => {
     const cluster = new TestCluster(3, { initialEngine });
     await cluster.startAll();
@@ -52,11 +52,11 @@ describe.each(["raft", "multi-paxos"])("of a cluster on %s, a node whose disk wa
     const before = cluster.host(3).member;
     await restart(cluster, 3);
     await count(cluster, 1, 20);
-    setBack(cluster, 3, image);
+    rollback(cluster, 3, image);
     const told: string[] = [];
     void cluster.start(3, false, { onDamage: (text) => told.push(text) });
     await cluster.until(() => cluster.host(3).up.isServing);
-    expect(told).toEqual([expect.stringMatching(/set back to an earlier state/u)]);
+    expect(told).toEqual([expect.stringMatching(/rolled back to an earlier state/u)]);
     expect(cluster.host(3).member).not.toBe(before);
     expect(nodeOf(cluster.host(3).member as never)).toBe(3);
     expect(await cluster.read(3, "a")).toBe("1:23");
@@ -75,7 +75,7 @@ describe.each(["raft", "multi-paxos"])("of a cluster on %s, a node whose disk wa
     cluster.crash(3);
     await count(cluster, 1, 50);
     cluster.crash(1);
-    setBack(cluster, 2, image);
+    rollback(cluster, 2, image);
     void cluster.start(2);
     void cluster.start(3);
     await cluster.run(10_000);
@@ -96,7 +96,7 @@ describe.each(["raft", "multi-paxos"])("of a cluster on %s, a node whose disk wa
     const before = cluster.host(3).member;
     await count(cluster, 1, 20);
     await cluster.run(2_000);
-    setBack(cluster, 3, image);
+    rollback(cluster, 3, image);
     await serves(cluster, 3);
     expect(cluster.host(3).member).not.toBe(before);
     expect(await cluster.read(3, "a")).toBe("1:23");
@@ -114,7 +114,7 @@ describe("a disk that was set back", () => {
     await count(cluster, 1, 3);
     await cluster.run(2_000);
     for (const { number } of cluster.hosts) cluster.crash(number);
-    setBack(cluster, 3, image);
+    rollback(cluster, 3, image);
     // Alone, it holds elections that it cannot win.
     for (let incarnations = 0; incarnations < 4; incarnations++) {
       void cluster.start(3);
@@ -132,7 +132,7 @@ describe("a disk that was set back", () => {
     await cluster.startAll();
     const image = imageOf(cluster, 3);
     await restart(cluster, 3);
-    setBack(cluster, 3, image);
+    rollback(cluster, 3, image);
     await serves(cluster, 3);
     await cluster.until(() => isVoter(cluster, 1, 3));
     const { member } = cluster.host(3);
@@ -152,7 +152,7 @@ describe("a disk that was set back", () => {
     await cluster.until(() => [2, 3].every((number) => isVoter(cluster, 1, number)));
     await count(cluster, 2, 10);
     await cluster.run(2_000);
-    setBack(cluster, 1, image);
+    rollback(cluster, 1, image);
     await serves(cluster, 1);
     expect(await cluster.read(1, "a")).toBe("1:12");
     allFine(cluster);
@@ -186,7 +186,7 @@ describe("a disk that was set back", () => {
         .segments.every(({ engine }) => engine === "raft"),
     );
     isDown = true;
-    setBack(cluster, 3, image);
+    rollback(cluster, 3, image);
     await serves(cluster, 3);
     expect(cluster.host(3).member).not.toBe(before);
     expect(await cluster.read(3, "a")).toBe("1:3");
@@ -202,11 +202,11 @@ describe("a disk that was set back", () => {
     await cluster.until(() => cluster.host(2).node?.isServing === true);
     await count(cluster, 1, 10);
     await cluster.run(2_000);
-    setBack(cluster, 1, image);
+    rollback(cluster, 1, image);
     let failure: unknown;
     cluster.start(1).catch((error: unknown) => (failure = error));
     await cluster.until(() => failure !== undefined);
-    const message = expect.stringMatching(/set back to an earlier state.*quipu cluster recover/u) as unknown;
+    const message = expect.stringMatching(/rolled back to an earlier state.*quipu cluster recover/u) as unknown;
     expect(failure).toMatchObject({ code: "LOG_CORRUPT", message });
   });
 
@@ -218,7 +218,7 @@ describe("a disk that was set back", () => {
     const images = cluster.hosts.map(({ number }) => imageOf(cluster, number));
     await count(cluster, 1, 10);
     await cluster.run(2_000);
-    images.forEach((image, i) => setBack(cluster, i + 1, image));
+    images.forEach((image, i) => rollback(cluster, i + 1, image));
     const members = cluster.hosts.map(({ member }) => member);
     await cluster.startAll();
     expect(await cluster.add(2, "a")).toBe("1:4");
@@ -238,12 +238,12 @@ describe("a disk that was set back", () => {
     await count(cluster, 2, 5);
     cluster.host(3).isCut = true;
     cluster.host(1).isCut = false;
-    setBack(cluster, 2, image);
+    rollback(cluster, 2, image);
     await serves(cluster, 2);
     expect(cluster.host(2).member).toBe(before);
     cluster.host(3).isCut = false;
     await cluster.until(() => cluster.host(2).fatal.length > 0);
-    const message = expect.stringMatching(/set back to an earlier state.*next start/u) as unknown;
+    const message = expect.stringMatching(/rolled back to an earlier state.*next start/u) as unknown;
     expect(cluster.host(2).fatal).toEqual([expect.objectContaining({ message })]);
   });
 });

@@ -48,7 +48,7 @@ test.each(["raft", "multi-paxos"])(
       for (const { server } of cluster.nodes) expect(await ask(server, "GET", "orders")).toBe("200");
       expect(await ask(old.server, "INCR", "orders")).toBe(201);
       const { stderr } = await old.server.stop("SIGTERM");
-      expect(stderr).toContain("the disk was set back to an earlier state");
+      expect(stderr).toContain("the disk was rolled back to an earlier state");
     } finally {
       cluster.killNow();
     }
