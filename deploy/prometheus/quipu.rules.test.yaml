@@ -17,6 +17,7 @@ tests:
       - { series: 'quipu_node_accepts_changes{instance="n1"}', values: "1x30" }
       - { series: 'quipu_peer_reachable{instance="n1", node="n2"}', values: "1x30" }
       - { series: 'quipu_peer_relayed{instance="n1", node="n2"}', values: "0x30" }
+      - { series: 'quipu_controller_failing_seconds{instance="n1", controller="splits"}', values: "20x30" }
       - { series: 'quipu_follower_lag_records{instance="n1", shard="0", node="n2"}', values: "12x30" }
       - { series: 'quipu_disk_free_bytes{instance="n1"}', values: "50x30" }
       - { series: 'quipu_disk_size_bytes{instance="n1"}', values: "100x30" }
@@ -54,6 +55,7 @@ tests:
       - { series: 'quipu_node_accepts_changes{instance="n1"}', values: "0x30" }
       - { series: 'quipu_peer_reachable{instance="n1", node="n2"}', values: "0x30" }
       - { series: 'quipu_peer_relayed{instance="n1", node="n2"}', values: "1x30" }
+      - { series: 'quipu_controller_failing_seconds{instance="n1", controller="splits"}', values: "0+60x30" }
       - { series: 'quipu_follower_lag_records{instance="n1", shard="0", node="n2"}', values: "1200x30" }
       - { series: 'quipu_disk_free_bytes{instance="n1"}', values: "5x30" }
       - { series: 'quipu_disk_size_bytes{instance="n1"}', values: "100x30" }
@@ -88,6 +90,7 @@ tests:
           - { labels: '{alertname="QuipuRefusesChanges"}', value: 1 }
           - { labels: '{alertname="QuipuNodeUnreachable"}', value: 1 }
           - { labels: '{alertname="QuipuNodeRelayed"}', value: 1 }
+          - { labels: '{alertname="QuipuControllerFailing"}', value: 1 }
           - { labels: '{alertname="QuipuFollowerLags"}', value: 1 }
           - { labels: '{alertname="QuipuDiskNearlyFull"}', value: 1 }
           - { labels: '{alertname="QuipuWritesSlow"}', value: 1 }

@@ -50,6 +50,14 @@ groups:
           meaning: The node is down, or the network between the two is broken.
           action: quipu status shows the reason. Start the node, or check the firewall on its port for other nodes (7381).
 
+      - alert: QuipuControllerFailing
+        expr: quipu_controller_failing_seconds >= 300
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }}: the background work {{ $labels.controller }} has been failing for {{ $value | humanizeDuration }}"
+          meaning: Work that no client waits for does not get done, such as a move, a split or the trimming of a log.
+          action: quipu status at that node shows the last error.
+
       - alert: QuipuNodeRelayed
         expr: quipu_peer_relayed == 1
         for: 5m

@@ -111,6 +111,29 @@ const lost = statusOf({ ready: false, cluster: clusterOf([node("n1"), node("n2",
 
 test.each<[string, NodeStatus, boolean, RegExp]>([
   ["a single server", statusOf({ engine: "local" }), true, /^The server is healthy/],
+  [
+    "background work of this node keeps failing",
+    statusOf({
+      controllers: [
+        { name: "rules", failures: 1, lastError: "no leader", failingMs: 0, needsAttention: false },
+        {
+          name: "splits",
+          failures: 90,
+          lastError: "shard 1: the disk is full",
+          failingMs: 90_000,
+          needsAttention: true,
+        },
+      ],
+    }),
+    true,
+    /needs attention\. The controller "splits" has been failing for 90 s: shard 1: the disk is full\.$/,
+  ],
+  [
+    "background work of another node keeps failing",
+    statusOf({ cluster: clusterOf([node("n1"), node("n2", { failingControllers: ["planner"] }), node("n3")]) }),
+    true,
+    /needs attention\. The controller "planner" keeps failing on n2: quipu status there says why\.$/,
+  ],
   ["all nodes", statusOf({ cluster: clusterOf([node("n1"), node("n2"), node("n3")]) }), true, /all 3 nodes are ready/],
   [
     "the second node only follows",

@@ -9,6 +9,7 @@ import { expect, test } from "vitest";
 import type { Configuration } from "../src/config/settings.ts";
 import type { QuipuServer } from "../src/node/node.ts";
 import { healthOf } from "../src/status/node-health.ts";
+import type { NodeStatus } from "../src/status/node-status.ts";
 
 const root = temporaryDirectory();
 
@@ -72,6 +73,17 @@ test("a single server is a cluster of one node, and may have several shards with
   await again.close();
   await second.close();
   await expect(open("sharded", { shards: 2 })).rejects.toMatchObject({ code: "INVALID_CONFIGURATION" });
+});
+
+test("the controllers of a node are in its status and its metrics", async () => {
+  const node = await open("controllers", { shards: 2 });
+  const names = ["log chains", "leader spread", "placement", "replicas", "splits", "transaction recovery"];
+  const expected = [...names, "holds over shards", "settings", "user limits", "rules"];
+  const { controllers } = (await (await fetch(httpUrl(node, "/v1/cluster"))).json()) as NodeStatus;
+  expect(controllers?.map(({ name }) => name)).toEqual(expect.arrayContaining(expected));
+  const metrics = await (await fetch(httpUrl(node, "/metrics"))).text();
+  expect(metrics).toContain('quipu_controller_failing_seconds{controller="splits"} 0');
+  await node.close();
 });
 
 test("a second node on the same directory is refused with the name of the first process, which continues", async () => {

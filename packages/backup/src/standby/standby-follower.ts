@@ -8,7 +8,14 @@
 import { fromStoredMap } from "@quipu/cluster";
 import { type Clock, type ErrorCode, invariant, QuipuError, type Random } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
-import { type BackupFailpoint, type RequestHandler, Recurring, Router, type ShardSet } from "@quipu/shard";
+import {
+  type BackupFailpoint,
+  Controller,
+  type ControllerMonitor,
+  type RequestHandler,
+  Router,
+  type ShardSet,
+} from "@quipu/shard";
 import { isRead } from "@quipu/state";
 import type { ArchiveReach, ArchiveSink } from "../archive/archiver.ts";
 import type { Chunks, FollowedCluster, StoredBackup } from "../format/backup.ts";
@@ -65,6 +72,8 @@ export interface StandbyFollowerOptions {
   readonly onStopped: (error: unknown) => void;
   /** Tests only. */
   readonly failpoint?: BackupFailpoint;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 /** Replicates all shards of a primary cluster to a standby, and serves reads from them. */
@@ -85,7 +94,7 @@ export class StandbyFollower implements ShardSet {
   #map: ShardMap;
   #router: Router | undefined;
   /** The task that stores fetched records. Undefined before {@link start}. */
-  #storing: Recurring | undefined;
+  #storing: Controller | undefined;
   /** All shards have everything up to this log time. */
   #completeMs: number;
   #isStopped = false;
@@ -113,7 +122,10 @@ export class StandbyFollower implements ShardSet {
   start(): void {
     const { clock, random } = this.#options;
     for (const shard of this.shards) this.#poll(shard, pauseMsMin);
-    this.#storing = new Recurring({ clock, random, everyMs: storeMs, run: () => this.#storeChanges() });
+    this.#storing = new Controller(
+      { clock, random, monitor: this.#options.monitor },
+      { name: "standby log", intervalMs: storeMs, reconcile: () => this.#storeChanges() },
+    );
   }
 
   /** Stops following, and stores the fetched records. The state can still be read, but becomes stale. */

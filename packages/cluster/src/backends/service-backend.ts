@@ -17,9 +17,10 @@ import {
 } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
 import {
+  Controller,
+  type ControllerMonitor,
   isBeyondRetry,
   isTemporary,
-  Recurring,
   type ReplicaLimits,
   RepositoryLink,
   SnapshotRepository,
@@ -47,6 +48,8 @@ interface Surroundings {
   /** Called before each retry while the service is unreachable or full. */
   readonly onWaiting?: (cause: QuipuError) => void;
   readonly onFatal: (error: unknown) => void;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 /**
@@ -81,7 +84,7 @@ export async function openServiceBackend(
   surroundings: Surroundings,
 ): Promise<LogBackend> {
   const { service, metadata } = backend;
-  const { clock, random, onFatal } = surroundings;
+  const { clock, random, onFatal, monitor } = surroundings;
   const numbers = new NodeNumbers({ metadata, registers: service.registers, backend, random });
   const node = await untilAnswered(surroundings, () => numbers.node());
   const member = memberId(node);
@@ -89,7 +92,7 @@ export async function openServiceBackend(
   const repository = new SnapshotRepository({ blobs, valueBytesMax, prefix: snapshotPrefix, clock, random });
   const link = new RepositoryLink(member, repository, onFatal);
   const log = await openLog(backend, surroundings, repository);
-  const stopReports = new StopReports({ registers: service.registers, numbers, clock, random, onFatal });
+  const stopReports = new StopReports({ registers: service.registers, numbers, clock, random, onFatal, monitor });
   const nextIdentity = async (): Promise<WriterIdentity> => {
     const identity = await untilAnswered(surroundings, () => numbers.nextIdentity());
     await untilAnswered(surroundings, () => stopReports.refresh());
@@ -98,10 +101,17 @@ export async function openServiceBackend(
   const checkRetirement = async (): Promise<void> => {
     // A temporary error is retried by the next check. Other errors are fatal: with a damaged register, the node might
     // never notice its retirement.
-    const end = await numbers.retirement(node).catch((error: unknown) => (isBeyondRetry(error) ? error : undefined));
+    const end = await numbers.retirement(node).catch((error: unknown) => {
+      if (isBeyondRetry(error)) return error;
+      throw error;
+    });
     if (end !== undefined) onFatal(end);
   };
-  const checks = new Recurring({ clock, random, everyMs: retirementCheckMs, run: checkRetirement });
+  const checks = new Controller(surroundings, {
+    name: "retirement",
+    intervalMs: retirementCheckMs,
+    reconcile: checkRetirement,
+  });
   return {
     member,
     logId: await numbers.logId(),

@@ -5,7 +5,7 @@
  */
 import type { Clock, Random } from "@quipu/core";
 import type { MetadataStore, Register, Subscription } from "@quipu/log";
-import { isBeyondRetry, Recurring, voidedKey } from "@quipu/shard";
+import { Controller, type ControllerMonitor, isBeyondRetry, voidedKey } from "@quipu/shard";
 import { type ApplyFailure, commandPlaceText } from "@quipu/state";
 import type { NodeNumbers } from "./node-numbers.ts";
 
@@ -15,6 +15,8 @@ export interface StopReportsOptions {
   readonly clock: Pick<Clock, "setTimer">;
   readonly random: Random;
   readonly onFatal: (error: unknown) => void;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 /** The interval at which a stopped node polls the service. Other nodes do not poll. */
@@ -50,7 +52,7 @@ export class StopReports {
   }
 
   watch(onChange: () => void): Subscription {
-    const { clock, random, numbers, onFatal } = this.#options;
+    const { numbers, onFatal } = this.#options;
     const run = async (): Promise<void> => {
       try {
         if (this.#report !== undefined) await numbers.storeReport(this.#report);
@@ -58,10 +60,11 @@ export class StopReports {
         await this.refresh();
         onChange();
       } catch (error) {
-        if (isBeyondRetry(error)) onFatal(error);
+        if (!isBeyondRetry(error)) throw error;
+        onFatal(error);
       }
     };
-    const polls = new Recurring({ clock, random, everyMs: pollMs, run });
+    const polls = new Controller(this.#options, { name: "stop reports", intervalMs: pollMs, reconcile: run });
     return { close: () => void polls.close() };
   }
 

@@ -8,9 +8,9 @@
  * log, its leader is also made the leader of the metadata group, so that operators' requests find both on one node.
  */
 import { type Configuration, isJoint, isVoter, nodeOf } from "@quipu/consensus";
-import { type Clock, QuipuError, type Random } from "@quipu/core";
+import type { Clock, Random } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
-import { Recurring } from "@quipu/shard";
+import { Controller, type ControllerMonitor } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
 import { isClusterEngine, onlyMemberOf, staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
 
@@ -29,6 +29,8 @@ export interface ChainControllerOptions {
   readonly engineOfSeveral: string;
   /** Called with an unexpected error, such as a broken invariant. */
   readonly onFatal: (error: unknown) => void;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 /** The interval between two passes. */
@@ -48,12 +50,15 @@ export class ChainController {
   readonly #options: ChainControllerOptions;
   /** The state of each shard's chain. Splits add entries. */
   readonly #kept: Map<number, ChainMaintenance> = new Map();
-  readonly #loop: Recurring;
+  readonly #loop: Controller;
 
   constructor(options: ChainControllerOptions) {
     this.#options = options;
-    const { clock, random } = options;
-    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run: () => this.#reconcile() });
+    this.#loop = new Controller(options, {
+      name: "log chains",
+      intervalMs: checkIntervalMs,
+      reconcile: () => this.#reconcile(),
+    });
   }
 
   /** Stops the controller. It does not wait for a pass in progress, which ends when the logs are closed. */
@@ -68,12 +73,7 @@ export class ChainController {
       if (this.#loop.isClosed) return;
       const kept = this.#kept.get(shard) ?? new ChainMaintenance(shard, log, this.#options, () => logs.size === 1);
       this.#kept.set(shard, kept);
-      try {
-        await kept.look();
-      } catch (error) {
-        // Expected errors (no quorum, no leader, an unreachable service) are retried by the next pass.
-        if (!(error instanceof QuipuError)) this.#options.onFatal(error);
-      }
+      await this.#loop.attempt(() => kept.reconcile(), shard);
     }
   }
 }
@@ -106,7 +106,7 @@ class ChainMaintenance {
     this.#isOnly = isOnly;
   }
 
-  async look(): Promise<void> {
+  async reconcile(): Promise<void> {
     const { log } = this.#view;
     this.#passes += 1;
     if (log.chain().next !== undefined || this.#mayAskTail()) await log.finishSealedChain();

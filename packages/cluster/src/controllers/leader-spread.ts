@@ -13,7 +13,7 @@
 import { type Configuration, type CoreView, isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import type { Clock, Random } from "@quipu/core";
 import type { PeerHub } from "@quipu/log";
-import { Recurring } from "@quipu/shard";
+import { Controller, type ControllerMonitor } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
 import type { Placement } from "../placement/placement.ts";
 
@@ -22,6 +22,8 @@ export interface LeaderSpreadOptions {
   readonly logs: ReadonlyMap<number, LogView>;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly random: Random;
+  /** Called with an unexpected error, such as a broken invariant. */
+  readonly onFatal: (error: unknown) => void;
   readonly hub: Pick<PeerHub, "member" | "peers" | "isLinkedWithAll">;
   /**
    * Returns the members of the cluster, or undefined if they are not known. A member that is leaving gets no
@@ -32,6 +34,8 @@ export interface LeaderSpreadOptions {
   readonly placementOf: (shard: number) => Placement | undefined;
   /** True if the node is being drained, and so gives up its leaderships. */
   readonly isDraining: (node: number) => boolean;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 const checkIntervalMs = 1_000;
@@ -98,22 +102,25 @@ export class LeaderSpread {
    */
   #apart: ReadonlySet<MemberId> = new Set();
   #apartBefore: ReadonlySet<MemberId> = new Set();
-  readonly #loop: Recurring;
+  readonly #loop: Controller;
 
   constructor(options: LeaderSpreadOptions) {
     this.#options = options;
-    const { clock, random } = options;
-    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run: () => this.#reconcile() });
+    this.#loop = new Controller(options, {
+      name: "leader spread",
+      intervalMs: checkIntervalMs,
+      reconcile: () => this.#reconcile(),
+    });
   }
 
   close(): void {
     void this.#loop.close();
   }
 
-  #reconcile(): Promise<void> {
+  #reconcile(): void {
     const { logs, hub, isDraining } = this.#options;
     // With a single log there is nothing to spread, so its leader stays unless it is being drained.
-    if (logs.size === 1 && !isDraining(nodeOf(hub.member))) return Promise.resolve();
+    if (logs.size === 1 && !isDraining(nodeOf(hub.member))) return;
     const led = [...logs].flatMap(([shard, { group }]) => {
       return group?.leadership.role === "leader" ? [{ shard, group, view: group.inspect() }] : [];
     });
@@ -126,7 +133,6 @@ export class LeaderSpread {
       group.transferLeadership(best);
       rest -= 1;
     }
-    return Promise.resolve();
   }
 
   /**

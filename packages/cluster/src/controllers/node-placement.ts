@@ -4,7 +4,7 @@
  */
 import type { Configuration } from "@quipu/consensus";
 import type { Clock, Random } from "@quipu/core";
-import type { ClusterFailpoint } from "@quipu/shard";
+import type { ClusterFailpoint, ControllerMonitor } from "@quipu/shard";
 import type { ClusterLog } from "../backends/node-log.ts";
 import type { LogView } from "../logs/log-view.ts";
 import type { NodeShards } from "../shards/node-shards.ts";
@@ -23,6 +23,8 @@ export interface NodePlacementOptions {
   readonly engineOfSeveral: string;
   readonly onFatal: (error: unknown) => void;
   readonly failpoint: ClusterFailpoint | undefined;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 export class NodePlacement {

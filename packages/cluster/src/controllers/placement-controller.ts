@@ -7,8 +7,8 @@
  * node never returns to a group that it has left for good ("renounced").
  */
 import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import { type Clock, QuipuError, type Random } from "@quipu/core";
-import { type ClusterFailpoint, Recurring } from "@quipu/shard";
+import type { Clock, Random } from "@quipu/core";
+import { type ClusterFailpoint, Controller, type ControllerMonitor } from "@quipu/shard";
 import { leadsLog } from "../logs/leads-log.ts";
 import type { SegmentMembers, LogView } from "../logs/log-view.ts";
 import { nextInitialMembers } from "../logs/placed-members.ts";
@@ -33,6 +33,8 @@ export interface PlacementControllerOptions {
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
   readonly failpoint?: ClusterFailpoint | undefined;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 const checkIntervalMs = 200;
@@ -87,7 +89,7 @@ export function nextPlacement(placement: Placement, log: PlacedLog): Placement {
 /** The background task that advances the moves of the shards that this node leads. */
 export class PlacementController {
   readonly #options: PlacementControllerOptions;
-  readonly #loop: Recurring;
+  readonly #loop: Controller;
   /**
    * The time at which this node became the leader of each shard. A new leader may not have heard from a live member
    * yet.
@@ -96,8 +98,11 @@ export class PlacementController {
 
   constructor(options: PlacementControllerOptions) {
     this.#options = options;
-    const { clock, random } = options;
-    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run: () => this.#reconcile() });
+    this.#loop = new Controller(options, {
+      name: "placement",
+      intervalMs: checkIntervalMs,
+      reconcile: () => this.#reconcile(),
+    });
   }
 
   /** Stops the controller. It does not wait for a pass in progress, which ends when the logs are closed. */
@@ -113,12 +118,7 @@ export class PlacementController {
         this.#leadsSinceMs.delete(shard);
         continue;
       }
-      try {
-        await this.#keep(shard, placement, view);
-      } catch (error) {
-        // Expected errors (no quorum, no leader) are retried by the next pass.
-        if (!(error instanceof QuipuError)) this.#options.onFatal(error);
-      }
+      await this.#loop.attempt(() => this.#keep(shard, placement, view), shard);
       if (this.#loop.isClosed) return;
     }
   }

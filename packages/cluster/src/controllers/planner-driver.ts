@@ -4,7 +4,7 @@
  */
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
-import { Recurring } from "@quipu/shard";
+import { Controller, type ControllerMonitor } from "@quipu/shard";
 import { place, type Placement, replicaNodes } from "../placement/placement.ts";
 import type { Placements } from "../placement/placements.ts";
 import type { ClusterPicture, PlannedNode, PlannedShard, SlotSpan } from "../planner/cluster-picture.ts";
@@ -48,6 +48,8 @@ export interface PlannerDriverOptions {
   readonly onFailure?: (step: PlannerStep, error: QuipuError) => void;
   /** Called with an unexpected error, such as a broken invariant. */
   readonly onFatal: (error: unknown) => void;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 const lookMsDefault = 1_000;
@@ -67,7 +69,7 @@ interface ShardMemory {
 /** The background task that runs the planner and executes its steps, while this node leads the cluster. */
 export class PlannerDriver {
   readonly #options: PlannerDriverOptions;
-  readonly #loop: Recurring;
+  readonly #loop: Controller;
   /** The times of recent steps and the backoff, for each shard on which this node has executed a step. */
   readonly #memory: Map<number, ShardMemory> = new Map();
   #inChargeSinceMs: number | undefined;
@@ -75,8 +77,12 @@ export class PlannerDriver {
 
   constructor(options: PlannerDriverOptions) {
     this.#options = options;
-    const { clock, random, checkIntervalMs = lookMsDefault } = options;
-    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run: () => this.#reconcile() });
+    const { checkIntervalMs = lookMsDefault } = options;
+    this.#loop = new Controller(options, {
+      name: "planner",
+      intervalMs: checkIntervalMs,
+      reconcile: () => this.#reconcile(),
+    });
   }
 
   /** Stops the driver. Resolves when no step is in progress any more. */
@@ -90,7 +96,7 @@ export class PlannerDriver {
   }
 
   async #reconcile(): Promise<void> {
-    const { clock, isInCharge, onFatal, listenMs = listenMsDefault } = this.#options;
+    const { clock, isInCharge, listenMs = listenMsDefault } = this.#options;
     if (!isInCharge()) {
       this.#inChargeSinceMs = undefined;
       this.#remarks = [];
@@ -98,17 +104,13 @@ export class PlannerDriver {
     }
     this.#inChargeSinceMs ??= clock.monotonicMs();
     if (clock.monotonicMs() - this.#inChargeSinceMs < listenMs) return;
-    try {
-      const picture = this.#picture();
-      if (picture === undefined) return;
-      const { steps, remarks } = planCluster(picture, this.#settings);
-      this.#remarks = remarks;
-      for (const step of steps) {
-        if (this.#loop.isClosed || !isInCharge()) return;
-        await this.#carryOut(step, picture);
-      }
-    } catch (error) {
-      onFatal(error);
+    const picture = this.#picture();
+    if (picture === undefined) return;
+    const { steps, remarks } = planCluster(picture, this.#settings);
+    this.#remarks = remarks;
+    for (const step of steps) {
+      if (this.#loop.isClosed || !isInCharge()) return;
+      await this.#carryOut(step, picture);
     }
   }
 
@@ -164,6 +166,7 @@ export class PlannerDriver {
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
       onFailure?.(step, error);
+      this.#loop.failed(error, step.shard);
       memory.pauseMs = Math.min(pauseMsMax, Math.max(pauseMsMin, 2 * memory.pauseMs));
       memory.pausedUntilMs = clock.monotonicMs() + memory.pauseMs;
     }

@@ -8,9 +8,9 @@
  *            delete the state → delete the groups
  */
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import { type Clock, QuipuError, type Random } from "@quipu/core";
+import type { Clock, Random } from "@quipu/core";
 import type { GroupEngines, VirtualLog } from "@quipu/log";
-import { type ClusterFailpoint, Recurring } from "@quipu/shard";
+import { type ClusterFailpoint, Controller, type ControllerMonitor } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
 import type { ShardChain } from "../logs/shard-chain.ts";
 import { storedUpTo } from "../logs/stored-positions.ts";
@@ -35,6 +35,8 @@ export interface ReplicaControllerOptions {
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
   readonly failpoint?: ClusterFailpoint | undefined;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 /** The interval at which failed steps are retried. A change of a placement is handled immediately. */
@@ -44,7 +46,7 @@ const checkIntervalMs = 500;
 export class ReplicaController {
   readonly #options: ReplicaControllerOptions;
   readonly #node: number;
-  readonly #loop: Recurring;
+  readonly #loop: Controller;
   readonly #watch: { close(): void };
   /** The shards with a step in progress. The value is true if the shard must be checked again after the step. */
   readonly #busy: Map<number, boolean> = new Map();
@@ -55,12 +57,11 @@ export class ReplicaController {
   constructor(options: ReplicaControllerOptions) {
     this.#options = options;
     this.#node = nodeOf(options.member);
-    const { clock, random, placements } = options;
-    this.#loop = new Recurring({
-      clock,
-      random,
-      everyMs: checkIntervalMs,
-      run: () => Promise.resolve(this.#reconcile()),
+    const { placements } = options;
+    this.#loop = new Controller(options, {
+      name: "replicas",
+      intervalMs: checkIntervalMs,
+      reconcile: () => this.#reconcile(),
     });
     this.#watch = placements.watch(() => this.#reconcile());
     this.#reconcile();
@@ -90,14 +91,10 @@ export class ReplicaController {
       return;
     }
     this.#busy.set(shard, false);
-    const step = this.#step(shard)
-      .catch((error: unknown) => {
-        // Expected errors (no quorum, a full disk) are retried by the next pass.
-        if (!(error instanceof QuipuError)) this.#options.onFatal(error);
-        return false;
-      })
+    const step = this.#loop
+      .attempt(() => this.#step(shard), shard)
       .then((isMore) => {
-        const again = isMore || this.#busy.get(shard) === true;
+        const again = isMore === true || this.#busy.get(shard) === true;
         this.#busy.delete(shard);
         this.#steps.delete(step);
         if (again && !this.#loop.isClosed) this.#follow(shard);

@@ -6,8 +6,9 @@
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { LogletName } from "@quipu/log";
 import {
+  Controller,
+  type ControllerMonitor,
   type PublisherSettings,
-  Recurring,
   type Shard,
   SnapshotPublisher,
   type SnapshotRepository,
@@ -27,6 +28,8 @@ export interface ServiceSnapshotsOptions {
   readonly onFailure: (error: QuipuError) => void;
   readonly onFatal: (error: unknown) => void;
   readonly settings?: Partial<PublisherSettings>;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 interface Publishing {
@@ -43,12 +46,15 @@ export class ServiceSnapshots {
   #publishing: Publishing | undefined;
   /** The repositories in services that the log has switched away from. They still have to be cleared. */
   readonly #left: Set<SnapshotRepository> = new Set();
-  readonly #loop: Recurring;
+  readonly #loop: Controller;
 
   constructor(options: ServiceSnapshotsOptions) {
     this.#options = options;
-    const { clock, random } = options;
-    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run: () => this.#reconcile() });
+    this.#loop = new Controller(options, {
+      name: "service snapshots",
+      intervalMs: checkIntervalMs,
+      reconcile: () => this.#reconcile(),
+    });
   }
 
   /** The highest position up to which the log may be trimmed, regardless of the nodes' checkpoints. */
@@ -72,13 +78,8 @@ export class ServiceSnapshots {
   }
 
   async #reconcile(): Promise<void> {
-    try {
-      await this.#follow();
-      await this.#clearLeft();
-    } catch (error) {
-      // The service may be unreachable. The next pass retries.
-      if (!(error instanceof QuipuError)) this.#options.onFatal(error);
-    }
+    await this.#follow();
+    await this.#clearLeft();
   }
 
   async #follow(): Promise<void> {
@@ -117,7 +118,7 @@ export class ServiceSnapshots {
   }
 
   #publisherTo(repository: SnapshotRepository): SnapshotPublisher {
-    const { shard, clock, random, onFailure, onFatal, settings } = this.#options;
+    const { shard, clock, random, onFailure, onFatal, monitor, settings } = this.#options;
     return new SnapshotPublisher({
       repository,
       clock,
@@ -128,6 +129,7 @@ export class ServiceSnapshots {
       onPublished: async () => await shard()?.checkpoint(),
       onFailure,
       onFatal,
+      monitor,
       ...(settings === undefined ? {} : { settings }),
     });
   }

@@ -16,7 +16,7 @@ import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/con
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { MetadataStore, VirtualLog } from "@quipu/log";
 import type { ShardMap, ShardSplit } from "@quipu/routing";
-import { Recurring } from "@quipu/shard";
+import { Controller, type ControllerMonitor } from "@quipu/shard";
 import type { OutcomeValue, SplitCommand } from "@quipu/state";
 import { leadsLog } from "../logs/leads-log.ts";
 import { firstPositionAbove } from "../logs/log-beginning.ts";
@@ -49,6 +49,8 @@ export interface SplitControllerOptions {
   readonly random: Random;
   /** Called with an unexpected error, such as a broken invariant. */
   readonly onFatal: (error: unknown) => void;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 const checkIntervalMs = 100;
@@ -61,7 +63,7 @@ const openedMs = 500;
 /** The background task that executes announced splits. */
 export class SplitController {
   readonly #options: SplitControllerOptions;
-  readonly #loop: Recurring;
+  readonly #loop: Controller;
   readonly #watch: { close(): void };
   /** The shards whose logs are being opened. */
   readonly #opening = new Set<number>();
@@ -70,8 +72,12 @@ export class SplitController {
 
   constructor(options: SplitControllerOptions) {
     this.#options = options;
-    const { clock, random, metadata } = options;
-    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run: () => this.#reconcile() });
+    const { metadata } = options;
+    this.#loop = new Controller(options, {
+      name: "splits",
+      intervalMs: checkIntervalMs,
+      reconcile: () => this.#reconcile(),
+    });
     this.#watch = metadata.watch?.(() => this.#learn()) ?? { close: () => undefined };
     this.#learn();
   }
@@ -117,14 +123,9 @@ export class SplitController {
           shards.expect(shard, log);
           chain.follow(shards.find(shard));
         },
-        (error: unknown) => this.#failed(error),
+        (error: unknown) => this.#loop.failed(error, shard),
       )
       .finally(() => this.#opening.delete(shard));
-  }
-
-  /** Ignores expected errors (no quorum, no leader, a full disk), which the next pass retries. */
-  #failed(error: unknown): void {
-    if (!(error instanceof QuipuError)) this.#options.onFatal(error);
   }
 
   async #reconcile(): Promise<void> {
@@ -133,11 +134,11 @@ export class SplitController {
     for (const split of register.splits) this.#prepare(split);
     for (const split of register.splits) {
       if (this.#loop.isClosed) return;
-      if (this.#leads(split.shard)) await this.#carryOn(register, split).catch((error: unknown) => this.#failed(error));
+      if (this.#leads(split.shard)) await this.#loop.attempt(() => this.#carryOn(register, split), split.shard);
     }
     for (const shard of register.shards) {
       const isLeft = this.#options.placements.of(shard)?.isPinned === true && register.splitOf(shard) === undefined;
-      if (isLeft && this.#leads(shard)) await this.#pin(shard, false).catch((error: unknown) => this.#failed(error));
+      if (isLeft && this.#leads(shard)) await this.#loop.attempt(() => this.#pin(shard, false), shard);
     }
   }
 

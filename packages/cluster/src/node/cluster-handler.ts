@@ -57,6 +57,7 @@ export class ClusterHandler {
       // Each start raises the incarnation, so that transaction numbers are never reused after a restart.
       identity: { node: member, incarnation: identity.incarnation },
       protocol,
+      monitor: node.monitor,
       rankOf: (shard) => rankOf(node, shard),
     });
     const router = new Router({ shards, transactions: this.#behindGate(transactions), clock });

@@ -13,13 +13,14 @@ import type {
   WriteAheadLogLimits,
 } from "@quipu/log";
 import type {
-  ClusterFailpoint,
   CheckpointerFailpoint,
   CheckpointSettings,
+  ClusterFailpoint,
+  ControllerMonitor,
   DivergenceReport,
   PublisherSettings,
-  ReplicaLimits,
   ReplicaFailpoint,
+  ReplicaLimits,
   SnapshotSettings,
   WriteGate,
   WriteTimes,
@@ -111,6 +112,8 @@ export interface NodeOptions {
   readonly onWaiting?: (cause: QuipuError) => void;
   /** Called if a snapshot could not be published. The log is not trimmed until one is. */
   readonly onPublishFailure?: (error: QuipuError) => void;
+  /** Gets the failures of the node's controllers. */
+  readonly monitor?: ControllerMonitor | undefined;
   /** See {@link CheckpointerOptions}. */
   readonly isStoreMissing?: () => boolean;
   readonly onGivenUp?: (error: QuipuError) => void;

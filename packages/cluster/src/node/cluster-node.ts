@@ -10,7 +10,14 @@
 import { type Configuration, type CoreView, type MemberId, membersOf, nodeOf, type Role, term } from "@quipu/consensus";
 import { invariant, QuipuError } from "@quipu/core";
 import type { ConsensusGroup, MetadataStore, PeerHubStatistics, VirtualLog } from "@quipu/log";
-import { type ReplicaHandler, type Shard, type ShardSet, type ShardStatus, VoidedCommands } from "@quipu/shard";
+import {
+  type ControllerMonitor,
+  type ReplicaHandler,
+  type Shard,
+  type ShardSet,
+  type ShardStatus,
+  VoidedCommands,
+} from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { LogBackend } from "../backends/log-backend.ts";
 import { type ClusterLog, openClusterLog } from "../backends/node-log.ts";
@@ -114,6 +121,7 @@ export class ClusterNode {
       random,
       isStopped,
       onFatal,
+      monitor: this.monitor,
       ...(onWaiting === undefined ? {} : { onWaiting }),
     };
     const opening = openServiceBackend(options.backend, surroundings);
@@ -188,6 +196,7 @@ export class ClusterNode {
       metadataGroup: clusterLog === undefined ? undefined : (): ConsensusGroup | undefined => this.metadataGroup,
       engineOfSeveral: engineOfSeveral(initialEngine),
       onFatal,
+      monitor: this.monitor,
     });
     if (clusterLog !== undefined) this.#followCluster(clusterLog);
     const clocks = this.#clocks;
@@ -250,11 +259,16 @@ export class ClusterNode {
     return this.#backend?.stopReports;
   }
 
+  /** The monitor to which the controllers of this node report. */
+  get monitor(): ControllerMonitor | undefined {
+    return this.#options.monitor;
+  }
+
   readonly #isDraining = (node: number): boolean => this.placements?.draining.includes(node) === true;
 
   /** Starts the tasks that only cluster nodes have: exchanging clock readings and spreading leaders. */
   #followCluster({ hub, opening }: ClusterLog): void {
-    const { clock, random } = this.#options;
+    const { clock, random, onFatal, monitor } = this.#options;
     const cluster = (): Configuration | undefined => this.metadataGroup?.inspect().configuration;
     const onTold = (): void => this.#shards?.all().forEach(({ parts }) => parts.replica?.stampNowMs());
     opening.singleNode.onFirst = (): void => this.#shards?.share();
@@ -263,7 +277,17 @@ export class ClusterNode {
     if (network !== undefined) this.#clocks = new WallClocks({ hub, clock, cluster, onTold });
     const placementOf = (shard: number): Placement | undefined => this.placements?.of(shard);
     const isDraining = this.#isDraining;
-    this.#spread = new LeaderSpread({ logs: this.#logs, clock, random, hub, cluster, placementOf, isDraining });
+    this.#spread = new LeaderSpread({
+      logs: this.#logs,
+      clock,
+      random,
+      onFatal,
+      monitor,
+      hub,
+      cluster,
+      placementOf,
+      isDraining,
+    });
   }
 
   #followPlacements(log: ClusterLog, shards: NodeShards): NodePlacement {
@@ -277,6 +301,7 @@ export class ClusterNode {
       random,
       engineOfSeveral: engineOfSeveral(initialEngine),
       onFatal,
+      monitor: this.monitor,
       failpoint: failpoints?.cluster,
     });
   }
@@ -285,7 +310,7 @@ export class ClusterNode {
     const { clock, random, onFatal } = this.#options;
     const { metadata, placements, chainOf } = opening;
     return new SplitController({
-      ...{ member, metadata, placements, chainOf, shards, clock, random, onFatal },
+      ...{ member, metadata, placements, chainOf, shards, clock, random, onFatal, monitor: this.monitor },
       logs: this.#logs,
       found: async (shard, engine, base) => {
         const [first] = (await opening.found(shard, engine, base)).segments;
@@ -307,7 +332,7 @@ export class ClusterNode {
     if (places === undefined) return;
     const publisher = settings?.publisher === undefined ? {} : { settings: settings.publisher };
     const shard = (): Shard | undefined => shards.find(number);
-    const common = { places, clock, random, onFailure, onFatal };
+    const common = { places, clock, random, onFailure, onFatal, monitor: this.monitor };
     this.#snapshots.set(number, new ServiceSnapshots({ ...common, ...publisher, number, view, shard }));
   }
 

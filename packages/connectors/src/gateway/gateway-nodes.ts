@@ -6,7 +6,7 @@
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { type Balancer, createBalancer, type PolicyName } from "@quipu/routing";
-import { Recurring } from "@quipu/shard";
+import { Controller } from "@quipu/shard";
 import { fetchStatus } from "quipudb/api/endpoint";
 import { type NodeAddresses, nodesIn, urlOf } from "./discovery.ts";
 import { discoveryMs, probeMs, probeTimeoutMs } from "./limits.ts";
@@ -46,7 +46,7 @@ export class GatewayNodes {
   readonly #balancer: Balancer;
   readonly #nodes = new Map<string, GatewayNode>();
   readonly #refused = new Set<string>();
-  #loop: readonly Recurring[] = [];
+  #loop: readonly Controller[] = [];
 
   constructor(options: GatewayNodesOptions) {
     this.#options = options;
@@ -67,8 +67,11 @@ export class GatewayNodes {
     await this.#probeAll();
     const { clock, random } = this.#options;
     this.#loop = [
-      new Recurring({ clock, random, everyMs: discoveryMs, run: () => this.#discover(false) }),
-      new Recurring({ clock, random, everyMs: probeMs, run: () => this.#probeAll() }),
+      new Controller(
+        { clock, random },
+        { name: "discovery", intervalMs: discoveryMs, reconcile: () => this.#discover(false) },
+      ),
+      new Controller({ clock, random }, { name: "probes", intervalMs: probeMs, reconcile: () => this.#probeAll() }),
     ];
   }
 

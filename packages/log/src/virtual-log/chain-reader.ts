@@ -19,9 +19,9 @@ export class ChainReader implements Subscription {
   #segment: OpenSegment | undefined;
   #subscription: Subscription | undefined;
   #closed = false;
-  /** The reader's position at the last check; `#loop` counts the checks in which it has not moved. */
+  /** The reader's position at the last check; `#checks` counts the checks in which it has not moved. */
   #lookedAt = 0;
-  #loop = 0;
+  #checks = 0;
   readonly #failpoint: VirtualLogFailpoint | undefined;
 
   constructor(
@@ -48,9 +48,9 @@ export class ChainReader implements Subscription {
     this.#lookedAt = this.#next;
     const { end } = this.#segment ?? {};
     const mayPass = end !== undefined && end > this.#next && storedElsewhere >= end - 1;
-    this.#loop = isWaiting && mayPass ? this.#loop + 1 : 0;
-    if (end === undefined || this.#loop < checksBeforeGap) return;
-    this.#loop = 0;
+    this.#checks = isWaiting && mayPass ? this.#checks + 1 : 0;
+    if (end === undefined || this.#checks < checksBeforeGap) return;
+    this.#checks = 0;
     this.#subscription?.close();
     this.#next = end;
     this.#onDelivery({ type: "gap", trimmedUpTo: lsn(end - 1) });

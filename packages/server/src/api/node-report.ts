@@ -45,6 +45,8 @@ export interface NodeReport {
   readonly links?: readonly string[] | undefined;
   /** The names of the settings in which this node differs from the cluster. Absent if there are none. */
   readonly differing?: readonly string[] | undefined;
+  /** The names of the controllers that have been failing for a minute or more. Absent if there are none. */
+  readonly failing?: readonly string[] | undefined;
   /** The node's load. Absent until the node serves. */
   readonly work?: WorkReport | undefined;
   /** The address of the node's RESP server. `http` is that of its HTTP server. */
@@ -93,6 +95,7 @@ export const nodeReportSchema: z.ZodType<NodeReport> = z.object({
   chainVersionsReached: count.optional(),
   links: z.array(z.string()).max(clusterNodesMax).optional(),
   differing: z.array(z.string().max(64)).max(64).optional(),
+  failing: z.array(z.string().max(64)).max(64).optional(),
   work: workReportSchema.optional(),
   resp: address,
   http: address,

@@ -44,6 +44,7 @@ import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import type { ClusterStatus, NodeEndpoints } from "../status/node-status.ts";
 import { awayText, chainOf, presentEngine, shardStatus } from "../status/shard-status.ts";
+import { failingControllers } from "../status/node-health.ts";
 import { admittedNodes } from "./admitted-nodes.ts";
 import { backupSourceOf, isLedBy, watchedOf } from "./backup-source.ts";
 import { redisClusterOf } from "./redis-cluster.ts";
@@ -359,7 +360,12 @@ class ClusterRuntime implements NodeRuntime {
       : this.#openExternalLog(this.#externalLog, data, disk));
     if (backend === undefined || this.#isClosed) return;
     const isArchived = (): boolean => this.#options.settings?.mayArchive === true;
-    const node = new ClusterNode({ ...this.#nodeOptions(data), ...backend, isArchived });
+    const node = new ClusterNode({
+      ...this.#nodeOptions(data),
+      ...backend,
+      isArchived,
+      monitor: this.#options.monitor,
+    });
     this.#node = node;
     await node.start();
     const protocol = configuration.commitProtocol;
@@ -537,6 +543,7 @@ class ClusterRuntime implements NodeRuntime {
       loads: this.#loads.perSecond,
       links: this.#clusterPeers?.linked ?? [],
       differing: this.#options.settings?.differing ?? [],
+      failing: failingControllers(this.#options.monitor?.status).map(({ name }) => name),
       labels: this.#options.configuration.cluster?.labels ?? [],
       work: this.#clusterPeers?.work,
     });

@@ -105,6 +105,7 @@ function nodeStatus(
     resp: report?.resp ?? null,
     http: report?.http ?? null,
     ...(report?.differing === undefined ? {} : { differingSettings: report.differing }),
+    ...(report?.failing === undefined ? {} : { failingControllers: report.failing }),
     problem: isOwn ? null : (link?.problem ?? null),
   };
 }

@@ -2,6 +2,8 @@
  * The warnings that a node writes to its log: about problems with its storage and replicas, and about settings that
  * have no effect.
  */
+import type { Clock } from "@quipu/core";
+import { ControllerMonitor } from "@quipu/shard";
 import type { ClusterNode, NodeOptions } from "@quipu/cluster";
 import type { Log } from "@quipu/platform/process/log";
 import type { Configuration } from "../config/settings.ts";
@@ -47,4 +49,12 @@ export function tellIgnoredSettings(log: Log, node: ClusterNode, { shards, repli
       `--replicas ${replicas} has no effect: it is only for a new cluster; ${advice}`,
     );
   }
+}
+
+/** Returns a monitor that logs when a controller has been failing for long, and when it works again. */
+export function loggingMonitor(clock: Pick<Clock, "monotonicMs">, log: Log): ControllerMonitor {
+  return new ControllerMonitor(clock, ({ name: controller, needsAttention, lastError: error }) => {
+    if (!needsAttention) log.info({ controller }, "background work succeeds again");
+    else log.warn({ controller, error }, "background work has been failing for a minute; it is tried again");
+  });
 }

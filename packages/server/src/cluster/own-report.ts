@@ -18,6 +18,7 @@ export interface OwnReportParts {
   readonly loads: readonly (readonly [shard: number, perSecond: number])[];
   readonly links: readonly string[];
   readonly differing: readonly string[];
+  readonly failing: readonly string[];
   readonly labels: readonly string[];
   /** Undefined until the node serves. */
   readonly work: WorkReport | undefined;
@@ -25,7 +26,7 @@ export interface OwnReportParts {
 
 /** Returns this node's report, or undefined until its log is open. */
 export function ownReport(parts: OwnReportParts): NodeReport | undefined {
-  const { node, isReady, isServing, endpoints, peer, loads, links, differing, labels, work } = parts;
+  const { node, isReady, isServing, endpoints, peer, loads, links, differing, failing, labels, work } = parts;
   const { openShard: shard, openShards: shards, view } = node;
   if (shard === undefined || shards === undefined || view === undefined) return undefined;
   // A server that listens on all addresses is reported with the host that the other nodes already know.
@@ -55,6 +56,7 @@ export function ownReport(parts: OwnReportParts): NodeReport | undefined {
     chainVersionsReached: node.chainVersionsReached,
     links,
     differing: differing.length === 0 ? undefined : differing,
+    failing: failing.length === 0 ? undefined : failing,
     labels,
     work,
     resp: reachableAt(endpoints.resp),

@@ -23,7 +23,7 @@ const drainedLookMs = 10;
 export class RemovalWatch {
   readonly #gate: WriteGate | undefined;
   readonly #clock: Pick<Clock, "setTimer">;
-  #loop = 0;
+  #checks = 0;
   #text: string | undefined;
   /** True if the node was drained and is no longer a member. That needs no confirmation. */
   #hasLeft = false;
@@ -36,13 +36,13 @@ export class RemovalWatch {
 
   /** The reason why this node is no longer a member. Undefined if it still is one, as far as it knows. */
   get text(): string | undefined {
-    return this.#loop < looksMin ? undefined : this.#text;
+    return this.#checks < looksMin ? undefined : this.#text;
   }
 
   /** Checks for a removal, and closes the write gate if there was one. Call it twice per second. */
   look(name: string, node: ClusterNode | undefined, isServing: boolean, reports: Iterable<NodeReport>): void {
     this.#text = isServing ? undefined : removalText(name, node, [...reports]);
-    this.#loop = this.#text === undefined ? 0 : this.#loop + 1;
+    this.#checks = this.#text === undefined ? 0 : this.#checks + 1;
     this.close();
     if (node !== undefined) this.#closeGate(name, node);
   }

@@ -8,7 +8,14 @@ import type { NodePorts } from "@quipu/platform/ports/node-ports";
 import type { Closers } from "@quipu/platform/process/closers";
 import type { Log } from "@quipu/platform/process/log";
 import { formatCount } from "@quipu/platform/terminal/table";
-import { type RequestHandler, type ReplicaLimits, StableHandler, type WriteGate, type WriteTimes } from "@quipu/shard";
+import {
+  type ControllerMonitor,
+  type ReplicaLimits,
+  type RequestHandler,
+  StableHandler,
+  type WriteGate,
+  type WriteTimes,
+} from "@quipu/shard";
 import { CounterMachine } from "@quipu/state";
 import type { EngineName } from "../config/engine-names.ts";
 import type { Configuration } from "../config/settings.ts";
@@ -44,6 +51,8 @@ export interface RuntimeOptions {
   readonly settings?: RuntimeSettings;
   /** Records the durations of writes, for metrics. */
   readonly writeTimes?: WriteTimes;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 /**

@@ -4,6 +4,7 @@ import { nodePorts } from "@quipu/platform/ports/node-ports";
 import { Closers } from "@quipu/platform/process/closers";
 import { type Log, silentLog } from "@quipu/platform/process/log";
 import { type Client, type ClientOptions, connect, type ConnectSocket } from "quipudb-client";
+import { loggingMonitor } from "../cluster/node-warnings.ts";
 import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { InProcessSocket } from "../clients/in-process-socket.ts";
 import { shareClients } from "../clients/shared-clients.ts";
@@ -49,7 +50,8 @@ export async function open({ data, log = silentLog, onFailure, ...options }: Ope
       fail(error);
     };
     const watch = new DirectoryWatch(clock, log);
-    const core = await openClusterRuntime({ configuration, log, ports, onFatal, closers, watch });
+    const monitor = loggingMonitor(clock, log);
+    const core = await openClusterRuntime({ configuration, log, ports, onFatal, closers, watch, monitor });
     await core.serving;
     const server = embeddedRespServer({
       replica: core.handler,
@@ -61,7 +63,7 @@ export async function open({ data, log = silentLog, onFailure, ...options }: Ope
       options: { version, clients: shareClients(configuration, log, clock) },
       log,
     });
-    closers.add("the rules", keepRules({ replica: core.handler, clock }));
+    closers.add("the rules", keepRules({ replica: core.handler, clock }, monitor));
     closers.add("the connections of this process", () => server.close());
     const connectSocket: ConnectSocket = (_endpoint, events) => {
       const socket = new InProcessSocket(events);

@@ -92,6 +92,11 @@ const clusterSchema = z
         appliedPosition: position.nullable(),
         lag: count.nullable().describe("Log positions behind the latest commit that this node knows"),
         labels: z.array(z.string()).readonly().exactOptional().describe("Each key=value"),
+        failingControllers: z
+          .array(z.string())
+          .readonly()
+          .exactOptional()
+          .describe("Background work that keeps failing there"),
         differingSettings: z
           .array(z.string())
           .readonly()
@@ -171,6 +176,19 @@ export const nodeStatusSchema: z.ZodType<NodeStatus> = z
       .readonly()
       .exactOptional()
       .describe("Replicas that a bug has stopped while they applied a record"),
+    controllers: z
+      .array(
+        z.object({
+          name: z.string(),
+          failures: count.describe("Since the process started"),
+          lastError: z.string().nullable(),
+          failingMs: z.number().describe("From the first to the last failure of the current series; 0 if it works"),
+          needsAttention: z.boolean().describe("It has been failing for a minute or more"),
+        }),
+      )
+      .readonly()
+      .exactOptional()
+      .describe("The background work of this node"),
     notice: z.string().exactOptional().describe("Why changes are less safe than they could be"),
     settings: z
       .object({

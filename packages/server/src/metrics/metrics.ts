@@ -10,6 +10,7 @@ import type { NodeStatus } from "../status/node-status.ts";
 import { type ArchiveFigures, archiveMetrics } from "./archive-metrics.ts";
 import { clusterMetrics } from "./cluster-metrics.ts";
 import { type ClientFigures, clientMetrics } from "./client-metrics.ts";
+import { controllerMetrics } from "./controller-metrics.ts";
 import { diskMetrics, type DiskUsage } from "./disk-usage.ts";
 import { registerFamilies, registerHistograms } from "./families.ts";
 import { nodeMetrics } from "./node-metrics.ts";
@@ -76,6 +77,7 @@ export class Metrics {
       const clients = this.#clients?.();
       return clients === undefined ? undefined : { ...clients, httpErrors: this.#httpErrors };
     });
+    registerFamilies(this.#registry, controllerMetrics, () => this.#status?.controllers);
     registerFamilies(this.#registry, diskMetrics, () => this.#disk?.figures);
     registerFamilies(this.#registry, archiveMetrics, () => this.#archive);
     registerFamilies(this.#registry, webhookMetrics, () => this.#webhook);

@@ -9,8 +9,9 @@ import { Closers } from "@quipu/platform/process/closers";
 import type { Log } from "@quipu/platform/process/log";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { clientsWithoutTls } from "@quipu/platform/tls/tls-listener";
-import { defaultReplicaLimits, KeyEvents, machinesOf, WriteGate } from "@quipu/shard";
+import { type ControllerMonitor, defaultReplicaLimits, KeyEvents, machinesOf, WriteGate } from "@quipu/shard";
 import { defaultLimits } from "@quipu/state";
+import { loggingMonitor } from "../cluster/node-warnings.ts";
 import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { possibleClients, shareClients, type SharedClients } from "../clients/shared-clients.ts";
 import { isLoopback } from "../config/loopback.ts";
@@ -104,7 +105,19 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const opened = configuration.archive && (await Archive.open(configuration.archive));
   const settings = new SettingsController(configuration, clock, log);
   const [watch, gate, { writeTimes }] = [new DirectoryWatch(clock, log), new WriteGate(), metrics];
-  const runtime = await openRuntime({ configuration, log, ports, onFatal, closers, watch, writeTimes, gate, settings });
+  const monitor = loggingMonitor(clock, log);
+  const runtime = await openRuntime({
+    configuration,
+    log,
+    ports,
+    onFatal,
+    closers,
+    watch,
+    writeTimes,
+    gate,
+    settings,
+    monitor,
+  });
   const promotion = new PromotionWatch(runtime, gate, clock);
   const held = await HeldPort.open(bind, httpPort);
   closers.add("the HTTP port", () => held.close());
@@ -114,8 +127,10 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   let endpoints: NodeEndpoints = { resp: at(respPort), http: at(held.port), cluster: at(clusterPort) };
   const outlets = new Outlets({ ...options, runtime, settings, opened, metrics, promotion, held, clock });
   const { history } = outlets;
-  const status = (isHashed = false): NodeStatus =>
-    withProblems(nodeStatus(runtime, endpoints, phase, startedMs, isHashed), promotion, settings, outlets);
+  const status = (isHashed = false): NodeStatus => ({
+    ...withProblems(nodeStatus(runtime, endpoints, phase, startedMs, isHashed), promotion, settings, outlets),
+    controllers: monitor.status,
+  });
   metrics.watch(status);
   metrics.watchDisk(new DiskUsage(runtime.dataDirectory, clock));
   const clients = shareClients(configuration, log, clock, () => phase === "starting");
@@ -143,12 +158,12 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   closers.add("the archive and the webhook", () => outlets.close());
   closers.add("the settings", () => settings.close());
   const settled = runtime.serving.then(() =>
-    followSettings(runtime, settings, options, { ...shared, clients, resp, outlets }),
+    followSettings(runtime, settings, options, { ...shared, clients, resp, outlets, monitor }),
   );
   await serveBothPorts(orAborted(settled, options.signal), clock, openHttp, () => {
     tellLoaded(log, runtime, startedMs);
     promotion.follow(closers);
-    followState(runtime, shared, clock, closers);
+    followState(runtime, shared, clock, monitor, closers);
     resp.serve();
     phase = "serving";
   });
@@ -190,6 +205,7 @@ interface Followers {
   readonly clients: SharedClients;
   readonly resp: RespServers;
   readonly outlets: Outlets;
+  readonly monitor: ControllerMonitor;
 }
 
 /**
@@ -200,7 +216,7 @@ async function followSettings(
   runtime: NodeRuntime,
   settings: SettingsController,
   { configuration, log }: NodeOptions,
-  { users, clients, resp, outlets }: Followers,
+  { users, clients, resp, outlets, monitor }: Followers,
 ): Promise<void> {
   let wanted = configuration.clientsMax;
   const apply = (): void => {
@@ -213,7 +229,7 @@ async function followSettings(
     wanted = numberOf(values, "max-clients");
     clients.slots.max = possibleClients(wanted, configuration, log);
   };
-  await settings.settle(runtime);
+  await settings.settle(runtime, monitor);
   apply();
   settings.onChange = () => {
     apply();
@@ -253,13 +269,14 @@ function followState(
   runtime: NodeRuntime,
   { users, log }: { readonly users: Users; readonly log: Log },
   clock: NodePorts["clock"],
+  monitor: ControllerMonitor,
   closers: Closers,
 ): void {
   const { handler: replica } = runtime;
   closers.add("the users", users.follow(replica, clock));
-  const limits = new LimitController({ replica, clock, users, log, isInCharge: () => runtime.leads(0) });
+  const limits = new LimitController({ replica, clock, users, log, monitor, isInCharge: () => runtime.leads(0) });
   closers.add("the limits of users", () => limits.close());
-  closers.add("the rules", keepRules({ replica, clock }));
+  closers.add("the rules", keepRules({ replica, clock }, monitor));
 }
 
 function clientFigures(

@@ -5,7 +5,7 @@
  * The node that changes the rules does the first two at once. Every node also checks for unfinished work, because that
  * node may have stopped. It is harmless if several nodes act.
  */
-import { machinesOf } from "@quipu/shard";
+import { Controller, type ControllerMonitor, machinesOf } from "@quipu/shard";
 import { finishRules, missingRules, type RulesPort } from "./finish-rules.ts";
 import { renewZones } from "./renew-zones.ts";
 
@@ -16,19 +16,17 @@ import { renewZones } from "./renew-zones.ts";
 const checkIntervalMs = 1_000;
 
 /** Starts the background work. Returns a function that stops it. */
-export function keepRules(port: RulesPort): () => void {
+export function keepRules(port: RulesPort, monitor?: ControllerMonitor): () => void {
   let unfinished = 0;
-  let isWorking = false;
-  const look = (): void => {
-    cancel = port.clock.setTimer(checkIntervalMs, look);
-    if (isWorking) return;
+  const reconcile = async (): Promise<void> => {
     const version = missingRules(machinesOf(port.replica))?.version ?? 0;
     const isOld = version !== 0 && version === unfinished;
     unfinished = version;
-    isWorking = true;
-    // If a shard cannot be reached, the next check tries again.
-    void (isOld ? finishRules(port) : renewZones(port)).catch(() => undefined).finally(() => (isWorking = false));
+    await (isOld ? finishRules(port) : renewZones(port));
   };
-  let cancel = port.clock.setTimer(checkIntervalMs, look);
-  return () => cancel();
+  const loop = new Controller(
+    { clock: port.clock, monitor },
+    { name: "rules", intervalMs: checkIntervalMs, reconcile },
+  );
+  return () => void loop.close();
 }

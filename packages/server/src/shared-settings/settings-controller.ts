@@ -5,7 +5,7 @@
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
-import { machinesOf } from "@quipu/shard";
+import { Controller, type ControllerMonitor, machinesOf } from "@quipu/shard";
 import { SystemEntry } from "../common/system-entry.ts";
 import type { Configuration } from "../config/settings.ts";
 import { type SharedName, sharedNames } from "../config/shared-names.ts";
@@ -56,7 +56,7 @@ export class SettingsController implements RuntimeSettings {
    */
   #isStored = false;
   #warnings: readonly SettingWarning[] = [];
-  #cancel: (() => void) | undefined;
+  #loop: Controller | undefined;
   #isClosed = false;
 
   /** Throws INVALID_CONFIGURATION if the key of the archive cannot be read. */
@@ -118,7 +118,7 @@ export class SettingsController implements RuntimeSettings {
    * Loads or stores the cluster's settings, and follows them from then on. Call it when the runtime serves. Rejects
    * with INVALID_CONFIGURATION, and stores nothing, if the node lacks a secret.
    */
-  async settle(core: NodeRuntime): Promise<void> {
+  async settle(core: NodeRuntime, monitor?: ControllerMonitor): Promise<void> {
     for (let isTold = false; ; isTold = true) {
       try {
         await this.#store(core, true);
@@ -129,12 +129,14 @@ export class SettingsController implements RuntimeSettings {
       }
       await new Promise<void>((resolve) => void this.#clock.setTimer(checkIntervalMs, resolve));
     }
-    this.#lookLater(core);
+    if (this.#isClosed) return;
+    const options = { name: "settings", intervalMs: checkIntervalMs, reconcile: () => this.#reconcile(core) };
+    this.#loop = new Controller({ clock: this.#clock, monitor }, options);
   }
 
   close(): void {
     this.#isClosed = true;
-    this.#cancel?.();
+    void this.#loop?.close();
   }
 
   /**
@@ -175,21 +177,8 @@ export class SettingsController implements RuntimeSettings {
     this.#log.warn({ settings: this.own.changes }, text);
   }
 
-  #lookLater(core: NodeRuntime): void {
-    if (this.#isClosed) return;
-    this.#cancel = this.#clock.setTimer(
-      checkIntervalMs,
-      () => void this.#reconcile(core).finally(() => this.#lookLater(core)),
-    );
-  }
-
   async #reconcile(core: NodeRuntime): Promise<void> {
-    if (!this.#isStored) {
-      return await this.#store(core, false).catch((error: unknown) => {
-        if (!isPassing(error))
-          this.#log.error({ error: String(error) }, "the settings of the cluster could not be stored");
-      });
-    }
+    if (!this.#isStored) return await this.#store(core, false);
     const known = knownTo(core);
     // While a replica loads a snapshot, it has no settings or older ones.
     if (known !== undefined && known.version > (this.#present?.version ?? 0)) this.#take(known, true);

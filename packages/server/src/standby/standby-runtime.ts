@@ -8,7 +8,7 @@ import { QuipuError } from "@quipu/core";
 import type { PeerStatus } from "@quipu/platform/peers/peer-status";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { Closers } from "@quipu/platform/process/closers";
-import { type RequestHandler, Recurring } from "@quipu/shard";
+import { type RequestHandler, Controller } from "@quipu/shard";
 import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
 import type { ClientEnvironment } from "../api/endpoint.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
@@ -132,7 +132,7 @@ class StandbyRuntime implements NodeRuntime {
   #stateBytes = 0;
   /** The follower's `storedBytes` at the last copy. The stored state includes the records up to that point. */
   #copiedAtBytes = 0;
-  #renewing: Recurring | undefined;
+  #renewing: Controller | undefined;
   /**
    * Set while the state is being copied again, because the primary cluster has trimmed records that this standby needs.
    */
@@ -188,11 +188,12 @@ class StandbyRuntime implements NodeRuntime {
   async #follow(): Promise<void> {
     const stored = (await this.#files.stored()) ?? (await this.#copy(this.#source));
     if (stored === undefined) return;
-    const { log, ports } = this.#options;
+    const { log, ports, monitor } = this.#options;
     const { cluster } = stored.description;
     const random = new CryptoRandom();
     const follower: StandbyFollower = await StandbyFollower.load(stored, {
       ...{ source: this.#source.ofCluster(cluster), sink: this.#files.sink(cluster), clock: ports.clock, random },
+      monitor,
       readOnly: () => this.#readOnly(),
       onHandler: (handler) => this.#start.serve(handler),
       onAway: (error) => this.#tellAway(error),
@@ -211,7 +212,10 @@ class StandbyRuntime implements NodeRuntime {
     await before?.close(this.#start.refusal());
     this.#copiedAtBytes = 0;
     const run = (): Promise<void> => this.#renew(follower, cluster);
-    this.#renewing = new Recurring({ clock: ports.clock, random, everyMs: checkIntervalMs, run });
+    this.#renewing = new Controller(
+      { clock: ports.clock, random, monitor },
+      { name: "standby copy", intervalMs: checkIntervalMs, reconcile: run },
+    );
     log.info({ cluster, endpoints: this.#endpoints }, "this server follows another cluster");
   }
 
@@ -221,12 +225,8 @@ class StandbyRuntime implements NodeRuntime {
    */
   async #renew(follower: StandbyFollower, cluster: string): Promise<void> {
     if (follower.storedBytes - this.#copiedAtBytes < Math.max(logBytesMin, this.#stateBytes)) return;
-    try {
-      this.#stateBytes = await this.#files.copy(this.#source.ofCluster(cluster));
-      this.#copiedAtBytes = follower.storedBytes;
-    } catch (error) {
-      this.#options.log.warn({ error: String(error) }, "the stored state could not be renewed; this is tried again");
-    }
+    this.#stateBytes = await this.#files.copy(this.#source.ofCluster(cluster));
+    this.#copiedAtBytes = follower.storedBytes;
   }
 
   /**

@@ -2,6 +2,7 @@
  * Summarizes the health of a node in one sentence, and tells whether it accepts changes. `quipu status` and `/readyz`
  * use it. It needs only the node's status, so every program with that status gets the same result.
  */
+import type { ControllerStatus } from "@quipu/shard";
 import type { ErrorCode } from "@quipu/core";
 import type { ClusterNodeStatus, ClusterStatus, StandbyStatus, NodeStatus } from "./node-status.ts";
 
@@ -38,7 +39,26 @@ export function warningsOfStatus(status: NodeStatus): readonly string[] {
     ...(isArchiveBehind(status) || hasArchiveProblem(status) ? [archiveText(status)] : []),
     ...(settings?.warnings ?? []),
     ...(others.length === 0 ? [] : [ofOthers]),
+    ...controllerWarnings(status),
   ];
+}
+
+/** Returns the controllers that have been failing for so long that an operator should look. */
+export function failingControllers(controllers: readonly ControllerStatus[] = []): readonly ControllerStatus[] {
+  return controllers.filter(({ needsAttention }) => needsAttention);
+}
+
+function controllerWarnings({ controllers, cluster }: NodeStatus): readonly string[] {
+  const own = failingControllers(controllers).map(
+    ({ name, failingMs, lastError }) =>
+      `The controller "${name}" has been failing for ${Math.round(failingMs / 1000)} s: ${lastError}.`,
+  );
+  const others = (cluster?.nodes ?? []).flatMap(({ name, isReachable, failingControllers: failing = [] }) =>
+    name === cluster?.name || !isReachable
+      ? []
+      : failing.map((each) => `The controller "${each}" keeps failing on ${name}: quipu status there says why.`),
+  );
+  return [...own, ...others];
 }
 
 /** True if the archive has a problem. A missing first backup does not count, since a new cluster is still making it. */

@@ -1,4 +1,5 @@
 /** The status of a node, as used by /v1/cluster, /metrics and `quipu status`. */
+import type { ControllerStatus } from "@quipu/shard";
 
 export interface ListenAddress {
   readonly host: string;
@@ -55,6 +56,8 @@ export interface ClusterNodeStatus {
   readonly problem: string | null;
   /** The names of the settings in which the node differs from the cluster. Absent if there are none. */
   readonly differingSettings?: readonly string[];
+  /** The names of the controllers that have been failing there for a minute or more. Absent if there are none. */
+  readonly failingControllers?: readonly string[];
 }
 
 export interface ShardMoveStatus {
@@ -220,6 +223,8 @@ export interface NodeStatus {
   readonly settings?: SettingsStatus;
   /** Absent if this node archives nothing. */
   readonly archive?: ArchiveStatus;
+  /** The background work of this node, with its failures. */
+  readonly controllers?: readonly ControllerStatus[];
   readonly limits: Readonly<Record<string, number>>;
   /** Absent unless the server is a standby. */
   readonly follows?: StandbyStatus;

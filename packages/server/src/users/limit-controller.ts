@@ -3,6 +3,7 @@
  * (docs/design/security.md#user-isolation). All nodes then mark the commands of users at a limit, and the state machine
  * refuses those that would take more.
  */
+import { Controller, type ControllerMonitor } from "@quipu/shard";
 import type { Log } from "@quipu/platform/process/log";
 import { defaultLimits, type StateResource } from "@quipu/state";
 import type { RulesPort } from "../rules/finish-rules.ts";
@@ -16,6 +17,8 @@ export interface LimitControllerOptions extends RulesPort {
   readonly log: Pick<Log, "info" | "warn">;
   /** The limits of the state machines. The default is `defaultLimits`. */
   readonly limits?: PoolLimits;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 const checkIntervalMs = 500;
@@ -36,26 +39,19 @@ const groups: readonly (readonly StateResource[])[] = [
 ];
 
 export class LimitController {
-  readonly #options: LimitControllerOptions;
-  readonly #checks: readonly LimitCheck[];
-  #cancel: () => void;
+  readonly #loops: readonly Controller[];
 
   constructor(options: LimitControllerOptions) {
-    this.#options = options;
-    this.#checks = groups.map((resources) => new LimitCheck(options, resources));
-    this.#cancel = options.clock.setTimer(checkIntervalMs, () => this.#tick());
+    const { clock, monitor, isInCharge, users } = options;
+    this.#loops = groups.map((resources) => {
+      const check = new LimitCheck(options, resources);
+      const reconcile = (): Promise<void> | undefined => (isInCharge() ? check.run(users.list()) : undefined);
+      return new Controller({ clock, monitor }, { name: "user limits", intervalMs: checkIntervalMs, reconcile });
+    });
   }
 
   close(): void {
-    this.#cancel();
-  }
-
-  #tick(): void {
-    const { clock, isInCharge, users } = this.#options;
-    this.#cancel = clock.setTimer(checkIntervalMs, () => this.#tick());
-    if (!isInCharge()) return;
-    const list = users.list();
-    for (const check of this.#checks) check.start(list);
+    for (const loop of this.#loops) void loop.close();
   }
 }
 
@@ -64,8 +60,6 @@ class LimitCheck {
   readonly #options: LimitControllerOptions;
   readonly #limits: PoolLimits;
   readonly #resources: readonly StateResource[];
-  #isWorking = false;
-  #isFailing = false;
   /**
    * The last scan of all entries: the users' limits and rights at that time, the room that was left, and the end of the
    * pause in monotonic ms.
@@ -78,23 +72,7 @@ class LimitCheck {
     this.#resources = resources;
   }
 
-  /** Starts a check, unless the last one is still running. */
-  start(list: readonly ListedUser[]): void {
-    if (this.#isWorking) return;
-    this.#isWorking = true;
-    this.#reconcile(list)
-      .then(
-        () => void (this.#isFailing = false),
-        (error: unknown) => {
-          const fields = { resources: this.#resources, error: String(error) };
-          if (!this.#isFailing) this.#options.log.warn(fields, "cannot check the limits of users; trying again");
-          this.#isFailing = true;
-        },
-      )
-      .finally(() => (this.#isWorking = false));
-  }
-
-  async #reconcile(list: readonly ListedUser[]): Promise<void> {
+  async run(list: readonly ListedUser[]): Promise<void> {
     const [options, resources] = [this.#options, this.#resources];
     const { users, clock, log } = options;
     const isNeeded = resources.some((resource) => mayBeExhausted(options, list, this.#limits, resource));

@@ -3,7 +3,7 @@
  * snapshots, waits while another node is publishing, and only then creates its own.
  */
 import { type Clock, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
-import { Recurring } from "../common/recurring.ts";
+import { Controller, type ControllerMonitor } from "../common/controller.ts";
 import type { SnapshotRepository } from "./repository.ts";
 import type { OfferedSnapshot } from "./source.ts";
 
@@ -49,6 +49,8 @@ export interface PublisherOptions {
   /** Called for a broken invariant. */
   readonly onFatal: (error: unknown) => void;
   readonly settings?: Partial<PublisherSettings>;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 export class SnapshotPublisher {
@@ -61,17 +63,15 @@ export class SnapshotPublisher {
   /** Size of the last snapshot that this node created. */
   #snapshotBytes = 0;
   #published = 0;
-  readonly #loop: Recurring;
+  readonly #loop: Controller;
 
   constructor(options: PublisherOptions) {
     this.#options = options;
     this.#settings = { ...defaultPublisherSettings, ...options.settings };
-    const { clock, random } = options;
-    this.#loop = new Recurring({
-      clock,
-      random,
-      everyMs: this.#settings.checkIntervalMs,
-      run: () => this.#reconcile(),
+    this.#loop = new Controller(options, {
+      name: "service snapshots",
+      intervalMs: this.#settings.checkIntervalMs,
+      reconcile: () => this.#reconcile(),
     });
   }
 
@@ -96,9 +96,8 @@ export class SnapshotPublisher {
       if (stored.some((each) => this.#options.repository.isGrowing(each))) return;
       await this.#publish();
     } catch (error) {
-      // The service is unreachable or full. The next check may succeed.
       if (error instanceof QuipuError) this.#options.onFailure?.(error);
-      else this.#options.onFatal(error);
+      throw error;
     }
   }
 

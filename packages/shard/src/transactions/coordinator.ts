@@ -31,6 +31,7 @@ import {
   type TransactionCommand,
   type TransactionOnce,
 } from "@quipu/state";
+import type { ControllerMonitor } from "../common/controller.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import type { ShardSet } from "../requests/shard-set.ts";
 import { carryOn } from "./carry-on.ts";
@@ -55,6 +56,8 @@ export interface CoordinatorOptions {
   /** Returns this node's rank among the nodes that recover the abandoned transactions of a shard: 0 for its leader. */
   readonly rankOf?: (shard: number) => number;
   readonly limits?: Partial<CoordinatorLimits>;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 export class Coordinator implements TransactionRunner {
@@ -80,8 +83,22 @@ export class Coordinator implements TransactionRunner {
     this.#steps = new Steps(options.shards, options.clock, this.#limits.repeatMs);
     this.#tidying = new Tidying(this.#steps, options.clock, this.#limits);
     const { clock, random, rankOf = () => 0 } = options;
-    this.#recovery = new Recovery({ steps: this.#steps, clock, random, rankOf });
-    this.#holdParts = new HoldParts({ steps: this.#steps, clock, random, rankOf });
+    this.#recovery = new Recovery({
+      steps: this.#steps,
+      clock,
+      random,
+      rankOf,
+      monitor: options.monitor,
+      onFatal: rethrow,
+    });
+    this.#holdParts = new HoldParts({
+      steps: this.#steps,
+      clock,
+      random,
+      rankOf,
+      monitor: options.monitor,
+      onFatal: rethrow,
+    });
   }
 
   run(
@@ -239,4 +256,9 @@ function onceOf({ id, retentionMs, bornAtMs, forgetsRefusals, describes, command
   const { database, key } = scopeOf(command) ?? { database: 0, key: new Uint8Array(0) };
   const first = { database, key: key.slice() };
   return { id: id.slice(), retentionMs, bornAtMs, ...terms, first, fingerprint: fingerprintOf(command) };
+}
+
+/** Ends the process, as any other bug outside a request does. */
+function rethrow(error: unknown): never {
+  throw error;
 }

@@ -6,7 +6,7 @@
 import type { Clock, Random } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import type { KeyName, Operation, TransactionCommand } from "@quipu/state";
-import { Recurring } from "../common/recurring.ts";
+import { Controller, type ControllerMonitor } from "../common/controller.ts";
 import { askHold, knownHoldOf } from "./hold-shares.ts";
 import { itemsOf } from "./outcome-parts.ts";
 import type { Steps } from "./steps.ts";
@@ -32,18 +32,25 @@ export interface HoldPartsOptions {
   readonly random: Random;
   /** Returns this node's rank among the nodes that maintain the shard: 0 for its leader. */
   readonly rankOf: (shard: number) => number;
+  /** Called with an unexpected error, such as a broken invariant. */
+  readonly onFatal: (error: unknown) => void;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 export class HoldParts {
   readonly #options: HoldPartsOptions;
-  readonly #loop: Recurring;
+  readonly #loop: Controller;
   /** By shard: the number of consecutive checks that found overdue parts. */
   readonly #seen = new Map<number, number>();
 
   constructor(options: HoldPartsOptions) {
     this.#options = options;
-    const { clock, random } = options;
-    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run: () => this.#reconcile() });
+    this.#loop = new Controller(options, {
+      name: "holds over shards",
+      intervalMs: checkIntervalMs,
+      reconcile: () => this.#reconcile(),
+    });
   }
 
   close(): Promise<void> {

@@ -5,7 +5,7 @@
  */
 import type { Clock, Random } from "@quipu/core";
 import type { TransactionInProgress } from "@quipu/state";
-import { Recurring } from "../common/recurring.ts";
+import { Controller, type ControllerMonitor } from "../common/controller.ts";
 import { carryOn, type CarryOnOptions } from "./carry-on.ts";
 import { transactionText } from "./listing.ts";
 import type { Steps } from "./steps.ts";
@@ -47,11 +47,15 @@ export interface RecoveryOptions {
   readonly random: Random;
   /** Returns this node's rank among the nodes that maintain the shard: 0 for its leader. */
   readonly rankOf: (shard: number) => number;
+  /** Called with an unexpected error, such as a broken invariant. */
+  readonly onFatal: (error: unknown) => void;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 export class Recovery {
   readonly #options: RecoveryOptions;
-  readonly #loop: Recurring;
+  readonly #loop: Controller;
   /** By shard: the transactions that are being completed, as `shard:transaction`. */
   readonly #inProgress = new Map<number, Set<string>>();
   /**
@@ -62,9 +66,11 @@ export class Recovery {
 
   constructor(options: RecoveryOptions) {
     this.#options = options;
-    const { clock, random } = options;
-    const run = async (): Promise<void> => this.look();
-    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run });
+    this.#loop = new Controller(options, {
+      name: "transaction recovery",
+      intervalMs: checkIntervalMs,
+      reconcile: () => this.look(),
+    });
   }
 
   close(): Promise<void> {

@@ -48,7 +48,7 @@ export class Follower implements ReaderSource {
   #nextBatch: number;
   #end: number;
   #isClosed = false;
-  #loop = 0;
+  #checks = 0;
   /**
    * True if a hint without a batch number arrived since the last poll. `#hintedTo` is the highest batch number in a
    * hint.
@@ -247,8 +247,8 @@ export class Follower implements ReaderSource {
       try {
         // A caller that needs a linearizable answer asks for it. An occasional linearizable read here detects lost
         // data.
-        this.#loop += 1;
-        const isCheap = this.#loop % looksPerFresh !== 0;
+        this.#checks += 1;
+        const isCheap = this.#checks % looksPerFresh !== 0;
         await this.#refresh(() => (isCheap ? this.heads.recent() : this.heads.fresh()), isHinted);
         failures = 0;
         this.#failure = undefined;

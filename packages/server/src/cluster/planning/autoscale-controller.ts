@@ -6,7 +6,7 @@
 import { defaultAutoscaleSettings, type Wish, wish } from "@quipu/cluster";
 import type { Clock, Random } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
-import { type RequestHandler, Recurring } from "@quipu/shard";
+import { Controller, type ControllerMonitor, type RequestHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { NodeReport } from "../../api/node-report.ts";
 import { type AutoscaleOrder, changePlanning, planningOf } from "../../api/planning-entry.ts";
@@ -21,6 +21,8 @@ export interface AutoscaleControllerOptions {
   readonly clock: Pick<Clock, "setTimer" | "wallMs">;
   readonly random: Random;
   readonly log: Log;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 const checkIntervalMs = 2_000;
@@ -31,7 +33,7 @@ const listenLooks = 5;
 
 export class AutoscaleController {
   readonly #options: AutoscaleControllerOptions;
-  readonly #loop: Recurring;
+  readonly #loop: Controller;
   /** The latest result of the autoscaler. While it is undefined, the stored result applies. */
   #wish: Wish | undefined;
   #order = "";
@@ -40,8 +42,11 @@ export class AutoscaleController {
 
   constructor(options: AutoscaleControllerOptions) {
     this.#options = options;
-    const { clock, random } = options;
-    this.#loop = new Recurring({ clock, random, everyMs: checkIntervalMs, run: () => this.#reconcile() });
+    this.#loop = new Controller(options, {
+      name: "autoscaler",
+      intervalMs: checkIntervalMs,
+      reconcile: () => this.#reconcile(),
+    });
   }
 
   /** The wanted number of nodes as of the last pass. Undefined on nodes that do not lead the cluster. */
@@ -77,18 +82,14 @@ export class AutoscaleController {
   }
 
   async #store(next: Wish, order: string, nowMs: number): Promise<void> {
-    try {
-      await changePlanning(this.#options.handler(), (present) => {
-        const { autoscale } = present;
-        // An operator may have changed the autoscaler's limits meanwhile.
-        if (autoscale === null || orderText(autoscale) !== order) return present;
-        return { ...present, autoscale: { ...autoscale, wish: next } };
-      });
-      this.#order = order;
-      this.#storedMs = nowMs;
-    } catch (error) {
-      this.#options.log.warn({ error: String(error) }, "the autoscaler's wish is written down later");
-    }
+    await changePlanning(this.#options.handler(), (present) => {
+      const { autoscale } = present;
+      // An operator may have changed the autoscaler's limits meanwhile.
+      if (autoscale === null || orderText(autoscale) !== order) return present;
+      return { ...present, autoscale: { ...autoscale, wish: next } };
+    });
+    this.#order = order;
+    this.#storedMs = nowMs;
   }
 }
 

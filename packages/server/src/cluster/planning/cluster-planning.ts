@@ -48,7 +48,7 @@ export class ClusterPlanning {
       isInCharge: () => this.#leads,
       reports: options.reports,
       usefulNodes: () => this.#usefulNodes,
-      ...{ clock, random, log },
+      ...{ clock, random, log, monitor: node.monitor },
     });
     if (placements === undefined) return;
     this.#driver = new PlannerDriver({
@@ -63,7 +63,7 @@ export class ClusterPlanning {
       onStep: ({ shard, reason }) => log.info({ shard }, `the planner: ${reason}`),
       onFailure: ({ shard, reason }, error) =>
         log.warn({ shard, error: error.message }, `the planner tries this later: ${reason}`),
-      ...{ clock, random, onFatal },
+      ...{ clock, random, onFatal, monitor: node.monitor },
     });
   }
 

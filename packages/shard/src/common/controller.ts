@@ -1,0 +1,189 @@
+/**
+ * Runs a node's periodic background work, and keeps track of its failures. A pass that fails is repeated by the next
+ * one, so nobody waits for its error. The monitor keeps that error, for `quipu status`, the metrics and the log.
+ */
+import { type Clock, QuipuError, type Random } from "@quipu/core";
+
+/** A controller that has been failing for this long needs an operator. Elections and restarts take less. */
+const failingMsMax = 60_000;
+/** A series of failures ends after this long without another one. Some work is retried only every few passes. */
+const quietMs = 15_000;
+
+/** The part of a node that its controllers use. */
+export interface ControllerContext {
+  readonly clock: Pick<Clock, "setTimer">;
+  /** Shortens each interval by up to half, so that nodes do not act at the same moment. Without it, intervals are exact. */
+  readonly random?: Random;
+  /** Called with an error that is not a `QuipuError`. Without it, such an error counts as one more failure. */
+  readonly onFatal?: (error: unknown) => void;
+  /** Absent where nobody asks for a status, as in tests. */
+  readonly monitor?: ControllerMonitor | undefined;
+}
+
+export interface ControllerOptions {
+  /** A few words for operators, also the label of its metrics. Controllers of the same kind share it. */
+  readonly name: string;
+  /** The time between the end of one pass and the start of the next. */
+  readonly intervalMs: number;
+  /** Runs one pass. It throws or rejects if it could not do its work. */
+  readonly reconcile: () => Promise<void> | void;
+}
+
+/** Calls `reconcile` again and again, one pass at a time, until it is closed. */
+export class Controller {
+  readonly #context: ControllerContext;
+  readonly #options: ControllerOptions;
+  readonly #health: ControllerHealth | undefined;
+  #isClosed = false;
+  #cancelTimer: (() => void) | undefined;
+  #running: Promise<void> = Promise.resolve();
+
+  constructor(context: ControllerContext, options: ControllerOptions) {
+    this.#context = context;
+    this.#options = options;
+    this.#health = context.monitor?.healthOf(options.name);
+    this.#schedule();
+  }
+
+  /** True after {@link close}. A long pass checks it between its steps. */
+  get isClosed(): boolean {
+    return this.#isClosed;
+  }
+
+  /**
+   * Runs a part of the work whose failure must not end the pass, such as the work for one shard. Resolves to its
+   * result, or to undefined if it failed.
+   */
+  async attempt<T>(work: () => Promise<T> | T, shard?: number): Promise<T | undefined> {
+    this.#health?.begin();
+    try {
+      return await work();
+    } catch (error) {
+      this.failed(error, shard);
+      return undefined;
+    } finally {
+      this.#health?.end();
+    }
+  }
+
+  /** Reports an error that the caller has caught itself. */
+  failed(error: unknown, shard?: number): void {
+    const { onFatal } = this.#context;
+    if (onFatal !== undefined && !(error instanceof QuipuError)) return onFatal(error);
+    // Closing a node makes the work in progress fail.
+    if (this.#isClosed) return;
+    const text = error instanceof Error ? error.message : String(error);
+    this.#health?.failed(shard === undefined ? text : `shard ${shard}: ${text}`);
+  }
+
+  /** Starts no further pass. Resolves when the one in progress has ended. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    this.#cancelTimer?.();
+    await this.#running;
+  }
+
+  #schedule(): void {
+    if (this.#isClosed) return;
+    const { clock, random } = this.#context;
+    const { intervalMs, reconcile } = this.#options;
+    const half = Math.ceil(intervalMs / 2);
+    this.#cancelTimer = clock.setTimer(random === undefined ? intervalMs : half + random.below(half), () => {
+      this.#running = this.attempt(reconcile).then(() => this.#schedule());
+    });
+  }
+}
+
+export interface ControllerStatus {
+  readonly name: string;
+  /** The number of failures since the process started. */
+  readonly failures: number;
+  /** The message of the last failure, even if the controller works again. Null if it has never failed. */
+  readonly lastError: string | null;
+  /** The time from the first to the last failure of the current series. 0 if the controller works. */
+  readonly failingMs: number;
+  /** True if the series has lasted for a minute or more. */
+  readonly needsAttention: boolean;
+}
+
+/** Called whenever `needsAttention` changes. */
+export type ControllerListener = (status: ControllerStatus) => void;
+
+/** The failures of all controllers of one node. */
+export class ControllerMonitor {
+  readonly #clock: Pick<Clock, "monotonicMs">;
+  readonly #listener: ControllerListener;
+  readonly #byName = new Map<string, ControllerHealth>();
+
+  constructor(clock: Pick<Clock, "monotonicMs">, listener: ControllerListener) {
+    this.#clock = clock;
+    this.#listener = listener;
+  }
+
+  /** Every controller that has run on this node, in the order of their starts. */
+  get status(): readonly ControllerStatus[] {
+    return [...this.#byName.values()].map((health) => health.status());
+  }
+
+  healthOf(name: string): ControllerHealth {
+    const health = this.#byName.get(name) ?? new ControllerHealth(name, this.#clock, this.#listener);
+    this.#byName.set(name, health);
+    return health;
+  }
+}
+
+/** The failures of the controllers with one name. */
+export class ControllerHealth {
+  readonly #name: string;
+  readonly #clock: Pick<Clock, "monotonicMs">;
+  readonly #listener: ControllerListener;
+  #failures = 0;
+  #lastError: string | null = null;
+  /** The monotonic times of the first and the last failure of the current series. */
+  #series: { readonly firstMs: number; readonly lastMs: number } | undefined;
+  #inProgress = 0;
+
+  constructor(name: string, clock: Pick<Clock, "monotonicMs">, listener: ControllerListener) {
+    this.#name = name;
+    this.#clock = clock;
+    this.#listener = listener;
+  }
+
+  begin(): void {
+    this.#endSeriesIfQuiet();
+    this.#inProgress += 1;
+  }
+
+  end(): void {
+    this.#inProgress -= 1;
+  }
+
+  failed(text: string): void {
+    this.#endSeriesIfQuiet();
+    const [beforeMs, nowMs] = [this.#failingMs, this.#clock.monotonicMs()];
+    this.#failures += 1;
+    this.#lastError = text;
+    this.#series = { firstMs: this.#series?.firstMs ?? nowMs, lastMs: nowMs };
+    if (beforeMs < failingMsMax && this.#failingMs >= failingMsMax) this.#listener(this.status());
+  }
+
+  status(): ControllerStatus {
+    this.#endSeriesIfQuiet();
+    const failingMs = this.#failingMs;
+    const needsAttention = failingMs >= failingMsMax;
+    return { name: this.#name, failures: this.#failures, lastError: this.#lastError, failingMs, needsAttention };
+  }
+
+  get #failingMs(): number {
+    return this.#series === undefined ? 0 : this.#series.lastMs - this.#series.firstMs;
+  }
+
+  /** Work in progress keeps the series open, because it may be waiting for a timeout that is longer than `quietMs`. */
+  #endSeriesIfQuiet(): void {
+    if (this.#series === undefined || this.#inProgress > 0) return;
+    if (this.#clock.monotonicMs() - this.#series.lastMs < quietMs) return;
+    const wasReported = this.#failingMs >= failingMsMax;
+    this.#series = undefined;
+    if (wasReported) this.#listener(this.status());
+  }
+}
