@@ -347,7 +347,8 @@ class StandbyRuntime implements NodeRuntime {
    * standby has all of them.
    */
   async #moveHere(follower: StandbyFollower, force: boolean): Promise<void> {
-    const cluster = this.#followed;
+    // External-log nodes do not know each other, so nobody can make sure that all of them have stopped.
+    const cluster = this.#followed?.startsWith(serviceIdPrefix) === true ? undefined : this.#followed;
     if (force && cluster !== undefined) return await this.#primary.retire(follower, cluster, await this.#files.id());
     const next =
       cluster === undefined
