@@ -57,7 +57,7 @@ function parseTime(text: string): number {
 }
 
 function parsePermits(text: string): number {
-  if (!/^[1-9]\d{0,4}$/.test(text)) throw new InvalidArgumentError("expected a number from 1 to 10000");
+  if (!/^(?:[1-9]\d{0,3}|10000)$/.test(text)) throw new InvalidArgumentError("expected a number from 1 to 10000");
   return Number(text);
 }
 

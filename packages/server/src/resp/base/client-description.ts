@@ -48,7 +48,7 @@ export function describeClient(connection: RespConnection): string {
     ["tot-mem", connectionBytes + queuedBytes + watchedBytes + buffers.input + buffers.reply + buffers.unsent],
     ["events", buffers.unsent > 0 ? "rw" : "r"],
     ["cmd", client.lastCommand],
-    ["user", "default"],
+    ["user", client.user?.name ?? "default"],
     ["redir", -1],
     ["resp", connection.protocol],
     ["lib-name", client.libraryName],

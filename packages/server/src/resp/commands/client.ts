@@ -8,6 +8,7 @@ import {
   textAt,
 } from "../../arguments/command-arguments.ts";
 import { Refusal, syntaxError } from "../../arguments/refusal.ts";
+import { adminName } from "../../users/rights.ts";
 import { namesMax } from "../../common/limits.ts";
 import { describeClient } from "../base/client-description.ts";
 import type { CommandFlag } from "../base/command.ts";
@@ -58,7 +59,7 @@ function kill(connection: RespConnection, args: CommandArguments, reply: RespWri
     const option = keywordAt(args, index);
     const value = requireOptionValue(args, index);
     if (option === "SKIPME") skipMe = yesOrNoAt(args, value);
-    else filters.push(killFilter(option, args, value));
+    else filters.push(killFilter(connection, option, args, value));
   }
   const victims = [...connection.server.connections()].filter(
     (victim) => (!skipMe || victim !== connection) && filters.every((matches) => matches(victim)),
@@ -67,7 +68,12 @@ function kill(connection: RespConnection, args: CommandArguments, reply: RespWri
   for (const victim of victims) end(connection, victim);
 }
 
-function killFilter(option: string, args: CommandArguments, value: number): (victim: RespConnection) => boolean {
+function killFilter(
+  { server }: RespConnection,
+  option: string,
+  args: CommandArguments,
+  value: number,
+): (victim: RespConnection) => boolean {
   const text = textAt(args, value);
   switch (option) {
     case "ID": {
@@ -83,9 +89,11 @@ function killFilter(option: string, args: CommandArguments, value: number): (vic
       const type = clientTypeAt(args, value);
       return () => type === "normal";
     }
-    case "USER":
-      if (text !== "default") throw new Refusal(`ERR No such user '${text}'`);
-      return () => true;
+    case "USER": {
+      const listed = server.users.areRequired ? [adminName, ...server.users.list().map(({ name }) => name)] : [];
+      if (text !== "default" && !listed.includes(text)) throw new Refusal(`ERR No such user '${text}'`);
+      return ({ client }) => (client.user?.name ?? "default") === text;
+    }
     default:
       throw syntaxError();
   }
