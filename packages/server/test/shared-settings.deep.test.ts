@@ -96,7 +96,8 @@ test("a node that joins with the secrets alone archives, sends warnings and has 
     return first.status().cluster?.shards.filter(({ leader }) => leader === "n1" || leader === null);
   };
   await expect.poll(leaders, patience).toEqual([]);
-  for (const line of ["Q.RULE SET stock: WARN BELOW 10", "SET stock:1 50", "SET stock:1 5"]) await ask(line);
+  for (const line of ["Q.RULE SET stock: WARN BELOW 10", "SET stock:1 50", "SET stock:1 5"])
+    expect(await ask(line), line).toContain("OK");
   const writtenMs = Date.now();
   await expect.poll(() => warnings.join(), patience).toContain("stock:1");
   await expect.poll(() => first.status().archive?.restorableUntilMs ?? 0, patience).toBeGreaterThan(writtenMs);

@@ -104,20 +104,9 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   watchCertificates(configuration, ports, log, closers);
   const opened = configuration.archive && (await Archive.open(configuration.archive));
   const settings = new SettingsController(configuration, clock, log);
-  const [watch, gate, { writeTimes }] = [new DirectoryWatch(clock, log), new WriteGate(), metrics];
-  const monitor = loggingMonitor(clock, log);
-  const runtime = await openRuntime({
-    configuration,
-    log,
-    ports,
-    onFatal,
-    closers,
-    watch,
-    writeTimes,
-    gate,
-    settings,
-    monitor,
-  });
+  const [watch, gate, monitor] = [new DirectoryWatch(clock, log), new WriteGate(), loggingMonitor(clock, log)];
+  const parts = { watch, gate, monitor, settings, writeTimes: metrics.writeTimes };
+  const runtime = await openRuntime({ configuration, log, ports, onFatal, closers, ...parts });
   const promotion = new PromotionWatch(runtime, gate, clock);
   const held = await HeldPort.open(bind, httpPort);
   closers.add("the HTTP port", () => held.close());
@@ -127,10 +116,8 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   let endpoints: NodeEndpoints = { resp: at(respPort), http: at(held.port), cluster: at(clusterPort) };
   const outlets = new Outlets({ ...options, runtime, settings, opened, metrics, promotion, held, clock });
   const { history } = outlets;
-  const status = (isHashed = false): NodeStatus => ({
-    ...withProblems(nodeStatus(runtime, endpoints, phase, startedMs, isHashed), promotion, settings, outlets),
-    controllers: monitor.status,
-  });
+  const status = (isHashed = false): NodeStatus =>
+    withProblems(nodeStatus(runtime, endpoints, phase, startedMs, isHashed), promotion, settings, outlets, monitor);
   metrics.watch(status);
   metrics.watchDisk(new DiskUsage(runtime.dataDirectory, clock));
   const clients = shareClients(configuration, log, clock, () => phase === "starting");
@@ -190,10 +177,12 @@ function withProblems(
   { sinceMs }: PromotionWatch,
   settings: SettingsController,
   outlets: Outlets,
+  monitor: ControllerMonitor,
 ): NodeStatus {
   const [shared, { archive }] = [settings.status, outlets];
   return {
     ...status,
+    controllers: monitor.status,
     ...(sinceMs === undefined ? {} : { replacedAt: new Date(sinceMs).toISOString() }),
     ...(shared === undefined ? {} : { settings: shared }),
     ...(archive === undefined ? {} : { archive }),
