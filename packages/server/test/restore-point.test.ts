@@ -91,3 +91,29 @@ test("the moment follows the archive, and stands still when a shard is not archi
   });
   expect(watch.stalledMs).toBe(15_000);
 });
+
+test("one slow read does not stop the watch for long, but an archive that is always slow is read seldom", async () => {
+  const blobs = new DirectoryStore(path.join(temporaryDirectory(), "place"));
+  let [nowMs, readMs] = [0, 0];
+  vi.spyOn(blobs, "list").mockImplementation(() => {
+    nowMs += readMs;
+    return Promise.reject(new QuipuError("CONNECTION_LOST", "the store is away"));
+  });
+  const pausesMs: number[] = [];
+  let next = (): void => undefined;
+  const setTimer = (delayMs: number, callback: () => void): (() => void) => {
+    pausesMs.push(delayMs);
+    next = callback;
+    return () => undefined;
+  };
+  const clock = { setTimer, monotonicMs: () => nowMs };
+  const watch = new RestorePointWatch({ blobs, key: undefined }, { id: "7", shards: () => [0] }, clock);
+  onTestFinished(() => watch.close());
+  await watch.first;
+  for (readMs of [9_000, 0, 9_000, 9_000, 9_000, 9_000]) {
+    const count = pausesMs.length;
+    next();
+    await until(() => pausesMs.length > count);
+  }
+  expect(pausesMs).toEqual([5_000, 10_000, 5_000, 10_000, 20_000, 40_000, 60_000]);
+});

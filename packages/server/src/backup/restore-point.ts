@@ -52,6 +52,8 @@ export class RestorePointWatch {
   #readAtMs: number | undefined;
   #cancel: (() => void) | undefined;
   #isClosed = false;
+  /** The pause after the last read. */
+  #pauseMs = pauseMsMin;
 
   constructor(place: BackupFilesOptions, cluster: WatchedCluster, clock: Pick<Clock, "setTimer" | "monotonicMs">) {
     this.#place = place;
@@ -90,8 +92,9 @@ export class RestorePointWatch {
     // A single read does not prove that the archive is advancing.
     const isWell = hasAdvanced && before !== undefined;
     const wantedMs = Math.max(pauseMsMin, (this.#clock.monotonicMs() - beganMs) * pauseFactor);
-    const pauseMs = Math.min(wantedMs, isWell ? pauseMsMax : troubledPauseMsMax);
-    if (!this.#isClosed) this.#cancel = this.#clock.setTimer(pauseMs, () => void this.#look());
+    // The pause at most doubles, because one read can be slow by chance: the process was busy, or the disk stalled.
+    this.#pauseMs = Math.min(wantedMs, 2 * this.#pauseMs, isWell ? pauseMsMax : troubledPauseMsMax);
+    if (!this.#isClosed) this.#cancel = this.#clock.setTimer(this.#pauseMs, () => void this.#look());
     return failure;
   }
 
