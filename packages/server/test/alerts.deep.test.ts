@@ -205,6 +205,7 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
     } finally {
       clearInterval(writing);
     }
+    await raised("QuipuControllerFailing", { ...at(leader), controller: "log chains" });
   });
 
   test("a server that was started without its webhook, and whose archive is gone", async () => {
@@ -293,6 +294,7 @@ function startPrometheus(nodes: readonly string[], small: string): Promise<Prome
   const soon = rulesText
     .replaceAll(/\bfor: \w+/g, "for: 0s")
     .replaceAll("[5m]", "[10s]")
+    .replace("failing_seconds >= 300", "failing_seconds >= 1")
     .replace("lag_seconds > 60", "lag_seconds > 8")
     .replace("> 2 * 86400", "> 2");
   writeFileSync(laterTargets, "[]");

@@ -285,7 +285,7 @@ test.each([
     try {
       for (let count = 0; count < changes; count++) await add(setBack, "new", 1n);
       await archiveNow(setBack);
-      expect(setBack.status().archive?.problem).toContain("set back to an older copy");
+      expect(setBack.status().archive?.problem).toContain("rolled back to an older copy");
     } finally {
       await setBack.close();
     }
