@@ -76,3 +76,18 @@ test("a bug is fatal, and a closed controller runs no pass", async () => {
   await pass(5);
   expect(fatal).toEqual([bug]);
 });
+
+test("a bug is not swallowed where nobody has asked for it", async () => {
+  const controller = new Controller({ clock: new ManualClock() }, { name: "test", intervalMs: 1, reconcile() {} });
+  const bug = new TypeError("broken");
+  await expect(controller.attempt(() => Promise.reject(bug))).rejects.toBe(bug);
+});
+
+test("failures with long pauses between the attempts are one series", async () => {
+  let passes = 0;
+  const { status, pass } = start((controller) => {
+    if (++passes % 40 === 1) controller.failed(noQuorum, 3, 40_000);
+  });
+  await pass(100);
+  expect(status()).toMatchObject({ failures: 3, needsAttention: true });
+});

@@ -166,9 +166,9 @@ export class PlannerDriver {
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
       onFailure?.(step, error);
-      this.#loop.failed(error, step.shard);
       memory.pauseMs = Math.min(pauseMsMax, Math.max(pauseMsMin, 2 * memory.pauseMs));
       memory.pausedUntilMs = clock.monotonicMs() + memory.pauseMs;
+      this.#loop.failed(error, step.shard, memory.pauseMs);
     }
   }
 

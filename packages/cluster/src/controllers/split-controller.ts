@@ -123,7 +123,8 @@ export class SplitController {
           shards.expect(shard, log);
           chain.follow(shards.find(shard));
         },
-        (error: unknown) => this.#loop.failed(error, shard),
+        (error: unknown) =>
+          error instanceof QuipuError ? this.#loop.failed(error, shard) : this.#options.onFatal(error),
       )
       .finally(() => this.#opening.delete(shard));
   }

@@ -22,9 +22,9 @@ export function keepRules(port: RulesPort, monitor?: ControllerMonitor): () => v
     const version = missingRules(machinesOf(port.replica))?.version ?? 0;
     const isOld = version !== 0 && version === unfinished;
     unfinished = version;
-    await (isOld ? finishRules(port) : renewZones(port));
+    await (isOld ? finishRules(port) : renewZones(port)).catch((error: unknown) => loop.failed(error));
   };
-  const loop = new Controller(
+  const loop: Controller = new Controller(
     { clock: port.clock, monitor },
     { name: "rules", intervalMs: checkIntervalMs, reconcile },
   );

@@ -178,7 +178,7 @@ export class SettingsController implements RuntimeSettings {
   }
 
   async #reconcile(core: NodeRuntime): Promise<void> {
-    if (!this.#isStored) return await this.#store(core, false);
+    if (!this.#isStored) return await this.#store(core, false).catch((error: unknown) => this.#loop?.failed(error));
     const known = knownTo(core);
     // While a replica loads a snapshot, it has no settings or older ones.
     if (known !== undefined && known.version > (this.#present?.version ?? 0)) this.#take(known, true);

@@ -211,7 +211,8 @@ class StandbyRuntime implements NodeRuntime {
     follower.start();
     await before?.close(this.#start.refusal());
     this.#copiedAtBytes = 0;
-    const run = (): Promise<void> => this.#renew(follower, cluster);
+    const run = (): Promise<void> =>
+      this.#renew(follower, cluster).catch((error: unknown) => this.#renewing?.failed(error));
     this.#renewing = new Controller(
       { clock: ports.clock, random, monitor },
       { name: "standby copy", intervalMs: checkIntervalMs, reconcile: run },

@@ -45,8 +45,14 @@ export class LimitController {
     const { clock, monitor, isInCharge, users } = options;
     this.#loops = groups.map((resources) => {
       const check = new LimitCheck(options, resources);
-      const reconcile = (): Promise<void> | undefined => (isInCharge() ? check.run(users.list()) : undefined);
-      return new Controller({ clock, monitor }, { name: "user limits", intervalMs: checkIntervalMs, reconcile });
+      // A count reads what users have stored. If it throws, that must not end the node.
+      const reconcile = (): Promise<void> | undefined =>
+        isInCharge() ? check.run(users.list()).catch((error: unknown) => loop.failed(error)) : undefined;
+      const loop: Controller = new Controller(
+        { clock, monitor },
+        { name: "user limits", intervalMs: checkIntervalMs, reconcile },
+      );
+      return loop;
     });
   }
 

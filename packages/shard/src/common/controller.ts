@@ -14,7 +14,7 @@ export interface ControllerContext {
   readonly clock: Pick<Clock, "setTimer">;
   /** Shortens each interval by up to half, so that nodes do not act at the same moment. Without it, intervals are exact. */
   readonly random?: Random;
-  /** Called with an error that is not a `QuipuError`. Without it, such an error counts as one more failure. */
+  /** Called with an error that is not a `QuipuError`. Without it, such an error ends the process. */
   readonly onFatal?: (error: unknown) => void;
   /** Absent where nobody asks for a status, as in tests. */
   readonly monitor?: ControllerMonitor | undefined;
@@ -59,21 +59,25 @@ export class Controller {
     try {
       return await work();
     } catch (error) {
-      this.failed(error, shard);
+      const { onFatal } = this.#context;
+      if (error instanceof QuipuError) this.failed(error, shard);
+      else if (onFatal === undefined) throw error;
+      else onFatal(error);
       return undefined;
     } finally {
       this.#health?.end();
     }
   }
 
-  /** Reports an error that the caller has caught itself. */
-  failed(error: unknown, shard?: number): void {
-    const { onFatal } = this.#context;
-    if (onFatal !== undefined && !(error instanceof QuipuError)) return onFatal(error);
+  /**
+   * Counts an error of any kind that the caller has caught itself. `pauseMs` is the time until the caller tries again, if
+   * that is longer than the interval.
+   */
+  failed(error: unknown, shard?: number, pauseMs: number = 0): void {
     // Closing a node makes the work in progress fail.
     if (this.#isClosed) return;
     const text = error instanceof Error ? error.message : String(error);
-    this.#health?.failed(shard === undefined ? text : `shard ${shard}: ${text}`);
+    this.#health?.failed(shard === undefined ? text : `shard ${shard}: ${text}`, pauseMs);
   }
 
   /** Starts no further pass. Resolves when the one in progress has ended. */
@@ -139,8 +143,8 @@ export class ControllerHealth {
   readonly #listener: ControllerListener;
   #failures = 0;
   #lastError: string | null = null;
-  /** The monotonic times of the first and the last failure of the current series. */
-  #series: { readonly firstMs: number; readonly lastMs: number } | undefined;
+  /** The monotonic times of the first and the last failure of the current series, and its end if no more follow. */
+  #series: { readonly firstMs: number; readonly lastMs: number; readonly endMs: number } | undefined;
   #inProgress = 0;
 
   constructor(name: string, clock: Pick<Clock, "monotonicMs">, listener: ControllerListener) {
@@ -158,12 +162,13 @@ export class ControllerHealth {
     this.#inProgress -= 1;
   }
 
-  failed(text: string): void {
+  failed(text: string, pauseMs: number): void {
     this.#endSeriesIfQuiet();
     const [beforeMs, nowMs] = [this.#failingMs, this.#clock.monotonicMs()];
     this.#failures += 1;
     this.#lastError = text;
-    this.#series = { firstMs: this.#series?.firstMs ?? nowMs, lastMs: nowMs };
+    const endMs = Math.max(this.#series?.endMs ?? 0, nowMs + pauseMs + quietMs);
+    this.#series = { firstMs: this.#series?.firstMs ?? nowMs, lastMs: nowMs, endMs };
     if (beforeMs < failingMsMax && this.#failingMs >= failingMsMax) this.#listener(this.status());
   }
 
@@ -181,7 +186,7 @@ export class ControllerHealth {
   /** Work in progress keeps the series open, because it may be waiting for a timeout that is longer than `quietMs`. */
   #endSeriesIfQuiet(): void {
     if (this.#series === undefined || this.#inProgress > 0) return;
-    if (this.#clock.monotonicMs() - this.#series.lastMs < quietMs) return;
+    if (this.#clock.monotonicMs() < this.#series.endMs) return;
     const wasReported = this.#failingMs >= failingMsMax;
     this.#series = undefined;
     if (wasReported) this.#listener(this.status());

@@ -83,22 +83,8 @@ export class Coordinator implements TransactionRunner {
     this.#steps = new Steps(options.shards, options.clock, this.#limits.repeatMs);
     this.#tidying = new Tidying(this.#steps, options.clock, this.#limits);
     const { clock, random, rankOf = () => 0 } = options;
-    this.#recovery = new Recovery({
-      steps: this.#steps,
-      clock,
-      random,
-      rankOf,
-      monitor: options.monitor,
-      onFatal: rethrow,
-    });
-    this.#holdParts = new HoldParts({
-      steps: this.#steps,
-      clock,
-      random,
-      rankOf,
-      monitor: options.monitor,
-      onFatal: rethrow,
-    });
+    this.#recovery = new Recovery({ steps: this.#steps, clock, random, rankOf, monitor: options.monitor });
+    this.#holdParts = new HoldParts({ steps: this.#steps, clock, random, rankOf, monitor: options.monitor });
   }
 
   run(
@@ -256,9 +242,4 @@ function onceOf({ id, retentionMs, bornAtMs, forgetsRefusals, describes, command
   const { database, key } = scopeOf(command) ?? { database: 0, key: new Uint8Array(0) };
   const first = { database, key: key.slice() };
   return { id: id.slice(), retentionMs, bornAtMs, ...terms, first, fingerprint: fingerprintOf(command) };
-}
-
-/** Ends the process, as any other bug outside a request does. */
-function rethrow(error: unknown): never {
-  throw error;
 }

@@ -47,8 +47,6 @@ export interface RecoveryOptions {
   readonly random: Random;
   /** Returns this node's rank among the nodes that maintain the shard: 0 for its leader. */
   readonly rankOf: (shard: number) => number;
-  /** Called with an unexpected error, such as a broken invariant. */
-  readonly onFatal: (error: unknown) => void;
   /** Gets the failures of the background work. */
   readonly monitor?: ControllerMonitor | undefined;
 }

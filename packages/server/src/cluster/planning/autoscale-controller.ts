@@ -78,7 +78,7 @@ export class AutoscaleController {
     const isNew = next.wanted !== order.wish?.wanted || text !== this.#order;
     if (!isNew && Math.abs(nowMs - this.#storedMs) < storeMs) return;
     if (isNew) log.info({ wanted: next.wanted, reason: next.reason }, "the autoscaler");
-    await this.#store(next, text, nowMs);
+    await this.#store(next, text, nowMs).catch((error: unknown) => this.#loop.failed(error));
   }
 
   async #store(next: Wish, order: string, nowMs: number): Promise<void> {
