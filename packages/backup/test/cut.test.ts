@@ -17,6 +17,10 @@ import { MemoryBackup } from "./memory-backup.ts";
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const add = (key: string, delta: number): Operation => ({ type: "add", database: 0, key: bytes(key), delta });
 
+const leaving = SlotSet.of([[keySlot(bytes("b")), keySlot(bytes("b"))]]);
+const staying = SlotSet.of([[0, slotCount - 1]]).without(leaving);
+const split: Command = { type: "split", child: 3, epoch: 2, base: lsn(100), leaving, staying };
+
 /** One shard: an empty state, and the records that a test writes. */
 class LoggedShard implements StoredBackup {
   readonly #machine = new CounterMachine();
@@ -74,7 +78,7 @@ class LoggedShard implements StoredBackup {
   /** The state, for a backup that has its cut where this one has. */
   open(): OpenedState {
     const chunks = this.read("shard-0/state");
-    return { position: this.#position, stateHash: this.#stateHash, logTimeMs: this.#cutMs, chunks };
+    return { position: this.#position, stateHash: this.#stateHash, logTimeMs: this.#cutMs, epoch: 1, chunks };
   }
 
   restored(...keys: readonly string[]): Promise<readonly unknown[]> {
@@ -174,16 +178,6 @@ describe("the cut", () => {
   });
 
   test("has the shards that were split by then", async () => {
-    const leaving = SlotSet.of([[keySlot(bytes("b")), keySlot(bytes("b"))]]);
-    const everySlot = SlotSet.of([[0, slotCount - 1]]);
-    const split = {
-      type: "split",
-      child: 3,
-      epoch: 2,
-      base: lsn(100),
-      leaving,
-      staying: everySlot.without(leaving),
-    } as const;
     const restored = async (splitMs: number): Promise<unknown> => {
       const shard = new LoggedShard(105);
       shard.write(100, add("a", 1), add("b", 1));
@@ -197,4 +191,15 @@ describe("the cut", () => {
     ]);
     expect(await restored(106)).toEqual([[0, ["a", "b"]]]);
   });
+});
+
+test.each(["state", "log"])("a backup fails if the %s has a split that the node's shard map lacks", async (place) => {
+  const shard = new LoggedShard(105);
+  if (place === "log") shard.write(100, split);
+  const source: BackupSource = {
+    cluster: () => Promise.resolve(shard.description),
+    openState: () => Promise.resolve({ ...shard.open(), epoch: place === "state" ? 2 : 1 }),
+    readLog: () => shard.read("shard-0/log-0"),
+  };
+  await expect(createBackup(source, new MemoryBackup())).rejects.toMatchObject({ code: "CONFLICT" });
 });

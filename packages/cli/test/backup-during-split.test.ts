@@ -23,7 +23,7 @@ test("it waits for the split to end before it begins again", async () => {
     openState: () => {
       opened++;
       looks = 0;
-      return Promise.resolve({ position: 1, stateHash: "0", logTimeMs: 1, chunks: chunksOf() });
+      return Promise.resolve({ position: 1, stateHash: "0", logTimeMs: 1, epoch: 1, chunks: chunksOf() });
     },
     readLog: () => chunksOf(),
   };

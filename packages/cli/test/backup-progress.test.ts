@@ -30,7 +30,7 @@ async function shownByCreate(isTTY: boolean, said: { readonly entries?: number }
   const source: BackupSource = {
     cluster: () => Promise.resolve({ cluster: "7", map: { epoch: 1, ranges } }),
     openState: () =>
-      Promise.resolve({ position: 1, stateHash: "0", logTimeMs: 1, ...said, chunks: chunksOf(chunk, chunk) }),
+      Promise.resolve({ position: 1, stateHash: "0", logTimeMs: 1, epoch: 1, ...said, chunks: chunksOf(chunk, chunk) }),
     readLog: () => chunksOf(),
   };
   let shown = "";

@@ -72,7 +72,7 @@ export {
 } from "./common/record-header.ts";
 export { ApplyFailure, commandPlaceText } from "./apply/apply-failure.ts";
 export { removalPlace } from "./tables/counters/removals.ts";
-export { readBehindCut } from "./machine/cut.ts";
+export { hasSplit, readBehindCut } from "./machine/cut.ts";
 export { type Breach, BreachSearch, firstBreaches } from "./searches/breach-search.ts";
 export { LeastLeftSearch, type LeftOfCounter } from "./searches/least-left.ts";
 export { OldestHoldsSearch, type OldHold } from "./searches/oldest-holds.ts";

@@ -33,6 +33,8 @@ export type Chunks = AsyncIterable<Uint8Array>;
 export interface OpenedState extends Omit<BackupShard, "shard"> {
   /** The shard's log time when the state was opened. It is never earlier than the log time of the state itself. */
   readonly logTimeMs: number;
+  /** The shard's epoch when the state was opened. Each split of the shard increases it. */
+  readonly epoch: number;
   /** The approximate number of entries in the chunks, for progress bars. Absent if the node does not report it. */
   readonly entries?: number;
   /** The entries of the state. The caller must read them to the end or close the iterator. */

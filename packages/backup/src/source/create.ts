@@ -3,7 +3,9 @@
  *
  *   open the states of all shards → cut: the highest log time → logs up to the cut → logs once more → states
  */
+import { fromStoredMap } from "@quipu/cluster";
 import { type Lsn, QuipuError } from "@quipu/core";
+import { hasSplit } from "@quipu/state";
 import {
   type BackupDescription,
   type BackupSink,
@@ -20,19 +22,22 @@ const openingMax = 4;
 
 /**
  * Writes a backup of `source` to `sink`. Rejects with CONFLICT if a shard was split meanwhile; the caller may retry.
+ *
+ * The shard map comes from one node, which may not have heard of a split yet. So the states and the logs themselves
+ * must show that no shard was split: otherwise the backup would lack the new shard.
  */
 export async function createBackup(source: BackupSource, sink: BackupSink): Promise<BackupDescription> {
   const { cluster, ancestors, map } = await source.cluster();
-  const shards = [...new Set(map.ranges.map(([shard]) => shard))].sort((left, right) => left - right);
+  const known = fromStoredMap(map);
+  const shards = known.shards.toSorted((left, right) => left - right);
   const states = new Map<number, OpenedState>();
   try {
     await atMost(openingMax, shards, async (shard) => void states.set(shard, await source.openState(shard)));
+    for (const [shard, { epoch }] of states) if (epoch !== known.epochOf(shard)) throw splitMeanwhile();
     const cutMs = Math.max(...[...states.values()].map(({ logTimeMs }) => logTimeMs));
     await writeLogs(source, sink, states, cutMs);
     const after = (await source.cluster()).map;
-    if (after.epoch !== map.epoch || [map, after].some(({ splits = [] }) => splits.length > 0)) {
-      throw new QuipuError("CONFLICT", "a shard was split while the backup was made; make another one");
-    }
+    if (after.epoch !== map.epoch || [map, after].some(({ splits = [] }) => splits.length > 0)) throw splitMeanwhile();
     const description: BackupDescription = {
       cluster,
       ancestors,
@@ -75,12 +80,19 @@ async function writeLogs(
   }
 }
 
-/** Passes the chunks through, and calls `note` with the position of each record. */
+/** Passes the chunks through, and calls `note` with the position of each record. Throws CONFLICT at a split. */
 async function* noting(chunks: Chunks, note: (position: Lsn) => void): Chunks {
   for await (const chunk of chunks) {
-    for (const [position] of recordsOf(chunk)) note(position);
+    for (const [position, record] of recordsOf(chunk)) {
+      if (hasSplit(record)) throw splitMeanwhile();
+      note(position);
+    }
     yield chunk;
   }
+}
+
+function splitMeanwhile(): QuipuError {
+  return new QuipuError("CONFLICT", "a shard was split while the backup was made; make another one");
 }
 
 async function atMost<Item>(max: number, items: readonly Item[], action: (item: Item) => Promise<void>): Promise<void> {

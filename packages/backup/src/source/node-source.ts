@@ -69,12 +69,12 @@ export class NodeBackupSource implements FollowedCluster {
     try {
       const { position, stateHash, pages } = await checkpointer.openState(() => pace.pageLength);
       const chunks = chunksOf(pages, pace, release);
-      const { logTimeMs, statistics } = replica.machine;
+      const { logTimeMs, epoch, statistics } = replica.machine;
       // The other tables are small.
       const entries =
         statistics.keys + statistics.idempotencyEntries + statistics.sessions + statistics.openHolds + statistics.locks;
       const keys = replica.machine.databases.reduce((sum, database) => sum + database.keys, 0);
-      return { position, stateHash, keys, logTimeMs, entries, chunks };
+      return { position, stateHash, keys, logTimeMs, epoch, entries, chunks };
     } catch (error) {
       release();
       throw error;

@@ -47,6 +47,11 @@ export function readBehindCut(record: Uint8Array, cutMs: number): BehindCut {
   return { finishes, bringsOnlyUp: commands.some(hasOnlyUpRule) };
 }
 
+/** True if the record has a command that splits its shard. */
+export function hasSplit(record: Uint8Array): boolean {
+  return readableCommandsOf(record).some(({ type }) => type === "split");
+}
+
 function hasOnlyUpRule(command: Command): boolean {
   return operationsOf(command).some(
     (operation) => operation.type === "adoptRules" && operation.list.rules.some(({ onlyUp }) => onlyUp === true),
