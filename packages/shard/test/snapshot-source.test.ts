@@ -96,4 +96,20 @@ describe("a source of snapshots", () => {
     await world.clock.settle();
     expect(world.sent.at(-1)).toBe("2: unavailable");
   });
+
+  test("members that have finished do not make the next one wait until they are forgotten", async () => {
+    const world = served({ snapshotsMax: 2, peerTimeoutMs: 5_000, idleMs: 30_000 });
+    const ask = async (from: number, position: number): Promise<string | undefined> => {
+      world.position = position;
+      world.source.onRequest(member(from), { ...anyRequest, atLeast: position });
+      await world.clock.settle();
+      return world.sent.at(-1);
+    };
+    expect([await ask(2, 10), await ask(3, 20), await ask(4, 30)]).toEqual(["2: 10+0", "3: 20+0", "4: busy"]);
+    // A member that asks for a newer snapshot no longer needs its old one.
+    expect(await ask(3, 40)).toBe("3: 40+0");
+    world.clock.advance(5_000);
+    expect(await ask(4, 50)).toBe("4: 50+0");
+    expect(world.source.served.map(({ bytes }) => bytes.position)).toEqual([40, 50]);
+  });
 });

@@ -95,6 +95,9 @@ export class SnapshotSource {
 
   #drop(snapshots: readonly OfferedSnapshot[]): void {
     this.#kept = this.#kept.filter((kept) => !snapshots.includes(kept));
+    for (const transfer of this.#transfers.values()) {
+      if (transfer.snapshot !== undefined && snapshots.includes(transfer.snapshot)) transfer.snapshot = undefined;
+    }
     for (const { bytes } of snapshots) bytes.close().catch((error: unknown) => this.#options.onUnreadable(error));
   }
 
@@ -173,9 +176,6 @@ export class SnapshotSource {
   #lose(snapshot: OfferedSnapshot, error: unknown): void {
     if (!this.#kept.includes(snapshot)) return;
     this.#drop([snapshot]);
-    for (const transfer of this.#transfers.values()) {
-      if (transfer.snapshot === snapshot) transfer.snapshot = undefined;
-    }
     this.#options.onUnreadable(error);
   }
 
@@ -207,10 +207,18 @@ export class SnapshotSource {
     });
   }
 
-  /** Keeps a snapshot, and deletes unused ones if there are too many. Returns false if all existing ones are in use. */
+  /**
+   * Keeps a snapshot, and deletes unused ones if there are too many. Returns false if all existing ones are in use. A
+   * member does not say when it has finished, so a snapshot is in use only while it keeps asking for chunks.
+   */
   #keep(snapshot: OfferedSnapshot): boolean {
-    const inUse = new Set([...this.#transfers.values()].map((transfer) => transfer.snapshot));
-    while (this.#kept.length >= this.#options.settings.snapshotsMax) {
+    const { clock, settings } = this.#options;
+    const activeSinceMs = clock.monotonicMs() - settings.peerTimeoutMs;
+    const active = [...this.#transfers.values()].filter(
+      ({ lastMs, waiting }) => lastMs > activeSinceMs && waiting === undefined,
+    );
+    const inUse = new Set(active.map((transfer) => transfer.snapshot));
+    while (this.#kept.length >= settings.snapshotsMax) {
       const victim = this.#kept.find((kept) => !inUse.has(kept));
       this.#drop([victim ?? snapshot]);
       if (victim === undefined) return false;
