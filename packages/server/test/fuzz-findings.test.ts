@@ -29,6 +29,10 @@ const refusedOnce: Request = {
 // Of four shards, `b` and `f` are on the first, `c` on the second, `d` on the third, and `a` and `e` on the last.
 test.each([
   {
+    name: "a hold reports a lack of room only if nothing else is wrong",
+    steps: [send("SET a{b} 1.5"), asFullShop(send("Q.HOLD a 500 ADD a -1 ADD a{b} -1"))],
+  },
+  {
     name: "Q.SETTLE keeps its order with commands on the counters of its hold",
     steps: [send("Q.HOLD a 60000 ADD b -5"), send("Q.SETTLE a", "GETDEL b")],
   },

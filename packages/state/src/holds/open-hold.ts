@@ -74,12 +74,13 @@ function tryAmount(
 
 /**
  * Returns the first refusal in the order of shares. Several shards find refusals in this order, so a single shard must
- * report the same one.
+ * report the same one. As in every command, lack of room counts only if nothing else is wrong.
  */
 function firstRefusal(state: State, operation: Hold): OutcomeValue | undefined {
   if (operation.amounts.length === 1) return undefined;
   const inOrder = sharesOfHold(operation.key, operation.amounts).flatMap(({ amounts }) => amounts);
-  return inOrder.map((amount) => tryAmount(state, operation, amount)).find((tried) => "type" in tried);
+  const refusals = inOrder.map((amount) => tryAmount(state, operation, amount)).filter((tried) => "type" in tried);
+  return refusals.find((refusal) => refusal.type === "error" && refusal.code !== "OVERLOADED") ?? refusals[0];
 }
 
 /** The reply: the amount held of each counter. With UPTO it may be less than was asked for. */
