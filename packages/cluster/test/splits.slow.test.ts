@@ -341,3 +341,24 @@ test("one node that is left has both shards, also if no checkpoint has seen the 
   after.check(client.rounds);
   next.allFine();
 });
+
+test("a node whose state has a split that its shard map lacks is not recovered without the new shard", async () => {
+  const [before, after] = [new PlacedCluster(3, { shards: 1 }), new PlacedCluster(3, { shards: 1 })];
+  for (const cluster of [before, after]) await cluster.startAll();
+  await splitUnder(after, 0, half, [new Counting(after, 1, "")]);
+  let isStored = false;
+  void (after.host(1).up.openShards as NodeShards)
+    .of(0)
+    .checkpoint()
+    .then(() => (isStored = true));
+  await after.until(() => isStored);
+  // This is what a node has that installed a snapshot before it heard of the split.
+  const left = { disk: before.host(1).disk.crash("all"), store: after.host(1).store.crash("all") };
+  const wal = { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 };
+  const ends: unknown[] = [];
+  const end = (result: unknown): void => void ends.push(result);
+  const random = new SeededRandom(7);
+  recoverCluster({ ...left, clock: after.clock, random, wal, isConfirmed: true, onFatal: end }).then(end, end);
+  await after.until(() => ends.length > 0);
+  expect(String(ends[0])).toContain("only a part of a split of shard 0");
+});
