@@ -208,6 +208,7 @@ export class ClusterNode {
       logs: new Map([...logs].filter(([shard]) => clusterLog?.opening.chainOf(shard).hasReplica !== false)),
       store,
       remoteShards,
+      isPlaced: (shard) => this.placements?.of(shard) !== undefined,
       takesPart: (shard) => {
         const placement = this.placements?.of(shard);
         return placement === undefined || replicaNodes(placement).includes(nodeOf(backend.member));

@@ -139,10 +139,7 @@ export class NodeSplits {
     this.sendAgain([...takenBack, ...returned, ...held], slots);
     // The new shard may itself have been split already.
     this.#followForwarder(child);
-    if (this.#options.shardOf(child)?.isServing !== true) return;
-    void this.#followReplica(child);
-    // After a restart, the child may serve before its parent does. Clients could not switch to it until now.
-    this.#options.serveHere(child);
+    if (this.#options.shardOf(child)?.isServing === true) void this.#followReplica(child);
   }
 
   // Replicas of this node
