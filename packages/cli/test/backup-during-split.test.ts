@@ -18,7 +18,7 @@ test("it waits for the split to end before it begins again", async () => {
     cluster: () => {
       // Two attempts without a wait ask twice between them. So the split ends only for a command that waits.
       if (++looks === 3) isSplitting = false;
-      return Promise.resolve({ cluster: "7", map: isSplitting ? { ...map, splits } : map });
+      return Promise.resolve({ cluster: "7", map: isSplitting ? { ...map, nextShard: 2, splits } : map });
     },
     openState: () => {
       opened++;

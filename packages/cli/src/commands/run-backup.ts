@@ -90,7 +90,9 @@ export async function create(files: BackupFiles, source: BackupSource, attempt: 
  */
 async function untilNoSplit(source: BackupSource): Promise<void> {
   const endMs = performance.now() + splitMsMax;
-  while (((await source.cluster()).map.splits ?? []).length > 0 && performance.now() < endMs) await pause(splitCheckMs);
+  // Pause first, because the node may not have heard of the split yet.
+  do await pause(splitCheckMs);
+  while (((await source.cluster()).map.splits ?? []).length > 0 && performance.now() < endMs);
 }
 
 export async function runList({ from, keyFile, output }: PlaceOptions): Promise<void> {

@@ -59,6 +59,8 @@ const hasShare = ({ isAdmin, write }: ListedUser): boolean => !isAdmin && !write
 /** Searches all shards, wherever their replicas are. Rejects if one does not answer. */
 export async function searchAllShards(port: RulesPort, search: ShardSearch): Promise<readonly SearchResult[]> {
   const results = [...(await searchElsewhere(port.replica, search))];
+  // This node hears of the split of a remote shard only when it sends it a request.
+  if (results.length > 0) await catchUp(port);
   for (const machine of machinesOf(port.replica)) results.push(await searchHere(port, machine, search));
   if (results.length === summariesOf(port.replica).length) return results;
   throw new QuipuError("OVERLOADED", "a shard was moved or split while it was searched; retry");

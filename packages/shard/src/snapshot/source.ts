@@ -219,7 +219,9 @@ export class SnapshotSource {
     );
     const inUse = new Set(active.map((transfer) => transfer.snapshot));
     while (this.#kept.length >= settings.snapshotsMax) {
-      const victim = this.#kept.find((kept) => !inUse.has(kept));
+      const unused = this.#kept.filter((kept) => !inUse.has(kept));
+      // A silent member may only have a slow disk, so its snapshot goes last.
+      const victim = unused.find((kept) => !this.served.includes(kept)) ?? unused[0];
       this.#drop([victim ?? snapshot]);
       if (victim === undefined) return false;
     }
