@@ -101,7 +101,7 @@ const help = `Usage: npm run bench -- [--only NAME[,NAME]] [--pairs N] [--scale 
                               (through a node without a replica of the shard), shard-steps (time without a write while
                               a shard is split or moved), growth (a million counters move; a node joins and gets its
                               share), join (memory of a node that joins a cluster with 2,000,000 counters), scale (1, 3
-                              and 5 nodes beside what the model of docs/scale.md predicts)
+                              and 5 nodes beside what the model of docs/design/scale.md predicts)
              engines          engine-paxos (beside Raft), engine-services (logs on etcd and ZooKeeper beside a lock
                               per key there), engine-postgresql (a log in PostgreSQL beside a row there), engine-switch (100 live switches, time without a write)
              transactions     transfers (beside etcd, PostgreSQL with a synchronous replica, redis' MULTI),

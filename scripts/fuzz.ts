@@ -18,7 +18,7 @@ const usage = `npm run fuzz -- --minutes 30           fresh seeds for this long;
 npm run fuzz -- --seed 17              one scenario
 npm run fuzz -- --seed 17 --minutes 2  the seeds from 17 on
 npm run fuzz -- --no-shrink            prints the last commands before a failure instead of shrinking it, which is faster
-npm run fuzz -- --write-page           only writes docs/differences.md`;
+npm run fuzz -- --write-page           only writes docs/reference/differences.md`;
 
 const print = (text: string): void => void process.stdout.write(`${text}\n`);
 

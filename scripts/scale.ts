@@ -1,5 +1,5 @@
 /**
- * `npm run scale`: the tables and the plot of docs/scale.md, from a model of a cluster whose costs were measured. It
+ * `npm run scale`: the tables and the plot of docs/design/scale.md, from a model of a cluster whose costs were measured. It
  * starts no server; `npm run bench -- --only scale` compares the model with real nodes.
  */
 import { writeFileSync } from "node:fs";
@@ -93,7 +93,7 @@ function draw(lines: readonly Line[]): void {
   const all = [...lines, { name: `goal: ${goal} of linear`, colour: "#e90", dashes: "1 4", points }];
   const nodes = { title: "nodes", ticks: nodeCounts.map((count) => [count, String(count)] as const) };
   const rates = [1e3, 1e4, 1e5, 1e6, 1e7].map((rate) => [rate, rate.toLocaleString("en")] as const);
-  const file = path.resolve(import.meta.dirname, "../docs/scale.svg");
+  const file = path.resolve(import.meta.dirname, "../docs/design/scale.svg");
   writeFileSync(file, drawChart(nodes, { title: "additions per second", ticks: rates }, all));
 }
 

@@ -1,4 +1,4 @@
-# Kubernetes starts as many nodes as the cluster wants (docs/autoscaling.md). Needs KEDA and Prometheus. First, once:
+# Kubernetes starts as many nodes as the cluster wants (docs/operate/autoscaling.md). Needs KEDA and Prometheus. First, once:
 #   kubectl exec quipu-0 -- quipu cluster autoscale --min 3 --max 9
 # It only adds nodes: Kubernetes would stop a node before its shards are elsewhere. provider.sh in this folder does both.
 apiVersion: keda.sh/v1alpha1

@@ -21,7 +21,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reaches only {{ $value }} nodes, fewer than a majority"
           meaning: Through this node, clients can change nothing. They get NOQUORUM.
-          action: quipu status names the nodes that are missing. Start them, or repair the network. If their disks are lost for good, see "Recover from a lost majority" in docs/operations.md.
+          action: quipu status names the nodes that are missing. Start them, or repair the network. If their disks are lost for good, see "Recover from a lost majority" in docs/operate/operations.md.
 
       - alert: QuipuNoLeader
         expr: quipu_shard_has_leader == 0 and on (instance, shard) quipu_log_engine_info{engine=~"raft|multi-paxos"}
@@ -103,7 +103,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} refuses {{ $value | humanize }} requests per second: {{ $labels.reason }}"
-          meaning: docs/errors.md explains the reason. Clients should repeat these requests, with the same idempotency key.
+          meaning: docs/reference/errors.md explains the reason. Clients should repeat these requests, with the same idempotency key.
           action: Look at the other alerts first, and at quipu status. Without any, there is more load than the node can take.
 
       - alert: QuipuLoginsRefused

@@ -18,8 +18,8 @@ import { afterAll, describe, expect, test } from "vitest";
 import { describeChanges, readRules } from "../src/commands/rules.ts";
 
 const directory = path.resolve(import.meta.dirname, "../../../docs/guides");
-// They need a real Redis and a real PostgreSQL (guides.deep.test.ts).
-const others = ["from-redis.md", "orders-in-postgresql.md"];
+// Their examples need real processes, such as Redis, PostgreSQL or `quipu` itself.
+const others = ["from-redis.md", "orders-in-postgresql.md", "clients.md", "files.md", "history.md", "recount.md"];
 const guides = readdirSync(directory).filter((name) => name.endsWith(".md") && !others.includes(name));
 
 /** As redis-cli shows a reply. */

@@ -1,5 +1,5 @@
 /**
- * The catalogue of expected failures. docs/errors.md lists the same codes; a test compares them.
+ * The catalogue of expected failures. docs/reference/errors.md lists the same codes; a test compares them.
  *
  * `definite`: the change was certainly not made. `unknown`: it may have been made; a retry with the same idempotency
  * key or session number shows which.
@@ -16,7 +16,7 @@ export interface ErrorDescription {
    * clients do not retry those.
    */
   readonly resp: string;
-  /** The meaning in one sentence; shown in docs/errors.md. */
+  /** The meaning in one sentence; shown in docs/reference/errors.md. */
   readonly summary: string;
 }
 

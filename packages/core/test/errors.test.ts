@@ -1,4 +1,4 @@
-/** docs/errors.md lists exactly the errors of the catalogue, so the page cannot become stale. */
+/** docs/reference/errors.md lists exactly the errors of the catalogue, so the page cannot become stale. */
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { errorCatalogue, type ErrorCode, QuipuError } from "@quipu/core";
@@ -13,7 +13,7 @@ interface Row {
   readonly whatToDo: string;
 }
 
-const page = readFileSync(path.resolve(import.meta.dirname, "../../../docs/errors.md"), "utf8");
+const page = readFileSync(path.resolve(import.meta.dirname, "../../../docs/reference/errors.md"), "utf8");
 
 /** Rows of the table: `| `CODE` | outcome | status | `WORD` | meaning | what to do |`. */
 function documentedRows(): readonly Row[] {
@@ -32,7 +32,7 @@ function documentedRows(): readonly Row[] {
 const rows = documentedRows();
 const codes = Object.keys(errorCatalogue) as readonly ErrorCode[];
 
-describe("docs/errors.md", () => {
+describe("docs/reference/errors.md", () => {
   test("lists every code once, in the order of the catalogue", () => {
     expect(rows.map((row) => row.code)).toEqual(codes);
   });

@@ -184,7 +184,7 @@ export class PostgresqlLog implements ExternalLog {
     const how =
       "It was restored from a backup, or a standby took over that did not have everything. Bring back the server with all batches";
     const text = `the server has lost data: this node knows batch ${number} of log ${name}, and the server ${what}. ${how}`;
-    return new QuipuError("LOG_CORRUPT", `postgresql ${client.where}: ${text} (docs/engines.md#postgresql).`);
+    return new QuipuError("LOG_CORRUPT", `postgresql ${client.where}: ${text} (docs/operate/engines.md#postgresql).`);
   }
 }
 

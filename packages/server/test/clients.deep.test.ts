@@ -1,4 +1,4 @@
-/** The examples in docs/clients.md run as they are, over TLS and with a user, and each of them sells one shirt once. */
+/** The examples in docs/guides/clients.md run as they are, over TLS and with a user, and each of them sells one shirt once. */
 import path from "node:path";
 import { execFile } from "node:child_process";
 import { copyFileSync, existsSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
@@ -17,7 +17,7 @@ const adminSecret = "the-secret-of-the-first-user";
 /** The one for which Debian's python3-redis is installed. */
 const python = "/usr/bin/python3";
 
-const page = readFileSync(path.join(repository, "docs/clients.md"), "utf8");
+const page = readFileSync(path.join(repository, "docs/guides/clients.md"), "utf8");
 const examples = [...page.matchAll(/^## ([^\n]+)\n(?:(?!## |```)[^\n]*\n)*```(\w+)\n(.*?)^```/gms)].map(
   ([, name = "", language = "", source = ""]) => ({ name, language, source }),
 );

@@ -205,8 +205,8 @@ test("a public bind needs users", () => {
   }
 });
 
-test("docs/configuration.md lists every setting, and no other", () => {
-  const page = readFileSync(path.resolve(import.meta.dirname, "../../../docs/configuration.md"), "utf8");
+test("docs/operate/configuration.md lists every setting, and no other", () => {
+  const page = readFileSync(path.resolve(import.meta.dirname, "../../../docs/operate/configuration.md"), "utf8");
   const table = page.slice(page.indexOf("| setting |"), page.indexOf("`workers`"));
   const listed = [...table.matchAll(/^\| `([a-z-]+)` \|/gm)].map((match) => match[1]);
   expect(new Set(listed)).toEqual(new Set(settingNames));

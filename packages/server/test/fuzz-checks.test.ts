@@ -54,7 +54,7 @@ test("a new reader of events gets no gap from a split before it", async () => {
   ).toBeUndefined();
 });
 
-test("docs/differences.md is current (npm run fuzz -- --write-page)", () => {
+test("docs/reference/differences.md is current (npm run fuzz -- --write-page)", () => {
   expect(readFileSync(differencesPageUrl, "utf8")).toBe(differencesPage());
 });
 

@@ -188,8 +188,8 @@ afterAll(() => node.close());
 
 const authorization = `Bearer ${adminSecret}`;
 
-test("docs/interfaces.md names every request, every command and every method of the SDK", async () => {
-  const page = readFileSync(path.resolve(import.meta.dirname, "../../../docs/interfaces.md"), "utf8");
+test("docs/reference/interfaces.md names every request, every command and every method of the SDK", async () => {
+  const page = readFileSync(path.resolve(import.meta.dirname, "../../../docs/reference/interfaces.md"), "utf8");
   const response = await fetch(`${origin}/openapi.json`, { headers: { authorization } });
   const { paths } = (await response.json()) as { readonly paths: Record<string, object> };
   const requests = Object.entries(paths).flatMap(([url, methods]) =>

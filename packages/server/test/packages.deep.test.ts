@@ -86,13 +86,13 @@ test("the first example in README.md gives the replies that it shows", async () 
   }
 });
 
-test("the Redis sessions in docs/resp.md give the replies that they show", async () => {
+test("the Redis sessions in docs/reference/resp.md give the replies that they show", async () => {
   // In another database, because the page sets rules for counters of other examples.
   const database = 5;
   // What its reader has in stock.
   for (const command of ["DEL stock:shirt", "MSET stock 10 stock:7 5 coupons:may 10 credit 100"])
     await redisCli(database, command);
-  const sessions = examples("docs/resp.md", "console").join("");
+  const sessions = examples("docs/reference/resp.md", "console").join("");
   const steps = [...sessions.matchAll(/^> (.*?)\n((?:(?!> ).*\n)*)/gm)];
   expect(steps.length).toBeGreaterThanOrEqual(7);
   for (const [, command = "", reply = ""] of steps) {
@@ -135,7 +135,7 @@ test("the TypeScript examples in the guides run", async () => {
 });
 
 test("the examples for HTTP run", async () => {
-  const commands = examples("docs/http.md", "sh").filter((block) => block.startsWith("curl "));
+  const commands = examples("docs/reference/http.md", "sh").filter((block) => block.startsWith("curl "));
   expect(commands.length).toBeGreaterThan(1);
   await redisCli(0, "MSET stock 10 stock:7 5");
   for (const block of commands) {

@@ -1,6 +1,6 @@
 /**
  * Small random scripts, for comparing Quipu with Redis. They keep away from what differs on purpose, or cannot be equal
- * (docs/resp.md, Scripts): keys that are not in KEYS, the order of `pairs`, addresses in the text of tables, the length
+ * (docs/reference/resp.md, Scripts): keys that are not in KEYS, the order of `pairs`, addresses in the text of tables, the length
  * of tables that get nil in the middle, the constant -0, which Lua takes for the constant 0 if a script has both.
  */
 import type { Random } from "@quipu/core";

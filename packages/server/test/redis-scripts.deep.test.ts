@@ -14,7 +14,7 @@ const seed = Number(process.env["SEED"] ?? 1);
 const scriptsCount = Number(process.env["SCRIPTS"] ?? 4_000);
 
 /**
- * The cases that cannot be equal, recognized by the reply of Redis. docs/resp.md lists the differences that
+ * The cases that cannot be equal, recognized by the reply of Redis. docs/reference/resp.md lists the differences that
  * RandomScripts avoids.
  */
 const knownDifferences: readonly { readonly reason: string; readonly reply: RegExp }[] = [

@@ -1,5 +1,5 @@
 /**
- * The bundled server gives its spans to an SDK that was loaded with `node --import`, as docs/monitoring.md describes.
+ * The bundled server gives its spans to an SDK that was loaded with `node --import`, as docs/operate/monitoring.md describes.
  */
 import path from "node:path";
 import { readFileSync, writeFileSync } from "node:fs";

@@ -1,4 +1,4 @@
-/** The runbook "A command stops a shard" of docs/operations.md, with real processes. */
+/** The runbook "A command stops a shard" of docs/operate/operations.md, with real processes. */
 import path from "node:path";
 import { etcdMissing, startEtcd } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";

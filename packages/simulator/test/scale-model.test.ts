@@ -1,5 +1,5 @@
 /**
- * The model of docs/scale.md: each part of a write is counted where it happens, and the cluster keeps the rules of a
+ * The model of docs/design/scale.md: each part of a write is counted where it happens, and the cluster keeps the rules of a
  * real one.
  */
 import { describe, expect, test } from "vitest";

@@ -1,5 +1,5 @@
 /**
- * Group `scale`: compares clusters of one, three and five processes with the predictions of the model of docs/scale.md.
+ * Group `scale`: compares clusters of one, three and five processes with the predictions of the model of docs/design/scale.md.
  * All nodes share this machine's cores, so more nodes are slower here; the test is whether the model predicts by how
  * much.
  *

@@ -1,5 +1,5 @@
 /**
- * Calibrates the costs of the model of docs/scale.md from measurements of real nodes: their processor time, and their
+ * Calibrates the costs of the model of docs/design/scale.md from measurements of real nodes: their processor time, and their
  * counts of commands, records and syncs.
  */
 import { type ScaleCosts, scaleCosts } from "@quipu/simulator";

@@ -1,5 +1,5 @@
 /**
- * The format of a backup's chunks (docs/protocols/backup.md). A chunk has whole items: entries of a state, as key and
+ * The format of a backup's chunks (docs/design/backup-format.md). A chunk has whole items: entries of a state, as key and
  * value, or records of a log, as position and bytes.
  */
 import { ByteReader, ByteWriter, DecodeError, lsn, type Lsn, QuipuError } from "@quipu/core";

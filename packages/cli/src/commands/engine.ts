@@ -19,7 +19,7 @@ export function engineCommand(): Command {
   const command = new Command("engine").description("show or change what stores the log").addHelpText(
     "after",
     `
-docs/engines.md compares the engines.
+docs/operate/engines.md compares the engines.
 
 Examples:
   quipu engine list

@@ -72,7 +72,7 @@ export function autoscaleCommand(): Command {
       "after",
       `
 The cluster looks at how busy its nodes are, at their memory, and at what the day usually brings next. It publishes the number as the
-metric quipu_nodes_wanted, which other autoscalers can follow: docs/autoscaling.md.
+metric quipu_nodes_wanted, which other autoscalers can follow: docs/operate/autoscaling.md.
 
 Examples:
   quipu cluster autoscale --min 3 --max 9

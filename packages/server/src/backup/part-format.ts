@@ -1,5 +1,5 @@
 /**
- * The file format of backups (docs/protocols/backup.md). A part consists of a header and chunks. Each chunk is
+ * The file format of backups (docs/design/backup-format.md). A part consists of a header and chunks. Each chunk is
  * compressed, and has a tag that also covers the name of the part and the index of the chunk. The tag is that of
  * AES-256-GCM if there is a key, and a checksum otherwise. So a chunk that was changed, moved, repeated or omitted is
  * detected.

@@ -16,7 +16,7 @@ export interface Problem {
 
 export const problemSchema: z.ZodType<Problem> = z
   .object({
-    type: z.string().describe("Where docs/errors.md describes the code"),
+    type: z.string().describe("Where docs/reference/errors.md describes the code"),
     title: z.string(),
     status: z.number().int(),
     detail: z.string(),

@@ -22,7 +22,7 @@ const text = z.string().min(1);
 interface Setting<T> {
   readonly schema: z.ZodType<T>;
   readonly default?: T;
-  /** Shown in `--help` and docs/configuration.md. */
+  /** Shown in `--help` and docs/operate/configuration.md. */
   readonly description: string;
   /** The placeholder in `--help`; absent for a switch without a value. */
   readonly argument?: string;

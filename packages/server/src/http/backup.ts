@@ -1,4 +1,4 @@
-/** /v1/backup: the routes through which `quipu backup create` reads a node (docs/protocols/backup.md). */
+/** /v1/backup: the routes through which `quipu backup create` reads a node (docs/design/backup-format.md). */
 import { Readable } from "node:stream";
 import type { NodeBackupSource } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";

@@ -35,7 +35,7 @@ export interface CounterName {
 }
 
 /**
- * The maximum size of a key over HTTP, where URLs have their own limit (docs/http.md). Longer keys need the Redis
+ * The maximum size of a key over HTTP, where URLs have their own limit (docs/reference/http.md). Longer keys need the Redis
  * protocol.
  */
 export const httpKeyBytesMax = 4096;

@@ -1,6 +1,6 @@
 /**
  * `GET /v1/events`: streams the changes of a counter, or of all counters with a prefix, as server-sent events
- * (docs/http.md).
+ * (docs/reference/http.md).
  */
 import type { Readable } from "node:stream";
 import { type Clock, QuipuError } from "@quipu/core";

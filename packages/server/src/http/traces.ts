@@ -1,7 +1,7 @@
 /**
  * Traces requests that have a `traceparent` header (W3C Trace Context), through the OpenTelemetry API. Each gets a
  * span, with a child span for each stage of a write. The spans go to the SDK that the operator loads
- * (docs/monitoring.md); without the header or an SDK, none are recorded. The stages cost nothing extra, because the
+ * (docs/operate/monitoring.md); without the header or an SDK, none are recorded. The stages cost nothing extra, because the
  * replica measures them anyway.
  */
 import { propagation, ROOT_CONTEXT, type Span, SpanKind, SpanStatusCode, trace } from "@opentelemetry/api";

@@ -1,8 +1,8 @@
-/** Writes docs/differences.md from the list of known differences. */
+/** Writes docs/reference/differences.md from the list of known differences. */
 import { type KnownDifference, knownDifferences } from "./known-differences.ts";
 import { linesOf, printed } from "./request.ts";
 
-export const differencesPageUrl = new URL("../../../../docs/differences.md", import.meta.url);
+export const differencesPageUrl = new URL("../../../../docs/reference/differences.md", import.meta.url);
 
 const columnsMax = 120;
 
@@ -37,7 +37,7 @@ export function differencesPage(): string {
     "<!-- Made from packages/server/test/fuzz/known-differences.ts by `npm run fuzz -- --write-page`. Do not edit. -->",
     "# Known differences",
     "Quipu gives the replies of Redis 7.0.15, and a cluster gives the same replies with any number of shards. This page lists\n" +
-      "the exceptions. A [test](testing.md#generated-commands) sends random commands and fails at any other difference. It also\n" +
+      "the exceptions. A [test](../testing.md#generated-commands) sends random commands and fails at any other difference. It also\n" +
       "runs each example, on an empty database.",
     "## Several shards instead of one",
     ...sections("shards"),

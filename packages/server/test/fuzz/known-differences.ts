@@ -1,6 +1,6 @@
 /**
  * All known differences from Redis, and between one shard and several. The generated test accepts only these, and
- * docs/differences.md is made from them (`npm run fuzz -- --write-page`). A row matches as little as possible, so that
+ * docs/reference/differences.md is made from them (`npm run fuzz -- --write-page`). A row matches as little as possible, so that
  * it hides no other fault.
  */
 import { defaultLimits, fieldNameBytes } from "@quipu/state";
@@ -157,7 +157,7 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
-    text: "For the [limits of a user](configuration.md#limits-of-users), each part of a hold over several shards counts as a hold, and a session is new to each shard that it has not used yet.",
+    text: "For the [limits of a user](../operate/configuration.md#limits-of-users), each part of a hold over several shards counts as a hold, and a session is new to each shard that it has not used yet.",
   },
   {
     from: "shards",
@@ -215,7 +215,7 @@ const errors = about("Errors", [
     text: "A node replies `LOADING` until it can serve. `HELLO`, and `AUTH` of anyone but the admin, get their reply only then. A node of a cluster may have to wait for other nodes.",
   },
   {
-    text: "A connection has 10 seconds [to log in](configuration.md#before-the-login). `NOPERM` names the user and the key.",
+    text: "A connection has 10 seconds [to log in](../operate/configuration.md#before-the-login). `NOPERM` names the user and the key.",
   },
   {
     text: "`FLUSHALL` and `FLUSHDB` reply `NOPERM` unless you start the server with `--allow-flush`. They also delete counters under `ONLYUP`, whose numbers then start again. Rules stay.",
@@ -500,7 +500,7 @@ const scripts = about("Scripts", [
 
 const server = about("Server", [
   {
-    text: "`AUTH token` finds the user by the token. `ACL` has `WHOAMI` and `LIST`; `quipu user` changes [users](configuration.md#users).",
+    text: "`AUTH token` finds the user by the token. `ACL` has `WHOAMI` and `LIST`; `quipu user` changes [users](../operate/configuration.md#users).",
   },
   { text: "`WAIT` returns 0. You do not need it: every acknowledged change is durable." },
   {

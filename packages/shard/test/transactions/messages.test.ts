@@ -1,5 +1,5 @@
 /**
- * The steps of a transaction, and the log rounds in which they happen, as described in docs/protocols/transactions.md.
+ * The steps of a transaction, and the log rounds in which they happen, as described in docs/design/commit-protocols.md.
  */
 import { SeededRandom } from "@quipu/core";
 import type { CommitProtocol, OnceCommand, Operation } from "@quipu/state";

@@ -1,6 +1,6 @@
 /**
  * The costs of the parts of a write, in microseconds. They are measured on real processes as processor time, which does
- * not depend on the machine's other load (see docs/scale.md). Only the times of disk and network are elapsed time.
+ * not depend on the machine's other load (see docs/design/scale.md). Only the times of disk and network are elapsed time.
  */
 export interface ScaleCosts {
   /** A command at the node that its client uses: read, count, answer. */
@@ -43,7 +43,7 @@ export interface BackgroundCosts {
   readonly reportShardUs: number;
 }
 
-/** The costs that `npm run bench -- --only scale` printed on the machine of docs/scale.md. */
+/** The costs that `npm run bench -- --only scale` printed on the machine of docs/design/scale.md. */
 export const scaleCosts: ScaleCosts = {
   commandUs: 41,
   copyUs: 3,

@@ -1,6 +1,6 @@
 /**
  * The Redis settings for CONFIG GET and CONFIG SET: those that clients and monitoring tools ask for, with values that
- * are true for Quipu, and no secrets. docs/configuration.md describes the settings of Quipu itself.
+ * are true for Quipu, and no secrets. docs/operate/configuration.md describes the settings of Quipu itself.
  */
 import { connectionBacklog, databaseCount, valueBytesMax } from "../../common/limits.ts";
 import type { ServerServices } from "./connection-interface.ts";
