@@ -1,14 +1,14 @@
 /** Configuration: precedence, errors with reasons, tokens, public binds. */
 import path from "node:path";
-import { chmodSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { chmodSync, rmSync, writeFileSync } from "node:fs";
 import { QuipuError } from "@quipu/core";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { describe, expect, test } from "vitest";
-import { type ConfigurationFile, readConfigurationFile } from "../src/config/configuration-file.ts";
 import { loadConfiguration } from "../src/config/load.ts";
 import { isLoopback } from "../src/config/loopback.ts";
-import { type Configuration, reservedNames, settingNames } from "../src/config/settings.ts";
+import type { Configuration } from "../src/config/settings.ts";
+import { type ConfigurationFile, readConfigurationFile } from "../src/config/sources.ts";
 
 const root = temporaryDirectory();
 const token = "0123456789abcdef0123456789abcdef";
@@ -35,15 +35,20 @@ function fileWith(name: string, content: string): string {
 
 test("by default, the server listens on the fixed ports of this machine only", () => {
   expect(loadConfiguration({ flags: { data: "d" }, environment: { PATH: "x" } })).toEqual({
+    data: "d",
     dataDirectory: "d",
     bind: "127.0.0.1",
     respPort: 7379,
     httpPort: 7380,
     clusterPort: 7382,
     allowFlush: false,
-    allowedHosts: [],
-    clientsMax: 10_000,
-    clientMemoryBytes: undefined,
+    maxClients: 10_000,
+    tlsOptional: false,
+    requireClientCertificates: false,
+    changeSettings: [],
+    webhookSecrets: [],
+    etcdQuotaMebibytes: 2048,
+    etcdHistorySeconds: 300,
     checkpointSeconds: 5,
     trustClock: false,
     logLevel: "info",
@@ -58,7 +63,7 @@ test("by default, the server listens on the fixed ports of this machine only", (
       prefix: undefined,
       user: undefined,
       tls: undefined,
-      etcd: { quotaBytes: 2 ** 31, compactAfterMs: 300_000 },
+      endpointsOf: {},
     },
   });
 });
@@ -203,15 +208,6 @@ test("a public bind needs users", () => {
   for (const name of ["127.0.0.1.example.org", "1127.0.0.1", "localhost.example.org"]) {
     expect(isLoopback(name), name).toBe(false);
   }
-});
-
-test("docs/operate/configuration.md lists every setting, and no other", () => {
-  const page = readFileSync(path.resolve(import.meta.dirname, "../../../docs/operate/configuration.md"), "utf8");
-  const table = page.slice(page.indexOf("| setting |"), page.indexOf("`workers`"));
-  const listed = [...table.matchAll(/^\| `([a-z-]+)` \|/gm)].map((match) => match[1]);
-  expect(new Set(listed)).toEqual(new Set(settingNames));
-  expect(listed).toHaveLength(settingNames.length);
-  for (const name of reservedNames) expect(page).toContain(`\`${name}\``);
 });
 
 describe("a cluster", () => {

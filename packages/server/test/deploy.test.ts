@@ -6,7 +6,8 @@ import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { expect, test } from "vitest";
 import { parseAllDocuments } from "yaml";
-import { nameOfVariable, otherVariables, settingNames, settings } from "../src/config/settings.ts";
+import { settingNames, settings, variableOf } from "../src/config/settings.ts";
+import { otherVariables } from "../src/config/sources.ts";
 
 const deploy = path.resolve(import.meta.dirname, "../../../deploy");
 const read = (file: string): string => readFileSync(path.join(deploy, file), "utf8");
@@ -17,7 +18,7 @@ const files = readdirSync(deploy, { recursive: true, encoding: "utf8" }).filter(
 test.each(files)("%s sets only variables that exist", (file) => {
   const variables = new Set(read(file).match(/\bQUIPU_[A-Z_]+/g));
   const unknown = [...variables].filter(
-    (variable) => !otherVariables.has(variable) && !settingNames.some((name) => name === nameOfVariable(variable)),
+    (variable) => !otherVariables.has(variable) && !settingNames.some((name) => variableOf(name) === variable),
   );
   expect(unknown).toEqual([]);
 });
@@ -33,6 +34,6 @@ test("image and pods have the same user and the default ports", () => {
   for (const name of ["runAsUser", "runAsGroup", "fsGroup"]) expect(pods).toContain(`${name}: ${user}`);
   const exposed = /^EXPOSE (.*)$/m.exec(read("Dockerfile"))?.[1]?.split(" ").map(Number);
   expect(exposed).toContain(settings["resp-port"].default);
-  expect(exposed).toContain((settings["resp-port"].default ?? 0) + 1);
+  expect(exposed).toContain(Number(settings["resp-port"].default) + 1);
   for (const port of exposed ?? []) expect(pods).toContain(`containerPort: ${port}`);
 });

@@ -35,7 +35,8 @@ test.skipIf(etcdMissing() !== undefined)("each warning comes from one server", {
     openNodeIn(path.join(directory, name), {
       engine: "etcd",
       service: { endpoints: etcd.endpoints, prefix: undefined, user: undefined, tls: undefined },
-      webhook: { url, secrets: [Buffer.alloc(32, 7)] },
+      webhook: url,
+      webhookSecrets: [Buffer.alloc(32, 7)],
     });
   const [one, two] = await Promise.all([open("one"), open("two")]);
   const nodes = new Set([one, two]);

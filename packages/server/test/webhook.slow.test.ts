@@ -21,10 +21,10 @@ import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
 import { submit } from "../src/common/promise-caller.ts";
 import { loadConfiguration } from "../src/config/load.ts";
+import { parseWebhookSecrets } from "../src/config/value-types.ts";
 import type { QuipuServer } from "../src/node/node.ts";
 import { SendingTurn } from "../src/webhook/sending-turn.ts";
 import { headersOf } from "../src/webhook/warning-message.ts";
-import { parseWebhookSecrets } from "../src/webhook/webhook-secrets.ts";
 import { Webhook } from "../src/webhook/webhook.ts";
 
 const secrets = [Buffer.alloc(32, 7), Buffer.alloc(24, 9)];
@@ -110,7 +110,7 @@ test("every warning arrives, though the receiver is away, refuses one, and the s
   };
   afterTest(() => node?.close());
 
-  node = await openNodeIn(directory, { webhook });
+  node = await openNodeIn(directory, { webhook: webhook.url, webhookSecrets: webhook.secrets });
   receiver.status = (text) => (text.startsWith("stock:bad") ? 400 : 204);
   await run([
     ["stock:bad", 5n],
@@ -131,7 +131,7 @@ test("every warning arrives, though the receiver is away, refuses one, and the s
   await until(async () => (await metric('quipu_webhook_attempts_total{result="failed"}')) > 1);
   expect(await metric("quipu_webhook_waiting_warnings")).toBeGreaterThanOrEqual(3);
   await node.close();
-  node = await openNodeIn(directory, { webhook });
+  node = await openNodeIn(directory, { webhook: webhook.url, webhookSecrets: webhook.secrets });
   await run([["stock:1", 2n]]);
   receiver.status = () => 204;
   await receiver.open();
@@ -148,7 +148,7 @@ test("every warning arrives, though the receiver is away, refuses one, and the s
   // Nothing comes again after a further restart.
   const { requests } = receiver;
   await node.close();
-  node = await openNodeIn(directory, { webhook });
+  node = await openNodeIn(directory, { webhook: webhook.url, webhookSecrets: webhook.secrets });
   await run([["stock:3", 3n]]);
   await until(() => textsOf(receiver, "stock:3").length === 1);
   expect(receiver.requests).toBe(requests + 1);
@@ -264,8 +264,8 @@ test("a request that gets no answer is given up, and the warning is sent again",
 
 test("the signature is that of Standard Webhooks", () => {
   const message = { id: "msg_loFOjxBNrRLzqYUf", body: '{"event_type":"ping","data":{"success":true}}' };
-  const given = parseWebhookSecrets("whsec_plJ3nmyCDGBKInavdOK15jsl whsec_plJ3nmyCDGBKInavdOK15jsl\n");
-  expect(given).toMatch(/^a secret is whsec_ and 24 to 64 random bytes/);
+  const given = "whsec_plJ3nmyCDGBKInavdOK15jsl whsec_plJ3nmyCDGBKInavdOK15jsl\n";
+  expect(() => parseWebhookSecrets(given, "here")).toThrow(/^here: a secret is whsec_ and 24 to 64 random bytes/);
   // The example has a shorter secret than the standard allows.
   const secret = Buffer.from("plJ3nmyCDGBKInavdOK15jsl", "base64");
   expect(headersOf(message, 1_731_705_121_900, [secret])).toEqual({
@@ -283,9 +283,9 @@ test("a URL needs a secret, and a secret a URL", () => {
       flags: { data: "x", ...(url === undefined ? {} : { webhook: url }) },
       environment: { QUIPU_WEBHOOK_SECRET: text },
     });
-  expect(load("https://shop.example.com/w", `${secret}\n${secret}`).webhook).toEqual({
-    url: "https://shop.example.com/w",
-    secrets: [Buffer.alloc(32, 1), Buffer.alloc(32, 1)],
+  expect(load("https://shop.example.com/w", `${secret}\n${secret}`)).toMatchObject({
+    webhook: "https://shop.example.com/w",
+    webhookSecrets: [Buffer.alloc(32, 1), Buffer.alloc(32, 1)],
   });
   expect(load(undefined, undefined).webhook).toBeUndefined();
   expect(() => load("https://shop.example.com/w", undefined)).toThrow("--webhook needs --webhook-secret-file");

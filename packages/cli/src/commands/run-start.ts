@@ -2,8 +2,8 @@
 import type { NodePorts } from "@quipu/platform/ports/node-ports";
 import { standardLines } from "@quipu/platform/process/line-output";
 import { createLog, type Log } from "@quipu/platform/process/log";
-import { readConfigurationFile } from "quipudb/config/configuration-file";
 import { loadConfiguration } from "quipudb/config/load";
+import { readConfigurationFile } from "quipudb/config/sources";
 import { openNode, type QuipuServer } from "quipudb/node/node";
 import { version } from "quipudb/version";
 import { describeError, exitFailure } from "./exit.ts";

@@ -1,6 +1,6 @@
 /** `quipu start`: flags and help. */
 import { Command, Option } from "commander";
-import { describeSetting, type SettingName, settingNames, variableOf } from "quipudb/config/settings";
+import { defaultTextOf, fieldOf, type SettingName, settingNames, settings, sharedNames, variableOf } from "quipudb/config/settings";
 import { handleSignals } from "./signals.ts";
 
 export function startCommand(): Command {
@@ -8,16 +8,14 @@ export function startCommand(): Command {
   command.addOption(
     new Option("--config <FILE>", "YAML file; its keys are the names of the flags").env("QUIPU_CONFIG"),
   );
-  for (const name of settingNames) {
-    const setting = describeSetting(name);
-    if (setting.environmentOnly !== true) command.addOption(optionOf(name));
-  }
+  for (const name of settingNames) if (settings[name].isSecret !== true) command.addOption(optionOf(name));
   return command
     .addHelpText(
       "after",
       `
 Flags override environment variables (QUIPU_DATA, QUIPU_RESP_PORT, ...), and these override the file.
 With --admin-secret-file or QUIPU_ADMIN_SECRET, clients have to log in; quipu user adds users.
+The settings of the whole cluster, for --change-settings, are ${sharedNames.join(", ")}.
 
 With --cluster-secret-file or QUIPU_CLUSTER_SECRET, other nodes can join the server while it runs. They need the same secret, an empty data directory
 and --join with the address of any node. Later starts need only the secret: the data directory knows the other nodes.
@@ -48,11 +46,11 @@ Examples:
  * configuration loader applies them, in the same way for all three sources.
  */
 function optionOf(name: SettingName): Option {
-  const { argument, description, default: value, isRepeatable } = describeSetting(name);
-  const isShown = (typeof value === "string" || typeof value === "number") && argument !== undefined;
-  const note = isShown ? `; default ${value}` : "";
+  const { argument, help, isRepeatable } = settings[name];
+  const defaultText = defaultTextOf(settings[name]);
+  const note = defaultText === undefined ? "" : `; default ${defaultText}`;
   const flags = argument === undefined ? `--${name}` : `--${name} <${argument}>`;
-  const option = new Option(flags, `${description} (${variableOf(name)}${note})`);
+  const option = new Option(flags, `${help} (${variableOf(name)}${note})`);
   if (isRepeatable !== true) return option;
   return option.argParser((text: string, before: string | undefined) =>
     before === undefined ? text : `${before},${text}`,
@@ -63,10 +61,6 @@ function optionOf(name: SettingName): Option {
 export function givenFlags(command: Command): Readonly<Record<string, unknown>> {
   const given = command.opts<Readonly<Record<string, unknown>>>();
   const flags: Record<string, unknown> = { config: given["config"] };
-  for (const name of settingNames) flags[name] = given[camelCase(name)];
+  for (const name of settingNames) flags[name] = given[fieldOf(name)];
   return flags;
-}
-
-function camelCase(name: string): string {
-  return name.replaceAll(/-([a-z])/g, (_match, letter: string) => letter.toUpperCase());
 }

@@ -34,8 +34,9 @@ export function shareClients(
   clock: Clock,
   isLoading: () => boolean = () => false,
 ): SharedClients {
-  const clientsMax = possibleClients(configuration.clientsMax, configuration, log);
-  const memory = new ClientMemory(configuration.clientMemoryBytes);
+  const { maxClients, clientMemoryMebibytes } = configuration;
+  const clientsMax = possibleClients(maxClients, configuration, log);
+  const memory = new ClientMemory(clientMemoryMebibytes && clientMemoryMebibytes * 1024 * 1024);
   const text = "clients used too much memory (--client-memory-mebibytes): disconnected the one that used most";
   const eviction = new RareWarning(log, clock, text);
   memory.onEviction = (heldBytes) =>

@@ -3,10 +3,11 @@
  * finds them.
  */
 import { readFileSync, statSync } from "node:fs";
-import { QuipuError, type Random } from "@quipu/core";
+import type { Random } from "@quipu/core";
 import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
+import { invalidConfiguration } from "./value-types.ts";
 
 /**
  * The valid node names: letters, digits, dots, dashes and underscores. Names appear in flags, file names, logs and
@@ -63,13 +64,9 @@ export function isJoiningName(name: string): boolean {
   return name.startsWith(joiningPrefix);
 }
 
-function refuse(message: string, cause?: unknown): QuipuError {
-  return new QuipuError("INVALID_CONFIGURATION", message, { cause });
-}
-
 export function parseNodeName(text: string, where: string): string {
   if (namePattern.test(text) && !isJoiningName(text)) return text;
-  throw refuse(`${where}: ${JSON.stringify(text)} is no name: letters, digits, ".", "-" and "_", at most 63 of them`);
+  throw invalidConfiguration(`${where}: ${JSON.stringify(text)} is no name: letters, digits, ".", "-" and "_", at most 63 of them`);
 }
 
 /** Parses `host:port`. An IPv6 address must be in brackets. */
@@ -77,39 +74,44 @@ export function parsePeerAddress(text: string, where: string): PeerAddress {
   const match = /^(?:\[([0-9A-Fa-f:.]+)\]|([^\s:[\]]+)):(\d{1,5})$/.exec(text);
   const port = Number(match?.[3]);
   if (match === null || port < 1 || port > 65_535) {
-    throw refuse(`${where}: ${JSON.stringify(text)} is no address: expected host:port, as in 10.0.0.5:7381`);
+    throw invalidConfiguration(`${where}: ${JSON.stringify(text)} is no address: expected host:port, as in 10.0.0.5:7381`);
   }
   return { host: (match[1] ?? match[2]) as string, port };
 }
 
+export interface AdvertisedAddress {
+  readonly host: string;
+  readonly port?: number;
+}
+
 /** Parses `host` or `host:port`. */
-export function parseAdvertised(text: string, where: string): { readonly host: string; readonly port?: number } {
+export function parseAdvertised(text: string, where: string): AdvertisedAddress {
   if (/:\d+$/.test(text) && !/^[0-9A-Fa-f]*:[0-9A-Fa-f:]*$/.test(text)) return parsePeerAddress(text, where);
   const host = text.replace(/^\[(.*)\]$/, "$1");
   if (/^[A-Za-z0-9.:_-]{1,253}$/.test(host)) return { host };
-  throw refuse(`${where}: ${JSON.stringify(text)} is no address: expected a host or host:port, as in 10.0.0.5:7381`);
+  throw invalidConfiguration(`${where}: ${JSON.stringify(text)} is no address: expected a host or host:port, as in 10.0.0.5:7381`);
 }
 
 const labelPattern = /^[A-Za-z0-9][A-Za-z0-9._/-]{0,62}=[A-Za-z0-9._/-]{1,63}$/;
 export const labelsMax = 16;
 
 /** Parses `key=value,key=value`, with each key at most once. Returns the labels sorted. */
-export function parseLabels(list: string | undefined, where: string): readonly string[] {
-  const labels = (list ?? "").split(",").flatMap((part) => (part.trim() === "" ? [] : [part.trim()]));
+export function parseLabels(list: string, where: string): readonly string[] {
+  const labels = list.split(",").flatMap((part) => (part.trim() === "" ? [] : [part.trim()]));
   const wrong = labels.find((label) => !labelPattern.test(label));
   if (wrong !== undefined)
-    throw refuse(`${where}: ${JSON.stringify(wrong)} is no label: expected key=value, as in zone=a`);
-  if (labels.length > labelsMax) throw refuse(`${where}: ${labels.length} labels, at most ${labelsMax}`);
+    throw invalidConfiguration(`${where}: ${JSON.stringify(wrong)} is no label: expected key=value, as in zone=a`);
+  if (labels.length > labelsMax) throw invalidConfiguration(`${where}: ${labels.length} labels, at most ${labelsMax}`);
   const keys = labels.map((label) => label.slice(0, label.indexOf("=")));
   const twice = keys.find((key, index) => keys.indexOf(key) !== index);
-  if (twice !== undefined) throw refuse(`${where}: the label ${twice} is given twice`);
+  if (twice !== undefined) throw invalidConfiguration(`${where}: the label ${twice} is given twice`);
   return labels.toSorted();
 }
 
 /** Parses `name=host:port`. */
 export function parseNamedPeer(text: string, where: string): readonly [name: string, address: PeerAddress] {
   const at = text.indexOf("=");
-  if (at < 0) throw refuse(`${where}: ${JSON.stringify(text)} names no node: expected name=host:port`);
+  if (at < 0) throw invalidConfiguration(`${where}: ${JSON.stringify(text)} names no node: expected name=host:port`);
   return [parseNodeName(text.slice(0, at), where), parsePeerAddress(text.slice(at + 1), where)];
 }
 
@@ -120,15 +122,15 @@ export function parsePeers(text: string, where: string): ReadonlyMap<string, Pee
   for (const part of text.split(",").map((each) => each.trim())) {
     if (part === "") continue;
     const [name, address] = parseNamedPeer(part, where);
-    if (peers.has(name)) throw refuse(`${where}: ${name} is named twice`);
+    if (peers.has(name)) throw invalidConfiguration(`${where}: ${name} is named twice`);
     const shown = formatAddress(address);
     const owner = owners.get(shown);
-    if (owner !== undefined) throw refuse(`${where}: ${owner} and ${name} have the same address ${shown}`);
+    if (owner !== undefined) throw invalidConfiguration(`${where}: ${owner} and ${name} have the same address ${shown}`);
     owners.set(shown, name);
     peers.set(name, address);
   }
-  if (peers.size === 0) throw refuse(`${where}: no node is named: expected n1=host:port,n2=host:port,...`);
-  if (peers.size > clusterNodesMax) throw refuse(`${where}: ${peers.size} nodes, at most ${clusterNodesMax}`);
+  if (peers.size === 0) throw invalidConfiguration(`${where}: no node is named: expected n1=host:port,n2=host:port,...`);
+  if (peers.size > clusterNodesMax) throw invalidConfiguration(`${where}: ${peers.size} nodes, at most ${clusterNodesMax}`);
   return peers;
 }
 
@@ -140,16 +142,16 @@ export function formatAddress({ host, port }: PeerAddress): string {
  * Returns the cluster secret from `file`, or else from `text`, without surrounding white space such as a final line
  * break.
  */
-export function readSecret(file: string | undefined, text: string | undefined, hint: string): Uint8Array {
+export function readSecret(file: string | undefined, text: string | undefined): Uint8Array {
   if (file === undefined && text === undefined) {
-    throw refuse(
-      `a cluster needs a secret that its nodes share: ${hint}. Create one: (umask 077; openssl rand -hex 32 > cluster-secret)`,
+    throw invalidConfiguration(
+      "a cluster needs a secret that its nodes share: --cluster-secret-file or QUIPU_CLUSTER_SECRET. Create one: (umask 077; openssl rand -hex 32 > cluster-secret)",
     );
   }
   const secret = new TextEncoder().encode((file === undefined ? (text as string) : readSecretFile(file)).trim());
   if (secret.length >= secretBytesMin) return secret;
   const where = file === undefined ? "the cluster secret" : `the cluster secret in ${file}`;
-  throw refuse(`${where} has ${secret.length} bytes, at least ${secretBytesMin} are needed; openssl rand -hex 32`);
+  throw invalidConfiguration(`${where} has ${secret.length} bytes, at least ${secretBytesMin} are needed; openssl rand -hex 32`);
 }
 
 /** The directory of Docker's secrets. They are readable by all users of the container, but it has only one. */
@@ -167,8 +169,8 @@ export function readSecretFile(file: string): string {
     secret = readFileSync(file, "utf8");
     ({ mode } = statSync(file));
   } catch (error) {
-    throw refuse(`cannot read the secret file ${file}: ${fileProblem(error)}`, error);
+    throw invalidConfiguration(`cannot read the secret file ${file}: ${fileProblem(error)}`, error);
   }
   if ((mode & readableByOthers) === 0 || file.startsWith(containerSecrets)) return secret;
-  throw refuse(`every user of this machine can read the secret in ${file}; make it private: chmod 600 ${file}`);
+  throw invalidConfiguration(`every user of this machine can read the secret in ${file}; make it private: chmod 600 ${file}`);
 }

@@ -1,115 +1,52 @@
-/**
- * Reads the configuration from flags, environment and file. Flags override the environment, which overrides the file.
- * Unknown names and invalid values are refused; the error names their source and the expected value.
- */
+/** Combines the values of settings into a {@link Configuration}, and refuses combinations that make no sense. */
 import { QuipuError } from "@quipu/core";
+import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
-import type { z } from "zod";
-import { parseWebhookSecrets } from "../webhook/webhook-secrets.ts";
-import { readSecretFile } from "./cluster-settings.ts";
-import type { ConfigurationFile } from "./configuration-file.ts";
-import { isServiceEngine } from "./engine-names.ts";
-import { readCluster } from "./load-cluster.ts";
+import { type ClusterSettings, readSecret, readSecretFile } from "./cluster-settings.ts";
+import { isServiceEngine, serviceEngineNames } from "./engine-names.ts";
 import { isLoopback } from "./loopback.ts";
-import { clusterPortStep, httpPortStep, portBeside } from "./ports-beside.ts";
-import { endpointExamples, endpointsOf, readServiceSettings } from "./service-settings.ts";
-import { isServiceVariable } from "./service-variables.ts";
-import {
-  type Configuration,
-  describeSetting,
-  nameOfVariable,
-  otherVariables,
-  reservedNames,
-  type SettingName,
-  settingNames,
-  settings,
-  variableOf,
-} from "./settings.ts";
-import { type SharedName, sharedNames } from "./shared-names.ts";
-import { suggestion } from "./suggest.ts";
+import { endpointExamples, endpointsOf, type ServiceSettings } from "./service-settings.ts";
+import { type Configuration, type SettingName, settings, type SettingValues } from "./settings.ts";
+import { type ConfigurationSources, type Given, readValues } from "./sources.ts";
+import { invalidConfiguration, parseToken, parseWebhookSecrets } from "./value-types.ts";
 
-export interface ConfigurationSources {
-  /** The values from the command line, by setting name. */
-  readonly flags: Readonly<Record<string, unknown>>;
-  readonly environment: Readonly<Record<string, string | undefined>>;
-  readonly file?: ConfigurationFile | undefined;
-}
+/** The distances of the default ports from the RESP port. A second server on a machine needs only `--resp-port`. */
+const portSteps = { http: 1, peers: 2, cluster: 3 };
+/** The peer port if none can be derived from the RESP port. */
+const peerPortDefault = 7381;
 
-interface Given {
-  readonly value: unknown;
-  /** The source of the value, as the user wrote it: `--resp-port`, `QUIPU_RESP_PORT` or `resp-port in quipu.yaml`. */
-  readonly where: string;
-}
-
-/** Shorter secrets could be guessed by brute force. */
-const secretCharactersMin = 16;
-
-function refuse(message: string, cause?: unknown): QuipuError {
-  return new QuipuError("INVALID_CONFIGURATION", message, { cause });
-}
+/** The settings that each make the server a node of a cluster. Without any, no other node can join it. */
+const makeCluster: readonly SettingName[] = ["cluster-secret-file", "cluster-secret", "join", "cluster-peers"];
+/** The settings that are refused without a cluster. Those that only say where to listen for peers are harmless. */
+const needCluster: readonly SettingName[] = ["name", "advertise", "label", "peer-tls"];
+/** The settings that a standby cannot have, because they would change or share its log. */
+const notForStandbys: readonly SettingName[] = ["join", "cluster-peers", "engine", "shards"];
 
 /** Merges and validates the settings. Throws a QuipuError with INVALID_CONFIGURATION or PUBLIC_BIND_REFUSED. */
 export function loadConfiguration(sources: ConfigurationSources): Configuration {
-  const { flags, environment, file } = sources;
-  const given = new Map<SettingName, Given>([
-    ...(file === undefined ? [] : fromFile(file)),
-    ...fromEnvironment(environment),
-    ...fromFlags(flags),
-  ]);
-  const read = <T>(name: SettingName, schema: z.ZodType<T>): T => readSetting(name, schema, given.get(name));
-  const respPort = read("resp-port", settings["resp-port"].schema);
-  const tls = readTls(given);
+  const { values, given } = readValues(sources);
+  const { data, respPort, archive, archiveKeyFile } = values;
+  if (data === undefined) {
+    throw invalidConfiguration(`--data is required: ${settings.data.help} (or QUIPU_DATA, or data in the file)`);
+  }
+  const conflicting = values.standbyOf && firstGiven(given, notForStandbys);
+  if (conflicting !== undefined) {
+    throw invalidConfiguration(`${conflicting} does not work with --standby-of: use it after this standby was promoted`);
+  }
+  const tls = clientTls(values, given);
   const configuration: Configuration = {
-    dataDirectory: read("data", settings.data.schema),
-    bind: read("bind", settings.bind.schema),
-    respPort,
-    httpPort: given.has("http-port")
-      ? read("http-port", settings["http-port"].schema)
-      : (portBeside(respPort, httpPortStep) ?? 0),
-    clusterPort: given.has("cluster-port")
-      ? read("cluster-port", settings["cluster-port"].schema)
-      : (portBeside(respPort, clusterPortStep) ?? 0),
+    ...values,
+    dataDirectory: data,
+    httpPort: values.httpPort ?? portBeside(respPort, portSteps.http) ?? 0,
+    clusterPort: values.clusterPort ?? portBeside(respPort, portSteps.cluster) ?? 0,
     tls,
-    allowFlush: read("allow-flush", settings["allow-flush"].schema),
-    clientsMax: read("max-clients", settings["max-clients"].schema),
-    clientMemoryBytes: given.has("client-memory-mebibytes")
-      ? read("client-memory-mebibytes", settings["client-memory-mebibytes"].schema) * 1024 * 1024
-      : undefined,
-    allowedHosts: given.has("allowed-hosts") ? hostNames(read("allowed-hosts", settings["allowed-hosts"].schema)) : [],
-    checkpointSeconds: read("checkpoint-seconds", settings["checkpoint-seconds"].schema),
-    ...readArchive(given),
-    ...readStandbyOf(given),
-    ...readWebhook(given),
-    ...readChangeSettings(given),
-    trustClock: read("trust-clock", settings["trust-clock"].schema),
-    logLevel: read("log-level", settings["log-level"].schema),
-    adminSecrets: readAdminSecrets(given),
-    cluster: readCluster({
-      read: (name) => {
-        const found = given.get(name);
-        return found === undefined ? undefined : readSetting(name, settings.name.schema, found);
-      },
-      whereOf: (name) => given.get(name)?.where ?? `--${name}`,
-      peerPort: given.has("peer-port") ? read("peer-port", settings["peer-port"].schema) : undefined,
-      respPort,
-      isTlsOptional: isOn(given, "tls-optional"),
-      clientTls: tls,
-    }),
-    shards: given.has("shards") ? read("shards", settings.shards.schema) : undefined,
-    replicas: given.has("replicas") ? read("replicas", settings.replicas.schema) : undefined,
-    commitProtocol: read("commit-protocol", settings["commit-protocol"].schema) === "3pc" ? "three" : "two",
-    engine: given.has("engine") ? read("engine", settings.engine.schema) : undefined,
-    service: {
-      ...readServiceSettings((name) => {
-        const found = given.get(name);
-        return found === undefined ? undefined : readSetting(name, settings.name.schema, found);
-      }),
-      etcd: {
-        quotaBytes: read("etcd-quota-mebibytes", settings["etcd-quota-mebibytes"].schema) * 1024 * 1024,
-        compactAfterMs: read("etcd-history-seconds", settings["etcd-history-seconds"].schema) * 1000,
-      },
-    },
+    archive: archive === undefined ? undefined : { place: archive, keyFile: archiveKeyFile },
+    webhookSecrets: webhookSecrets(values, given),
+    adminSecrets: adminSecrets(values, given),
+    cluster: clusterSettings(values, given, tls),
+    commitProtocol: values.commitProtocol === "3pc" ? "three" : "two",
+    service: serviceSettings(values),
   };
   checkSecretsAlone(configuration, given);
   checkEngine(configuration);
@@ -118,218 +55,153 @@ export function loadConfiguration(sources: ConfigurationSources): Configuration 
   return configuration;
 }
 
-function readArchive(given: ReadonlyMap<SettingName, Given>): Pick<Configuration, "archive" | "archiveKeyFile"> {
-  const [place, keyFile] = (["archive", "archive-key-file"] as const).map((name) => {
-    const found = given.get(name);
-    return found === undefined ? undefined : readSetting(name, settings.archive.schema, found);
-  });
-  if (place !== undefined) return { archive: { place, keyFile } };
-  return keyFile === undefined ? {} : { archiveKeyFile: keyFile };
+/** Returns the source of the first of `names` that was given. */
+function firstGiven(given: Given, names: readonly SettingName[]): string | undefined {
+  return names.map((name) => given.get(name)).find((where) => where !== undefined);
 }
 
-function readChangeSettings(given: ReadonlyMap<SettingName, Given>): Pick<Configuration, "changeSettings"> {
-  const found = given.get("change-settings");
-  if (found === undefined) return {};
-  const names = readSetting("change-settings", settings["change-settings"].schema, found).split(",");
-  const known = (text: string): SharedName => {
-    const name = sharedNames.find((each) => each === text.trim());
-    if (name !== undefined) return name;
-    throw refuse(`${found.where}: ${JSON.stringify(text)} is not a setting of the cluster: ${sharedNames.join(", ")}`);
-  };
-  return { changeSettings: names.map(known) };
+/** Returns the RESP port plus `step`. Undefined if the RESP port is 0 (any free port), or if the sum is not a port. */
+function portBeside(respPort: number, step: number): number | undefined {
+  return respPort === 0 || respPort + step > 65_535 ? undefined : respPort + step;
 }
 
-/**
- * Refuses an archive key or a webhook secret without its setting, unless the node can get that setting from other
- * nodes.
- */
-function checkSecretsAlone(configuration: Configuration, given: ReadonlyMap<SettingName, Given>): void {
-  const { cluster, engine, archiveKeyFile, webhookSecrets, changeSettings = [] } = configuration;
-  const hasOthers = cluster !== undefined || (engine !== undefined && isServiceEngine(engine));
-  if (archiveKeyFile !== undefined && (!hasOthers || changeSettings.includes("archive"))) {
-    throw refuse(`${given.get("archive-key-file")?.where}: there is no --archive that it could encrypt`);
+function clientTls(values: SettingValues, given: Given): ClientTls | undefined {
+  const { tls, tlsOptional, requireClientCertificates: requiresClientCertificate } = values;
+  if (tlsOptional && requiresClientCertificate) {
+    throw invalidConfiguration(
+      "--tls-optional lets clients connect without a certificate; leave out --require-client-certificates",
+    );
   }
-  if (webhookSecrets !== undefined && (!hasOthers || changeSettings.includes("webhook"))) {
-    const secret = given.get("webhook-secret-file") ?? given.get("webhook-secret");
-    throw refuse(`${secret?.where}: there is no --webhook whose messages it could sign`);
-  }
-}
-
-/** The settings that a standby cannot have, because they would change or share its log. */
-const notForStandbys: readonly SettingName[] = ["join", "cluster-peers", "engine", "shards"];
-
-function readStandbyOf(given: ReadonlyMap<SettingName, Given>): Pick<Configuration, "standbyOf"> {
-  const found = given.get("standby-of");
-  if (found === undefined) return {};
-  const other = notForStandbys.map((name) => given.get(name)).find((each) => each !== undefined);
-  if (other !== undefined) {
-    throw refuse(`${other.where} does not work with --standby-of: use it after this standby was promoted`);
-  }
-  const standbyOf = readSetting("standby-of", settings["standby-of"].schema, found).split(",");
-  const wrong = standbyOf.find((address) => !/^https?:\/\/[^/]/.test(address) || !URL.canParse(address));
-  if (wrong === undefined) return { standbyOf };
-  throw refuse(
-    `${found.where}: ${wrong} is not an address like http://10.0.0.1:7380; it is the HTTP port that is needed`,
-  );
-}
-
-function readWebhook(given: ReadonlyMap<SettingName, Given>): Pick<Configuration, "webhook" | "webhookSecrets"> {
-  const found = given.get("webhook");
-  if (found === undefined) {
-    const webhookSecrets = readWebhookSecrets(given);
-    return webhookSecrets === undefined ? {} : { webhookSecrets };
-  }
-  const url = readSetting("webhook", settings.webhook.schema, found);
-  const parsed = /^https?:/.test(url) && URL.canParse(url) ? new URL(url) : undefined;
-  if (parsed === undefined || parsed.username !== "" || parsed.password !== "") {
-    throw refuse(`${found.where}: this is no address like https://shop.example.com/warnings, without a user name`);
-  }
-  const secrets = readWebhookSecrets(given);
-  if (secrets !== undefined) return { webhook: { url, secrets } };
-  throw refuse(`${found.where} needs --webhook-secret-file, so that the receiver can trust it`);
-}
-
-function readWebhookSecrets(given: ReadonlyMap<SettingName, Given>): readonly Uint8Array[] | undefined {
-  const file = given.get("webhook-secret-file");
-  const secret = file ?? given.get("webhook-secret");
-  if (secret === undefined) return undefined;
-  const text = readSetting("webhook-secret", settings["webhook-secret"].schema, secret);
-  const secrets = parseWebhookSecrets(file === undefined ? text : readSecretFile(text));
-  if (typeof secrets === "string") throw refuse(`${secret.where}: ${secrets}`);
-  return secrets;
-}
-
-function readSetting<T>(name: SettingName, schema: z.ZodType<T>, given: Given | undefined): T {
-  const setting = describeSetting(name);
-  const { value, where } = given ?? { value: setting.default, where: `--${name}` };
-  if (value === undefined) {
-    throw refuse(`--${name} is required: ${setting.description} (or ${variableOf(name)}, or ${name} in the file)`);
-  }
-  const result = schema.safeParse(value);
-  if (result.success) return result.data;
-  const problem = result.error.issues.map((issue) => issue.message).join("; ");
-  throw refuse(`${where}: ${JSON.stringify(value)} is not valid: ${problem}`, result.error);
-}
-
-function fromFlags(flags: Readonly<Record<string, unknown>>): [SettingName, Given][] {
-  return Object.entries(flags)
-    .filter(([, value]) => value !== undefined)
-    .map(([name, value]) => [knownName(name, `--${name}`, "--"), { value, where: `--${name}` }]);
-}
-
-function fromEnvironment(environment: ConfigurationSources["environment"]): [SettingName, Given][] {
-  return Object.entries(environment)
-    .filter(
-      ([variable, value]) =>
-        variable.startsWith("QUIPU_") &&
-        !otherVariables.has(variable) &&
-        value !== undefined &&
-        !isServiceVariable(variable, value),
-    )
-    .map(([variable, value]) => {
-      const name = nameOfVariable(variable);
-      const known = settingNames.map(variableOf);
-      if (reservedNames.has(name)) throw reserved(variable);
-      if (!settingNames.some((setting) => setting === name)) {
-        throw refuse(`unknown variable ${variable}${suggestion(variable, known)}`);
-      }
-      return [name as SettingName, { value, where: variable }];
-    });
-}
-
-function fromFile({ file, settings: entries }: ConfigurationFile): [SettingName, Given][] {
-  return Object.entries(entries).map(([name, value]) => {
-    const where = `${name} in ${file}`;
-    return [knownName(name, where, ""), { value, where }];
-  });
-}
-
-function knownName(name: string, where: string, prefix: string): SettingName {
-  if (reservedNames.has(name)) throw reserved(where);
-  if (settingNames.some((setting) => setting === name)) return name as SettingName;
-  throw refuse(
-    `unknown setting ${where}${suggestion(
-      `${prefix}${name}`,
-      settingNames.map((setting) => `${prefix}${setting}`),
-    )}`,
-  );
-}
-
-function reserved(where: string): QuipuError {
-  return refuse(`${where} is reserved for a later release`);
-}
-
-function hostNames(list: string): readonly string[] {
-  const names = list.split(",").map((name) => name.trim().toLowerCase());
-  const wrong = names.find((name) => !/^[a-z0-9_-]+(\.[a-z0-9_-]+)*$/.test(name));
-  if (wrong === undefined) return names;
-  throw refuse(
-    `--allowed-hosts: ${JSON.stringify(wrong)} is not a host name; expected names without scheme or port, for example app.example.com`,
-  );
-}
-
-/** The tokens of the user admin. */
-function readAdminSecrets(given: ReadonlyMap<SettingName, Given>): readonly string[] {
-  return (["admin-secret-file", "admin-secret", "tokens"] as const).flatMap((name) => {
-    const found = given.get(name);
-    if (found === undefined) return [];
-    const text = readSetting(name, settings[name].schema, found);
-    const secrets = name === "tokens" ? text.split(",") : [name === "admin-secret" ? text : readSecretFile(text)];
-    return secrets.map((secret) => checkSecret(secret, found));
-  });
-}
-
-function checkSecret(text: string, { where }: Given): string {
-  const secret = text.trim();
-  // A token in an Authorization header cannot contain such characters (RFC 6750 §2.1).
-  if (/[^!-~]/.test(secret)) throw refuse(`${where}: a secret has no blanks and only ASCII characters`);
-  if (secret.length >= secretCharactersMin) return secret;
-  throw refuse(
-    `${where}: ${secret.length} characters, at least ${secretCharactersMin} are needed; openssl rand -hex 32`,
-  );
-}
-
-function isOn(given: ReadonlyMap<SettingName, Given>, name: "require-client-certificates" | "tls-optional"): boolean {
-  const found = given.get(name);
-  return found !== undefined && readSetting(name, settings[name].schema, found);
-}
-
-function readTls(given: ReadonlyMap<SettingName, Given>): ClientTls | undefined {
-  const requiresClientCertificate = isOn(given, "require-client-certificates");
-  const isOptional = isOn(given, "tls-optional");
-  if (isOptional && requiresClientCertificate) {
-    throw refuse("--tls-optional lets clients connect without a certificate; leave out --require-client-certificates");
-  }
-  const directory = given.get("tls");
-  if (directory !== undefined) {
-    const where = readSetting("tls", settings.tls.schema, directory);
+  if (tls !== undefined) {
     const required = { certificate: true, ca: requiresClientCertificate };
-    return { files: new CertificateFiles(where, directory.where, required, isOptional), requiresClientCertificate };
+    const files = new CertificateFiles(tls, given.get("tls") ?? "--tls", required, tlsOptional);
+    return { files, requiresClientCertificate };
   }
-  if (requiresClientCertificate)
-    throw refuse("--require-client-certificates needs --tls: the server has no certificate");
-  if (isOptional && !given.has("peer-tls")) throw refuse("--tls-optional needs --tls: the server has no certificate");
+  const problem = "needs --tls: the server has no certificate";
+  if (requiresClientCertificate) throw invalidConfiguration(`--require-client-certificates ${problem}`);
+  if (tlsOptional && values.peerTls === undefined) throw invalidConfiguration(`--tls-optional ${problem}`);
   return undefined;
 }
 
-/** Refuses combinations of settings that make no sense, before anything is opened. */
+function webhookSecrets({ webhook, webhookSecret, webhookSecretFile }: SettingValues, given: Given): readonly Uint8Array[] {
+  const where = firstGiven(given, ["webhook-secret-file", "webhook-secret"]);
+  if (where !== undefined) {
+    return parseWebhookSecrets(webhookSecretFile === undefined ? (webhookSecret ?? "") : readSecretFile(webhookSecretFile), where);
+  }
+  if (webhook === undefined) return [];
+  throw invalidConfiguration(`${given.get("webhook")} needs --webhook-secret-file, so that the receiver can trust it`);
+}
+
+function adminSecrets({ adminSecretFile, adminSecret, tokens = [] }: SettingValues, given: Given): readonly string[] {
+  const fromFile = adminSecretFile && parseToken(readSecretFile(adminSecretFile), given.get("admin-secret-file") ?? "");
+  return [fromFile, adminSecret, ...tokens].filter((token) => token !== undefined);
+}
+
+function clusterSettings(values: SettingValues, given: Given, tls: ClientTls | undefined): ClusterSettings | undefined {
+  if (firstGiven(given, makeCluster) === undefined) {
+    const stray = firstGiven(given, needCluster);
+    if (stray === undefined) return undefined;
+    throw invalidConfiguration(`${stray} is a setting of a cluster; also set --cluster-secret-file`);
+  }
+  const { name, join = [], label: labels = [], advertise: told } = values;
+  const peers = initialPeers(values);
+  const secret = readSecret(values.clusterSecretFile, values.clusterSecret);
+  const own = name === undefined ? undefined : peers.get(name);
+  const port =
+    values.peerPort ?? own?.port ?? told?.port ?? portBeside(values.respPort, portSteps.peers) ?? peerPortDefault;
+  const advertise = told === undefined ? own : { host: told.host, port: told.port ?? port };
+  const host = values.peerBind ?? (advertise !== undefined && isLoopback(advertise.host) ? advertise.host : "0.0.0.0");
+  return { name, peers, join, advertise, labels, listen: { host, port }, secret, tls: peerTls(values, tls) };
+}
+
+/** Checks --cluster-peers. A node that is not in the list is accepted only with --join, and then ignores the list. */
+function initialPeers({ clusterPeers, name, join }: SettingValues): ReadonlyMap<string, PeerAddress> {
+  if (clusterPeers === undefined) return new Map();
+  const names = [...clusterPeers.keys()].join(", ");
+  if (name === undefined) throw invalidConfiguration(`--name is required with --cluster-peers: which of ${names}?`);
+  if (clusterPeers.has(name)) return clusterPeers;
+  if (join !== undefined) return new Map();
+  throw invalidConfiguration(
+    `--name ${name} is not among --cluster-peers: ${names}. To add it to a cluster that runs, use --join`,
+  );
+}
+
+/** Returns the certificates for connections between nodes. Nodes verify each other, so they need ca.crt. */
+function peerTls({ peerTls: directory, tlsOptional }: SettingValues, tls: ClientTls | undefined): CertificateFiles | undefined {
+  const required = { certificate: true, ca: true };
+  if (directory !== undefined) return new CertificateFiles(directory, "--peer-tls", required, tlsOptional);
+  if (tls === undefined || tls.files.ca !== undefined) return tls?.files;
+  throw invalidConfiguration(
+    `--tls: ${tls.files.directory} has no ca.crt, with which the nodes of a cluster check each other's certificates. ` +
+      "Add it, or give --peer-tls (quipu certificates create makes such a directory)",
+  );
+}
+
+function serviceSettings(values: SettingValues): ServiceSettings {
+  const { engineUser: name, engineTls } = values;
+  let password = values.enginePassword;
+  // Many people put the password into a PostgreSQL address. It must not end up in the log's chain or in messages.
+  const withoutPassword = (endpoint: string): string => {
+    const url = /^postgres(?:ql)?:/.test(endpoint) && URL.canParse(endpoint) ? new URL(endpoint) : undefined;
+    if (url === undefined || url.password === "") return endpoint;
+    password ??= decodeURIComponent(url.password);
+    url.password = "";
+    return url.href;
+  };
+  const endpoints = values.endpoints?.map(withoutPassword);
+  const others = Object.fromEntries(
+    serviceEngineNames.map((engine) => [engine, values[`${engine}Endpoints`]?.map(withoutPassword)]),
+  );
+  const hasPostgres = [endpoints, others["postgresql"]].flat().some((each) => each?.startsWith("postgres"));
+  if (name !== undefined && password === undefined) {
+    throw invalidConfiguration("--engine-user also needs QUIPU_ENGINE_PASSWORD");
+  }
+  if (name === undefined && password !== undefined && !hasPostgres) {
+    throw invalidConfiguration("QUIPU_ENGINE_PASSWORD also needs --engine-user");
+  }
+  const required = { certificate: false, ca: true };
+  return {
+    endpoints,
+    endpointsOf: others,
+    prefix: values.enginePrefix,
+    user: name === undefined || password === undefined ? undefined : { name, password },
+    password: hasPostgres ? password : undefined,
+    tls: engineTls === undefined ? undefined : new CertificateFiles(engineTls, "--engine-tls", required),
+  };
+}
+
+/** Refuses an archive key or a webhook secret without its setting, unless other nodes can supply that setting. */
+function checkSecretsAlone({ cluster, engine, changeSettings }: Configuration, given: Given): void {
+  const hasOthers = cluster !== undefined || (engine !== undefined && isServiceEngine(engine));
+  const isMissing = (name: "archive" | "webhook"): boolean =>
+    !given.has(name) && (!hasOthers || changeSettings.includes(name));
+  const key = given.get("archive-key-file");
+  if (key !== undefined && isMissing("archive")) {
+    throw invalidConfiguration(`${key}: there is no --archive that it could encrypt`);
+  }
+  const secret = firstGiven(given, ["webhook-secret-file", "webhook-secret"]);
+  if (secret !== undefined && isMissing("webhook")) {
+    throw invalidConfiguration(`${secret}: there is no --webhook whose messages it could sign`);
+  }
+}
+
 function checkEngine({ engine, cluster, service, shards }: Configuration): void {
   if (engine === undefined) return;
   if (isServiceEngine(engine) && cluster === undefined && shards !== undefined) {
-    throw refuse(
+    throw invalidConfiguration(
       `--shards does not work with --engine ${engine}: nodes that store their log in a service have one shard`,
     );
   }
   if (isServiceEngine(engine) && endpointsOf(engine, service, engine) === undefined) {
-    throw refuse(
+    throw invalidConfiguration(
       `--engine ${engine} needs --endpoints with the addresses of the service, for example ${endpointExamples[engine]}`,
     );
   }
   if ((engine === "raft" || engine === "multi-paxos") && cluster === undefined) {
-    throw refuse(`--engine ${engine} needs a cluster; also set --cluster-secret-file`);
+    throw invalidConfiguration(`--engine ${engine} needs a cluster; also set --cluster-secret-file`);
   }
   if (engine === "local" && cluster !== undefined && cluster.peers.size > 1) {
-    throw refuse(
+    throw invalidConfiguration(
       "--engine local stores the log on one node only; a cluster of several nodes needs raft or multi-paxos",
     );
   }
@@ -345,7 +217,7 @@ function checkPorts(configuration: Configuration): void {
   ] as const;
   for (const [at, [name, port]] of ports.entries()) {
     const other = ports.slice(0, at).find(([, taken]) => taken === port && port !== 0);
-    if (other !== undefined) throw refuse(`${other[0]} and ${name} are both ${port}; use different ports`);
+    if (other !== undefined) throw invalidConfiguration(`${other[0]} and ${name} are both ${port}; use different ports`);
   }
 }
 

@@ -1,7 +1,6 @@
 /** A node's settings for the etcd, ZooKeeper or PostgreSQL that stores a log. */
-import { QuipuError } from "@quipu/core";
-import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
-import { type EngineName, isServiceEngine, type ServiceEngineName, serviceEngineNames } from "./engine-names.ts";
+import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
+import { type EngineName, isServiceEngine, type ServiceEngineName } from "./engine-names.ts";
 
 export interface ServiceSettings {
   /**
@@ -10,23 +9,13 @@ export interface ServiceSettings {
    */
   readonly endpoints: readonly string[] | undefined;
   /** The endpoints of other services to which the log may move. */
-  readonly endpointsOf?: Partial<Record<ServiceEngineName, readonly string[]>>;
+  readonly endpointsOf?: Partial<Record<ServiceEngineName, readonly string[] | undefined>>;
   readonly prefix: string | undefined;
   readonly user: { readonly name: string; readonly password: string } | undefined;
   /** The password for PostgreSQL, whose addresses already contain the user. */
   readonly password?: string | undefined;
   readonly tls: CertificateFiles | undefined;
-  /** The limits on the use of etcd. If absent, the defaults of `@quipu/log-etcd` apply. */
-  readonly etcd?: { readonly quotaBytes: number; readonly compactAfterMs: number };
 }
-
-type ServiceSettingName =
-  | "endpoints"
-  | `${ServiceEngineName}-endpoints`
-  | "engine-prefix"
-  | "engine-user"
-  | "engine-password"
-  | "engine-tls";
 
 /** Example endpoints, for errors about missing addresses. */
 export const endpointExamples: Readonly<Record<ServiceEngineName, string>> = {
@@ -34,60 +23,6 @@ export const endpointExamples: Readonly<Record<ServiceEngineName, string>> = {
   zookeeper: "127.0.0.1:2181",
   postgresql: "postgres://user@127.0.0.1:5432/database",
 };
-
-/**
- * Reads the settings of external services. Throws INVALID_CONFIGURATION for a user without a password, a certificate
- * without a key, or the reverse.
- */
-export function readServiceSettings(read: (name: ServiceSettingName) => string | undefined): ServiceSettings {
-  let password = read("engine-password");
-  const list = (setting: "endpoints" | `${ServiceEngineName}-endpoints`): readonly string[] | undefined => {
-    const endpoints = read(setting)
-      ?.split(",")
-      .map((each) => each.trim())
-      .filter((each) => each !== "");
-    if (endpoints?.length === 0) throw refuse(`--${setting} is empty: expected host:port,host:port,...`);
-    return endpoints?.map((endpoint) => {
-      const parts = withoutPassword(endpoint);
-      password ??= parts.password;
-      return parts.endpoint;
-    });
-  };
-  const endpoints = list("endpoints");
-  const endpointsOfEach = Object.fromEntries(
-    serviceEngineNames.flatMap((name) => {
-      const own = list(`${name}-endpoints`);
-      return own === undefined ? [] : [[name, own]];
-    }),
-  );
-  const name = read("engine-user");
-  const hasPostgres = [endpoints, endpointsOfEach["postgresql"]].flat().some((each) => each?.startsWith("postgres"));
-  if (name !== undefined && password === undefined) throw refuse("--engine-user also needs QUIPU_ENGINE_PASSWORD");
-  if (name === undefined && password !== undefined && !hasPostgres) {
-    throw refuse("QUIPU_ENGINE_PASSWORD also needs --engine-user");
-  }
-  const tls = read("engine-tls");
-  return {
-    endpoints,
-    ...(Object.keys(endpointsOfEach).length === 0 ? {} : { endpointsOf: endpointsOfEach }),
-    prefix: read("engine-prefix"),
-    user: name === undefined || password === undefined ? undefined : { name, password },
-    ...(hasPostgres && password !== undefined ? { password } : {}),
-    tls: tls === undefined ? undefined : new CertificateFiles(tls, "--engine-tls", { certificate: false, ca: true }),
-  };
-}
-
-/**
- * Splits the password off a PostgreSQL address, where many people put it. It must not end up in the log's chain or in
- * messages.
- */
-function withoutPassword(endpoint: string): { readonly endpoint: string; readonly password?: string } {
-  const url = /^postgres(?:ql)?:/.test(endpoint) && URL.canParse(endpoint) ? new URL(endpoint) : undefined;
-  if (url === undefined || url.password === "") return { endpoint };
-  const password = decodeURIComponent(url.password);
-  url.password = "";
-  return { endpoint: url.href, password };
-}
 
 /** Returns the endpoints of a service from a node's own settings, or undefined if there are none. */
 export function endpointsOf(
@@ -112,8 +47,4 @@ export function amongOwn(own: readonly string[], asked: readonly string[]): read
   const places = new Map(own.map((endpoint) => [placeText(endpoint), endpoint]));
   const found = asked.map((endpoint) => places.get(placeText(endpoint)));
   return found.includes(undefined) ? undefined : (found as readonly string[]);
-}
-
-function refuse(message: string): QuipuError {
-  return new QuipuError("INVALID_CONFIGURATION", message);
 }

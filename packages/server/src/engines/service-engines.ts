@@ -33,8 +33,8 @@ export interface ServiceEnginesOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly log: Log;
-  /** Returns the cluster's shared etcd settings, which override `settings.etcd`. */
-  readonly etcd?: () => ServiceSettings["etcd"];
+  /** Returns the limits on the use of etcd that are in effect. Without them, those of `@quipu/log-etcd` apply. */
+  readonly etcd?: () => { readonly quotaBytes: number; readonly compactAfterMs: number } | undefined;
   /** The owner of the logs: see `ExternalEngineOptions`. */
   readonly owner?: string;
   /**
@@ -260,7 +260,7 @@ export class ServiceEngines {
 }
 
 async function etcd(
-  { user, tls, etcd: use }: ServiceSettings,
+  { user, tls }: ServiceSettings,
   endpoints: readonly string[],
   prefix: string,
   { clock, log, etcd: presentLimits }: ServiceEnginesOptions,
@@ -272,7 +272,6 @@ async function etcd(
     ),
     prefix: prefix.endsWith("/") ? prefix : `${prefix}/`,
     clock,
-    ...use,
     presentLimits: () => presentLimits?.(),
     ...(user === undefined ? {} : { user }),
     ...(tls === undefined ? {} : { tls: () => ({ ca: tls.ca, cert: tls.certificate, key: tls.key }) }),

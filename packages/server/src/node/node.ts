@@ -28,7 +28,6 @@ import { openStandbyRuntime, requireNoStandby } from "../standby/standby-runtime
 import { PromotionWatch } from "../standby/promotion-watch.ts";
 import { keepRules } from "../rules/keep-rules.ts";
 import { SettingsController } from "../shared-settings/settings-controller.ts";
-import { mebibyte, numberOf } from "../shared-settings/shared-values.ts";
 import type { ListenAddress, NodeEndpoints, NodeStatus } from "../status/node-status.ts";
 import { LimitController } from "../users/limit-controller.ts";
 import { Users } from "../users/users.ts";
@@ -207,15 +206,14 @@ async function followSettings(
   { configuration, log }: NodeOptions,
   { users, clients, resp, outlets, monitor }: Followers,
 ): Promise<void> {
-  let wanted = configuration.clientsMax;
+  let wanted = configuration.maxClients;
   const apply = (): void => {
-    const { values } = settings;
-    users.useAdminHashes(values.login);
-    for (const server of [resp.plain, resp.cluster]) server.isFlushAllowed = values["allow-flush"] === true;
-    const memory = values["client-memory-mebibytes"];
-    clients.memory.limitTo(memory && memory * mebibyte);
-    if (wanted === numberOf(values, "max-clients")) return;
-    wanted = numberOf(values, "max-clients");
+    users.useAdminHashes(settings.values.login);
+    for (const server of [resp.plain, resp.cluster]) server.isFlushAllowed = settings.get("allow-flush");
+    const memory = settings.get("client-memory-mebibytes");
+    clients.memory.limitTo(memory && memory * 1024 * 1024);
+    if (wanted === settings.get("max-clients")) return;
+    wanted = settings.get("max-clients");
     clients.slots.max = possibleClients(wanted, configuration, log);
   };
   await settings.settle(runtime, monitor);
@@ -235,7 +233,7 @@ function operationsOf(
   phase: () => Phase,
 ): Pick<HttpServerOptions, "operate" | "transactions" | "backup" | "watched" | "allowedHosts" | "isClosed"> {
   return {
-    allowedHosts: () => settings.values["allowed-hosts"] ?? [],
+    allowedHosts: () => settings.get("allowed-hosts") ?? [],
     isClosed: () => phase() === "starting" && (runtime.backup !== undefined || runtime.isServing),
     operate: (request) => promotion.operate(request) ?? runtime.operate(request),
     transactions: () => transactionsOf(runtime, phase()),

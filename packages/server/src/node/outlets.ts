@@ -13,7 +13,7 @@ import type { HeldPort } from "../http/held-port.ts";
 import type { Metrics } from "../metrics/metrics.ts";
 import type { PromotionWatch } from "../standby/promotion-watch.ts";
 import type { SettingsController } from "../shared-settings/settings-controller.ts";
-import { archiveKeyFileOf, webhookSecretsOf } from "../shared-settings/shared-values.ts";
+import { archiveKeyFileOf } from "../shared-settings/shared-values.ts";
 import { areEqual, lackOf } from "../shared-settings/stored-settings.ts";
 import type { ArchiveStatus } from "../status/node-status.ts";
 import { hashOf } from "../users/users.ts";
@@ -112,7 +112,7 @@ export class Outlets {
     const url = this.#mayRun("webhook") ? settings.values.webhook?.url : undefined;
     if (url === this.#webhook?.url) return;
     this.#webhook?.running.close();
-    const common = { secrets: webhookSecretsOf(configuration), clock, log };
+    const common = { secrets: configuration.webhookSecrets, clock, log };
     this.#webhook =
       url === undefined
         ? undefined

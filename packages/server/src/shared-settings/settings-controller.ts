@@ -7,15 +7,12 @@ import { type Clock, QuipuError } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { Controller, type ControllerMonitor, machinesOf } from "@quipu/shard";
 import { SystemEntry } from "../common/system-entry.ts";
-import type { Configuration } from "../config/settings.ts";
-import { type SharedName, sharedNames } from "../config/shared-names.ts";
+import { type Configuration, settings as rows, type SettingValue, type SharedName, sharedNames, type SharedRowName } from "../config/settings.ts";
 import type { RuntimeSettings } from "../core/runtime-start.ts";
 import type { NodeRuntime } from "../core/node-runtime.ts";
 import { externalLogBackendOf } from "../engines/external-log-backend.ts";
 import type { SettingsStatus } from "../status/node-status.ts";
 import {
-  mebibyte,
-  numberOf,
   type OwnSettings,
   ownSettingsOf,
   ownSettingsSchema,
@@ -72,6 +69,11 @@ export class SettingsController implements RuntimeSettings {
     return this.#present?.values ?? this.own.values;
   }
 
+  /** Returns the value in effect of a shared setting. */
+  get<Name extends SharedRowName>(name: Name): SettingValue<Name> {
+    return (this.values[name] ?? rows[name].default) as SettingValue<Name>;
+  }
+
   /** The settings and their warnings, for the status. Undefined until the node knows the settings. */
   get status(): SettingsStatus | undefined {
     if (this.#present === undefined) return undefined;
@@ -94,8 +96,8 @@ export class SettingsController implements RuntimeSettings {
 
   get etcd(): RuntimeSettings["etcd"] {
     return {
-      quotaBytes: numberOf(this.values, "etcd-quota-mebibytes") * mebibyte,
-      compactAfterMs: numberOf(this.values, "etcd-history-seconds") * 1000,
+      quotaBytes: this.get("etcd-quota-mebibytes") * 1024 * 1024,
+      compactAfterMs: this.get("etcd-history-seconds") * 1000,
     };
   }
 
@@ -118,10 +120,10 @@ export class SettingsController implements RuntimeSettings {
    * Loads or stores the cluster's settings, and follows them from then on. Call it when the runtime serves. Rejects
    * with INVALID_CONFIGURATION, and stores nothing, if the node lacks a secret.
    */
-  async settle(core: NodeRuntime, monitor?: ControllerMonitor): Promise<void> {
+  async settle(runtime: NodeRuntime, monitor?: ControllerMonitor): Promise<void> {
     for (let isTold = false; ; isTold = true) {
       try {
-        await this.#store(core, true);
+        await this.#store(runtime, true);
         break;
       } catch (error) {
         if (!isPassing(error) || this.#isClosed) throw error;
@@ -130,7 +132,7 @@ export class SettingsController implements RuntimeSettings {
       await new Promise<void>((resolve) => void this.#clock.setTimer(checkIntervalMs, resolve));
     }
     if (this.#isClosed) return;
-    const options = { name: "settings", intervalMs: checkIntervalMs, reconcile: () => this.#reconcile(core) };
+    const options = { name: "settings", intervalMs: checkIntervalMs, reconcile: () => this.#reconcile(runtime) };
     this.#loop = new Controller({ clock: this.#clock, monitor }, options);
   }
 
@@ -143,8 +145,8 @@ export class SettingsController implements RuntimeSettings {
    * Merges this node's settings into the cluster's, and stores any change. `mayRefuse` is true while the node serves no
    * clients yet.
    */
-  async #store(core: NodeRuntime, mayRefuse: boolean): Promise<void> {
-    const { follows, stoppedReplicas, cluster, incarnation } = core.status();
+  async #store(runtime: NodeRuntime, mayRefuse: boolean): Promise<void> {
+    const { follows, stoppedReplicas, cluster, incarnation } = runtime.status();
     const { cluster: flags } = this.#configuration;
     const isAlone = flags === undefined && externalLogBackendOf(this.#configuration) === undefined;
     const node: StartingNode = {
@@ -160,7 +162,7 @@ export class SettingsController implements RuntimeSettings {
       if (refusal !== undefined) throw new QuipuError("INVALID_CONFIGURATION", refusal);
       return after;
     };
-    const known = knownTo(core) ?? noSettings;
+    const known = knownTo(runtime) ?? noSettings;
     // Neither a standby nor a node whose shard 0 is stopped can write. The latter must still start, or nobody could
     // void the command that stopped it.
     if (follows !== undefined || stoppedReplicas?.some(({ shard }) => shard === 0) === true) {
@@ -170,16 +172,16 @@ export class SettingsController implements RuntimeSettings {
     // version first.
     const isUsual = settingsAfterStart(known, node) === known && refusalFor(known) === undefined;
     if (isUsual && this.own.changes.length === 0) return this.#take(known, true);
-    this.#take(await entry.change(core.handler, next, noSettings), true);
+    this.#take(await entry.change(runtime.handler, next, noSettings), true);
     if (this.own.changes.length === 0) return;
     const text =
       "the cluster has this node's values of these settings now; leave out --change-settings at the next start";
     this.#log.warn({ settings: this.own.changes }, text);
   }
 
-  async #reconcile(core: NodeRuntime): Promise<void> {
-    if (!this.#isStored) return await this.#store(core, false).catch((error: unknown) => this.#loop?.failed(error));
-    const known = knownTo(core);
+  async #reconcile(runtime: NodeRuntime): Promise<void> {
+    if (!this.#isStored) return await this.#store(runtime, false).catch((error: unknown) => this.#loop?.failed(error));
+    const known = knownTo(runtime);
     // While a replica loads a snapshot, it has no settings or older ones.
     if (known !== undefined && known.version > (this.#present?.version ?? 0)) this.#take(known, true);
   }

@@ -6,16 +6,17 @@ import { createHash } from "node:crypto";
 import path from "node:path";
 import { z } from "zod";
 import { isAddress, readKey } from "../backup/place.ts";
-import { type Configuration, settings } from "../config/settings.ts";
-import { type SharedName, sharedNames } from "../config/shared-names.ts";
+import { type Configuration, fieldOf, settings, type SettingValue, type SharedName, sharedNames, type SharedRowName, sharedRowNames } from "../config/settings.ts";
 import { hashOf } from "../users/users.ts";
 
 /** The TLS requirements for clients, from the weakest to the strictest. */
 export const tlsLevels = ["optional", "required", "client-certificates"] as const;
 export type TlsLevel = (typeof tlsLevels)[number];
 
+type SharedRows = { readonly [Name in SharedRowName]?: SettingValue<Name> | undefined };
+
 /** The values of the shared settings. An absent setting is off, or has its default. */
-export interface SharedValues {
+export interface SharedValues extends SharedRows {
   /** The hashes of the admin user's tokens. */
   readonly login?: readonly string[] | undefined;
   readonly tls?: TlsLevel | undefined;
@@ -23,12 +24,6 @@ export interface SharedValues {
   readonly archive?: { readonly place: string; readonly key?: string | undefined } | undefined;
   /** The URL of the webhook. `secrets` are the hashes of the secrets that sign its messages. */
   readonly webhook?: { readonly url: string; readonly secrets: readonly string[] } | undefined;
-  readonly "allow-flush"?: true | undefined;
-  readonly "allowed-hosts"?: readonly string[] | undefined;
-  readonly "max-clients"?: number | undefined;
-  readonly "client-memory-mebibytes"?: number | undefined;
-  readonly "etcd-quota-mebibytes"?: number | undefined;
-  readonly "etcd-history-seconds"?: number | undefined;
 }
 
 const texts = z.array(z.string());
@@ -38,12 +33,7 @@ export const sharedValuesSchema: z.ZodType<SharedValues> = z.object({
   tls: z.enum(tlsLevels).optional(),
   archive: z.object({ place: z.string(), key: z.string().optional() }).optional(),
   webhook: z.object({ url: z.string(), secrets: texts }).optional(),
-  "allow-flush": z.literal(true).optional(),
-  "allowed-hosts": texts.optional(),
-  "max-clients": z.number().optional(),
-  "client-memory-mebibytes": z.number().optional(),
-  "etcd-quota-mebibytes": z.number().optional(),
-  "etcd-history-seconds": z.number().optional(),
+  ...Object.fromEntries(sharedRowNames.map((name) => [name, z.transform((value) => settings[name].type(value, name)).optional()])),
 });
 
 /** The settings that a node was started with. A joining node sends them to the cluster. */
@@ -66,17 +56,16 @@ export const ownSettingsSchema: z.ZodType<OwnSettings> = z.object({
   changes: z.array(z.enum(sharedNames)),
 });
 
-export const mebibyte: number = 1024 * 1024;
-
 /**
  * Extracts a node's own values from its configuration. Throws INVALID_CONFIGURATION if the key of the archive cannot be
  * read.
  */
 export function ownSettingsOf(configuration: Configuration): OwnSettings {
-  const { adminSecrets, archive, webhook, allowedHosts, clientMemoryBytes, service } = configuration;
+  const { adminSecrets, archive, webhook } = configuration;
   const key = readKey(archiveKeyFileOf(configuration));
   const archiveKey = key && hashOfSecret(key);
-  const webhookSecrets = sorted(webhookSecretsOf(configuration).map(hashOfSecret));
+  const webhookSecrets = sorted(configuration.webhookSecrets.map(hashOfSecret));
+  const rows = sharedRowNames.map((name) => [name, configuration[fieldOf(name)]] as const);
   const values: SharedValues = {
     login: adminSecrets.length === 0 ? undefined : sorted(adminSecrets.map(hashOf)),
     tls: tlsLevelOf(configuration),
@@ -85,34 +74,14 @@ export function ownSettingsOf(configuration: Configuration): OwnSettings {
       place: isAddress(archive.place) ? archive.place : path.resolve(archive.place),
       key: archiveKey,
     },
-    webhook: webhook && { url: webhook.url, secrets: webhookSecrets },
-    "allow-flush": configuration.allowFlush ? true : undefined,
-    "allowed-hosts": allowedHosts.length === 0 ? undefined : sorted(allowedHosts),
-    "max-clients": unlessDefault("max-clients", configuration.clientsMax),
-    "client-memory-mebibytes": clientMemoryBytes && clientMemoryBytes / mebibyte,
-    "etcd-quota-mebibytes": service.etcd && unlessDefault("etcd-quota-mebibytes", service.etcd.quotaBytes / mebibyte),
-    "etcd-history-seconds": service.etcd && unlessDefault("etcd-history-seconds", service.etcd.compactAfterMs / 1000),
+    webhook: webhook === undefined ? undefined : { url: webhook, secrets: webhookSecrets },
+    ...Object.fromEntries(rows.filter(([name, value]) => value !== settings[name].default)),
   };
-  return { values, archiveKey, webhookSecrets, changes: configuration.changeSettings ?? [] };
+  return { values, archiveKey, webhookSecrets, changes: configuration.changeSettings };
 }
 
 export function archiveKeyFileOf({ archive, archiveKeyFile }: Configuration): string | undefined {
   return archive?.keyFile ?? archiveKeyFile;
-}
-
-export function webhookSecretsOf({ webhook, webhookSecrets }: Configuration): readonly Uint8Array[] {
-  return webhook?.secrets ?? webhookSecrets ?? [];
-}
-
-type NumberName = "max-clients" | "etcd-quota-mebibytes" | "etcd-history-seconds";
-
-/** Returns the value of a numeric setting, or its default. */
-export function numberOf(values: SharedValues, name: NumberName): number {
-  return values[name] ?? (settings[name].default as number);
-}
-
-function unlessDefault(name: NumberName, value: number): number | undefined {
-  return value === settings[name].default ? undefined : value;
 }
 
 function tlsLevelOf({ tls }: Configuration): TlsLevel | undefined {

@@ -3,7 +3,7 @@
  * (docs/design/membership.md#cluster-settings).
  */
 import { z } from "zod";
-import { type SharedName, sharedNames } from "../config/shared-names.ts";
+import { type SharedName, sharedNames } from "../config/settings.ts";
 import {
   type OwnSettings,
   type SharedValues,

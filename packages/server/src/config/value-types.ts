@@ -1,0 +1,109 @@
+/** The types of the values of settings. Each checks a value from a flag, a variable or the YAML file, and converts it. */
+import { QuipuError } from "@quipu/core";
+import { z } from "zod";
+
+/**
+ * Converts a value, or throws INVALID_CONFIGURATION. `where` is its source as the user wrote it: `--resp-port`,
+ * `QUIPU_RESP_PORT` or `resp-port in quipu.yaml`. The type of a shared setting must also accept its own result, which the
+ * cluster stores as JSON.
+ */
+export type ValueType<T> = (value: unknown, where: string) => T;
+type TextParser<T> = (text: string, where: string) => T;
+
+/** Shorter tokens could be guessed by brute force. */
+const tokenCharactersMin = 16;
+
+export function invalidConfiguration(message: string, cause?: unknown): QuipuError {
+  return new QuipuError("INVALID_CONFIGURATION", message, { cause });
+}
+
+export function checked<T>(schema: z.ZodType<T>): ValueType<T> {
+  return (value, where) => {
+    const result = schema.safeParse(value);
+    if (result.success) return result.data;
+    const problem = result.error.issues.map((issue) => issue.message).join("; ");
+    throw invalidConfiguration(`${where}: ${JSON.stringify(value)} is not valid: ${problem}`, result.error);
+  };
+}
+
+export function integer(min: number, max: number): ValueType<number> {
+  return checked(z.coerce.number().int().min(min).max(max));
+}
+
+export const text: ValueType<string> = checked(z.string().min(1));
+export const port: ValueType<number> = integer(0, 65_535);
+/** Flags and variables are text; YAML has real booleans. */
+export const flag: ValueType<boolean> = checked(
+  z.union([z.boolean(), z.enum(["true", "false"]).transform((word) => word === "true")]),
+);
+export const replicaCount: ValueType<number> = checked(
+  z.coerce
+    .number()
+    .refine((count) => [1, 3, 5, 7].includes(count), "a shard has 1, 3, 5 or 7 replicas, so that a majority is clear"),
+);
+
+/** The type of a text that `parse` converts. */
+export function parsed<T>(parse: TextParser<T>): ValueType<T> {
+  return (value, where) => parse(text(value, where), where);
+}
+
+/** The type of an array, or of a text whose items are separated by commas. It has at least one item. */
+export function listOf<T>(parse: TextParser<T>): ValueType<readonly T[]> {
+  return (value, where) => {
+    const parts = Array.isArray(value) ? value.map((part) => text(part, where)) : text(value, where).split(",");
+    const items = parts.map((part) => part.trim()).filter((part) => part !== "");
+    if (items.length === 0) throw invalidConfiguration(`${where} is empty: expected values, separated by commas`);
+    return items.map((item) => parse(item, where));
+  };
+}
+
+export const endpoints: ValueType<readonly string[]> = listOf((endpoint) => endpoint);
+
+/** Host names in lower case, sorted and without repetitions, so that equal sets are equal lists. */
+export const hostNames: ValueType<readonly string[]> = (value, where) =>
+  [...new Set(listOf(hostName)(value, where))].toSorted();
+
+function hostName(word: string, where: string): string {
+  if (/^[a-z0-9_-]+(\.[a-z0-9_-]+)*$/i.test(word)) return word.toLowerCase();
+  throw invalidConfiguration(
+    `${where}: ${JSON.stringify(word)} is not a host name; expected names without scheme or port, for example app.example.com`,
+  );
+}
+
+export function httpAddress(address: string, where: string): string {
+  if (/^https?:\/\/[^/]/.test(address) && URL.canParse(address)) return address;
+  throw invalidConfiguration(
+    `${where}: ${address} is not an address like http://10.0.0.1:7380; it is the HTTP port that is needed`,
+  );
+}
+
+export function webhookUrl(address: string, where: string): string {
+  const url = /^https?:/.test(address) && URL.canParse(address) ? new URL(address) : undefined;
+  if (url?.username === "" && url.password === "") return address;
+  throw invalidConfiguration(`${where}: this is no address like https://shop.example.com/warnings, without a user name`);
+}
+
+/** Checks a token of the user admin, and removes the white space around it. */
+export function parseToken(word: string, where: string): string {
+  const token = word.trim();
+  // A token in an Authorization header cannot contain such characters (RFC 6750 §2.1).
+  if (/[^!-~]/.test(token)) throw invalidConfiguration(`${where}: a secret has no blanks and only ASCII characters`);
+  if (token.length >= tokenCharactersMin) return token;
+  throw invalidConfiguration(
+    `${where}: ${token.length} characters, at least ${tokenCharactersMin} are needed; openssl rand -hex 32`,
+  );
+}
+
+/**
+ * Parses the secrets that sign warnings, in the format of Standard Webhooks: `whsec_` and 24 to 64 bytes in Base64.
+ * White space separates several: while a secret is being replaced, receivers accept a signature with either.
+ */
+export function parseWebhookSecrets(list: string, where: string): readonly Uint8Array[] {
+  const words = list.split(/\s+/).filter((word) => word !== "");
+  if (words.length === 0) throw invalidConfiguration(`${where}: there is no secret`);
+  const secrets = words.map((word) => Buffer.from(/^whsec_(.*)/.exec(word)?.[1] ?? "", "base64"));
+  if (secrets.every(({ length }) => length >= 24 && length <= 64)) return secrets;
+  throw invalidConfiguration(
+    `${where}: a secret is whsec_ and 24 to 64 random bytes in Base64: echo "whsec_$(openssl rand -base64 32)"`,
+  );
+}
