@@ -1,7 +1,7 @@
 /**
- * `npm run check` checks format, layering, types, lint and dead code. It writes only build output; `npm run fix`
- * repairs what the tools can repair. Each step prints one line with its time, and the output of its tool if it fails.
- * `npm run check -- lint types` runs only these steps.
+ * `npm run check` checks format, layering, the reference pages, types, lint and dead code. It writes only build output;
+ * `npm run fix` repairs what the tools can repair. Each step prints one line with its time, and the output of its tool
+ * if it fails. `npm run check -- lint types` runs only these steps.
  */
 import { spawnSync } from "node:child_process";
 import path from "node:path";
@@ -17,6 +17,7 @@ const root = path.resolve(import.meta.dirname, "..");
 const steps: readonly Step[] = [
   { name: "format", command: ["oxfmt", "--check"] },
   { name: "tidy", command: ["tsx", "scripts/tidy.ts"] },
+  { name: "reference", command: ["tsx", "--conditions=@quipu/source", "scripts/reference.ts", "--check"] },
   { name: "types", command: ["tsc", "-b"] },
   { name: "lint", command: ["oxlint", "--type-aware", "--deny-warnings", "--report-unused-disable-directives"] },
   { name: "dead code", command: ["knip"] },
@@ -46,6 +47,8 @@ if (unknown.length > 0) {
 }
 const failed = steps.filter((step) => wanted.length === 0 || wanted.includes(step.name)).filter((step) => !run(step));
 if (failed.length > 0) {
-  console.log(`check failed: ${failed.map((step) => step.name).join(", ")} (npm run fix repairs format and some lint)`);
+  console.log(
+    `check failed: ${failed.map((step) => step.name).join(", ")} (npm run fix repairs format, reference and some lint)`,
+  );
   process.exitCode = 1;
 }

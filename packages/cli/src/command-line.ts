@@ -43,7 +43,7 @@ export interface Program {
   readonly commands: ReadonlyMap<string, () => Promise<Command>>;
 }
 
-const quipu: Program = {
+export const quipu: Program = {
   name: "quipu",
   description: "A store for counters that must be right: durable, exactly once, within bounds.",
   examples: ["quipu start --data ./data", "quipu dev --nodes 3", "redis-cli -p 7379 INCR visits"],

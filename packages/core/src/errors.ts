@@ -1,5 +1,5 @@
 /**
- * The catalogue of expected failures. docs/reference/errors.md lists the same codes; a test compares them.
+ * The catalogue of expected failures. docs/reference/errors.md is generated from it.
  *
  * `definite`: the change was certainly not made. `unknown`: it may have been made; a retry with the same idempotency
  * key or session number shows which.

@@ -195,6 +195,15 @@ test("the admin's secret comes from the environment or a private file", () => {
   expect(refusal({ "admin-secret-file": file }).message).toMatch(/every user of this machine can read .*chmod 600/);
 });
 
+test("a list is a text with commas, or an array in the file", async () => {
+  const file = await readConfigurationFile(fileWith("hosts.yaml", "allowed-hosts: [b.example, A.example]\n"));
+  const hosts = ["a.example", "b.example"];
+  expect(loadConfiguration({ flags: { data: "d" }, environment: {}, file }).allowedHosts).toEqual(hosts);
+  const flags = { data: "d", "allowed-hosts": "b.example, a.example,b.example" };
+  expect(loadConfiguration({ flags, environment: {} }).allowedHosts).toEqual(hosts);
+  expect(refusal({ "allowed-hosts": "https://a.example" }).message).toMatch(/^--allowed-hosts: .* is not a host name/);
+});
+
 test("a public bind needs users", () => {
   for (const bind of ["0.0.0.0", "::", "192.168.1.4", "example.org"]) {
     const refused = refusal({ bind });

@@ -7,6 +7,7 @@ import { formatDuration, parseDuration } from "quipudb/rules/durations";
 import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
 
 export function lockCommand(): Command {
+  const owner = `${process.env["HOSTNAME"] ?? "process"}:${process.pid}`;
   return new Command("lock")
     .description("run a command while this process has a lock")
     .argument("<NAME>", "name of the lock")
@@ -21,7 +22,7 @@ export function lockCommand(): Command {
         "permits",
       ),
     )
-    .option("--owner <TEXT>", "who has it, for quipu locks", `${process.env["HOSTNAME"] ?? "process"}:${process.pid}`)
+    .addOption(new Option("--owner <TEXT>", "who has it, for quipu locks").default(owner, "HOSTNAME:PID"))
     .addOption(endpointOption("HTTP address of any node"))
     .addHelpText(
       "after",

@@ -1,6 +1,14 @@
 /** `quipu start`: flags and help. */
 import { Command, Option } from "commander";
-import { defaultTextOf, fieldOf, type SettingName, settingNames, settings, sharedNames, variableOf } from "quipudb/config/settings";
+import {
+  defaultTextOf,
+  fieldOf,
+  type SettingName,
+  settingNames,
+  settings,
+  sharedNames,
+  variableOf,
+} from "quipudb/config/settings";
 import { handleSignals } from "./signals.ts";
 
 export function startCommand(): Command {

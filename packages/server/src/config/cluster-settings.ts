@@ -66,7 +66,9 @@ export function isJoiningName(name: string): boolean {
 
 export function parseNodeName(text: string, where: string): string {
   if (namePattern.test(text) && !isJoiningName(text)) return text;
-  throw invalidConfiguration(`${where}: ${JSON.stringify(text)} is no name: letters, digits, ".", "-" and "_", at most 63 of them`);
+  throw invalidConfiguration(
+    `${where}: ${JSON.stringify(text)} is no name: letters, digits, ".", "-" and "_", at most 63 of them`,
+  );
 }
 
 /** Parses `host:port`. An IPv6 address must be in brackets. */
@@ -74,7 +76,9 @@ export function parsePeerAddress(text: string, where: string): PeerAddress {
   const match = /^(?:\[([0-9A-Fa-f:.]+)\]|([^\s:[\]]+)):(\d{1,5})$/.exec(text);
   const port = Number(match?.[3]);
   if (match === null || port < 1 || port > 65_535) {
-    throw invalidConfiguration(`${where}: ${JSON.stringify(text)} is no address: expected host:port, as in 10.0.0.5:7381`);
+    throw invalidConfiguration(
+      `${where}: ${JSON.stringify(text)} is no address: expected host:port, as in 10.0.0.5:7381`,
+    );
   }
   return { host: (match[1] ?? match[2]) as string, port };
 }
@@ -89,7 +93,9 @@ export function parseAdvertised(text: string, where: string): AdvertisedAddress 
   if (/:\d+$/.test(text) && !/^[0-9A-Fa-f]*:[0-9A-Fa-f:]*$/.test(text)) return parsePeerAddress(text, where);
   const host = text.replace(/^\[(.*)\]$/, "$1");
   if (/^[A-Za-z0-9.:_-]{1,253}$/.test(host)) return { host };
-  throw invalidConfiguration(`${where}: ${JSON.stringify(text)} is no address: expected a host or host:port, as in 10.0.0.5:7381`);
+  throw invalidConfiguration(
+    `${where}: ${JSON.stringify(text)} is no address: expected a host or host:port, as in 10.0.0.5:7381`,
+  );
 }
 
 const labelPattern = /^[A-Za-z0-9][A-Za-z0-9._/-]{0,62}=[A-Za-z0-9._/-]{1,63}$/;
@@ -125,12 +131,15 @@ export function parsePeers(text: string, where: string): ReadonlyMap<string, Pee
     if (peers.has(name)) throw invalidConfiguration(`${where}: ${name} is named twice`);
     const shown = formatAddress(address);
     const owner = owners.get(shown);
-    if (owner !== undefined) throw invalidConfiguration(`${where}: ${owner} and ${name} have the same address ${shown}`);
+    if (owner !== undefined)
+      throw invalidConfiguration(`${where}: ${owner} and ${name} have the same address ${shown}`);
     owners.set(shown, name);
     peers.set(name, address);
   }
-  if (peers.size === 0) throw invalidConfiguration(`${where}: no node is named: expected n1=host:port,n2=host:port,...`);
-  if (peers.size > clusterNodesMax) throw invalidConfiguration(`${where}: ${peers.size} nodes, at most ${clusterNodesMax}`);
+  if (peers.size === 0)
+    throw invalidConfiguration(`${where}: no node is named: expected n1=host:port,n2=host:port,...`);
+  if (peers.size > clusterNodesMax)
+    throw invalidConfiguration(`${where}: ${peers.size} nodes, at most ${clusterNodesMax}`);
   return peers;
 }
 
@@ -151,7 +160,9 @@ export function readSecret(file: string | undefined, text: string | undefined): 
   const secret = new TextEncoder().encode((file === undefined ? (text as string) : readSecretFile(file)).trim());
   if (secret.length >= secretBytesMin) return secret;
   const where = file === undefined ? "the cluster secret" : `the cluster secret in ${file}`;
-  throw invalidConfiguration(`${where} has ${secret.length} bytes, at least ${secretBytesMin} are needed; openssl rand -hex 32`);
+  throw invalidConfiguration(
+    `${where} has ${secret.length} bytes, at least ${secretBytesMin} are needed; openssl rand -hex 32`,
+  );
 }
 
 /** The directory of Docker's secrets. They are readable by all users of the container, but it has only one. */
@@ -172,5 +183,7 @@ export function readSecretFile(file: string): string {
     throw invalidConfiguration(`cannot read the secret file ${file}: ${fileProblem(error)}`, error);
   }
   if ((mode & readableByOthers) === 0 || file.startsWith(containerSecrets)) return secret;
-  throw invalidConfiguration(`every user of this machine can read the secret in ${file}; make it private: chmod 600 ${file}`);
+  throw invalidConfiguration(
+    `every user of this machine can read the secret in ${file}; make it private: chmod 600 ${file}`,
+  );
 }

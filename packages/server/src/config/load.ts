@@ -32,7 +32,9 @@ export function loadConfiguration(sources: ConfigurationSources): Configuration 
   }
   const conflicting = values.standbyOf && firstGiven(given, notForStandbys);
   if (conflicting !== undefined) {
-    throw invalidConfiguration(`${conflicting} does not work with --standby-of: use it after this standby was promoted`);
+    throw invalidConfiguration(
+      `${conflicting} does not work with --standby-of: use it after this standby was promoted`,
+    );
   }
   const tls = clientTls(values, given);
   const configuration: Configuration = {
@@ -83,10 +85,16 @@ function clientTls(values: SettingValues, given: Given): ClientTls | undefined {
   return undefined;
 }
 
-function webhookSecrets({ webhook, webhookSecret, webhookSecretFile }: SettingValues, given: Given): readonly Uint8Array[] {
+function webhookSecrets(
+  { webhook, webhookSecret, webhookSecretFile }: SettingValues,
+  given: Given,
+): readonly Uint8Array[] {
   const where = firstGiven(given, ["webhook-secret-file", "webhook-secret"]);
   if (where !== undefined) {
-    return parseWebhookSecrets(webhookSecretFile === undefined ? (webhookSecret ?? "") : readSecretFile(webhookSecretFile), where);
+    return parseWebhookSecrets(
+      webhookSecretFile === undefined ? (webhookSecret ?? "") : readSecretFile(webhookSecretFile),
+      where,
+    );
   }
   if (webhook === undefined) return [];
   throw invalidConfiguration(`${given.get("webhook")} needs --webhook-secret-file, so that the receiver can trust it`);
@@ -127,7 +135,10 @@ function initialPeers({ clusterPeers, name, join }: SettingValues): ReadonlyMap<
 }
 
 /** Returns the certificates for connections between nodes. Nodes verify each other, so they need ca.crt. */
-function peerTls({ peerTls: directory, tlsOptional }: SettingValues, tls: ClientTls | undefined): CertificateFiles | undefined {
+function peerTls(
+  { peerTls: directory, tlsOptional }: SettingValues,
+  tls: ClientTls | undefined,
+): CertificateFiles | undefined {
   const required = { certificate: true, ca: true };
   if (directory !== undefined) return new CertificateFiles(directory, "--peer-tls", required, tlsOptional);
   if (tls === undefined || tls.files.ca !== undefined) return tls?.files;
@@ -217,7 +228,8 @@ function checkPorts(configuration: Configuration): void {
   ] as const;
   for (const [at, [name, port]] of ports.entries()) {
     const other = ports.slice(0, at).find(([, taken]) => taken === port && port !== 0);
-    if (other !== undefined) throw invalidConfiguration(`${other[0]} and ${name} are both ${port}; use different ports`);
+    if (other !== undefined)
+      throw invalidConfiguration(`${other[0]} and ${name} are both ${port}; use different ports`);
   }
 }
 

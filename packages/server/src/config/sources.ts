@@ -56,7 +56,10 @@ export async function readConfigurationFile(file: string): Promise<Configuration
 }
 
 /** Returns the value of every setting, each checked by itself. Throws INVALID_CONFIGURATION. */
-export function readValues({ flags, environment, file }: ConfigurationSources): { values: SettingValues; given: Given } {
+export function readValues({ flags, environment, file }: ConfigurationSources): {
+  values: SettingValues;
+  given: Given;
+} {
   const given = new Map<SettingName, string>();
   const raw = new Map<SettingName, unknown>();
   /** `spell` writes the name of a setting as the source does. */

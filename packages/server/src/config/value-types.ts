@@ -80,7 +80,9 @@ export function httpAddress(address: string, where: string): string {
 export function webhookUrl(address: string, where: string): string {
   const url = /^https?:/.test(address) && URL.canParse(address) ? new URL(address) : undefined;
   if (url?.username === "" && url.password === "") return address;
-  throw invalidConfiguration(`${where}: this is no address like https://shop.example.com/warnings, without a user name`);
+  throw invalidConfiguration(
+    `${where}: this is no address like https://shop.example.com/warnings, without a user name`,
+  );
 }
 
 /** Checks a token of the user admin, and removes the white space around it. */

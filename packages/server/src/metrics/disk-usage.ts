@@ -2,9 +2,8 @@
 import path from "node:path";
 import type { Stats } from "node:fs";
 import { lstat, readdir, stat, statfs } from "node:fs/promises";
-import type { Clock } from "@quipu/core";
+import { type Clock, withTimeout } from "@quipu/core";
 import { volumeEntries } from "../data-directory/data-directory.ts";
-import type { Family, Sample } from "./families.ts";
 
 export interface DiskFigures {
   readonly sizeBytes: number;
@@ -30,8 +29,8 @@ const blockBytes = 512;
 export class DiskUsage {
   readonly #directory: string;
   readonly #clock: Pick<Clock, "monotonicMs" | "setTimer">;
-  #looking: Promise<void> | undefined;
-  #lookedMs = Number.NEGATIVE_INFINITY;
+  #measuring: Promise<void> | undefined;
+  #measuredMs = Number.NEGATIVE_INFINITY;
   /** The last measurement. Undefined before the first one, or if it failed. */
   figures: DiskFigures | undefined;
 
@@ -42,20 +41,16 @@ export class DiskUsage {
 
   /** Updates {@link figures}, but waits at most {@link timeoutMs}. Never rejects. */
   async refresh(): Promise<void> {
-    if (this.#looking === undefined && this.#clock.monotonicMs() - this.#lookedMs >= freshMs) {
-      this.#looking = this.#look().finally(() => {
-        this.#looking = undefined;
-        this.#lookedMs = this.#clock.monotonicMs();
+    if (this.#measuring === undefined && this.#clock.monotonicMs() - this.#measuredMs >= freshMs) {
+      this.#measuring = this.#measure().finally(() => {
+        this.#measuring = undefined;
+        this.#measuredMs = this.#clock.monotonicMs();
       });
     }
-    if (this.#looking === undefined) return;
-    let cancel = (): void => undefined;
-    const timeout = new Promise<void>((resolve) => (cancel = this.#clock.setTimer(timeoutMs, resolve)));
-    await Promise.race([this.#looking, timeout]);
-    cancel();
+    if (this.#measuring !== undefined) await withTimeout(this.#clock, timeoutMs, this.#measuring);
   }
 
-  async #look(): Promise<void> {
+  async #measure(): Promise<void> {
     try {
       const { blocks, bavail, bsize } = await statfs(this.#directory);
       const usedBytes = await this.#used();
@@ -96,27 +91,3 @@ export class DiskUsage {
 async function statsOf(file: string): Promise<Stats | undefined> {
   return await lstat(file).catch(() => undefined);
 }
-
-const type = "gauge";
-
-export const diskMetrics: readonly Family<DiskFigures>[] = [
-  {
-    type,
-    name: "quipu_disk_size_bytes",
-    help: "Size of the file system with the data directory.",
-    samples: ({ sizeBytes }) => [[{}, sizeBytes]],
-  },
-  {
-    type,
-    name: "quipu_disk_free_bytes",
-    help: "Free bytes of the file system with the data directory.",
-    samples: ({ freeBytes }) => [[{}, freeBytes]],
-  },
-  {
-    type,
-    name: "quipu_disk_used_bytes",
-    help: "Bytes that the data directory takes: log (wal), state (store), and the rest (other).",
-    labelNames: ["part"],
-    samples: ({ usedBytes }) => Object.entries(usedBytes).map(([part, bytes]): Sample => [{ part }, bytes]),
-  },
-];

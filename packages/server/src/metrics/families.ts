@@ -5,81 +5,73 @@
 import type { DurationHistogram } from "@quipu/core";
 import { Counter, Gauge, type Histogram, type Registry } from "prom-client";
 
-export type Labels = Readonly<Record<string, string>>;
-export type Sample = readonly [labels: Labels, value: number];
+type Labels = Readonly<Record<string, string>>;
 
-export interface Family<Source> {
+export interface MetricDescription {
+  /** The name, with the unit. That of a counter ends in `_total`. */
   readonly name: string;
   readonly help: string;
-  readonly type: "gauge" | "counter";
-  readonly labelNames?: readonly string[];
-  readonly samples: (source: Source) => readonly Sample[];
+  readonly type: "gauge" | "counter" | "histogram";
+  readonly labelNames: readonly string[];
 }
 
-/** Defines a family without labels. `value` returns undefined if there is no value at present. */
-export function single<Source>(
-  type: Family<Source>["type"],
-  name: string,
-  help: string,
-  value: (source: Source) => number | undefined,
-): Family<Source> {
-  const samples = (source: Source): readonly Sample[] => {
-    const now = value(source);
-    return now === undefined ? [] : [[{}, now]];
-  };
-  return { name, help, type, samples };
+export interface Family<Source> extends MetricDescription {
+  readonly samples: (source: Source) => readonly (readonly [labels: Labels, value: number])[];
 }
 
-/** Registers families. While `source` returns undefined, they have no samples. */
-export function registerFamilies<Source>(
-  registry: Registry,
-  families: readonly Family<Source>[],
-  source: () => Source | undefined,
-): void {
-  for (const { name, help, type, labelNames = [], samples } of families) {
-    const common = { name, help, labelNames: [...labelNames], registers: [registry] };
-    const read = (set: (labels: Labels, value: number) => void): void => {
-      const now = source();
-      if (now !== undefined) for (const [labels, value] of samples(now)) set(labels, value);
-    };
+/** Metrics by name. A value of null or undefined gives no sample, and a boolean gives 1 or 0. */
+export type Rows<Item> = Readonly<
+  Record<string, readonly [help: string, value: (item: Item) => number | boolean | null | undefined]>
+>;
+
+/** Defines families that have a sample for each of `items`. `labels` has the value of each label for an item. */
+export function families<Source, Item>(
+  items: (source: Source) => readonly Item[] | undefined,
+  labels: Readonly<Record<string, (item: Item) => string | number>>,
+  rows: Rows<Item>,
+): readonly Family<Source>[] {
+  const labelsOf = (item: Item): Labels =>
+    Object.fromEntries(Object.entries(labels).map(([label, of]) => [label, String(of(item))]));
+  return Object.entries(rows).map(([name, [help, value]]) => ({
+    name,
+    help,
+    type: name.endsWith("_total") ? "counter" : "gauge",
+    labelNames: Object.keys(labels),
+    samples: (source) =>
+      (items(source) ?? []).flatMap((item) => {
+        const now = value(item) ?? null;
+        return now === null ? [] : [[labelsOf(item), Number(now)]];
+      }),
+  }));
+}
+
+export function registerFamily<Source>(registry: Registry, family: Family<Source>, source: Source): void {
+  const { name, help, type, labelNames, samples } = family;
+  const collect = (): void => {
     // Reset before reading: stale samples, such as those of a node that has left, must disappear, and the totals are
     // kept elsewhere.
-    if (type === "gauge") {
-      new Gauge({
-        ...common,
-        collect() {
-          this.reset();
-          // The library gives a metric without labels the value 0, which would be wrong if there is none.
-          if (labelNames.length === 0) this.remove();
-          read((labels, value) => this.set(labels, value));
-        },
-      });
-    } else {
-      new Counter({
-        ...common,
-        collect() {
-          this.reset();
-          // The library gives a metric without labels the value 0, which would be wrong if there is none.
-          if (labelNames.length === 0) this.remove();
-          read((labels, value) => this.inc(labels, value));
-        },
-      });
+    metric.reset();
+    // The library gives a metric without labels the value 0, which would be wrong if there is none.
+    if (labelNames.length === 0) metric.remove();
+    for (const [labels, value] of samples(source)) {
+      if (metric instanceof Gauge) metric.set(labels, value);
+      else metric.inc(labels, value);
     }
-  }
-}
-
-export interface HistogramFamily {
-  readonly name: string;
-  readonly help: string;
-  readonly histograms: readonly (readonly [labels: Labels, histogram: DurationHistogram])[];
+  };
+  const options = { name, help, labelNames, registers: [registry], collect };
+  const metric: Gauge | Counter = type === "gauge" ? new Gauge(options) : new Counter(options);
 }
 
 /**
  * Registers histograms that are recorded elsewhere. Those of prom-client look up their labels for each sample, which is
  * too slow for the write path.
  */
-export function registerHistograms(registry: Registry, { name, help, histograms }: HistogramFamily): void {
-  const valuesOf = ([labels, histogram]: HistogramFamily["histograms"][number]): readonly object[] => {
+export function registerHistograms(
+  registry: Registry,
+  { name, help }: MetricDescription,
+  histograms: readonly (readonly [labels: Labels, histogram: DurationHistogram])[],
+): void {
+  const valuesOf = ([labels, histogram]: (typeof histograms)[number]): readonly object[] => {
     const counts = histogram.cumulative();
     const bounds = [...histogram.boundsMs.map((ms) => String(ms / 1000)), "+Inf"];
     return [

@@ -1,21 +1,11 @@
-/**
- * Metrics for Prometheus. Names contain the unit. No label grows with the number of keys, clients or paths, because
- * each value of a label creates a new time series. Most metrics are read when Prometheus asks for them, and cost
- * nothing in between.
- */
+/** Collects the metrics of a node (`metric-table.ts`) and those of Node.js, in the text format of Prometheus. */
 import { DurationHistogram, type ErrorCode } from "@quipu/core";
 import { WriteTimes } from "@quipu/shard";
 import { Counter, Histogram, Registry, collectDefaultMetrics } from "prom-client";
 import type { NodeStatus } from "../status/node-status.ts";
-import { type ArchiveFigures, archiveMetrics } from "./archive-metrics.ts";
-import { clusterMetrics } from "./cluster-metrics.ts";
-import { type ClientFigures, clientMetrics } from "./client-metrics.ts";
-import { controllerMetrics } from "./controller-metrics.ts";
-import { diskMetrics, type DiskUsage } from "./disk-usage.ts";
-import { registerFamilies, registerHistograms } from "./families.ts";
-import { nodeMetrics } from "./node-metrics.ts";
-import { shardMetrics } from "./shard-metrics.ts";
-import { type WebhookFigures, webhookMetrics } from "./webhook-metrics.ts";
+import type { DiskUsage } from "./disk-usage.ts";
+import { registerFamily, registerHistograms } from "./families.ts";
+import { type ClientFigures, type Figures, metricTable, recordedMetrics } from "./metric-table.ts";
 
 /** The buckets range from the fdatasync of a fast NVMe disk to that of a failing one. */
 const syncMsBuckets = [0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 25, 100, 500, 2_000];
@@ -32,55 +22,25 @@ export class Metrics {
   readonly writeTimes: WriteTimes = new WriteTimes();
   readonly #registry = new Registry();
   readonly #syncs = new DurationHistogram(syncMsBuckets);
-  readonly #requests: Counter<"method" | "route" | "status">;
-  readonly #httpErrors = new Map<ErrorCode, number>();
-  readonly #requestSeconds: Histogram<"method" | "route">;
-  /** Reads the node's status, once for each scrape. Undefined until the node has a status. */
-  #read: (() => NodeStatus) | undefined;
-  #status: NodeStatus | undefined;
-  #clients: (() => Omit<ClientFigures, "httpErrors">) | undefined;
+  readonly #requests: Counter;
+  readonly #requestSeconds: Histogram;
+  readonly #figures: Figures = { httpErrors: new Map() };
+  /** The sources that are read once for each scrape. Each is undefined until the node has that part. */
+  #status: (() => NodeStatus) | undefined;
+  #clients: (() => ClientFigures) | undefined;
   #disk: DiskUsage | undefined;
-  #archive: ArchiveFigures | undefined;
-  #webhook: WebhookFigures | undefined;
 
   constructor() {
-    const registers = [this.#registry];
-    collectDefaultMetrics({ register: this.#registry });
-    for (const name of misnamedGauges) this.#registry.removeSingleMetric(name);
-    registerHistograms(this.#registry, {
-      name: "quipu_disk_wal_fsync_duration_seconds",
-      help: "Time of one fdatasync of the write-ahead log.",
-      histograms: [[{}, this.#syncs]],
-    });
-    registerHistograms(this.#registry, {
-      name: "quipu_write_stage_duration_seconds",
-      help: "Time that commands spent in each stage of a write: queue, commit, apply, reply.",
-      histograms: Object.entries(this.writeTimes.stages).map(([stage, histogram]) => [{ stage }, histogram]),
-    });
-    this.#requests = new Counter({
-      name: "quipu_http_requests_total",
-      help: "HTTP requests answered.",
-      labelNames: ["method", "route", "status"],
-      registers,
-    });
-    this.#requestSeconds = new Histogram({
-      name: "quipu_http_request_duration_seconds",
-      help: "Time to answer one HTTP request.",
-      labelNames: ["method", "route"],
-      buckets: requestSecondsBuckets,
-      registers,
-    });
-    registerFamilies(this.#registry, nodeMetrics, () => this.#status);
-    registerFamilies(this.#registry, shardMetrics, () => this.#status);
-    registerFamilies(this.#registry, clusterMetrics, () => this.#status?.cluster ?? undefined);
-    registerFamilies(this.#registry, clientMetrics, () => {
-      const clients = this.#clients?.();
-      return clients === undefined ? undefined : { ...clients, httpErrors: this.#httpErrors };
-    });
-    registerFamilies(this.#registry, controllerMetrics, () => this.#status?.controllers);
-    registerFamilies(this.#registry, diskMetrics, () => this.#disk?.figures);
-    registerFamilies(this.#registry, archiveMetrics, () => this.#archive);
-    registerFamilies(this.#registry, webhookMetrics, () => this.#webhook);
+    const registry = this.#registry;
+    const { stages, syncs, requests, requestSeconds } = recordedMetrics;
+    collectDefaultMetrics({ register: registry });
+    for (const name of misnamedGauges) registry.removeSingleMetric(name);
+    registerHistograms(registry, syncs, [[{}, this.#syncs]]);
+    const ofStages = Object.entries(this.writeTimes.stages).map(([stage, times]) => [{ stage }, times] as const);
+    registerHistograms(registry, stages, ofStages);
+    this.#requests = new Counter({ ...requests, registers: [registry] });
+    this.#requestSeconds = new Histogram({ ...requestSeconds, buckets: requestSecondsBuckets, registers: [registry] });
+    for (const family of Object.values(metricTable).flat()) registerFamily(registry, family, this.#figures);
   }
 
   get contentType(): string {
@@ -89,15 +49,15 @@ export class Metrics {
 
   async text(): Promise<string> {
     await this.#disk?.refresh();
-    this.#status = this.#read?.();
+    Object.assign(this.#figures, { status: this.#status?.(), clients: this.#clients?.(), disk: this.#disk?.figures });
     return await this.#registry.metrics();
   }
 
   watch(status: () => NodeStatus): void {
-    this.#read = status;
+    this.#status = status;
   }
 
-  watchClients(figures: () => Omit<ClientFigures, "httpErrors">): void {
+  watchClients(figures: () => ClientFigures): void {
     this.#clients = figures;
   }
 
@@ -105,12 +65,12 @@ export class Metrics {
     this.#disk = disk;
   }
 
-  watchWebhook(webhook: WebhookFigures | undefined): void {
-    this.#webhook = webhook;
+  watchWebhook(webhook: Figures["webhook"]): void {
+    this.#figures.webhook = webhook;
   }
 
-  watchArchive(archive: ArchiveFigures | undefined): void {
-    this.#archive = archive;
+  watchArchive(archive: Figures["archive"]): void {
+    this.#figures.archive = archive;
   }
 
   observeSync(durationMs: number): void {
@@ -123,7 +83,8 @@ export class Metrics {
    */
   observeRequest(method: string, route: string, status: number, durationMs: number, code?: ErrorCode): void {
     this.#requests.inc({ method, route, status: String(status) });
-    if (code !== undefined) this.#httpErrors.set(code, (this.#httpErrors.get(code) ?? 0) + 1);
+    const { httpErrors } = this.#figures;
+    if (code !== undefined) httpErrors.set(code, (httpErrors.get(code) ?? 0) + 1);
     this.#requestSeconds.observe({ method, route }, durationMs / 1000);
   }
 }

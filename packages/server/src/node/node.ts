@@ -21,7 +21,7 @@ import type { NodeRuntime } from "../core/node-runtime.ts";
 import { DirectoryWatch } from "../data-directory/directory-watch.ts";
 import { HeldPort } from "../http/held-port.ts";
 import type { HttpServerOptions } from "../http/http-server.ts";
-import type { ClientFigures } from "../metrics/client-metrics.ts";
+import type { ClientFigures } from "../metrics/metric-table.ts";
 import { DiskUsage } from "../metrics/disk-usage.ts";
 import { Metrics } from "../metrics/metrics.ts";
 import { openStandbyRuntime, requireNoStandby } from "../standby/standby-runtime.ts";
@@ -270,7 +270,7 @@ function clientFigures(
   { configuration, log }: NodeOptions,
   runtime: NodeRuntime,
   shared: Pick<ClientFigures, "resp" | "slots" | "memory" | "users">,
-): () => Omit<ClientFigures, "httpErrors"> {
+): () => ClientFigures {
   const certificates = certificatesOf(configuration);
   return () => ({ ...shared, certificates, peers: runtime.peers, linesLost: log.linesLost?.() ?? 0 });
 }

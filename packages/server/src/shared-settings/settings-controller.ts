@@ -7,18 +7,19 @@ import { type Clock, QuipuError } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { Controller, type ControllerMonitor, machinesOf } from "@quipu/shard";
 import { SystemEntry } from "../common/system-entry.ts";
-import { type Configuration, settings as rows, type SettingValue, type SharedName, sharedNames, type SharedRowName } from "../config/settings.ts";
+import {
+  type Configuration,
+  settings as rows,
+  type SettingValue,
+  type SharedName,
+  sharedNames,
+  type SharedRowName,
+} from "../config/settings.ts";
 import type { RuntimeSettings } from "../core/runtime-start.ts";
 import type { NodeRuntime } from "../core/node-runtime.ts";
 import { externalLogBackendOf } from "../engines/external-log-backend.ts";
 import type { SettingsStatus } from "../status/node-status.ts";
-import {
-  type OwnSettings,
-  ownSettingsOf,
-  ownSettingsSchema,
-  type SharedValues,
-  textOfValue,
-} from "./shared-values.ts";
+import { type OwnSettings, ownSettingsOf, ownSettingsSchema, type SharedValues, textOfValue } from "./shared-values.ts";
 import {
   noSettings,
   refusalOf,

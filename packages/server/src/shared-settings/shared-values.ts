@@ -6,7 +6,16 @@ import { createHash } from "node:crypto";
 import path from "node:path";
 import { z } from "zod";
 import { isAddress, readKey } from "../backup/place.ts";
-import { type Configuration, fieldOf, settings, type SettingValue, type SharedName, sharedNames, type SharedRowName, sharedRowNames } from "../config/settings.ts";
+import {
+  type Configuration,
+  fieldOf,
+  settings,
+  type SettingValue,
+  type SharedName,
+  sharedNames,
+  type SharedRowName,
+  sharedRowNames,
+} from "../config/settings.ts";
 import { hashOf } from "../users/users.ts";
 
 /** The TLS requirements for clients, from the weakest to the strictest. */
@@ -33,7 +42,9 @@ export const sharedValuesSchema: z.ZodType<SharedValues> = z.object({
   tls: z.enum(tlsLevels).optional(),
   archive: z.object({ place: z.string(), key: z.string().optional() }).optional(),
   webhook: z.object({ url: z.string(), secrets: texts }).optional(),
-  ...Object.fromEntries(sharedRowNames.map((name) => [name, z.transform((value) => settings[name].type(value, name)).optional()])),
+  ...Object.fromEntries(
+    sharedRowNames.map((name) => [name, z.transform((value) => settings[name].type(value, name)).optional()]),
+  ),
 });
 
 /** The settings that a node was started with. A joining node sends them to the cluster. */

@@ -1,0 +1,116 @@
+/**
+ * Generates the lists in docs/reference from the tables in the code: settings, commands of `quipu`, errors, metrics and
+ * Redis commands. Each page keeps its text above the marker. `npm run fix` runs this script; with `--check`, as in
+ * `npm run check`, it changes nothing and fails if a page is stale.
+ */
+import { readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { quipu, runCommandLine } from "@quipu/cli/command-line";
+import { errorCatalogue, type ErrorCode } from "@quipu/core";
+import { defaultTextOf, settings } from "quipudb/config/settings";
+import { reservedNames } from "quipudb/config/sources";
+import type { MetricDescription } from "quipudb/metrics/families";
+import { metricTable, recordedMetrics } from "quipudb/metrics/metric-table";
+import { commandTable } from "quipudb/resp/commands/command-table";
+import { errorAdvice } from "./reference/error-advice.ts";
+
+const code = (text: string): string => `\`${text}\``;
+const section = (title: string, body: string): string =>
+  `## ${title.charAt(0).toUpperCase()}${title.slice(1)}\n\n${body}`;
+
+function table(titles: readonly string[], rows: readonly (readonly string[])[]): string {
+  const line = (cells: readonly string[]): string =>
+    `| ${cells.map((cell) => cell.replaceAll("|", "\\|")).join(" | ")} |`;
+  return [titles, titles.map(() => "---"), ...rows].map(line).join("\n");
+}
+
+/** Converts a help text to Markdown: flags become code, and other characters lose their meaning. */
+function markdownOf(help: string): string {
+  return help.replaceAll(/[*$<]/g, "\\$&").replaceAll(/--[a-z][a-z-]*/g, code);
+}
+
+function settingsList(): string {
+  const rows = Object.entries(settings).map(([name, row]) => {
+    const notes = [
+      row.isShared && "Shared.",
+      row.isSecret && "No flag.",
+      row.isRepeatable && "The flag may be repeated.",
+    ];
+    const meaning = [`${markdownOf(row.help)}.`, row.details, ...notes].filter((text) => text !== undefined).join(" ");
+    return [code(name), markdownOf(defaultTextOf(row) ?? (row.default === false ? "false" : "none")), meaning];
+  });
+  const reserved = `Reserved for later versions, and rejected until then: ${reservedNames.map(code).join(", ")}.`;
+  return `${table(["setting", "default", "meaning"], rows)}\n\n${reserved}`;
+}
+
+async function helpOf(words: readonly string[]): Promise<string> {
+  let help = "";
+  const write = (text: string): void => void (help += text);
+  await runCommandLine([...words, "--help"], { stdout: write, stderr: write });
+  return `\`\`\`text\n${help.trimEnd()}\n\`\`\``;
+}
+
+async function cliList(): Promise<string> {
+  // The help is wrapped to the width of a terminal, which must not change the page.
+  process.stdout.isTTY = false;
+  const parts = [await helpOf([])];
+  for (const [name, load] of quipu.commands) {
+    parts.push(`## quipu ${name}`, await helpOf([name]));
+    for (const inner of (await load()).commands) {
+      parts.push(`### quipu ${name} ${inner.name()}`, await helpOf([name, inner.name()]));
+    }
+  }
+  return parts.join("\n\n");
+}
+
+function errorsList(): string {
+  const rows = Object.entries(errorCatalogue).map(([name, { outcome, status, resp, summary }]) => {
+    return [code(name), outcome, String(status), code(resp), summary, errorAdvice[name as ErrorCode]];
+  });
+  return table(["code", "outcome", "HTTP", "Redis word", "meaning", "what to do"], rows);
+}
+
+function metricsList(): string {
+  const rowOf = ({ name, labelNames, type, help }: MetricDescription): readonly string[] => {
+    return [code(labelNames.length === 0 ? name : `${name}{${labelNames.join()}}`), type, markdownOf(help)];
+  };
+  return Object.entries({ ...metricTable, "writes and requests": Object.values(recordedMetrics) })
+    .map(([title, metrics]) => section(title, table(["name", "type", "meaning"], metrics.map(rowOf))))
+    .join("\n\n");
+}
+
+function commandsList(): string {
+  const commands = [...commandTable.entries()]
+    .flatMap((entry) => (entry.action.type === "container" ? entry.action.subcommands : [entry]))
+    .filter(({ name }) => !name.endsWith("|help"));
+  const groups = [...new Set(commands.map(({ group }) => group))].toSorted();
+  const rowsOf = (group: string): readonly (readonly string[])[] =>
+    commands
+      .filter((entry) => entry.group === group)
+      .toSorted((left, right) => (left.name < right.name ? -1 : 1))
+      .map(({ name, syntax = "", summary }) => {
+        return [code(`${name.toUpperCase().replace("|", " ")} ${syntax}`.trimEnd()), markdownOf(summary)];
+      });
+  return groups.map((group) => section(group, table(["command", "what it does"], rowsOf(group)))).join("\n\n");
+}
+
+const lists = {
+  settings: settingsList(),
+  cli: await cliList(),
+  errors: errorsList(),
+  metrics: metricsList(),
+  commands: commandsList(),
+};
+for (const [name, list] of Object.entries(lists)) {
+  const page = `docs/reference/${name}.md`;
+  const file = path.resolve(import.meta.dirname, "..", page);
+  const present = readFileSync(file, "utf8");
+  const [head] = /^.*?^<!-- generated: [^\n]*\n/ms.exec(present) ?? [];
+  if (head === undefined) throw new Error(`${page} has no line "<!-- generated: ... -->"`);
+  const wanted = `${head}\n${list}\n`;
+  if (present === wanted) continue;
+  if (process.argv.includes("--check")) {
+    console.error(`${page} is stale; npm run fix rewrites it`);
+    process.exitCode = 1;
+  } else writeFileSync(file, wanted);
+}
