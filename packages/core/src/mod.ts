@@ -42,4 +42,4 @@ export {
 } from "./ports.ts";
 export { type Random, SeededRandom } from "./random.ts";
 export { redisErrorText } from "./redis-texts.ts";
-export { sleep, type WakeSignal, withTimeout } from "./timing.ts";
+export { sleep, withTimeout } from "./timing.ts";

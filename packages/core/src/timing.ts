@@ -3,25 +3,9 @@ import type { Clock } from "./ports.ts";
 
 type Timers = Pick<Clock, "setTimer">;
 
-/** The part of an `AbortSignal` that ends a wait. */
-export interface WakeSignal {
-  readonly aborted: boolean;
-  addEventListener(type: "abort", listener: () => void): void;
-  removeEventListener(type: "abort", listener: () => void): void;
-}
-
-/** Resolves after `ms`, or as soon as `signal` aborts. Never rejects, and leaves no timer or listener behind. */
-export function sleep(clock: Timers, ms: number, signal?: WakeSignal): Promise<void> {
-  return new Promise((resolve) => {
-    if (signal?.aborted === true) return resolve();
-    const wake = (): void => {
-      cancel();
-      signal?.removeEventListener("abort", wake);
-      resolve();
-    };
-    const cancel = clock.setTimer(ms, wake);
-    signal?.addEventListener("abort", wake);
-  });
+/** Resolves after `ms`. */
+export function sleep(clock: Timers, ms: number): Promise<void> {
+  return new Promise((resolve) => void clock.setTimer(ms, resolve));
 }
 
 /**

@@ -78,7 +78,7 @@ test("a single server is a cluster of one node, and may have several shards with
 test("the controllers of a node are in its status and its metrics", async () => {
   const node = await open("controllers", { shards: 2 });
   const names = ["log chains", "leader spread", "placement", "replicas", "splits", "transaction recovery"];
-  const expected = [...names, "holds over shards", "settings", "user limits", "rules"];
+  const expected = [...names, "holds over shards", "settings", "users", "user limits", "rules"];
   const { controllers } = (await (await fetch(httpUrl(node, "/v1/cluster"))).json()) as NodeStatus;
   expect(controllers?.map(({ name }) => name)).toEqual(expect.arrayContaining(expected));
   const metrics = await (await fetch(httpUrl(node, "/metrics"))).text();

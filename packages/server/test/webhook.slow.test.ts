@@ -10,6 +10,7 @@ import { lsn } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { Closers } from "@quipu/platform/process/closers";
 import { silentLog } from "@quipu/platform/process/log";
+import { ControllerMonitor } from "@quipu/shard";
 import { type Operation, systemDatabase, type Warning } from "@quipu/state";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
@@ -249,7 +250,9 @@ test("a request that gets no answer is given up, and the warning is sent again",
   const after = (): readonly Warning[] => [warning];
   const warnings = { after, afterRecord: after, size: 1, deliveredUpTo: { lsn: lsn(0), index: 0 } };
   const clock = new TimerClock();
+  const monitor = new ControllerMonitor(clock, () => undefined);
   const webhook = new Webhook({
+    monitor,
     ...{ url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/`, secrets, clock, log: silentLog },
     led: () => new Map([[0, { logTimeMs: 0, warnings }]]),
     submit: () => new Promise(() => undefined),
@@ -260,6 +263,8 @@ test("a request that gets no answer is given up, and the warning is sent again",
   expect(clock.runOut(15_000)).toBe(1);
   await until(() => webhook.delivered === 1);
   expect(webhook.failed).toBe(1);
+  const lastError = expect.stringContaining("did not take a warning: no answer within 15 s");
+  expect(monitor.status).toMatchObject([{ name: "webhook", failures: 1, lastError }]);
 });
 
 test("the signature is that of Standard Webhooks", () => {

@@ -1,6 +1,7 @@
 /** `quipu certificates create`: certificates for a cluster that has no authority of its own yet. */
 import type { Holder } from "@quipu/platform/tls/create-certificates";
 import { Command, InvalidArgumentError, Option } from "commander";
+import { wholeNumber } from "./output.ts";
 
 interface CreateOptions {
   readonly out: string;
@@ -18,7 +19,7 @@ function createCommand(): Command {
     .description("create certificates, and an authority that signs them")
     .argument("<NAME...>", "a server or client; with its addresses: n1=10.0.0.1,n1.example.com", parseHolder)
     .addOption(new Option("--out <DIR>", "where to write them").default("certificates"))
-    .addOption(new Option("--days <DAYS>", "how long they are valid").default(365).argParser(parseDays))
+    .addOption(new Option("--days <DAYS>", "how long they are valid").default(365).argParser(wholeNumber(1, 3_650)))
     .addHelpText(
       "after",
       `
@@ -48,10 +49,4 @@ function parseHolder(text: string, before: readonly Holder[] | undefined): reado
   if (wrong !== undefined) throw new InvalidArgumentError(`${JSON.stringify(wrong)} is not a host name or IP address`);
   // Without a list of hosts, the name is the host, as in `n1.example.com`.
   return [...(before ?? []), { name, hosts: list.length === 0 ? [name] : list }];
-}
-
-function parseDays(text: string): number {
-  const days = Number(text);
-  if (Number.isInteger(days) && days >= 1 && days <= 3_650) return days;
-  throw new InvalidArgumentError("expected a number of days, 1 to 3650");
 }

@@ -1,7 +1,8 @@
 /** `quipu dev`: runs a cluster on this machine, for development. */
 import { shardsMax } from "@quipu/routing";
-import { Command, InvalidArgumentError, Option } from "commander";
+import { Command, Option } from "commander";
 import { engineNames } from "quipudb/config/engine-names";
+import { wholeNumber } from "./output.ts";
 import type { DevOptions } from "./run-dev.ts";
 
 /** More than seven voters hardly improve availability, and they slow down each write. */
@@ -10,9 +11,9 @@ const nodesMax = 7;
 export function devCommand(): Command {
   return new Command("dev")
     .description("start a cluster of several nodes on this machine, for development and tests")
-    .option("--nodes <N>", "number of nodes", parseNodes, 3)
+    .option("--nodes <N>", "number of nodes", wholeNumber(1, nodesMax), 3)
     .option("--data <DIR>", "data directory; by default a temporary one, which is deleted at the end")
-    .option("--shards <N>", "number of shards of a new cluster; default 1", parseShards)
+    .option("--shards <N>", "number of shards of a new cluster; default 1", wholeNumber(1, shardsMax))
     .addOption(
       new Option("--commit-protocol <PROTOCOL>", "how transactions over several shards commit; default 2pc").choices([
         "2pc",
@@ -29,12 +30,12 @@ export function devCommand(): Command {
     .option(
       "--resp-port <PORT>",
       "port of the first node for the Redis protocol; each further node adds 10",
-      parsePort,
+      wholeNumber(1, 65_000),
       7379,
     )
-    .option("--http-port <PORT>", "HTTP port of the first node", parsePort, 7380)
-    .option("--peer-port <PORT>", "peer port of the first node", parsePort, 7381)
-    .option("--cluster-port <PORT>", "Redis Cluster port of the first node", parsePort, 7382)
+    .option("--http-port <PORT>", "HTTP port of the first node", wholeNumber(1, 65_000), 7380)
+    .option("--peer-port <PORT>", "peer port of the first node", wholeNumber(1, 65_000), 7381)
+    .option("--cluster-port <PORT>", "Redis Cluster port of the first node", wholeNumber(1, 65_000), 7382)
     .option("--autoscale", "start and stop nodes as the load asks for it, from 3 to 7 nodes", false)
     .addHelpText(
       "after",
@@ -55,24 +56,4 @@ Examples:
       const { runDev } = await import("./run-dev.ts");
       await runDev(options);
     });
-}
-
-function parseNodes(text: string): number {
-  return parseCount(text, nodesMax);
-}
-
-function parseShards(text: string): number {
-  return parseCount(text, shardsMax);
-}
-
-function parseCount(text: string, max: number): number {
-  const value = Number(text);
-  if (Number.isSafeInteger(value) && value >= 1 && value <= max) return value;
-  throw new InvalidArgumentError(`expected a whole number from 1 to ${max}`);
-}
-
-function parsePort(text: string): number {
-  const value = Number(text);
-  if (Number.isSafeInteger(value) && value >= 1 && value <= 65_000) return value;
-  throw new InvalidArgumentError("expected a port from 1 to 65000");
 }

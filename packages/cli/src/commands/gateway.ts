@@ -2,7 +2,7 @@
 import { logLevels } from "@quipu/platform/process/log";
 import { policyNames } from "@quipu/routing";
 import { Command, InvalidArgumentError, Option } from "commander";
-import { endpointOption } from "./output.ts";
+import { endpointOption, wholeNumber } from "./output.ts";
 import type { GatewayFlags } from "./run-gateway.ts";
 
 export function gatewayCommand(): Command {
@@ -19,8 +19,8 @@ export function gatewayCommand(): Command {
       "address to listen on; other machines can only connect if the nodes require tokens",
       "127.0.0.1",
     )
-    .option("--resp-port <PORT>", "port for the Redis protocol; 0 chooses a free port", parsePort, 7377)
-    .option("--http-port <PORT>", "port for HTTP; 0 chooses a free port", parsePort, 7378)
+    .option("--resp-port <PORT>", "port for the Redis protocol; 0 chooses a free port", wholeNumber(0, 65_535), 7377)
+    .option("--http-port <PORT>", "port for HTTP; 0 chooses a free port", wholeNumber(0, 65_535), 7378)
     .option("--tls <DIR>", "directory with tls.crt and tls.key: clients have to use TLS")
     .option("--weights <LIST>", "for weighted: n1=3,n2=1,... with the names of the nodes; default 1 each", parseWeights)
     .option("--zone <ZONE>", "for locality: zone of this gateway")
@@ -46,12 +46,6 @@ Examples:
       const { runGateway } = await import("./run-gateway.ts");
       await runGateway(flags);
     });
-}
-
-function parsePort(text: string): number {
-  const value = Number(text);
-  if (Number.isSafeInteger(value) && value >= 0 && value <= 65_535) return value;
-  throw new InvalidArgumentError("expected a port from 0 to 65535");
 }
 
 function parsePairs(text: string): ReadonlyMap<string, string> {

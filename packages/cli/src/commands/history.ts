@@ -2,7 +2,7 @@
 import { Command, InvalidArgumentError, Option } from "commander";
 import { changesDefault, changesMax } from "quipudb/history/history-limits";
 import { parseMoment } from "./moment.ts";
-import { endpointOption, outputOption } from "./output.ts";
+import { endpointOption, outputOption, wholeNumber } from "./output.ts";
 
 export function historyCommand(): Command {
   return new Command("history")
@@ -15,14 +15,22 @@ export function historyCommand(): Command {
         .default(parseSince("7d"), "7d"),
     )
     .option("--until <TIME>", "up to this time, instead of now", parseSince)
-    .option("--limit <N>", "show only the last changes", parseLimit, changesDefault)
-    .option("--database <N>", "one of the 16 databases", parseDatabase, 0)
+    .option("--limit <N>", "show only the last changes", wholeNumber(1, changesMax), changesDefault)
+    .option("--database <N>", "one of the 16 databases", wholeNumber(0, 15), 0)
     .option("--from <PLACE>", "read this archive, a directory or s3://BUCKET/PREFIX, instead of asking a server")
     .option("--key-file <FILE>", "file with the key of an encrypted archive; only with --from")
     .option("--cluster <ID>", "which cluster, if the archive has several; only with --from")
-    .addOption(new Option("--memory <MEBIBYTES>", "of a node that answers a client").argParser(parseMemory).hideHelp())
+    .addOption(
+      new Option("--memory <MEBIBYTES>", "of a node that answers a client")
+        .argParser(wholeNumber(1, 2 ** 20))
+        .hideHelp(),
+    )
     .addOption(new Option("--base64", "KEY and the field are in Base64, for a node that answers a client").hideHelp())
-    .addOption(new Option("--step <MS>", "only the last change in each, for a chart").argParser(parseStep).hideHelp())
+    .addOption(
+      new Option("--step <MS>", "only the last change in each, for a chart")
+        .argParser(wholeNumber(1, 86_400_000))
+        .hideHelp(),
+    )
     .addOption(endpointOption("HTTP address of a server that was started with --archive"))
     .addOption(outputOption())
     .addHelpText(
@@ -51,26 +59,4 @@ function parseSince(text: string): number {
   const ms = unit === "" ? parseMoment(text) : Date.now() - Number(count) * (unitsMs[unit] ?? 0);
   if (Number.isNaN(ms)) throw new InvalidArgumentError("expected 30m, 12h, 7d, or a time such as '2026-12-24 18:00'");
   return Math.max(0, ms);
-}
-
-function parseLimit(text: string): number {
-  return parseNumber(text, 1, changesMax);
-}
-
-function parseMemory(text: string): number {
-  return parseNumber(text, 1, 2 ** 20);
-}
-
-function parseStep(text: string): number {
-  return parseNumber(text, 1, 86_400_000);
-}
-
-function parseDatabase(text: string): number {
-  return parseNumber(text, 0, 15);
-}
-
-function parseNumber(text: string, min: number, max: number): number {
-  const number = Number(text);
-  if (/^\d+$/.test(text) && number >= min && number <= max) return number;
-  throw new InvalidArgumentError(`expected a whole number from ${min} to ${max}`);
 }

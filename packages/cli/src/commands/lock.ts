@@ -4,7 +4,7 @@ import { Command, InvalidArgumentError, Option } from "commander";
 import { requestDocument } from "quipudb/api/endpoint";
 import type { ListedLock } from "quipudb/http/lock-schemas";
 import { formatDuration, parseDuration } from "quipudb/rules/durations";
-import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+import { endpointOption, type OutputForm, outputOption, printResult, wholeNumber } from "./output.ts";
 
 export function lockCommand(): Command {
   const owner = `${process.env["HOSTNAME"] ?? "process"}:${process.pid}`;
@@ -16,7 +16,7 @@ export function lockCommand(): Command {
     .addOption(
       durationOption("--for <TIME>", "how long others wait if this process dies; it is renewed meanwhile", "30s"),
     )
-    .addOption(new Option("--permits <N>", "how many may have the lock at once").argParser(parsePermits))
+    .addOption(new Option("--permits <N>", "how many may have the lock at once").argParser(wholeNumber(1, 10_000)))
     .addOption(
       new Option("--shared", "any number may have the lock at once, but only those that say this too").conflicts(
         "permits",
@@ -55,11 +55,6 @@ function parseTime(text: string): number {
   const ms = parseDuration(text);
   if (ms === undefined) throw new InvalidArgumentError("expected a time with its unit: 250ms, 30s, 10m");
   return ms;
-}
-
-function parsePermits(text: string): number {
-  if (!/^(?:[1-9]\d{0,3}|10000)$/.test(text)) throw new InvalidArgumentError("expected a number from 1 to 10000");
-  return Number(text);
 }
 
 interface ListOptions {

@@ -1,5 +1,5 @@
 /** Options and output that client commands share: the server's address, and a table for people or JSON for scripts. */
-import { Option } from "commander";
+import { InvalidArgumentError, Option } from "commander";
 import { defaultEndpoint } from "quipudb/api/endpoint";
 
 export const outputForms = ["table", "json"] as const;
@@ -13,6 +13,15 @@ export function outputOption(): Option {
 
 export function endpointOption(description: string): Option {
   return new Option("--endpoint <URL>", description).env("QUIPU_ENDPOINT").default(defaultEndpoint);
+}
+
+/** Returns the parser of an option or argument that is a whole number from `min` to `max`. */
+export function wholeNumber(min: number, max: number): (text: string) => number {
+  return (text) => {
+    const number = Number(text);
+    if (/^\d+$/.test(text) && number >= min && number <= max) return number;
+    throw new InvalidArgumentError(`expected a whole number from ${min} to ${max}`);
+  };
 }
 
 /**

@@ -4,12 +4,12 @@
  * removes nodes.
  */
 import { QuipuError } from "@quipu/core";
-import { Argument, Command, InvalidArgumentError } from "commander";
+import { Argument, Command } from "commander";
 import { askCluster } from "quipudb/api/endpoint";
 import { clusterNodesMax } from "quipudb/config/cluster-settings";
 import type { PlanningStatus } from "quipudb/status/node-status";
 import { ClusterLink, clusterOf } from "./cluster-link.ts";
-import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+import { endpointOption, type OutputForm, outputOption, printResult, wholeNumber } from "./output.ts";
 
 interface AutoscaleOptions {
   readonly min?: number;
@@ -53,12 +53,12 @@ export function replicasCommand(): Command {
 export function autoscaleCommand(): Command {
   return new Command("autoscale")
     .description("show how many nodes the cluster wants, and why; set the limits; or get and give back nodes")
-    .option("--min <N>", "fewest nodes; at least as many as a shard has replicas", parseNodes)
-    .option("--max <N>", "most nodes", parseNodes)
+    .option("--min <N>", "fewest nodes; at least as many as a shard has replicas", wholeNumber(1, clusterNodesMax))
+    .option("--max <N>", "most nodes", wholeNumber(1, clusterNodesMax))
     .option(
       "--calm-seconds <N>",
       "with --min and --max: how long fewer nodes must be enough before one is given back",
-      parseSeconds,
+      wholeNumber(1, 86_400),
       calmSecondsDefault,
     )
     .option("--off", "the cluster no longer says how many nodes it wants", false)
@@ -111,18 +111,4 @@ function describe({ autoscale: present }: PlanningStatus): string {
 
 function refuse(message: string): QuipuError {
   return new QuipuError("INVALID_ARGUMENT", message);
-}
-
-function parseNodes(text: string): number {
-  return parseCount(text, clusterNodesMax);
-}
-
-function parseSeconds(text: string): number {
-  return parseCount(text, 86_400);
-}
-
-function parseCount(text: string, max: number): number {
-  const value = Number(text);
-  if (/^\d+$/.test(text) && value >= 1 && value <= max) return value;
-  throw new InvalidArgumentError(`expected a whole number from 1 to ${max}`);
 }

@@ -2,13 +2,13 @@
 import { readFile } from "node:fs/promises";
 import { QuipuError } from "@quipu/core";
 import { formatTable } from "@quipu/platform/terminal/table";
-import { Command, InvalidArgumentError } from "commander";
+import { Command } from "commander";
 import { requestDocument } from "quipudb/api/endpoint";
 import type { RuleChangesReply, RuleListReply } from "quipudb/http/rules";
 import type { RuleDocument } from "quipudb/rules/rule-document";
 import { parse as parseYaml } from "yaml";
 import { z } from "zod";
-import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+import { endpointOption, type OutputForm, outputOption, printResult, wholeNumber } from "./output.ts";
 
 interface CommonOptions {
   readonly endpoint: string;
@@ -51,7 +51,7 @@ Examples:
 function common(name: string, description: string): Command {
   return new Command(name)
     .description(description)
-    .option("--database <NUMBER>", "one of the 16 databases", parseDatabase, 0)
+    .option("--database <NUMBER>", "one of the 16 databases", wholeNumber(0, 15), 0)
     .addOption(endpointOption("HTTP address of any node"))
     .addOption(outputOption());
 }
@@ -145,9 +145,4 @@ function describeList({ rules }: RuleListReply): string {
     [{ title: "prefix" }, { title: "rule" }],
     rules.map((rule) => [quoted(rule.prefix), rest(rule)]),
   );
-}
-
-function parseDatabase(text: string): number {
-  if (!/^(\d|1[0-5])$/.test(text)) throw new InvalidArgumentError("a database is a number from 0 to 15");
-  return Number(text);
 }

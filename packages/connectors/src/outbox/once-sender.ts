@@ -6,7 +6,7 @@
  * running it twice. `Q.FENCE` refuses the command if another process has taken the table's lock
  * (docs/design/interfaces.md#outbox).
  */
-import { type Clock, redisErrorText } from "@quipu/core";
+import { type Clock, redisErrorText, sleep } from "@quipu/core";
 import { appendCommand, ReplyError, type ReplyValue } from "@quipu/protocol";
 import type { Fence } from "quipudb-client";
 import { type CommandArguments, nameAt } from "quipudb/arguments/command-arguments";
@@ -140,7 +140,7 @@ export class OnceSender {
         return true;
       }
       open = later;
-      if (open.length > 0) await new Promise<void>((resolve) => void clock.setTimer(retryMs, resolve));
+      if (open.length > 0) await sleep(clock, retryMs);
     }
     return true;
   }

@@ -5,7 +5,7 @@
  * connection is set aside to wait, and the next commands go to another node. Nothing is cancelled: the caller gets the
  * late answer too.
  */
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, QuipuError, withTimeout } from "@quipu/core";
 import type { ReplyValue, RespWriter } from "@quipu/protocol";
 import type { RespLink } from "../links/resp-link.ts";
 
@@ -54,7 +54,7 @@ export class RetryingLinks {
     const link = await this.#connect();
     if ("why" in link) return link;
     const answer = answerOf(link, count, write);
-    const soon = await this.#within(answer, timeoutMs);
+    const soon = await withTimeout(this.#options.clock, timeoutMs, answer);
     if (soon === undefined) return { type: "slow", answer: this.#leave(link, answer) };
     if (soon.type === "lost") this.useNext();
     return soon;
@@ -77,7 +77,7 @@ export class RetryingLinks {
     const opening = (this.#opening ??= this.#options.openLink(this.#attempt));
     let why = `no connection within ${connectMsMax / 1000} s`;
     try {
-      const link = await this.#within(opening, connectMsMax);
+      const link = await withTimeout(this.#options.clock, connectMsMax, opening);
       if (link !== undefined) return link;
     } catch (error) {
       // Any reason may be temporary: too many connections, a node that is starting, a token that is being replaced.
@@ -99,19 +99,6 @@ export class RetryingLinks {
       cancel();
       this.#slow.delete(link);
       link.close();
-    }
-  }
-
-  /** Resolves like `promise`, or to undefined if that takes longer than `ms`. */
-  async #within<Result>(promise: Promise<Result>, ms: number): Promise<Result | undefined> {
-    let cancel = (): void => undefined;
-    const late = new Promise<undefined>((resolve) => {
-      cancel = this.#options.clock.setTimer(ms, () => resolve(undefined));
-    });
-    try {
-      return await Promise.race([promise, late]);
-    } finally {
-      cancel();
     }
   }
 }

@@ -6,7 +6,7 @@
  * also answers the waiter, so nobody polls. If a node or a shard fails meanwhile, the wait is resumed with the same
  * place in the queue.
  */
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, QuipuError, sleep } from "@quipu/core";
 import type { RequestHandler } from "@quipu/shard";
 import { defaultLimits, type Operation, type OnceCommand, type OutcomeValue } from "@quipu/state";
 import { errorOf } from "../common/outcome-error.ts";
@@ -118,7 +118,7 @@ async function untilHeld(client: LockClient, place: LockPlace, hasLeft: () => bo
       // After this time, the place in the queue has expired.
       const isLate = clock.monotonicMs() > answeredMs + defaultLimits.lockAbsenceMs;
       if (isLate || error.code === "SHUTTING_DOWN") throw doubtful(place.token, error);
-      await new Promise<void>((resolve) => void clock.setTimer(outagePauseMs, resolve));
+      await sleep(clock, outagePauseMs);
     }
   }
   return false;

@@ -2,7 +2,7 @@
  * Opens and closes a node: its runtime, and its RESP and HTTP servers. The lower layers are opened first and closed
  * last.
  */
-import { DiskError, QuipuError } from "@quipu/core";
+import { DiskError, QuipuError, withTimeout } from "@quipu/core";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { type NodePorts, nodePorts } from "@quipu/platform/ports/node-ports";
 import { Closers } from "@quipu/platform/process/closers";
@@ -113,7 +113,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const at = (port: number): ListenAddress => ({ host: bind, port });
   // Updated when the ports are open.
   let endpoints: NodeEndpoints = { resp: at(respPort), http: at(held.port), cluster: at(clusterPort) };
-  const outlets = new Outlets({ ...options, runtime, settings, opened, metrics, promotion, held, clock });
+  const outlets = new Outlets({ ...options, runtime, settings, opened, metrics, promotion, held, clock, monitor });
   const { history } = outlets;
   const status = (isHashed = false): NodeStatus =>
     withProblems(nodeStatus(runtime, endpoints, phase, startedMs, isHashed), promotion, settings, outlets, monitor);
@@ -260,7 +260,7 @@ function followState(
   closers: Closers,
 ): void {
   const { handler: replica } = runtime;
-  closers.add("the users", users.follow(replica, clock));
+  closers.add("the users", users.follow(replica, clock, monitor));
   const limits = new LimitController({ replica, clock, users, log, monitor, isInCharge: () => runtime.leads(0) });
   closers.add("the limits of users", () => limits.close());
   closers.add("the rules", keepRules({ replica, clock }, monitor));
@@ -322,9 +322,8 @@ async function serveBothPorts(
   openHttp: () => Promise<void>,
   serve: () => void,
 ): Promise<void> {
-  let cancel = (): void => undefined;
-  const late = new Promise<false>((resolve) => (cancel = clock.setTimer(httpDelayMs, () => resolve(false))));
-  const isQuick = await Promise.race([serving.then(() => true), late]).finally(() => cancel());
+  const isServing = serving.then(() => true);
+  const isQuick = (await withTimeout(clock, httpDelayMs, isServing)) ?? false;
   if (!isQuick) await openHttp();
   await serving;
   serve();

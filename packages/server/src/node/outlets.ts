@@ -1,8 +1,9 @@
 /**
  * Runs the archive and the webhook of a node according to the cluster's settings, and restarts them when those change.
  */
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, QuipuError, withTimeout } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
+import type { ControllerMonitor } from "@quipu/shard";
 import { textOf } from "../backup/base-backup.ts";
 import { wholeCluster } from "../backup/own-cluster-source.ts";
 import { isAddress } from "../backup/place.ts";
@@ -33,6 +34,7 @@ export interface OutletsOptions {
   readonly promotion: Pick<PromotionWatch, "lastChangeMs">;
   readonly clock: Clock;
   readonly log: Log;
+  readonly monitor: ControllerMonitor;
 }
 
 /**
@@ -71,9 +73,7 @@ export class Outlets {
     await this.#update();
     const archive = this.#archive;
     if (archive === undefined || configuration.archive !== undefined || !isAddress(archive.settings.place)) return;
-    let cancel = (): void => undefined;
-    const late = new Promise<false>((resolve) => (cancel = clock.setTimer(credentialsMsMax, () => resolve(false))));
-    if (!(await Promise.race([archive.running.lacksCredentials(), late]).finally(() => cancel()))) return;
+    if ((await withTimeout(clock, credentialsMsMax, archive.running.lacksCredentials())) !== true) return;
     const what = `the cluster archives to ${archive.settings.place}, and this node has no credentials for it`;
     throw new QuipuError(
       "INVALID_CONFIGURATION",
@@ -108,11 +108,11 @@ export class Outlets {
   }
 
   #updateWebhook(): void {
-    const { runtime, configuration, settings, metrics, clock, log } = this.#options;
+    const { runtime, configuration, settings, metrics, clock, log, monitor } = this.#options;
     const url = this.#mayRun("webhook") ? settings.values.webhook?.url : undefined;
     if (url === this.#webhook?.url) return;
     this.#webhook?.running.close();
-    const common = { secrets: configuration.webhookSecrets, clock, log };
+    const common = { secrets: configuration.webhookSecrets, clock, log, monitor };
     this.#webhook =
       url === undefined
         ? undefined

@@ -3,7 +3,7 @@
  * change replaces the version that it has read, or starts over. Then every shard adopts the new list, and the change is
  * acknowledged when all have it.
  */
-import { QuipuError } from "@quipu/core";
+import { QuipuError, sleep } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
 import {
   type RequestHandler,
@@ -15,7 +15,7 @@ import {
 } from "@quipu/shard";
 import { firstBreaches, decodeRules, type Rule, type RuleList, RuleSet, rulesMax, systemDatabase } from "@quipu/state";
 import { readNow, submit } from "../common/promise-caller.ts";
-import { finishRules, pause, type RulesPort, searchHere } from "./finish-rules.ts";
+import { finishRules, type RulesPort, searchHere } from "./finish-rules.ts";
 
 export interface RuleChange {
   readonly database: number;
@@ -140,6 +140,6 @@ async function finish(port: RulesPort): Promise<void> {
         `the rules are changed, but not all shards have them yet (${failure}); the nodes go on trying: see Q.RULE SHOW`,
       );
     }
-    await pause(port.clock, pauseMs);
+    await sleep(port.clock, pauseMs);
   }
 }

@@ -72,7 +72,3 @@ async function submitToAll(replica: RequestHandler, operation: Operation): Promi
   const { outcome } = await submit(replica, operation);
   if (outcome.type === "error") throw new QuipuError(outcome.code, "a shard did not take the rules");
 }
-
-export function pause(clock: Pick<Clock, "setTimer">, ms: number): Promise<void> {
-  return new Promise((resolve) => void clock.setTimer(ms, resolve));
-}

@@ -5,9 +5,11 @@
  * The node that changes the rules does the first two at once. Every node also checks for unfinished work, because that
  * node may have stopped. It is harmless if several nodes act.
  */
-import { Controller, type ControllerMonitor, machinesOf } from "@quipu/shard";
+import { Controller, type ControllerMonitor, machinesOf, presentMsOf } from "@quipu/shard";
+import type { Rule } from "@quipu/state";
+import { changeRules } from "./change-rules.ts";
 import { finishRules, missingRules, type RulesPort } from "./finish-rules.ts";
-import { renewZones } from "./renew-zones.ts";
+import { renewedWindow } from "./window-words.ts";
 
 /**
  * The interval between checks. A change takes less unless there are very many counters, so a node normally acts only on
@@ -29,4 +31,19 @@ export function keepRules(port: RulesPort, monitor?: ControllerMonitor): () => v
     { name: "rules", intervalMs: checkIntervalMs, reconcile },
   );
   return () => void loop.close();
+}
+
+/** Renews the time zone offsets that are stored in rules, years before they run out. */
+async function renewZones(port: RulesPort): Promise<void> {
+  const nowMs = presentMsOf(port.replica);
+  const renewed = (rule: Rule): Rule => {
+    const { window: present = null } = rule;
+    const window = present === null ? undefined : renewedWindow(present, nowMs);
+    return window === undefined ? rule : { ...rule, window };
+  };
+  const rules = machinesOf(port.replica)[0]?.rules.list.rules ?? [];
+  const databases = new Set(rules.filter((rule) => renewed(rule) !== rule).map(({ database }) => database));
+  for (const database of databases) {
+    await changeRules(port, { database, change: (present) => present.map(renewed), force: true });
+  }
 }

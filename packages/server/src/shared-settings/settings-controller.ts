@@ -3,7 +3,7 @@
  * the node stores the changes that its flags ask for, or refuses to start. From then on it follows the changes that
  * other nodes make.
  */
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, QuipuError, sleep } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { Controller, type ControllerMonitor, machinesOf } from "@quipu/shard";
 import { SystemEntry } from "../common/system-entry.ts";
@@ -130,7 +130,7 @@ export class SettingsController implements RuntimeSettings {
         if (!isPassing(error) || this.#isClosed) throw error;
         if (!isTold) this.#log.info({ error: error.message }, "waiting for the settings of the cluster");
       }
-      await new Promise<void>((resolve) => void this.#clock.setTimer(checkIntervalMs, resolve));
+      await sleep(this.#clock, checkIntervalMs);
     }
     if (this.#isClosed) return;
     const options = { name: "settings", intervalMs: checkIntervalMs, reconcile: () => this.#reconcile(runtime) };

@@ -7,7 +7,7 @@
  */
 import { createHash, randomBytes, timingSafeEqual } from "node:crypto";
 import { type Clock, QuipuError } from "@quipu/core";
-import { type RequestHandler, machinesOf, presentMsOf } from "@quipu/shard";
+import { Controller, type ControllerMonitor, machinesOf, presentMsOf, type RequestHandler } from "@quipu/shard";
 import { type CounterMachine, type StateResource, stateResources } from "@quipu/state";
 import { z } from "zod";
 import { SystemEntry } from "../common/system-entry.ts";
@@ -112,18 +112,15 @@ export class Users {
    * Periodically reads the users from the state behind `handler`, which must be loaded. Returns a function that stops
    * this.
    */
-  follow(handler: RequestHandler, clock: Pick<Clock, "setTimer">): () => void {
+  follow(handler: RequestHandler, clock: Pick<Clock, "setTimer">, monitor?: ControllerMonitor): () => void {
     this.#handler = handler;
-    const look = (): void => {
-      cancel = clock.setTimer(checkIntervalMs, look);
-      this.#look();
-    };
-    let cancel = (): void => undefined;
-    look();
-    return () => cancel();
+    this.#reload();
+    const options = { name: "users", intervalMs: checkIntervalMs, reconcile: () => this.#reload() };
+    const loop = new Controller({ clock, monitor }, options);
+    return () => void loop.close();
   }
 
-  #look(): void {
+  #reload(): void {
     const [first] = this.#handler === undefined ? [] : machinesOf(this.#handler);
     const stored = first === undefined ? undefined : (entry.knownTo(first) ?? []);
     const text = JSON.stringify(stored);
@@ -310,7 +307,7 @@ export class Users {
       [],
     );
     // Apply the change here at once, so that the client that requested it sees its effect.
-    this.#look();
+    this.#reload();
   }
 
   /**

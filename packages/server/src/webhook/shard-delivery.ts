@@ -106,13 +106,15 @@ export class ShardDelivery {
     this.#busy.add(this.#attemptsOf(warning).counter);
   }
 
-  ended(warning: Warning, isDelivered: boolean, nowMs: number): void {
+  /** Records the end of an attempt. Returns the pause before the next one. */
+  ended(warning: Warning, isDelivered: boolean, nowMs: number): number {
     const attempts = this.#attemptsOf(warning);
     this.#busy.delete(attempts.counter);
     attempts.isDone = isDelivered;
-    if (isDelivered) return;
+    if (isDelivered) return 0;
     attempts.nextMs = nowMs + Math.min(pauseMsMax, firstPauseMs * 2 ** attempts.failures);
     attempts.failures++;
+    return attempts.nextMs - nowMs;
   }
 
   /** Returns the last warning up to which all are done. Undefined if the state already records that point. */

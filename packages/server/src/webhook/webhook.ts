@@ -7,16 +7,14 @@
  */
 import type { Clock } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
+import { Controller, type ControllerMonitor } from "@quipu/shard";
 import { type Operation, warnedName, type Warning } from "@quipu/state";
 import { type LedShard, ShardDelivery, type Taken, takeNext, type WarnedMachine } from "./shard-delivery.ts";
 import { headersOf, messageOf } from "./warning-message.ts";
 
-export interface WebhookSettings {
+export interface WebhookOptions {
   readonly url: string;
   readonly secrets: readonly Uint8Array[];
-}
-
-export interface WebhookOptions extends WebhookSettings {
   /** Returns the shards that this node leads, by number. */
   readonly led: () => ReadonlyMap<number, WarnedMachine>;
   /** Submits an operation. Rejects if it is not applied. */
@@ -28,6 +26,8 @@ export interface WebhookOptions extends WebhookSettings {
   readonly isOurTurn?: (() => boolean) | undefined;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs" | "wallMs">;
   readonly log: Log;
+  /** Gets the failed deliveries. */
+  readonly monitor?: ControllerMonitor;
 }
 
 /** The interval between checks for new warnings. */
@@ -47,8 +47,7 @@ export class Webhook {
   readonly #confirming = new Set<number>();
   /** The abort controllers of the requests in flight. */
   readonly #requests = new Set<AbortController>();
-  #isClosed = false;
-  #cancelLook: () => void;
+  readonly #loop: Controller;
   /** The number of failures since the last delivery. */
   #failures = 0;
   #pausedUntilMs = 0;
@@ -58,7 +57,8 @@ export class Webhook {
 
   constructor(options: WebhookOptions) {
     this.#options = options;
-    this.#cancelLook = options.clock.setTimer(checkIntervalMs, () => this.#tick());
+    const reconcile = (): void => this.#reconcile();
+    this.#loop = new Controller(options, { name: "webhook", intervalMs: checkIntervalMs, reconcile });
   }
 
   /** The number of undelivered warnings on the shards that this node leads. */
@@ -78,17 +78,11 @@ export class Webhook {
    * majority: a delivery that is not recorded there is repeated with the same id.
    */
   close(): void {
-    this.#cancelLook();
-    this.#isClosed = true;
+    void this.#loop.close();
     for (const request of this.#requests) request.abort();
   }
 
-  #tick(): void {
-    this.#cancelLook = this.#options.clock.setTimer(checkIntervalMs, () => this.#tick());
-    this.#look();
-  }
-
-  #look(): void {
+  #reconcile(): void {
     const { clock } = this.#options;
     const led = this.#options.led();
     for (const [shard, delivery] of this.#deliveries) {
@@ -120,12 +114,12 @@ export class Webhook {
 
   async #deliver({ shard, delivery, warning }: Taken): Promise<void> {
     const problem = await this.#send(shard, warning);
-    if (this.#isClosed) return;
+    if (this.#loop.isClosed) return;
     const nowMs = this.#options.clock.monotonicMs();
-    delivery.ended(warning, problem === undefined, nowMs);
+    const pauseMs = delivery.ended(warning, problem === undefined, nowMs);
     if (problem === undefined) this.#succeeded();
-    else this.#failedWith(problem, nowMs);
-    this.#look();
+    else this.#failedWith(problem, nowMs, pauseMs);
+    this.#reconcile();
   }
 
   /** Sends one warning. Resolves to a description of the failure, or to undefined on success. */
@@ -164,8 +158,9 @@ export class Webhook {
     this.#pausedUntilMs = 0;
   }
 
-  #failedWith(error: string, nowMs: number): void {
+  #failedWith(error: string, nowMs: number, pauseMs: number): void {
     this.failed++;
+    this.#loop.failed(`${this.#host} did not take a warning: ${error}`, undefined, pauseMs);
     if (this.#failures === 0) {
       const text = "the webhook did not take a warning; this is tried again for three days";
       this.#options.log.warn({ webhook: this.#host, error }, text);
@@ -189,7 +184,7 @@ export class Webhook {
     this.#options
       .submit({ type: "deliverWarnings", database, key, upTo: last.position })
       // The next check tries again.
-      .catch(() => undefined)
+      .catch((error: unknown) => this.#loop.failed(error, shard))
       .finally(() => this.#confirming.delete(shard));
   }
 }
