@@ -7,7 +7,6 @@ import { requireAllRows } from "./row-security.ts";
 import { isOpenSql, schema } from "./schema.ts";
 import { charactersLacking } from "./server-encoding.ts";
 import { tableNameSql } from "./table-name.ts";
-import { Vacuum } from "./vacuum.ts";
 
 const name = "quipu outbox";
 
@@ -165,5 +164,44 @@ export class PostgresRows {
       "SELECT to_regclass('quipu_outbox') IS NOT NULL AS found",
     );
     return row?.found === true;
+  }
+}
+
+/**
+ * The number of deleted rows that triggers a vacuum. Scanning that many in the index takes less than 1 ms, and their
+ * vacuum some milliseconds.
+ */
+const rowsPerVacuum = 5_000;
+
+/**
+ * Removes deleted rows from the table and its index. PostgreSQL does this by itself, but at most once a minute, and
+ * each poll for new rows would scan all those deleted since.
+ */
+class Vacuum {
+  readonly #link: Pick<PostgresLink, "query">;
+  #deleted = 0;
+  #isRunning = false;
+
+  /** `link` should be a separate connection, so that no row waits for the vacuum. */
+  constructor(link: Pick<PostgresLink, "query">) {
+    this.#link = link;
+  }
+
+  deleted(rows: number): void {
+    this.#deleted += rows;
+    if (this.#deleted >= rowsPerVacuum && !this.#isRunning) void this.#run();
+  }
+
+  async #run(): Promise<void> {
+    this.#isRunning = true;
+    this.#deleted = 0;
+    try {
+      // Without the right to do this, PostgreSQL answers with a warning, and its own vacuum comes later.
+      await this.#link.query("VACUUM quipu_outbox");
+    } catch (error) {
+      if (!(error instanceof QuipuError)) throw error;
+    } finally {
+      this.#isRunning = false;
+    }
   }
 }

@@ -12,7 +12,6 @@ import { QuipuError, type KeyValueBatch, type KeyValueStore, type KeyValueView }
 import { ClassicLevel } from "classic-level";
 import { checkLevelFiles } from "./level-files.ts";
 import { listOrMissing, statOrMissing } from "./known-files.ts";
-import { Scratch } from "./scratch.ts";
 
 type Level = ClassicLevel<Uint8Array, Uint8Array>;
 type Snapshot = ReturnType<Level["snapshot"]>;
@@ -303,4 +302,33 @@ function openingFailure(error: unknown, directory: string): QuipuError {
   if (code === "LEVEL_LOCKED") return new QuipuError("DATA_DIRECTORY_IN_USE", `${directory} is locked`, { cause });
   if (isCorruption(cause) || lacksFile(text)) return corrupt(cause);
   return new QuipuError("DATA_DIRECTORY_UNUSABLE", `cannot open the state store ${directory}: ${text}`, { cause });
+}
+
+/** Longer arrays are outside V8's heap anyway. */
+const scratchBytes = 256;
+
+/**
+ * Passes small byte arrays to a native addon.
+ *
+ * V8 stores arrays of up to 64 bytes inside its heap. To pass such an array to native code, V8 must first allocate
+ * external memory for it, which costs more than the whole call and makes major garbage collections frequent. This class
+ * copies the bytes into one external scratch buffer instead. With it, adding an entry to a LevelDB batch takes 0.3 µs
+ * instead of 0.9 µs (300,000 entries of 38 bytes).
+ */
+class Scratch {
+  readonly #bytes: Uint8Array = new Uint8Array(scratchBytes);
+  /** Views by length, because creating one costs as much as the copy. */
+  readonly #views: Uint8Array[];
+
+  constructor() {
+    this.#views = Array.from({ length: scratchBytes + 1 }, (_, length) => this.#bytes.subarray(0, length));
+  }
+
+  /** Returns a view with the same bytes, valid until the next call. The addon must have copied them by then. */
+  hold(bytes: Uint8Array): Uint8Array {
+    const view = this.#views[bytes.length];
+    if (view === undefined) return bytes;
+    this.#bytes.set(bytes);
+    return view;
+  }
 }

@@ -1,10 +1,9 @@
 /** External engines: loglets on a coordination service that the user already runs. One driver serves all services. */
-import type { Clock, QuipuError, Random } from "@quipu/core";
+import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { Loglet, LogletEngine } from "../../loglet.ts";
 import { drawId } from "./batch.ts";
 import { isUnreachable } from "./follower.ts";
 import { ExternalLoglet } from "./loglet.ts";
-import { claimPrefix } from "./owner.ts";
 import type { ExternalFailpoint } from "./failpoint.ts";
 import { backOffMs, Pauses } from "./pauses.ts";
 import { parseParameters } from "./parameters.ts";
@@ -72,4 +71,23 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
       await untilReached(() => service.removeLog(parseParameters(parameters)));
     },
   };
+}
+
+const key = "owner";
+
+/**
+ * Records the cluster that owns a prefix of a service. Otherwise, cleaning up after one cluster could delete the log of
+ * another that uses the same prefix by mistake. The owner is written once to a register, and never changed.
+ *
+ * Claims the service's prefix for `owner`. Idempotent. Rejects with INVALID_CONFIGURATION if another owner has claimed
+ * it.
+ */
+async function claimPrefix({ registers, description }: ExternalService, owner: string): Promise<void> {
+  const found = await registers.get(key);
+  if (found === undefined && (await registers.compareAndSet(key, 0, new TextEncoder().encode(owner)))) return;
+  const stored = found ?? (await registers.get(key));
+  const other = stored === undefined ? "another owner" : new TextDecoder().decode(stored.value);
+  if (other === owner) return;
+  const how = "choose another prefix (quipu engine switch --prefix, quipu start --engine-prefix)";
+  throw new QuipuError("INVALID_CONFIGURATION", `${description} belongs to ${other}, this is ${owner}: ${how}`);
 }

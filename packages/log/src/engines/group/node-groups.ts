@@ -2,14 +2,14 @@
  * Creates, restores, drives and discards the groups with a replica on this node. Operations on one group run one at a
  * time, in call order.
  */
-import type { LogStart } from "@quipu/consensus";
+import type { Configuration, LogStart, MemberId } from "@quipu/consensus";
 import { invariant, QuipuError, SeededRandom } from "@quipu/core";
 import type { GroupEngine } from "@quipu/protocol";
+import type { GroupHost } from "./group-host.ts";
 import type { GroupEnginesOptions } from "./options.ts";
 import type { CoreAdapter, CoreMessage } from "./core-adapter.ts";
 import { type AnyGroup, DrivenGroup } from "./group.ts";
 import { GroupLoglet } from "./loglet.ts";
-import { leadIfAlone } from "./lone-voter.ts";
 import { multiPaxosAdapter } from "./multi-paxos-adapter.ts";
 import { nearMembers } from "../../peer/near-members.ts";
 import type { GroupParameters } from "./parameters.ts";
@@ -247,4 +247,22 @@ function written(start: (done: (error: QuipuError | undefined) => void) => void)
   return new Promise((resolve, reject) => {
     start((error) => (error === undefined ? resolve() : reject(error)));
   });
+}
+
+/** More ticks than any core waits before it stands for election. */
+const ticksMax = 1_000;
+
+/**
+ * A group with a single voter needs no election timeout: no other member can lead, so the voter becomes leader as soon
+ * as the group is open.
+ */
+function leadIfAlone(group: Pick<GroupHost, "member" | "configuration" | "leadership" | "run" | "step">): void {
+  if (!isOnlyVoter(group.configuration, group.member)) return;
+  group.run(() => {
+    for (let tick = 0; tick < ticksMax && group.leadership.role === "follower"; tick++) group.step({ type: "tick" });
+  });
+}
+
+function isOnlyVoter({ voters, outgoing }: Configuration, member: MemberId): boolean {
+  return outgoing.length === 0 && voters.length === 1 && voters[0] === member;
 }
