@@ -9,7 +9,7 @@ import type { PeerAddress, PeerTransport } from "@quipu/platform/peers/peer-tran
 import type { AdmitRequest, ClusterAnswer } from "../api/cluster-requests.ts";
 import { formatAddress } from "../config/cluster-settings.ts";
 import { isLoopback } from "../config/loopback.ts";
-import type { RuntimeSettings } from "../core/runtime-start.ts";
+import type { RuntimeSettings } from "../runtime/runtime-start.ts";
 import type { NodeRegistryController } from "./node-registry-controller.ts";
 
 export interface AdmissionsOptions {

@@ -18,7 +18,7 @@ import type { NodeReport } from "../api/node-report.ts";
 import type { WorkReport } from "../api/work-report.ts";
 import type { OwnClusterSettings } from "../config/cluster-settings.ts";
 import { isLoopback } from "../config/loopback.ts";
-import type { RuntimeSettings } from "../core/runtime-start.ts";
+import type { RuntimeSettings } from "../runtime/runtime-start.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import { AbandonedJoins } from "./abandoned-joins.ts";
 import { Admissions } from "./admissions.ts";

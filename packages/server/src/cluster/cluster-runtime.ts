@@ -28,8 +28,8 @@ import {
   RuntimeStart,
   loadingText,
   sharedLimitsOf,
-} from "../core/runtime-start.ts";
-import type { RuntimeStatus, NodeRuntime } from "../core/node-runtime.ts";
+} from "../runtime/runtime-start.ts";
+import type { RuntimeStatus, NodeRuntime } from "../runtime/node-runtime.ts";
 import {
   type DataDirectory,
   isStoreReplaceable,

@@ -7,7 +7,7 @@ import { ControllerMonitor } from "@quipu/shard";
 import type { ClusterNode, NodeOptions } from "@quipu/cluster";
 import type { Log } from "@quipu/platform/process/log";
 import type { Configuration } from "../config/settings.ts";
-import { warnOfTornTail } from "../core/runtime-start.ts";
+import { warnOfTornTail } from "../runtime/runtime-start.ts";
 import { divergenceText } from "./log-texts.ts";
 import { keyTextOf } from "./stopped-replicas.ts";
 

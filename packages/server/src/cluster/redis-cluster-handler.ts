@@ -1,7 +1,7 @@
 /** The request handler for Redis Cluster clients. */
 import type { ClusterNode } from "@quipu/cluster";
 import { type RequestHandler, Router, StableHandler } from "@quipu/shard";
-import type { RuntimeStart } from "../core/runtime-start.ts";
+import type { RuntimeStart } from "../runtime/runtime-start.ts";
 import { RedisClusterRoles, type RedisClusterView } from "../resp/base/cluster-view.ts";
 
 /**

@@ -10,7 +10,7 @@ import type { BackupKey } from "../backup/part-format.ts";
 import { openPlace, readKey } from "../backup/place.ts";
 import { RestorePointWatch } from "../backup/restore-point.ts";
 import type { ArchiveSettings } from "../config/settings.ts";
-import type { NodeRuntime } from "../core/node-runtime.ts";
+import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import type { ArchiveStatus } from "../status/node-status.ts";
 
 /** Logs an outage of the archive's store once when it begins, and once when it ends. */

@@ -2,7 +2,7 @@
 import { type Clock, QuipuError } from "@quipu/core";
 import { submit } from "../common/promise-caller.ts";
 import type { Configuration } from "../config/settings.ts";
-import type { NodeRuntime } from "../core/node-runtime.ts";
+import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import { externalLogBackendOf } from "../engines/external-log-backend.ts";
 import { SendingTurn } from "../webhook/sending-turn.ts";
 import type { WarnedMachine } from "../webhook/shard-delivery.ts";

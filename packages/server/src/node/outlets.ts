@@ -8,7 +8,7 @@ import { textOf } from "../backup/base-backup.ts";
 import { wholeCluster } from "../backup/own-cluster-source.ts";
 import { isAddress } from "../backup/place.ts";
 import type { ArchiveSettings, Configuration } from "../config/settings.ts";
-import type { NodeRuntime } from "../core/node-runtime.ts";
+import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import { HistoryReader } from "../history/history-reader.ts";
 import type { HeldPort } from "../http/held-port.ts";
 import type { Metrics } from "../metrics/metrics.ts";

@@ -6,7 +6,7 @@ import { slotCount } from "@quipu/routing";
 import type { RequestHandler, KeyEvents } from "@quipu/shard";
 import type { SharedClients } from "../clients/shared-clients.ts";
 import type { Configuration } from "../config/settings.ts";
-import type { NodeRuntime } from "../core/node-runtime.ts";
+import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import { type RespServer, type RespServerOptions, startRespServer } from "../resp/resp-server.ts";

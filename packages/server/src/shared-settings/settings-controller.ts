@@ -15,8 +15,8 @@ import {
   sharedNames,
   type SharedRowName,
 } from "../config/settings.ts";
-import type { RuntimeSettings } from "../core/runtime-start.ts";
-import type { NodeRuntime } from "../core/node-runtime.ts";
+import type { RuntimeSettings } from "../runtime/runtime-start.ts";
+import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import { externalLogBackendOf } from "../engines/external-log-backend.ts";
 import type { SettingsStatus } from "../status/node-status.ts";
 import { type OwnSettings, ownSettingsOf, ownSettingsSchema, type SharedValues, textOfValue } from "./shared-values.ts";

@@ -8,7 +8,7 @@ import { machinesOf, type WriteGate } from "@quipu/shard";
 import { z } from "zod";
 import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
 import { SystemEntry } from "../common/system-entry.ts";
-import type { NodeRuntime } from "../core/node-runtime.ts";
+import type { NodeRuntime } from "../runtime/node-runtime.ts";
 
 interface Successor {
   /**
