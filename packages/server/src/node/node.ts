@@ -2,7 +2,7 @@
  * Opens and closes a node: its runtime, and its RESP and HTTP servers. The lower layers are opened first and closed
  * last.
  */
-import { DiskError, QuipuError } from "@quipu/core";
+import { DiskError, QuipuError, withTimeout } from "@quipu/core";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { type NodePorts, nodePorts } from "@quipu/platform/ports/node-ports";
 import { Closers } from "@quipu/platform/process/closers";
@@ -16,19 +16,18 @@ import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { possibleClients, shareClients, type SharedClients } from "../clients/shared-clients.ts";
 import { isLoopback } from "../config/loopback.ts";
 import type { Configuration } from "../config/settings.ts";
-import { type RuntimeOptions, gatherMsMax } from "../core/runtime-start.ts";
-import type { NodeRuntime } from "../core/node-runtime.ts";
+import { type RuntimeOptions, gatherMsMax } from "../runtime/runtime-start.ts";
+import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import { DirectoryWatch } from "../data-directory/directory-watch.ts";
 import { HeldPort } from "../http/held-port.ts";
 import type { HttpServerOptions } from "../http/http-server.ts";
-import type { ClientFigures } from "../metrics/client-metrics.ts";
+import type { ClientFigures } from "../metrics/metric-table.ts";
 import { DiskUsage } from "../metrics/disk-usage.ts";
 import { Metrics } from "../metrics/metrics.ts";
 import { openStandbyRuntime, requireNoStandby } from "../standby/standby-runtime.ts";
 import { PromotionWatch } from "../standby/promotion-watch.ts";
 import { keepRules } from "../rules/keep-rules.ts";
 import { SettingsController } from "../shared-settings/settings-controller.ts";
-import { mebibyte, numberOf } from "../shared-settings/shared-values.ts";
 import type { ListenAddress, NodeEndpoints, NodeStatus } from "../status/node-status.ts";
 import { LimitController } from "../users/limit-controller.ts";
 import { Users } from "../users/users.ts";
@@ -114,7 +113,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const at = (port: number): ListenAddress => ({ host: bind, port });
   // Updated when the ports are open.
   let endpoints: NodeEndpoints = { resp: at(respPort), http: at(held.port), cluster: at(clusterPort) };
-  const outlets = new Outlets({ ...options, runtime, settings, opened, metrics, promotion, held, clock });
+  const outlets = new Outlets({ ...options, runtime, settings, opened, metrics, promotion, held, clock, monitor });
   const { history } = outlets;
   const status = (isHashed = false): NodeStatus =>
     withProblems(nodeStatus(runtime, endpoints, phase, startedMs, isHashed), promotion, settings, outlets, monitor);
@@ -207,15 +206,14 @@ async function followSettings(
   { configuration, log }: NodeOptions,
   { users, clients, resp, outlets, monitor }: Followers,
 ): Promise<void> {
-  let wanted = configuration.clientsMax;
+  let wanted = configuration.maxClients;
   const apply = (): void => {
-    const { values } = settings;
-    users.useAdminHashes(values.login);
-    for (const server of [resp.plain, resp.cluster]) server.isFlushAllowed = values["allow-flush"] === true;
-    const memory = values["client-memory-mebibytes"];
-    clients.memory.limitTo(memory && memory * mebibyte);
-    if (wanted === numberOf(values, "max-clients")) return;
-    wanted = numberOf(values, "max-clients");
+    users.useAdminHashes(settings.values.login);
+    for (const server of [resp.plain, resp.cluster]) server.isFlushAllowed = settings.get("allow-flush");
+    const memory = settings.get("client-memory-mebibytes");
+    clients.memory.limitTo(memory && memory * 1024 * 1024);
+    if (wanted === settings.get("max-clients")) return;
+    wanted = settings.get("max-clients");
     clients.slots.max = possibleClients(wanted, configuration, log);
   };
   await settings.settle(runtime, monitor);
@@ -235,7 +233,7 @@ function operationsOf(
   phase: () => Phase,
 ): Pick<HttpServerOptions, "operate" | "transactions" | "backup" | "watched" | "allowedHosts" | "isClosed"> {
   return {
-    allowedHosts: () => settings.values["allowed-hosts"] ?? [],
+    allowedHosts: () => settings.get("allowed-hosts") ?? [],
     isClosed: () => phase() === "starting" && (runtime.backup !== undefined || runtime.isServing),
     operate: (request) => promotion.operate(request) ?? runtime.operate(request),
     transactions: () => transactionsOf(runtime, phase()),
@@ -262,7 +260,7 @@ function followState(
   closers: Closers,
 ): void {
   const { handler: replica } = runtime;
-  closers.add("the users", users.follow(replica, clock));
+  closers.add("the users", users.follow(replica, clock, monitor));
   const limits = new LimitController({ replica, clock, users, log, monitor, isInCharge: () => runtime.leads(0) });
   closers.add("the limits of users", () => limits.close());
   closers.add("the rules", keepRules({ replica, clock }, monitor));
@@ -272,7 +270,7 @@ function clientFigures(
   { configuration, log }: NodeOptions,
   runtime: NodeRuntime,
   shared: Pick<ClientFigures, "resp" | "slots" | "memory" | "users">,
-): () => Omit<ClientFigures, "httpErrors"> {
+): () => ClientFigures {
   const certificates = certificatesOf(configuration);
   return () => ({ ...shared, certificates, peers: runtime.peers, linesLost: log.linesLost?.() ?? 0 });
 }
@@ -324,9 +322,8 @@ async function serveBothPorts(
   openHttp: () => Promise<void>,
   serve: () => void,
 ): Promise<void> {
-  let cancel = (): void => undefined;
-  const late = new Promise<false>((resolve) => (cancel = clock.setTimer(httpDelayMs, () => resolve(false))));
-  const isQuick = await Promise.race([serving.then(() => true), late]).finally(() => cancel());
+  const isServing = serving.then(() => true);
+  const isQuick = (await withTimeout(clock, httpDelayMs, isServing)) ?? false;
   if (!isQuick) await openHttp();
   await serving;
   serve();

@@ -1,19 +1,20 @@
 /**
  * Runs the archive and the webhook of a node according to the cluster's settings, and restarts them when those change.
  */
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, QuipuError, withTimeout } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
+import type { ControllerMonitor } from "@quipu/shard";
 import { textOf } from "../backup/base-backup.ts";
 import { wholeCluster } from "../backup/own-cluster-source.ts";
 import { isAddress } from "../backup/place.ts";
 import type { ArchiveSettings, Configuration } from "../config/settings.ts";
-import type { NodeRuntime } from "../core/node-runtime.ts";
+import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import { HistoryReader } from "../history/history-reader.ts";
 import type { HeldPort } from "../http/held-port.ts";
 import type { Metrics } from "../metrics/metrics.ts";
 import type { PromotionWatch } from "../standby/promotion-watch.ts";
 import type { SettingsController } from "../shared-settings/settings-controller.ts";
-import { archiveKeyFileOf, webhookSecretsOf } from "../shared-settings/shared-values.ts";
+import { archiveKeyFileOf } from "../shared-settings/shared-values.ts";
 import { areEqual, lackOf } from "../shared-settings/stored-settings.ts";
 import type { ArchiveStatus } from "../status/node-status.ts";
 import { hashOf } from "../users/users.ts";
@@ -33,6 +34,7 @@ export interface OutletsOptions {
   readonly promotion: Pick<PromotionWatch, "lastChangeMs">;
   readonly clock: Clock;
   readonly log: Log;
+  readonly monitor: ControllerMonitor;
 }
 
 /**
@@ -71,9 +73,7 @@ export class Outlets {
     await this.#update();
     const archive = this.#archive;
     if (archive === undefined || configuration.archive !== undefined || !isAddress(archive.settings.place)) return;
-    let cancel = (): void => undefined;
-    const late = new Promise<false>((resolve) => (cancel = clock.setTimer(credentialsMsMax, () => resolve(false))));
-    if (!(await Promise.race([archive.running.lacksCredentials(), late]).finally(() => cancel()))) return;
+    if ((await withTimeout(clock, credentialsMsMax, archive.running.lacksCredentials())) !== true) return;
     const what = `the cluster archives to ${archive.settings.place}, and this node has no credentials for it`;
     throw new QuipuError(
       "INVALID_CONFIGURATION",
@@ -108,11 +108,11 @@ export class Outlets {
   }
 
   #updateWebhook(): void {
-    const { runtime, configuration, settings, metrics, clock, log } = this.#options;
+    const { runtime, configuration, settings, metrics, clock, log, monitor } = this.#options;
     const url = this.#mayRun("webhook") ? settings.values.webhook?.url : undefined;
     if (url === this.#webhook?.url) return;
     this.#webhook?.running.close();
-    const common = { secrets: webhookSecretsOf(configuration), clock, log };
+    const common = { secrets: configuration.webhookSecrets, clock, log, monitor };
     this.#webhook =
       url === undefined
         ? undefined

@@ -1,0 +1,19 @@
+/** Waits on a {@link Clock}, so that tests and the simulator control the time. */
+import type { Clock } from "./ports.ts";
+
+type Timers = Pick<Clock, "setTimer">;
+
+/** Resolves after `ms`. */
+export function sleep(clock: Timers, ms: number): Promise<void> {
+  return new Promise((resolve) => void clock.setTimer(ms, resolve));
+}
+
+/**
+ * Settles like `promise`, or resolves to undefined if that takes longer than `ms`. The work behind `promise` continues,
+ * and a later failure of it is ignored.
+ */
+export function withTimeout<Result>(clock: Timers, ms: number, promise: Promise<Result>): Promise<Result | undefined> {
+  let cancel: () => void;
+  const late = new Promise<undefined>((resolve) => (cancel = clock.setTimer(ms, () => resolve(undefined))));
+  return Promise.race([promise, late]).finally(() => cancel());
+}
