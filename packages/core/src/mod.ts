@@ -2,6 +2,8 @@
 export type { Brand } from "./brand.ts";
 export { Budget, OutOfSteps, tableWalkSteps } from "./budget.ts";
 export { ByteReader, ByteWriter, DecodeError, int64Narrow, stringOfBytes } from "./bytes.ts";
+export * as codec from "./codec.ts";
+export type { Codec } from "./codec.ts";
 export { DurationHistogram } from "./duration-histogram.ts";
 export {
   errorCatalogue,

@@ -3,8 +3,8 @@ export { firstKeyOf, scopeOf } from "./apply/apply-once.ts";
 export type { ChangeSink } from "./storage/change-tracker.ts";
 export type { FrozenChanges, StoreEntry } from "./machine/checkpoint.ts";
 export { readCommand, writeCommand } from "./record/codec.ts";
-export { databaseCount, type ExpiryChange, itemsMax, systemDatabase } from "./common/codec-fields.ts";
-export { readOutcome, writeOutcome } from "./common/codec-outcome.ts";
+export { databaseCount, type ExpiryChange, itemsMax, lsnCodec, systemDatabase } from "./common/codec-fields.ts";
+export { outcomeCodec, readOutcome, writeOutcome } from "./common/codec-outcome.ts";
 export {
   type Command,
   costOf,
@@ -52,6 +52,7 @@ export {
   isOnDatabase,
   isRead,
   type Operation,
+  operationCodec,
   type ReadOperation,
   readOperation,
   type WriteOperation,
@@ -92,7 +93,7 @@ export {
 } from "./tables/rules/rule.ts";
 export { sharesOfHold } from "./tables/holds/hold.ts";
 export { holdFingerprint } from "./holds/open-hold.ts";
-export type { CommandPlace, Resumed } from "./common/resumed.ts";
+export { type CommandPlace, commandPlaceCodec, type Resumed } from "./common/resumed.ts";
 export { commandOf, commandsOf } from "./record/sent-commands.ts";
 export type { SplitCommand } from "./common/split-command.ts";
 export { scriptBytesMax, scriptName } from "./tables/scripts/script-store.ts";

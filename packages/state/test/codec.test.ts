@@ -2,6 +2,7 @@
  * Tests the codec: every command and outcome survives encoding and decoding, and malformed input is rejected without
  * other errors.
  */
+import { readFileSync } from "node:fs";
 import fc from "fast-check";
 import { ByteReader, ByteWriter, DecodeError, type Int64, int64Max, int64Min } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
@@ -162,6 +163,24 @@ describe("commands", () => {
       }),
       { numRuns: effort(1000) },
     );
+  });
+
+  test("the bytes of every kind of command stay as they are, because new code replays old logs", () => {
+    const lines = readFileSync(new URL("../testdata/command-bytes.txt", import.meta.url), "utf8")
+      .trimEnd()
+      .split("\n");
+    const shown = (_: string, item: unknown): unknown =>
+      item instanceof Uint8Array ? Buffer.from(item).toString("hex") : typeof item === "bigint" ? `${item}n` : item;
+    const pinned = lines.map((line) => {
+      const [hex = "", json = ""] = line.split(/ (.*)/);
+      const bytes = Uint8Array.from(Buffer.from(hex, "hex"));
+      const command = readAll(bytes, readCommand);
+      expect(JSON.parse(JSON.stringify(command, shown))).toEqual(JSON.parse(json));
+      expect(written((writer) => writeCommand(writer, command))).toEqual(bytes);
+      return bytes[0];
+    });
+    const unpinned = [...Object.values(opcodes), ...operationOpcodes].filter((opcode) => !pinned.includes(opcode));
+    expect(unpinned, "opcodes that need a line in testdata/command-bytes.txt").toEqual([]);
   });
 
   test("what is read can be written again, byte for byte: one encoding per command", () => {

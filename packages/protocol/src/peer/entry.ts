@@ -5,8 +5,8 @@
 import type { Entry, LogIndex, Term } from "@quipu/consensus";
 import { ByteReader, type ByteWriter, unreachable } from "@quipu/core";
 import { finished, writerFor } from "./blocks.ts";
-import { decodeWhole, outOfBounds, readPositive, readRecord, refuse } from "./fields.ts";
-import { configurationBytesMax, readConfiguration, writeConfiguration } from "./group-state.ts";
+import { decodeWhole, keptBytes, outOfBounds, positive, refuse } from "./fields.ts";
+import { configurationBytesMax, configurationCodec } from "./group-state.ts";
 
 /** First byte of an entry. These numbers are on disk: never reuse one. */
 const entryKind = { record: 1, noop: 2, configuration: 3, seal: 4 } as const;
@@ -32,7 +32,7 @@ export function writeEntry(writer: ByteWriter, entry: Entry): void {
       writer.bytesWithLength(entry.data);
       return;
     case "configuration":
-      writeConfiguration(writer, entry.configuration);
+      configurationCodec.write(writer, entry.configuration);
       return;
     case "noop":
     case "seal":
@@ -45,14 +45,14 @@ export function writeEntry(writer: ByteWriter, entry: Entry): void {
 /** A record's data may be a view of the reader's bytes. */
 export function readEntry(reader: ByteReader, index: LogIndex): Entry {
   const kind = reader.u8();
-  const term = readPositive(reader) as Term;
+  const term = positive.read(reader) as Term;
   switch (kind) {
     case entryKind.record:
-      return { index, term, kind: "record", data: readRecord(reader) };
+      return { index, term, kind: "record", data: keptBytes.read(reader) };
     case entryKind.noop:
       return { index, term, kind: "noop" };
     case entryKind.configuration:
-      return { index, term, kind: "configuration", configuration: readConfiguration(reader) };
+      return { index, term, kind: "configuration", configuration: configurationCodec.read(reader) };
     case entryKind.seal:
       return { index, term, kind: "seal" };
     default:

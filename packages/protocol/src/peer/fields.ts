@@ -1,13 +1,8 @@
-/**
- * The fields of messages, with their bounds: one writer and one reader for each. Writers throw InvariantViolation (a
- * bug of this node), readers DecodeError (invalid input).
- */
-import type { LogIndex, MemberId, Term } from "@quipu/consensus";
-import { type ByteReader, type ByteWriter, DecodeError, InvariantViolation } from "@quipu/core";
+/** The codecs of the fields of messages, with their bounds. */
+import { type LogIndex, type MemberId, membersMax, type Term } from "@quipu/consensus";
+import { type ByteReader, type Codec, codec, DecodeError, InvariantViolation } from "@quipu/core";
 import { keepable } from "./blocks.ts";
 import { randomIdEnd } from "./peer-limits.ts";
-
-const u32Max = 0xffff_ffff;
 
 // Throws InvariantViolation. Writers call this instead of invariant(...), which would build its message at every call,
 // because they run for every entry.
@@ -19,98 +14,51 @@ export function refuse(what: string): never {
   throw new DecodeError(what);
 }
 
-export function writeMember(writer: ByteWriter, member: MemberId): void {
-  if (!(Number.isInteger(member) && member >= 1 && member <= u32Max)) outOfBounds("member", member);
-  writer.u32(member);
-}
+// A varint is a safe integer >= 0, which is all that terms and indexes require.
+export const term = codec.varint as unknown as Codec<Term>;
+export const index = codec.varint as unknown as Codec<LogIndex>;
 
-export function readMember(reader: ByteReader): MemberId {
-  const value = reader.u32();
-  if (value === 0) refuse("member 0");
-  return value as MemberId;
-}
+/** A number that is counted from 1. */
+export const positive: Codec<number> = codec.checked(
+  codec.varint,
+  (value) => value === 0 && "0 in a field that counts from 1",
+);
+
+export const member = codec.checked(codec.u32, (id) => id === 0 && "member 0") as unknown as Codec<MemberId>;
 
 /** 0 on the wire means "no member", because no member has that id. */
-export function writeMaybeMember(writer: ByteWriter, member: MemberId | undefined): void {
-  if (member === undefined) writer.u32(0);
-  else writeMember(writer, member);
-}
+export const maybeMember: Codec<MemberId | undefined> = {
+  bytesMin: member.bytesMin,
+  write: (writer, id) => (id === undefined ? writer.u32(0) : member.write(writer, id)),
+  read: (reader) => (reader.u32() || undefined) as MemberId | undefined,
+};
 
-export function readMaybeMember(reader: ByteReader): MemberId | undefined {
-  const value = reader.u32();
-  return value === 0 ? undefined : (value as MemberId);
-}
+/** A list of at most `membersMax` members, in ascending order. */
+export const members: Codec<readonly MemberId[]> = codec.checked(
+  codec.list(member, membersMax),
+  (ids) => !isAscending(ids) && "members out of order",
+);
 
-/** Terms and indexes are varints, which ByteWriter already checks. */
-export function readTerm(reader: ByteReader): Term {
-  return reader.varint() as Term;
-}
-
-export function readIndex(reader: ByteReader): LogIndex {
-  return reader.varint() as LogIndex;
-}
-
-/** A group or shard number, or a checksum: 32 bits. */
-export function writeU32(writer: ByteWriter, value: number): void {
-  if (!(Number.isInteger(value) && value >= 0 && value <= u32Max)) outOfBounds("u32", value);
-  writer.u32(value);
+export function isAscending(numbers: readonly number[]): boolean {
+  return numbers.every((number, place) => place === 0 || number > (numbers[place - 1] as number));
 }
 
 /** A random id below 2^48: six bytes, because a varint would save nothing. */
-export function writeRandomId(writer: ByteWriter, value: number): void {
-  if (!(Number.isInteger(value) && value >= 0 && value < randomIdEnd)) outOfBounds("random id", value);
-  writer.u32(value % 0x1_0000_0000);
-  writer.u16(Math.floor(value / 0x1_0000_0000));
-}
+export const randomId: Codec<number> = {
+  bytesMin: 6,
+  write(writer, value) {
+    if (!(Number.isInteger(value) && value >= 0 && value < randomIdEnd)) outOfBounds("random id", value);
+    writer.u32(value % 0x1_0000_0000);
+    writer.u16(Math.floor(value / 0x1_0000_0000));
+  },
+  read: (reader) => reader.u32() + reader.u16() * 0x1_0000_0000,
+};
 
-export function readRandomId(reader: ByteReader): number {
-  const low = reader.u32();
-  return low + reader.u16() * 0x1_0000_0000;
-}
+/** Bytes with their length, such as a record. The caller may keep them. */
+export const keptBytes: Codec<Uint8Array> = { ...codec.bytes, read: (reader) => keepable(reader.bytes()) };
 
-/** A number that is counted from 1. */
-export function writePositive(writer: ByteWriter, value: number): void {
-  if (value === 0) outOfBounds("count from 1", value);
-  writer.varint(value);
-}
-
-export function readPositive(reader: ByteReader): number {
-  const value = reader.varint();
-  if (value === 0) refuse("0 in a field that counts from 1");
-  return value;
-}
-
-export function writeFlag(writer: ByteWriter, value: boolean): void {
-  writer.u8(value ? 1 : 0);
-}
-
-export function readFlag(reader: ByteReader): boolean {
-  const value = reader.u8();
-  if (value > 1) refuse(`flag ${value}`);
-  return value === 1;
-}
-
-/** The position of a name in the table `names`. */
-export function writeName<Name extends string>(writer: ByteWriter, names: readonly Name[], name: Name): void {
-  const place = names.indexOf(name);
-  if (place < 0) outOfBounds(name, place);
-  writer.u8(place);
-}
-
-export function readName<Name extends string>(reader: ByteReader, names: readonly Name[]): Name {
-  return names[reader.u8()] ?? refuse("unknown name");
-}
-
-/** Length-prefixed bytes, up to `bytesMax`. The caller may keep them. */
-export function readBytes(reader: ByteReader, bytesMax: number): Uint8Array {
-  const data = reader.bytes();
-  if (data.length > bytesMax) refuse(`${data.length} bytes, limit ${bytesMax}`);
-  return keepable(data);
-}
-
-/** A length-prefixed record. The caller may keep it. */
-export function readRecord(reader: ByteReader): Uint8Array {
-  return keepable(reader.bytes());
+export function bytesUpTo(bytesMax: number): Codec<Uint8Array> {
+  return codec.checked(keptBytes, ({ length }) => length > bytesMax && `${length} bytes, limit ${bytesMax}`);
 }
 
 /** The value that `read` decodes from all of `bytes`; undefined if they are not exactly one valid encoding. */

@@ -7,23 +7,19 @@ import {
   type HardState,
   type LogIndex,
   type LogStart,
-  type MemberId,
   membersMax,
   votersMax,
 } from "@quipu/consensus";
-import { ByteReader, ByteWriter, invariant, InvariantViolation } from "@quipu/core";
+import { ByteReader, ByteWriter, type Codec, codec, invariant } from "@quipu/core";
 import {
   decodeWhole,
+  index,
+  maybeMember,
+  members,
   outOfBounds,
-  readIndex,
-  readMaybeMember,
-  readMember,
-  readPositive,
-  readTerm,
+  positive,
   refuse,
-  writeMaybeMember,
-  writeMember,
-  writePositive,
+  term as termCodec,
 } from "./fields.ts";
 import { groupStateBytesMax } from "./peer-limits.ts";
 
@@ -45,46 +41,16 @@ const stateVersions: Readonly<Record<GroupEngine, number>> = { raft: 1, "multi-p
 
 const memberBytes = 4;
 
-/** Four lists of members; writer and reader both check {@link configurationFault}. */
-export function writeConfiguration(writer: ByteWriter, configuration: Configuration): void {
-  const fault = configurationFault(configuration);
-  if (fault !== undefined) throw new InvariantViolation(`configuration: ${fault}`);
-  writeMembers(writer, configuration.voters);
-  writeMembers(writer, configuration.outgoing);
-  writeMembers(writer, configuration.learners);
-  writeMembers(writer, configuration.learnersNext);
-}
-
-export function readConfiguration(reader: ByteReader): Configuration {
-  const configuration: Configuration = {
-    voters: readMembers(reader),
-    outgoing: readMembers(reader),
-    learners: readMembers(reader),
-    learnersNext: readMembers(reader),
-  };
-  const fault = configurationFault(configuration);
-  if (fault !== undefined) refuse(fault);
-  return configuration;
-}
+export const configurationCodec: Codec<Configuration> = codec.checked(
+  codec.struct<Configuration>({ voters: members, outgoing: members, learners: members, learnersNext: members }),
+  configurationFault,
+);
 
 /**
- * Upper bound for the size that {@link writeConfiguration} writes: only outgoing voters can be in a second list, and
+ * Upper bound for the size of an encoded configuration: only outgoing voters can be in a second list, and
  * the lengths take 8 bytes.
  */
 export const configurationBytesMax: number = 8 + memberBytes * (membersMax + votersMax);
-
-function writeMembers(writer: ByteWriter, members: readonly MemberId[]): void {
-  writer.varint(members.length);
-  for (const member of members) writeMember(writer, member);
-}
-
-function readMembers(reader: ByteReader): readonly MemberId[] {
-  const members: MemberId[] = [];
-  for (let rest = reader.itemCount(membersMax, memberBytes); rest > 0; rest--) {
-    members.push(readMember(reader));
-  }
-  return members;
-}
 
 /** Returns a description of the rule that the configuration violates, or undefined if it is valid. */
 function configurationFault(configuration: Configuration): string | undefined {
@@ -93,10 +59,6 @@ function configurationFault(configuration: Configuration): string | undefined {
   if (everybody.size > membersMax) return `${everybody.size} members, limit ${membersMax}`;
   const half = Math.max(voters.length, outgoing.length);
   if (half > votersMax) return `${half} voters, limit ${votersMax}`;
-  for (const members of [voters, outgoing, learners, learnersNext]) {
-    if (members.some((member, place) => place > 0 && member <= (members[place - 1] as MemberId)))
-      return "not ascending";
-  }
   if (learners.some((member) => voters.includes(member) || outgoing.includes(member)))
     return "a learner that is also a voter";
   if (learnersNext.some((member) => !outgoing.includes(member)))
@@ -105,27 +67,18 @@ function configurationFault(configuration: Configuration): string | undefined {
   return undefined;
 }
 
-function writeStart(writer: ByteWriter, start: LogStart): void {
-  if ((start.index === 0) !== (start.term === 0)) outOfBounds(`term at index ${start.index}`, start.term);
-  writer.varint(start.index);
-  writer.varint(start.term);
-  writeConfiguration(writer, start.configuration);
-}
-
-function readStart(reader: ByteReader): LogStart {
-  const index = readIndex(reader);
-  const term = readTerm(reader);
-  if ((index === 0) !== (term === 0)) refuse(`term ${term} at index ${index}`);
-  return { index, term, configuration: readConfiguration(reader) };
-}
+const startCodec = codec.checked(
+  codec.struct<LogStart>({ index, term: termCodec, configuration: configurationCodec }),
+  (start) => (start.index === 0) !== (start.term === 0) && `term ${start.term} at index ${start.index}`,
+);
 
 function readHardState(reader: ByteReader, engine: GroupEngine): HardState {
-  const term = readTerm(reader);
-  if (engine === "raft") return { term, vote: readMaybeMember(reader) };
-  const chosen = readIndex(reader);
-  const ballot = readTerm(reader);
+  const term = termCodec.read(reader);
+  if (engine === "raft") return { term, vote: maybeMember.read(reader) };
+  const chosen = index.read(reader);
+  const ballot = termCodec.read(reader);
   if (ballot > term) refuse(`accepted in ballot ${ballot}, after ${term}`);
-  const accepted = ballot === 0 ? undefined : { ballot, freeFrom: readPositive(reader) as LogIndex };
+  const accepted = ballot === 0 ? undefined : { ballot, freeFrom: positive.read(reader) as LogIndex };
   return { term, vote: undefined, ...(accepted && { accepted }), ...(chosen !== 0 && { chosen }) };
 }
 
@@ -135,7 +88,7 @@ function writeHardState(writer: ByteWriter, engine: GroupEngine, hardState: Hard
   if (engine === "raft") {
     if (accepted !== undefined) outOfBounds("accepted ballot of a Raft group", accepted.ballot);
     if (chosen !== undefined) outOfBounds("chosen slot of a Raft group", chosen);
-    writeMaybeMember(writer, vote);
+    maybeMember.write(writer, vote);
     return;
   }
   if (vote !== undefined) outOfBounds("vote in a Multi-Paxos group", vote);
@@ -143,7 +96,7 @@ function writeHardState(writer: ByteWriter, engine: GroupEngine, hardState: Hard
   writer.varint(accepted?.ballot ?? 0);
   if (accepted === undefined) return;
   if (accepted.ballot === 0 || accepted.ballot > term) outOfBounds("accepted ballot", accepted.ballot);
-  writePositive(writer, accepted.freeFrom);
+  positive.write(writer, accepted.freeFrom);
 }
 
 const sharedReader = new ByteReader();
@@ -153,7 +106,7 @@ export function encodeGroupState(state: GroupState): Uint8Array {
   const writer = new ByteWriter();
   writer.u8(stateVersions[state.engine]);
   writeHardState(writer, state.engine, state.hardState);
-  writeStart(writer, state.start);
+  startCodec.write(writer, state.start);
   invariant(writer.length <= groupStateBytesMax, `group state of ${writer.length} bytes`);
   return writer.bytes();
 }
@@ -163,7 +116,7 @@ export function decodeGroupState(bytes: Uint8Array): GroupState | undefined {
   return decodeWhole(bytes, sharedReader, (reader) => {
     const version = reader.u8();
     const engine = groupEngines.find((name) => stateVersions[name] === version) ?? refuse(`version ${version}`);
-    return { engine, hardState: readHardState(reader, engine), start: readStart(reader) };
+    return { engine, hardState: readHardState(reader, engine), start: startCodec.read(reader) };
   });
 }
 
@@ -171,7 +124,7 @@ export function decodeGroupState(bytes: Uint8Array): GroupState | undefined {
 export function encodeLogStart(start: LogStart): Uint8Array {
   const writer = new ByteWriter();
   writer.u8(startVersion);
-  writeStart(writer, start);
+  startCodec.write(writer, start);
   return writer.bytes();
 }
 
@@ -180,6 +133,6 @@ export function decodeLogStart(bytes: Uint8Array): LogStart | undefined {
   return decodeWhole(bytes, sharedReader, (reader) => {
     const version = reader.u8();
     if (version !== startVersion) refuse(`version ${version}`);
-    return readStart(reader);
+    return startCodec.read(reader);
   });
 }

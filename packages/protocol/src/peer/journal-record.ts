@@ -6,7 +6,7 @@ import type { Entry, LogIndex } from "@quipu/consensus";
 import { ByteReader } from "@quipu/core";
 import { finished, writerFor } from "./blocks.ts";
 import { entryBytesBound, readEntry, writeEntry } from "./entry.ts";
-import { decodeWhole, readPositive, writePositive } from "./fields.ts";
+import { decodeWhole, positive } from "./fields.ts";
 
 export type JournalRecord =
   /** Slot `entry.index` holds this entry, accepted in ballot `entry.term`. */
@@ -28,7 +28,7 @@ export function encodeJournalRecord(record: JournalRecord): Uint8Array {
 /** Encodes an `entry` without a wrapper object, because this runs for every record of the log. */
 export function encodeJournalEntry(entry: Entry): Uint8Array {
   const writer = writerFor(slotBytesMax + entryBytesBound(entry));
-  writePositive(writer, entry.index);
+  positive.write(writer, entry.index);
   writeEntry(writer, entry);
   return finished(writer);
 }
@@ -37,7 +37,7 @@ export function encodeJournalEntry(entry: Entry): Uint8Array {
 export function encodeJournalCut(from: LogIndex): Uint8Array {
   const writer = writerFor(1 + slotBytesMax);
   writer.varint(cutMark);
-  writePositive(writer, from);
+  positive.write(writer, from);
   return finished(writer);
 }
 
@@ -47,7 +47,7 @@ const sharedReader = new ByteReader();
 export function decodeJournalRecord(bytes: Uint8Array): JournalRecord | undefined {
   return decodeWhole(bytes, sharedReader, (reader): JournalRecord => {
     const slot = reader.varint();
-    if (slot === cutMark) return { kind: "cut", from: readPositive(reader) as LogIndex };
+    if (slot === cutMark) return { kind: "cut", from: positive.read(reader) as LogIndex };
     return { kind: "entry", entry: readEntry(reader, slot as LogIndex) };
   });
 }

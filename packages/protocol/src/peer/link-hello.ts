@@ -2,8 +2,8 @@
  * The first frame of each side of a link: its identity. The layout never changes, so that any two versions can tell
  * each other why they are incompatible. Later versions append fields, which this code ignores.
  */
-import { ByteReader, ByteWriter, DecodeError, InvariantViolation } from "@quipu/core";
-import { readRandomId, refuse, writeRandomId } from "./fields.ts";
+import { ByteReader, ByteWriter, type Codec, codec, DecodeError } from "@quipu/core";
+import { randomId } from "./fields.ts";
 
 export interface LinkHello {
   /** Supported versions of the stream between nodes; `versionMin <= versionMax`. */
@@ -38,23 +38,39 @@ export function isNodeName(name: string): boolean {
   return namePattern.test(name);
 }
 
+const nonce: Codec<Uint8Array> = {
+  bytesMin: helloNonceBytes,
+  write: (writer, bytes) => writer.raw(bytes),
+  read: (reader) => Uint8Array.from({ length: helloNonceBytes }, () => reader.u8()),
+};
+
+const name = codec.mapped(
+  codec.list(codec.u8, nodeNameMax),
+  (text: string) => Array.from(text, (character) => character.charCodeAt(0)),
+  (codes) => String.fromCharCode(...codes),
+);
+
+const helloCodec = codec.checked(
+  codec.struct<LinkHello>({
+    versionMin: codec.u16,
+    versionMax: codec.u16,
+    cluster: randomId,
+    node: codec.u16,
+    member: codec.u32,
+    process: randomId,
+    featureLevelMin: codec.u16,
+    featureLevelMax: codec.u16,
+    nonce,
+    name,
+  }),
+  helloFault,
+);
+
 /** Throws InvariantViolation for a hello that is out of bounds, which is a bug of this node. */
 export function encodeHello(hello: LinkHello): Uint8Array {
-  const fault = helloFault(hello);
-  if (fault !== undefined) throw new InvariantViolation(fault);
   const writer = new ByteWriter(128);
   writer.u32(magic);
-  writer.u16(hello.versionMin);
-  writer.u16(hello.versionMax);
-  writeRandomId(writer, hello.cluster);
-  writer.u16(hello.node);
-  writer.u32(hello.member);
-  writeRandomId(writer, hello.process);
-  writer.u16(hello.featureLevelMin);
-  writer.u16(hello.featureLevelMax);
-  writer.raw(hello.nonce);
-  writer.u8(hello.name.length);
-  for (let at = 0; at < hello.name.length; at++) writer.u8(hello.name.charCodeAt(at));
+  helloCodec.write(writer, hello);
   return writer.copy();
 }
 
@@ -63,35 +79,11 @@ export function decodeHello(bytes: Uint8Array): LinkHello | undefined {
   const reader = new ByteReader();
   reader.reset(bytes);
   try {
-    return readHello(reader);
+    return reader.u32() === magic ? helloCodec.read(reader) : undefined;
   } catch (error) {
     if (error instanceof DecodeError) return undefined;
     throw error;
   }
-}
-
-function readHello(reader: ByteReader): LinkHello {
-  if (reader.u32() !== magic) refuse("not a hello");
-  const hello = {
-    versionMin: reader.u16(),
-    versionMax: reader.u16(),
-    cluster: readRandomId(reader),
-    node: reader.u16(),
-    member: reader.u32(),
-    process: readRandomId(reader),
-    featureLevelMin: reader.u16(),
-    featureLevelMax: reader.u16(),
-    nonce: Uint8Array.from({ length: helloNonceBytes }, () => reader.u8()),
-    name: String.fromCharCode(...Array.from({ length: nameLength(reader) }, () => reader.u8())),
-  };
-  const fault = helloFault(hello);
-  if (fault !== undefined) refuse(fault);
-  return hello;
-}
-
-function nameLength(reader: ByteReader): number {
-  const length = reader.u8();
-  return length <= nodeNameMax ? length : refuse(`a name of ${length} bytes`);
 }
 
 function helloFault(hello: LinkHello): string | undefined {

@@ -3,16 +3,16 @@
  * reasons. Every message has exactly one encoding; anything else is refused as a whole.
  */
 import { crc32 } from "../crc32.ts";
-import type { MemberId, PaxosMessage, RaftMessage } from "@quipu/consensus";
-import { ByteReader, invariant } from "@quipu/core";
+import type { MemberId } from "@quipu/consensus";
+import { ByteReader, type ByteWriter, codec, invariant } from "@quipu/core";
 import { finished, writerFor } from "./blocks.ts";
 import { entryBytesBound } from "./entry.ts";
-import { decodeWhole, readMember, readRandomId, refuse, writeMember, writeRandomId, writeU32 } from "./fields.ts";
-import { readPaxosBody, writePaxosBody } from "./paxos-body.ts";
-import { type OtherMessage, readPeerBody, stateHashBytesMax, writePeerBody } from "./peer-body.ts";
+import { decodeWhole, member, randomId, refuse } from "./fields.ts";
+import { nodeCodec, stateHashBytesMax } from "./node-codec.ts";
+import { paxosCodec } from "./paxos-codec.ts";
 import { peerFrameBytesMax } from "./peer-limits.ts";
 import type { PeerMessage } from "./peer-message.ts";
-import { readRaftBody, writeRaftBody } from "./raft-body.ts";
+import { raftCodec } from "./raft-codec.ts";
 
 export interface PeerFrame {
   /** The cluster that the sender believes both nodes to be in; below 2^48. */
@@ -30,70 +30,6 @@ const checksumAt = 4;
 const lengthAt = 8;
 /** Magic and version, checksum, length, cluster, from, to, type. */
 const headerBytes = 4 + 4 + 4 + 6 + 4 + 4 + 1;
-
-/** Frame types are on the wire: never reuse a number. */
-const raftTypes: Readonly<Record<RaftMessage["type"], number>> = {
-  appendEntries: 1,
-  appendAccepted: 2,
-  appendRejected: 3,
-  heartbeat: 4,
-  heartbeatReply: 5,
-  requestVote: 6,
-  voteReply: 7,
-  timeoutNow: 8,
-  snapshotNeeded: 9,
-};
-const paxosTypes: Readonly<Record<PaxosMessage["type"], number>> = {
-  prepare: 16,
-  promised: 17,
-  accept: 18,
-  accepted: 19,
-  rejected: 20,
-  chosen: 21,
-  paxosHeartbeat: 22,
-  paxosHeartbeatReply: 23,
-  paxosSnapshotNeeded: 24,
-  takeOver: 25,
-  electionRequest: 26,
-  electionReply: 27,
-};
-const otherTypes: Readonly<Record<OtherMessage["type"], number>> = {
-  forward: 32,
-  forwardReply: 33,
-  barrier: 34,
-  barrierReply: 35,
-  checkpointed: 36,
-  join: 37,
-  snapshotRequest: 38,
-  snapshotChunk: 39,
-  snapshotRefused: 40,
-  stateHash: 41,
-  groupMade: 42,
-  groupMadeReply: 43,
-  groupDropped: 44,
-  quiesce: 45,
-  quiesceReply: 46,
-  wake: 47,
-  nodeHeartbeat: 48,
-  links: 49,
-  stored: 60,
-  serviceAppend: 61,
-  serviceAppendReply: 62,
-  diskWatermark: 63,
-  diskWatermarkSeen: 64,
-  wallTime: 65,
-  shardRequest: 72,
-  shardReply: 73,
-};
-const raftTypeNames = namesByNumber(raftTypes);
-const paxosTypeNames = namesByNumber(paxosTypes);
-const otherTypeNames = namesByNumber(otherTypes);
-
-function namesByNumber<Name extends string>(types: Readonly<Record<Name, number>>): readonly (Name | undefined)[] {
-  const names: (Name | undefined)[] = [];
-  for (const name of Object.keys(types) as Name[]) names[types[name]] = name;
-  return names;
-}
 
 /**
  * Upper bound for the fields with a bounded size: all except entries, records, snapshots, log starts, state hashes and
@@ -141,25 +77,24 @@ export function encodePeerFrame(frame: PeerFrame): Uint8Array {
   writer.u32(magicAndVersion);
   writer.u32(0);
   writer.u32(0);
-  writeRandomId(writer, frame.cluster);
-  writeMember(writer, frame.from);
-  writeMember(writer, frame.to);
-  if (message.type === "raft") {
-    writer.u8(raftTypes[message.message.type]);
-    writeU32(writer, message.group);
-    writeRaftBody(writer, message.message);
-  } else if (message.type === "paxos") {
-    writer.u8(paxosTypes[message.message.type]);
-    writeU32(writer, message.group);
-    writePaxosBody(writer, message.message);
-  } else {
-    writer.u8(otherTypes[message.type]);
-    writePeerBody(writer, message);
-  }
+  randomId.write(writer, frame.cluster);
+  member.write(writer, frame.from);
+  member.write(writer, frame.to);
+  if (message.type === "raft") writeOfGroup(writer, raftCodec, message.group, message.message);
+  else if (message.type === "paxos") writeOfGroup(writer, paxosCodec, message.group, message.message);
+  else nodeCodec.write(writer, message);
   invariant(writer.length <= peerFrameBytesMax, `frame of ${writer.length} bytes, limit ${peerFrameBytesMax}`);
   writer.setU32(lengthAt, writer.length);
   writer.setU32(checksumAt, crc32(writer.bytes(lengthAt)));
   return finished(writer);
+}
+
+/** Writes the message of a consensus core: its type, its group, and its fields. */
+function writeOfGroup<Message>(writer: ByteWriter, core: codec.Union<Message>, group: number, message: Message): void {
+  const { tag, body } = core.variantOf(message);
+  writer.u8(tag);
+  codec.u32.write(writer, group);
+  body.write(writer, message);
 }
 
 const sharedReader = new ByteReader();
@@ -183,7 +118,7 @@ export function isOfUnknownType(bytes: Uint8Array): boolean {
     readAddresses(reader);
     const type = reader.u8();
     reader.reset(reader.source, reader.end, reader.end); // Skip its body.
-    return [raftTypeNames, paxosTypeNames, otherTypeNames].every((names) => names[type] === undefined);
+    return [raftCodec, paxosCodec, nodeCodec].every((messages) => messages.variantWithTag(type) === undefined);
   });
   return isUnknown === true;
 }
@@ -200,19 +135,17 @@ function readAddresses(reader: ByteReader): Omit<PeerFrame, "message"> {
   const bytes = reader.source;
   if (crc32(bytes.subarray(lengthAt)) !== checksum) refuse("checksum");
   if (reader.u32() !== bytes.length) refuse("length");
-  const cluster = readRandomId(reader);
-  const from = readMember(reader);
-  const to = readMember(reader);
+  const cluster = randomId.read(reader);
+  const from = member.read(reader);
+  const to = member.read(reader);
   return { cluster, from, to };
 }
 
 function readMessage(reader: ByteReader): PeerMessage {
   const type = reader.u8();
-  const raftType = raftTypeNames[type];
-  if (raftType !== undefined) return { type: "raft", group: reader.u32(), message: readRaftBody(reader, raftType) };
-  const paxosType = paxosTypeNames[type];
-  if (paxosType !== undefined) {
-    return { type: "paxos", group: reader.u32(), message: readPaxosBody(reader, paxosType) };
-  }
-  return readPeerBody(reader, otherTypeNames[type] ?? refuse(`type ${type}`));
+  const raft = raftCodec.variantWithTag(type);
+  if (raft !== undefined) return { type: "raft", group: reader.u32(), message: raft.body.read(reader) };
+  const paxos = paxosCodec.variantWithTag(type);
+  if (paxos !== undefined) return { type: "paxos", group: reader.u32(), message: paxos.body.read(reader) };
+  return (nodeCodec.variantWithTag(type) ?? refuse(`type ${type}`)).body.read(reader);
 }

@@ -3,21 +3,22 @@
  * and `ShardReply` of packages/protocol.
  */
 import type { MemberId } from "@quipu/consensus";
-import { type ByteReader, ByteWriter, DecodeError, type ErrorCode, lsn, type Lsn, QuipuError } from "@quipu/core";
+import { type ByteReader, ByteWriter, type Codec, codec, DecodeError, lsn, type Lsn, QuipuError } from "@quipu/core";
 import {
-  type DatabaseStatistics,
   type CommandPlace,
-  type MachineStatistics,
-  type OutcomeValue,
-  readCommand,
-  readOutcome,
-  type ReadOperation,
+  commandPlaceCodec,
+  type DatabaseStatistics,
   isRead,
-  writeOperation,
+  lsnCodec,
+  type MachineStatistics,
+  operationCodec,
+  type OutcomeValue,
+  type ReadOperation,
+  readOutcome,
   writeOutcome,
 } from "@quipu/state";
 import type { SearchResult, ShardSearch } from "../requests/shard-search.ts";
-import { readSearch, readSearchResult, writeSearch, writeSearchResult } from "./search-codec.ts";
+import { searchCodec, searchResultCodec, textCodec } from "./search-codec.ts";
 
 export type ForwardedRequest =
   /** The first request to a service. The reply has the ticket for all further requests. */
@@ -44,8 +45,6 @@ export type ForwardedRequest =
   /** Asks for the statistics of the shard. */
   | { readonly type: "figures" }
   | { readonly type: "search"; readonly search: ShardSearch };
-
-const requestTags = { open: 1, record: 2, reads: 3, waiting: 4, figures: 5, search: 6 } as const;
 
 /** The state of the shard, which a forwarding service includes in each reply. */
 export interface ShardReport {
@@ -95,245 +94,148 @@ export type ForwardedAnswer =
   | { readonly type: "figures"; readonly figures: ShardFigures }
   | { readonly type: "searched"; readonly result: SearchResult };
 
-const answerTags = {
-  opened: 1,
-  applied: 2,
-  forgotten: 3,
-  refused: 4,
-  reads: 5,
-  waited: 6,
-  figures: 7,
-  replaced: 8,
-  searched: 9,
-  split: 10,
-} as const;
+const { flag, varint } = codec;
 
 const itemsMax = 1_000_000;
 
+const read = codec.checked(
+  operationCodec,
+  (operation) => !isRead(operation) && `${operation.type} is not a read`,
+) as unknown as Codec<ReadOperation>;
+
+/** 0 stands for undefined. */
+const after = codec.mapped(
+  varint,
+  (position: Lsn | undefined) => position ?? 0,
+  (position) => (position === 0 ? undefined : lsn(position)),
+);
+
+const requestCodec = codec.union<ForwardedRequest>("type", {
+  open: [1, {}],
+  record: [2, { record: codec.bytes }],
+  reads: [3, { after, epoch: varint, waits: flag, operations: codec.list(read, itemsMax) }],
+  waiting: [4, { places: codec.list(commandPlaceCodec, itemsMax) }],
+  figures: [5, {}],
+  search: [6, { search: searchCodec }],
+});
+
 export function encodeRequest(request: ForwardedRequest): Uint8Array {
   const writer = new ByteWriter(request.type === "record" ? request.record.length + 8 : 256);
-  writer.u8(requestTags[request.type]);
-  if (request.type === "record") writer.bytesWithLength(request.record);
-  if (request.type === "reads") {
-    writer.varint(request.after ?? 0);
-    writer.varint(request.epoch);
-    writer.u8(request.waits ? 1 : 0);
-    writer.varint(request.operations.length);
-    for (const operation of request.operations) writeOperation(writer, operation);
-  }
-  if (request.type === "waiting") {
-    writer.varint(request.places.length);
-    for (const { lsn: position, command } of request.places) {
-      writer.varint(position);
-      writer.varint(command);
-    }
-  }
-  if (request.type === "search") writeSearch(writer, request.search);
+  requestCodec.write(writer, request);
   return writer.copy();
 }
 
 /** Decodes a request. Throws DecodeError. Byte strings in the result are views of the reader's bytes. */
 export function decodeRequest(reader: ByteReader): ForwardedRequest {
-  const tag = reader.u8();
-  switch (tag) {
-    case requestTags.open:
-      return { type: "open" };
-    case requestTags.record:
-      return { type: "record", record: reader.bytes() };
-    case requestTags.reads: {
-      const [after, epoch, waits] = [reader.varint(), reader.varint(), reader.u8() !== 0];
-      const operations = Array.from({ length: reader.itemCount(itemsMax, 1) }, () => readRead(reader));
-      return { type: "reads", after: after === 0 ? undefined : lsn(after), epoch, waits, operations };
-    }
-    case requestTags.waiting: {
-      const count = reader.itemCount(itemsMax, 2);
-      const places = Array.from({ length: count }, () => ({ lsn: lsn(reader.varint()), command: reader.varint() }));
-      return { type: "waiting", places };
-    }
-    case requestTags.figures:
-      return { type: "figures" };
-    case requestTags.search:
-      return { type: "search", search: readSearch(reader) };
-    default:
-      throw new DecodeError(`unknown request ${tag}`);
-  }
+  return requestCodec.read(reader);
 }
 
-function readRead(reader: ByteReader): ReadOperation {
-  const command = readCommand(reader);
-  if (!("database" in command) || !isRead(command)) throw new DecodeError(`${command.type} is not a read`);
-  return command;
-}
+const failure: Codec<QuipuError> = {
+  bytesMin: 4,
+  write(writer, error) {
+    writeOutcome(writer, { type: "error", code: error.code });
+    flag.write(writer, error.outcome === "definite");
+    textCodec.write(writer, error.message);
+  },
+  read(reader) {
+    const stored = readOutcome(reader);
+    if (stored.type !== "error") throw new DecodeError(`an error of type ${stored.type}`);
+    const outcome = flag.read(reader) ? "definite" : "unknown";
+    return new QuipuError(stored.code, textCodec.read(reader), { outcome });
+  },
+};
 
-export function encodeAnswer(word: ShardReport, answer: ForwardedAnswer): Uint8Array {
-  const writer = new ByteWriter(answer.type === "applied" ? answer.results.length + 64 : 256);
-  writer.f64(word.logTimeMs);
-  writer.varint(word.position);
-  writer.u16(word.featureLevel);
-  writer.varint(word.epoch);
-  writer.u8((word.isLeaderless ? 1 : 0) | (word.isOverloaded ? 2 : 0));
-  writer.u32(word.leader ?? 0);
-  writer.u8(answerTags[answer.type]);
-  writeAnswer(writer, answer);
-  return writer.copy();
-}
-
-function writeAnswer(writer: ByteWriter, answer: ForwardedAnswer): void {
-  switch (answer.type) {
-    case "opened":
-      return writer.f64(answer.ticket);
-    case "applied":
-      return writer.bytesWithLength(answer.results);
-    case "forgotten":
-    case "replaced":
-      return;
-    case "refused":
-      writeFailure(writer, answer.error);
-      return writer.u8(answer.isElsewhere ? 1 : 0);
-    case "reads":
-      writer.varint(answer.outcomes.length);
-      for (const outcome of answer.outcomes) {
-        writer.u8(outcome instanceof QuipuError ? 1 : 0);
-        if (outcome instanceof QuipuError) writeFailure(writer, outcome);
-        else writeOutcome(writer, outcome, true);
-      }
-      return;
-    case "waited":
-      writer.varint(answer.ended.length);
-      for (const { index, results } of answer.ended) {
-        writer.varint(index);
-        writer.bytesWithLength(results ?? nothing);
-      }
-      return;
-    case "figures":
-      return writeFigures(writer, answer.figures);
-    case "searched":
-      return writeSearchResult(writer, answer.result);
-    case "split":
-      writer.varint(answer.lastNumber);
-  }
-}
+const outcomeOrFailure: Codec<OutcomeValue | QuipuError> = {
+  bytesMin: 2,
+  write(writer, outcome) {
+    flag.write(writer, outcome instanceof QuipuError);
+    if (outcome instanceof QuipuError) failure.write(writer, outcome);
+    else writeOutcome(writer, outcome, true);
+  },
+  read: (reader) => (flag.read(reader) ? failure.read(reader) : readOutcome(reader, true)),
+};
 
 const nothing = new Uint8Array(0);
 
+const ended = codec.struct<{ readonly index: number; readonly results: Uint8Array | undefined }>({
+  index: varint,
+  results: codec.mapped(
+    codec.bytes,
+    (results: Uint8Array | undefined) => results ?? nothing,
+    (results) => (results.length === 0 ? undefined : results),
+  ),
+});
+
+const figures = codec.struct<ShardFigures>({
+  statistics: codec.struct<MachineStatistics>({
+    keys: varint,
+    keysWithExpiry: varint,
+    expiredKeys: varint,
+    sessions: varint,
+    idempotencyEntries: varint,
+    openHolds: varint,
+    holds: varint,
+    locks: varint,
+    lockPlaces: varint,
+    writers: varint,
+    storedBytes: varint,
+    takenKeys: varint,
+    takenBytes: varint,
+  }),
+  databases: codec.list(
+    codec.struct<DatabaseStatistics>({
+      database: codec.u8,
+      keys: varint,
+      keysWithExpiry: varint,
+      meanExpiryMs: codec.f64,
+    }),
+    itemsMax,
+  ),
+  position: lsnCodec,
+});
+
+const answerCodec = codec.union<ForwardedAnswer>("type", {
+  opened: [1, { ticket: codec.f64 }],
+  applied: [2, { results: codec.bytes }],
+  forgotten: [3, {}],
+  refused: [4, { error: failure, isElsewhere: flag }],
+  reads: [5, { outcomes: codec.list(outcomeOrFailure, itemsMax) }],
+  waited: [6, { ended: codec.list(ended, itemsMax) }],
+  figures: [7, { figures }],
+  replaced: [8, {}],
+  searched: [9, { result: searchResultCodec }],
+  split: [10, { lastNumber: varint }],
+});
+
+/** Written by hand, because its two flags share a byte. */
+const reportCodec: Codec<ShardReport> = {
+  bytesMin: 17,
+  write(writer, report) {
+    writer.f64(report.logTimeMs);
+    writer.varint(report.position);
+    writer.u16(report.featureLevel);
+    writer.varint(report.epoch);
+    writer.u8((report.isLeaderless ? 1 : 0) | (report.isOverloaded ? 2 : 0));
+    writer.u32(report.leader ?? 0);
+  },
+  read(reader) {
+    const logTimeMs = reader.f64();
+    if (!Number.isSafeInteger(logTimeMs) || logTimeMs < 0) throw new DecodeError(`not a time: ${logTimeMs}`);
+    const [position, featureLevel, epoch, flags] = [lsnCodec.read(reader), reader.u16(), reader.varint(), reader.u8()];
+    const [isLeaderless, isOverloaded] = [(flags & 1) !== 0, (flags & 2) !== 0];
+    const leader = (reader.u32() || undefined) as MemberId | undefined;
+    return { logTimeMs, position, featureLevel, epoch, isLeaderless, isOverloaded, leader };
+  },
+};
+
+export function encodeAnswer(word: ShardReport, answer: ForwardedAnswer): Uint8Array {
+  const writer = new ByteWriter(answer.type === "applied" ? answer.results.length + 64 : 256);
+  reportCodec.write(writer, word);
+  answerCodec.write(writer, answer);
+  return writer.copy();
+}
+
 /** Decodes a reply. Throws DecodeError. Byte strings in the result are views of the reader's bytes. */
 export function decodeAnswer(reader: ByteReader): { readonly word: ShardReport; readonly answer: ForwardedAnswer } {
-  const logTimeMs = readTime(reader);
-  const position = lsn(reader.varint());
-  const featureLevel = reader.u16();
-  const epoch = reader.varint();
-  const flags = reader.u8();
-  const leader = reader.u32();
-  const word: ShardReport = {
-    logTimeMs,
-    position,
-    featureLevel,
-    epoch,
-    isLeaderless: (flags & 1) !== 0,
-    isOverloaded: (flags & 2) !== 0,
-    leader: leader === 0 ? undefined : (leader as MemberId),
-  };
-  return { word, answer: readAnswer(reader) };
-}
-
-function readAnswer(reader: ByteReader): ForwardedAnswer {
-  const tag = reader.u8();
-  switch (tag) {
-    case answerTags.opened:
-      return { type: "opened", ticket: reader.f64() };
-    case answerTags.applied:
-      return { type: "applied", results: reader.bytes() };
-    case answerTags.forgotten:
-      return { type: "forgotten" };
-    case answerTags.replaced:
-      return { type: "replaced" };
-    case answerTags.split:
-      return { type: "split", lastNumber: reader.varint() };
-    case answerTags.refused:
-      return { type: "refused", error: readFailure(reader), isElsewhere: reader.u8() === 1 };
-    case answerTags.reads: {
-      const outcomes = Array.from({ length: reader.itemCount(itemsMax, 2) }, () =>
-        reader.u8() === 1 ? readFailure(reader) : readOutcome(reader, true),
-      );
-      return { type: "reads", outcomes };
-    }
-    case answerTags.waited: {
-      const ended = Array.from({ length: reader.itemCount(itemsMax, 2) }, () => {
-        const index = reader.varint();
-        const results = reader.bytes();
-        return { index, results: results.length === 0 ? undefined : results };
-      });
-      return { type: "waited", ended };
-    }
-    case answerTags.figures:
-      return { type: "figures", figures: readFigures(reader) };
-    case answerTags.searched:
-      return { type: "searched", result: readSearchResult(reader) };
-    default:
-      throw new DecodeError(`unknown answer ${tag}`);
-  }
-}
-
-function readTime(reader: ByteReader): number {
-  const timeMs = reader.f64();
-  if (!Number.isSafeInteger(timeMs) || timeMs < 0) throw new DecodeError(`not a time: ${timeMs}`);
-  return timeMs;
-}
-
-function writeFailure(writer: ByteWriter, error: QuipuError): void {
-  writeOutcome(writer, { type: "error", code: error.code });
-  writer.u8(error.outcome === "definite" ? 1 : 0);
-  writer.bytesWithLength(new TextEncoder().encode(error.message));
-}
-
-function readFailure(reader: ByteReader): QuipuError {
-  const outcome = readOutcome(reader);
-  if (outcome.type !== "error") throw new DecodeError(`an error of type ${outcome.type}`);
-  const code: ErrorCode = outcome.code;
-  const isDefinite = reader.u8() === 1;
-  return new QuipuError(code, new TextDecoder().decode(reader.bytes()), {
-    outcome: isDefinite ? "definite" : "unknown",
-  });
-}
-
-/** The fields of the statistics, in their order on the wire. */
-const statisticsFields: readonly (keyof MachineStatistics)[] = [
-  "keys",
-  "keysWithExpiry",
-  "expiredKeys",
-  "sessions",
-  "idempotencyEntries",
-  "openHolds",
-  "holds",
-  "locks",
-  "lockPlaces",
-  "writers",
-  "storedBytes",
-  "takenKeys",
-  "takenBytes",
-];
-
-function writeFigures(writer: ByteWriter, { statistics, databases, position }: ShardFigures): void {
-  for (const field of statisticsFields) writer.varint(statistics[field]);
-  writer.varint(databases.length);
-  for (const { database, keys, keysWithExpiry, meanExpiryMs } of databases) {
-    writer.u8(database);
-    writer.varint(keys);
-    writer.varint(keysWithExpiry);
-    writer.f64(meanExpiryMs);
-  }
-  writer.varint(position);
-}
-
-function readFigures(reader: ByteReader): ShardFigures {
-  const statistics = Object.fromEntries(
-    statisticsFields.map((field) => [field, reader.varint()]),
-  ) as unknown as MachineStatistics;
-  const databases = Array.from({ length: reader.itemCount(itemsMax, 11) }, () => ({
-    database: reader.u8(),
-    keys: reader.varint(),
-    keysWithExpiry: reader.varint(),
-    meanExpiryMs: reader.f64(),
-  }));
-  return { statistics, databases, position: lsn(reader.varint()) };
+  return { word: reportCodec.read(reader), answer: answerCodec.read(reader) };
 }

@@ -1,18 +1,16 @@
-/**
- * Encodes the fields of operations: databases, expiry changes, positions and others. Each has its writer and reader
- * side by side.
- */
+/** The codecs of fields that many operations and entries have: databases, keys, expiry changes, positions and others. */
 import {
   type ByteReader,
-  type ByteWriter,
+  type Codec,
+  codec,
   DecodeError,
   type Int64,
-  invariant,
+  InvariantViolation,
   type Lsn,
-  unreachable,
+  stringOfBytes,
 } from "@quipu/core";
 import { isFieldDatabase } from "./field-name.ts";
-import type { Database, Position } from "./keys.ts";
+import type { Database, KeyName, Position } from "./keys.ts";
 
 /** Redis' default number of databases, and one more for the entries of the cluster itself. */
 export const databaseCount = 17;
@@ -29,54 +27,61 @@ export function isDatabase(database: number): boolean {
   return Number.isInteger(database) && database >= 0 && (database < databaseCount || isFieldDatabase(database));
 }
 
-export function writeDatabase(writer: ByteWriter, database: Database): void {
-  invariant(isDatabase(database), `no database ${database}`);
-  writer.u8(database);
+/** Written by hand, because each addition has a database. */
+export const databaseCodec: Codec<Database> = {
+  bytesMin: 1,
+  write(writer, database) {
+    if (!isDatabase(database)) throw new InvariantViolation(`no database ${database}`);
+    writer.u8(database);
+  },
+  read(reader) {
+    const database = reader.u8();
+    if (!isDatabase(database)) throw new DecodeError(`no database ${database}`);
+    return database;
+  },
+};
+
+/** Stands for all databases, for FLUSHALL. */
+const everyDatabase = 255;
+
+/** A database, or null for all of them. */
+export const databaseOrAll: Codec<Database | null> = codec.checked(
+  codec.mapped(
+    codec.u8,
+    (database: Database | null) => database ?? everyDatabase,
+    (byte) => (byte === everyDatabase ? null : byte),
+  ),
+  (database) => database !== null && database >= databaseCount && `no database ${database}`,
+);
+
+/** The database of an operation that is always for all of them. */
+export const allDatabases = codec.checked(
+  databaseOrAll,
+  (database) => database !== null && `database ${database} instead of all`,
+) as Codec<null>;
+
+export function listOf<Item>(item: Codec<Item>): Codec<readonly Item[]> {
+  return codec.list(item, itemsMax);
 }
 
-export function readDatabase(reader: ByteReader): Database {
-  const database = reader.u8();
-  if (!isDatabase(database)) throw new DecodeError(`no database ${database}`);
-  return database;
-}
+/** Several byte strings, such as keys. */
+export const bytesList: Codec<readonly Uint8Array[]> = listOf(codec.bytes);
+export const bytesOrNull: Codec<Uint8Array | null> = codec.nullable(codec.bytes);
+export const int64OrNull: Codec<Int64 | null> = codec.nullable(codec.int64);
 
-export function writeFlag(writer: ByteWriter, flag: boolean): void {
-  writer.u8(flag ? 1 : 0);
-}
+/** The fields of a key, for the start of a struct. The key is a view. */
+export const keyFields: codec.Fields<KeyName> = { database: databaseCodec, key: codec.bytes };
+export const copiedKeyFields: codec.Fields<KeyName> = { database: databaseCodec, key: codec.copiedBytes };
 
-export function readFlag(reader: ByteReader): boolean {
-  const flag = reader.u8();
-  if (flag > 1) throw new DecodeError(`flag is ${flag}`);
-  return flag === 1;
-}
+/** A varint is a safe integer >= 0, which is all that an Lsn requires. */
+export const lsnCodec = codec.varint as unknown as Codec<Lsn>;
+export const positionCodec: Codec<Position> = codec.struct<Position>({ lsn: lsnCodec, index: codec.varint });
 
-export function writeOptionalInt64(writer: ByteWriter, value: Int64 | null): void {
-  writeFlag(writer, value !== null);
-  if (value !== null) writer.int64(value);
-}
-
-export function readOptionalInt64(reader: ByteReader): Int64 | null {
-  return readFlag(reader) ? reader.int64() : null;
-}
-
-export function writeOptionalBytes(writer: ByteWriter, value: Uint8Array | null): void {
-  writeFlag(writer, value !== null);
-  if (value !== null) writer.bytesWithLength(value);
-}
-
-export function readOptionalBytes(reader: ByteReader): Uint8Array | null {
-  return readFlag(reader) ? reader.bytes() : null;
-}
-
-export function writePosition(writer: ByteWriter, position: Position): void {
-  writer.varint(position.lsn);
-  writer.varint(position.index);
-}
-
-export function readPosition(reader: ByteReader): Position {
-  const lsn = reader.varint() as Lsn; // A varint is a safe integer >= 0, which is all that an Lsn requires.
-  return { lsn, index: reader.varint() };
-}
+/** The two halves of a 64-bit hash. */
+export const fingerprintCodec: Codec<{ readonly low: number; readonly high: number }> = codec.struct({
+  low: codec.i32,
+  high: codec.i32,
+});
 
 /** The change that a write makes to the expiry of its key. */
 export type ExpiryChange =
@@ -85,87 +90,35 @@ export type ExpiryChange =
   | { readonly type: "in"; readonly ms: number }
   | { readonly type: "at"; readonly ms: number };
 
-const expiryClear = 0;
-const expiryKeep = 1;
-const expiryIn = 2;
-const expiryAt = 3;
+export type TimedExpiry = Extract<ExpiryChange, { readonly ms: number }>;
 
 /** Times are signed: EXPIRE with a negative time deletes the key. */
-export function writeExpiry(writer: ByteWriter, expiry: ExpiryChange): void {
-  switch (expiry.type) {
-    case "clear":
-      return writer.u8(expiryClear);
-    case "keep":
-      return writer.u8(expiryKeep);
-    case "in":
-      writer.u8(expiryIn);
-      return writer.int64(expiry.ms);
-    case "at":
-      writer.u8(expiryAt);
-      return writer.int64(expiry.ms);
-    default:
-      return unreachable(expiry);
-  }
-}
+const timed = { in: [2, { ms: codec.safeInteger }], at: [3, { ms: codec.safeInteger }] } as const;
 
-export function readExpiry(reader: ByteReader): ExpiryChange {
-  const tag = reader.u8();
-  switch (tag) {
-    case expiryClear:
-      return { type: "clear" };
-    case expiryKeep:
-      return { type: "keep" };
-    case expiryIn:
-      return { type: "in", ms: reader.safeInteger() };
-    case expiryAt:
-      return { type: "at", ms: reader.safeInteger() };
-    default:
-      throw new DecodeError(`unknown expiry tag ${tag}`);
-  }
-}
+export const timedExpiryCodec: Codec<TimedExpiry> = codec.union<TimedExpiry>("type", timed);
+export const expiryCodec: Codec<ExpiryChange> = codec.union<ExpiryChange>("type", {
+  clear: [0, {}],
+  keep: [1, {}],
+  ...timed,
+});
 
-export function writeKeys(writer: ByteWriter, keys: readonly Uint8Array[]): void {
-  writeItemCount(writer, keys.length);
-  for (const key of keys) writer.bytesWithLength(key);
-}
-
-export function readKeys(reader: ByteReader): Uint8Array[] {
-  const count = reader.itemCount(itemsMax, 1);
-  const keys: Uint8Array[] = [];
-  for (let index = 0; index < count; index++) keys.push(reader.bytes());
-  return keys;
-}
-
-export function writeItemCount(writer: ByteWriter, count: number): void {
-  invariant(count <= itemsMax, `${count} items, limit ${itemsMax}`); // Clients cannot send more.
-  writer.varint(count);
-}
-
-/** Stands for all databases, for FLUSHALL. */
-const everyDatabase = 255;
-
-export function writeDatabaseOrAll(writer: ByteWriter, database: Database | null): void {
-  if (database === null) writer.u8(everyDatabase);
-  else writeDatabase(writer, database);
-}
-
-export function readDatabaseOrAll(reader: ByteReader): Database | null {
-  const database = reader.u8();
-  if (database === everyDatabase) return null;
-  if (database >= databaseCount) throw new DecodeError(`no database ${database}`);
-  return database;
-}
+/** A text with one byte for each character. */
+export const asciiCodec: Codec<string> = {
+  bytesMin: 1,
+  write(writer, text) {
+    writer.varint(text.length);
+    for (let at = 0; at < text.length; at++) writer.u8(text.charCodeAt(at));
+  },
+  read: (reader) => stringOfBytes(reader.bytes()),
+};
 
 /** Printable ASCII, because a history prints names to terminals. */
 const userNamePattern = /^[!-~]{1,63}$/;
 
-export function writeUserName(writer: ByteWriter, name: string): void {
-  writer.varint(name.length);
-  for (let at = 0; at < name.length; at++) writer.u8(name.charCodeAt(at));
-}
-
 export function readUserName(reader: ByteReader, pattern: RegExp = userNamePattern): string {
-  const name = reader.bytes().reduce((text, byte) => text + String.fromCharCode(byte), "");
+  const name = asciiCodec.read(reader);
   if (!pattern.test(name)) throw new DecodeError("not the name of a user");
   return name;
 }
+
+export const userNameCodec: Codec<string> = { ...asciiCodec, read: (reader) => readUserName(reader) };

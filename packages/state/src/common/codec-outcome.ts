@@ -2,9 +2,16 @@
  * Encodes outcomes. They are stored in the entries of idempotency keys and sessions, and sent, with the details of
  * errors, to forwarding nodes.
  */
-import { type ByteReader, type ByteWriter, DecodeError, type ErrorCode, unreachable } from "@quipu/core";
-import { readDetail, writeDetail } from "./codec-detail.ts";
-import type { OutcomeValue } from "./outcome.ts";
+import {
+  type ByteReader,
+  type ByteWriter,
+  type Codec,
+  codec,
+  DecodeError,
+  type ErrorCode,
+  unreachable,
+} from "@quipu/core";
+import type { ErrorDetail, OutcomeValue } from "./outcome.ts";
 import { nil, ok } from "./outcomes.ts";
 
 /**
@@ -86,6 +93,24 @@ function indexByNumber(): (ErrorCode | undefined)[] {
   return byNumber;
 }
 
+const { copiedBytes: copied } = codec;
+
+/** The detail of an error, for another node that replies to the client. Details are never stored. */
+const detailCodec = codec.union<ErrorDetail>("type", {
+  counter: [1, { key: copied, value: codec.int64, held: codec.int64, untilMs: codec.f64, end: codec.oneOf([0, 1]) }],
+  goneCounter: [2, { id: copied, key: copied }],
+  ruledBound: [3, { key: copied }],
+  openHolds: [4, { key: copied, count: codec.varint }],
+  hold: [5, { id: copied }],
+  spreadHold: [6, { id: copied }],
+  forbiddenHold: [7, { id: copied }],
+  endedHold: [8, { id: copied, how: codec.oneOf(["settled", "released", "expired"]), atMs: codec.f64 }],
+  lock: [9, { name: copied, token: codec.int64 }],
+  largeHash: [10, { key: copied, max: codec.varint }],
+  userLimit: [11, { resources: codec.varint }],
+});
+const optionalDetail = codec.unionOr(undefined, detailCodec);
+
 /**
  * The deepest nesting of arrays. Four levels are in use: a session's reply, its outcomes, the reply to a scan, and its
  * keys.
@@ -112,7 +137,7 @@ export function writeOutcome(writer: ByteWriter, outcome: OutcomeValue, withDeta
     case "error":
       writer.u8(outcomeTags.error);
       writer.u8(errorNumbers[outcome.code]);
-      if (withDetails) writeDetail(writer, outcome.detail);
+      if (withDetails) optionalDetail.write(writer, outcome.detail);
       return;
     case "array":
       writer.u8(outcomeTags.array);
@@ -129,6 +154,9 @@ export function readOutcome(reader: ByteReader, withDetails: boolean = false): O
   return readNested(reader, 0, withDetails);
 }
 
+/** An outcome as it is stored, without details. */
+export const outcomeCodec: Codec<OutcomeValue> = { bytesMin: 1, write: writeOutcome, read: readOutcome };
+
 function readNested(reader: ByteReader, depth: number, withDetails: boolean): OutcomeValue {
   const tag = reader.u8();
   switch (tag) {
@@ -143,7 +171,7 @@ function readNested(reader: ByteReader, depth: number, withDetails: boolean): Ou
     case outcomeTags.error: {
       const code = errorCodesByNumber[reader.u8()];
       if (code === undefined) throw new DecodeError("unknown error number");
-      const detail = withDetails ? readDetail(reader) : undefined;
+      const detail = withDetails ? optionalDetail.read(reader) : undefined;
       return detail === undefined ? { type: "error", code } : { type: "error", code, detail };
     }
     case outcomeTags.array: {

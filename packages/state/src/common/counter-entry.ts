@@ -1,6 +1,6 @@
 /** Encodes the content of one counter, for snapshots and checkpoints. */
 import { type ByteReader, type ByteWriter, type Int64, int64Max, int64Min } from "@quipu/core";
-import { readPosition, writePosition } from "./codec-fields.ts";
+import { positionCodec } from "./codec-fields.ts";
 import { hashValue } from "./hash-value.ts";
 import type { Position } from "./keys.ts";
 
@@ -64,7 +64,7 @@ export function writeContent(writer: ByteWriter, content: CounterContent): void 
   if (expiresAtMs >= 0) writer.varint(expiresAtMs);
   if (minimum !== null) writer.int64(minimum);
   if (maximum !== null) writer.int64(maximum);
-  if (heldMark !== null) writePosition(writer, heldMark);
+  if (heldMark !== null) positionCodec.write(writer, heldMark);
 }
 
 /** Byte strings are copied. Throws DecodeError. */
@@ -77,7 +77,7 @@ export function readContent(reader: ByteReader): CounterContent {
     expiresAtMs: (flags & hasExpiry) === 0 ? -1 : reader.varint(),
     minimum: (flags & hasMinimum) === 0 ? null : reader.int64(),
     maximum: (flags & hasMaximum) === 0 ? null : reader.int64(),
-    heldMark: (flags & hasHeldMark) === 0 ? null : readPosition(reader),
+    heldMark: (flags & hasHeldMark) === 0 ? null : positionCodec.read(reader),
     warned: flags >>> warnedShift,
   };
 }

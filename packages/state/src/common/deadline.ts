@@ -4,7 +4,7 @@
  * correction, and one in log time alone would be reached too early when log time jumps. So a deadline is reached when
  * both have advanced far enough. This works within that minute as well as later, and is never early.
  */
-import type { ByteReader, ByteWriter } from "@quipu/core";
+import { type Codec, codec } from "@quipu/core";
 
 /** Log time, and the clock of the record's writer. `clockMs` equals log time unless that clock is ahead. */
 export interface Now {
@@ -42,11 +42,7 @@ export function adjusted(deadline: Deadline, msMax: number, now: Now): Deadline 
   return deadlineIn(Math.min(deadline.clockMs - now.clockMs, msMax), now);
 }
 
-export function writeDeadline(writer: ByteWriter, { logTimeMs, clockMs }: Deadline): void {
-  writer.varint(logTimeMs);
-  writer.varint(clockMs);
-}
-
-export function readDeadline(reader: ByteReader): Deadline {
-  return { logTimeMs: reader.varint(), clockMs: reader.varint() };
-}
+export const deadlineCodec: Codec<Deadline> = codec.struct<Deadline>({
+  logTimeMs: codec.varint,
+  clockMs: codec.varint,
+});

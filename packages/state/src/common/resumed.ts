@@ -1,5 +1,6 @@
 /** Outcomes of commands that waited for a transaction. A later record produces them. */
-import type { Lsn } from "@quipu/core";
+import { type Codec, codec, type Lsn } from "@quipu/core";
+import { lsnCodec } from "./codec-fields.ts";
 import type { OutcomeValue, RunOutcome } from "./outcome.ts";
 
 /** The place of a waiting command: its record, and its index there. */
@@ -20,3 +21,8 @@ export type Resumed = CommandPlace &
      */
     | { readonly type: "returned"; readonly bytes: Uint8Array }
   );
+
+export const commandPlaceCodec: Codec<CommandPlace> = codec.struct<CommandPlace>({
+  lsn: lsnCodec,
+  command: codec.varint,
+});

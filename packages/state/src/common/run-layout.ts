@@ -3,7 +3,7 @@
  * layout is fixed, so that a record builder can raise the count in place.
  */
 import type { ByteReader, ByteWriter, Int64 } from "@quipu/core";
-import { readDatabase, writeDatabase } from "./codec-fields.ts";
+import { databaseCodec } from "./codec-fields.ts";
 import type { Database } from "./keys.ts";
 
 /** Also the opcode of `add`, which is a run of one. */
@@ -21,7 +21,7 @@ export function writeRun(
   start: number,
   end: number,
 ): void {
-  writeDatabase(writer, database);
+  databaseCodec.write(writer, database);
   writer.u32(count);
   writer.int64(delta);
   writer.bytesWithLength(bytes, start, end);
@@ -32,7 +32,7 @@ const run = { database: 0, count: 0, delta: 0 as Int64, start: 0, end: 0 };
 
 /** Reads the run whose opcode was just read. The hot path in apply-run.ts has its own code for this. */
 export function readRun(reader: ByteReader): Readonly<typeof run> {
-  run.database = readDatabase(reader);
+  run.database = databaseCodec.read(reader);
   run.count = reader.u32();
   run.delta = reader.int64();
   const length = reader.skipBytes();

@@ -2,8 +2,8 @@
  * The command that splits a shard (docs/design/sharding.md#splits): some of its slots go to a new shard. It is alone in
  * its record. After it, the two shards are independent.
  */
-import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
-import { isRange, type Slots, SlotSet, slotCount } from "@quipu/routing";
+import { type Codec, codec } from "@quipu/core";
+import { isRange, slotCount, type Slots, SlotSet } from "@quipu/routing";
 
 export interface SplitCommand {
   readonly type: "split";
@@ -20,36 +20,32 @@ export interface SplitCommand {
   readonly staying: SlotSet;
 }
 
-export function writeSplit(writer: ByteWriter, { child, epoch, base, leaving, staying }: SplitCommand): void {
-  writer.varint(child);
-  writer.varint(epoch);
-  writer.varint(base);
-  writeSlotSet(writer, leaving);
-  writeSlotSet(writer, staying);
-}
-
-export function readSplit(reader: ByteReader): SplitCommand {
-  const [child, epoch, base] = [reader.varint(), reader.varint(), reader.varint()];
-  return { type: "split", child, epoch, base, leaving: readSlotSet(reader), staying: readSlotSet(reader) };
-}
-
-export function writeSlotSet(writer: ByteWriter, { ranges }: SlotSet): void {
-  writer.varint(ranges.length);
-  for (const [first, last] of ranges) {
+const rangeCodec: Codec<Slots> = {
+  bytesMin: 4,
+  write(writer, [first, last]) {
     writer.u16(first);
     writer.u16(last);
-  }
+  },
+  read: (reader) => [reader.u16(), reader.u16()],
+};
+
+/** The ranges must ascend and not touch, so that each set has one encoding. */
+function rangesFault(ranges: readonly Slots[]): string | undefined {
+  const wrong = ranges.find(([first, last], at) => !isRange(first, last) || first < (ranges[at - 1]?.[1] ?? -2) + 2);
+  return wrong && `no range of slots: ${wrong.join("-")}`;
 }
 
-/** Throws DecodeError if the ranges are not as {@link writeSlotSet} writes them: each set has one encoding. */
-export function readSlotSet(reader: ByteReader): SlotSet {
-  const count = reader.itemCount(slotCount / 2, 4);
-  const ranges: Slots[] = [];
-  for (let at = 0, next = 0; at < count; at++) {
-    const [first, last] = [reader.u16(), reader.u16()];
-    if (!isRange(first, last) || first < next) throw new DecodeError(`no range of slots: ${first}-${last}`);
-    ranges.push([first, last]);
-    next = last + 2;
-  }
-  return SlotSet.of(ranges);
-}
+export const slotSetCodec: Codec<SlotSet> = codec.mapped(
+  codec.checked(codec.list(rangeCodec, slotCount / 2), rangesFault),
+  ({ ranges }: SlotSet) => ranges,
+  (ranges) => SlotSet.of(ranges),
+);
+
+/** The fields after the opcode. */
+export const splitCodec: Codec<SplitCommand> = codec.variant<SplitCommand, "type">("type", "split", {
+  child: codec.varint,
+  epoch: codec.varint,
+  base: codec.varint,
+  leaving: slotSetCodec,
+  staying: slotSetCodec,
+});

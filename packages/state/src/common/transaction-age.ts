@@ -2,9 +2,8 @@
  * The age of transactions: by the start of the first attempt, then by id, so that no two are equally old. With wait-die
  * (Rosenkrantz, Stearns and Lewis, 1978), only an older transaction waits for a younger one. So there are no deadlocks.
  */
-import type { ByteReader, ByteWriter } from "@quipu/core";
-import { readFlag, writeFlag } from "./codec-fields.ts";
-import { readTransactionId, type TransactionId, writeTransactionId } from "./transaction-id.ts";
+import { type Codec, codec } from "@quipu/core";
+import { type TransactionId, transactionIdCodec } from "./transaction-id.ts";
 
 export interface Age {
   readonly startedAtMs: number;
@@ -31,15 +30,6 @@ export function transactionText({ primarySlot, node, incarnation, number }: Tran
   return `${primarySlot}.${node}.${incarnation}.${number}`;
 }
 
-export function writeOptionalAge(writer: ByteWriter, age: Age | null): void {
-  writeFlag(writer, age !== null);
-  if (age === null) return;
-  writer.varint(age.startedAtMs);
-  writeTransactionId(writer, age.transaction);
-}
-
-export function readOptionalAge(reader: ByteReader): Age | null {
-  if (!readFlag(reader)) return null;
-  const startedAtMs = reader.varint();
-  return { startedAtMs, transaction: readTransactionId(reader) };
-}
+export const optionalAgeCodec: Codec<Age | null> = codec.nullable(
+  codec.struct<Age>({ startedAtMs: codec.varint, transaction: transactionIdCodec }),
+);

@@ -1,7 +1,7 @@
 /** Ids of transactions over shards, and other fields that their commands and their entries have in common. */
-import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
+import { type Codec, codec } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
-import { readDatabase, readFlag, writeDatabase, writeFlag, writeItemCount } from "./codec-fields.ts";
+import { fingerprintCodec, keyFields } from "./codec-fields.ts";
 import type { KeyName } from "./keys.ts";
 import { readTermFields, termsOf, writeTerms } from "./once-terms.ts";
 
@@ -33,63 +33,38 @@ export interface TransactionOnce {
   readonly fingerprint: { readonly low: number; readonly high: number };
 }
 
-/** The shortest encoding of a transaction id, in bytes: a slot and three varints. */
-export const transactionIdBytesMin = 5;
+/** The number of phases. */
+export const protocolCodec: Codec<CommitProtocol> = codec.mapped(
+  codec.checked(codec.u8, (phases) => phases !== 2 && phases !== 3 && `a protocol of ${phases} phases`),
+  (protocol: CommitProtocol) => (protocol === "two" ? 2 : 3),
+  (phases) => (phases === 2 ? "two" : "three"),
+);
 
-export function readProtocol(reader: ByteReader): "two" | "three" {
-  const phases = reader.u8();
-  if (phases !== 2 && phases !== 3) throw new DecodeError(`a protocol of ${phases} phases`);
-  return phases === 2 ? "two" : "three";
-}
+const slotCodec = codec.checked(codec.u16, (slot) => slot >= slotCount && `no slot ${slot}`);
+export const slotsCodec: Codec<readonly number[]> = codec.list(slotCodec, slotCount);
 
-export function writeTransactionId(writer: ByteWriter, id: TransactionId): void {
-  writer.u16(id.primarySlot);
-  writer.varint(id.node);
-  writer.varint(id.incarnation);
-  writer.varint(id.number);
-}
+export const transactionIdCodec: Codec<TransactionId> = codec.struct<TransactionId>({
+  primarySlot: slotCodec,
+  node: codec.varint,
+  incarnation: codec.varint,
+  number: codec.varint,
+});
 
-export function readTransactionId(reader: ByteReader): TransactionId {
-  const primarySlot = readSlot(reader);
-  const node = reader.varint();
-  const incarnation = reader.varint();
-  return { primarySlot, node, incarnation, number: reader.varint() };
-}
+const firstKey = codec.struct(keyFields);
 
-function readSlot(reader: ByteReader): number {
-  const slot = reader.u16();
-  if (slot >= slotCount) throw new DecodeError(`no slot ${slot}`);
-  return slot;
-}
-
-export function writeSlots(writer: ByteWriter, slots: readonly number[]): void {
-  writeItemCount(writer, slots.length);
-  for (const slot of slots) writer.u16(slot);
-}
-
-export function readSlots(reader: ByteReader): readonly number[] {
-  const count = reader.itemCount(slotCount, 2);
-  const slots: number[] = [];
-  for (let index = 0; index < count; index++) slots.push(readSlot(reader));
-  return slots;
-}
-
-export function writeOnce(writer: ByteWriter, once: TransactionOnce | null): void {
-  writeFlag(writer, once !== null);
-  if (once === null) return;
-  writer.bytesWithLength(once.id);
-  writeTerms(writer, once.retentionMs, once.bornAtMs, termsOf(once));
-  writeDatabase(writer, once.first.database);
-  writer.bytesWithLength(once.first.key);
-  writer.u32(once.fingerprint.low);
-  writer.u32(once.fingerprint.high);
-}
-
-/** Reads a transaction's idempotency key, if any. Its id and first key are views of the reader's buffer. */
-export function readOnce(reader: ByteReader): TransactionOnce | null {
-  if (!readFlag(reader)) return null;
-  const id = reader.bytes();
-  const terms = readTermFields(reader);
-  const first = { database: readDatabase(reader), key: reader.bytes() };
-  return { id, ...terms, first, fingerprint: { low: reader.u32() | 0, high: reader.u32() | 0 } };
-}
+/** A transaction's idempotency key, if it has one. Its id and first key are views of the reader's buffer. */
+export const onceCodec: Codec<TransactionOnce | null> = codec.nullable<TransactionOnce>({
+  bytesMin: 13,
+  write(writer, once) {
+    writer.bytesWithLength(once.id);
+    writeTerms(writer, once.retentionMs, once.bornAtMs, termsOf(once));
+    firstKey.write(writer, once.first);
+    fingerprintCodec.write(writer, once.fingerprint);
+  },
+  read: (reader) => ({
+    id: reader.bytes(),
+    ...readTermFields(reader),
+    first: firstKey.read(reader),
+    fingerprint: fingerprintCodec.read(reader),
+  }),
+});

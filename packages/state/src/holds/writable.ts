@@ -3,24 +3,22 @@
  * can take of its counters, which are known only when it is applied. So if the user may not change all keys, the
  * command carries the prefixes that the user may change.
  */
-import type { ByteReader, ByteWriter } from "@quipu/core";
-import { readFlag, readKeys, writeFlag, writeKeys } from "../common/codec-fields.ts";
+import { codec } from "@quipu/core";
+import { bytesList } from "../common/codec-fields.ts";
 import { beginsWith } from "../common/store-key.ts";
 import type { State } from "../tables/state.ts";
+import type { MayBeInBatch } from "./known-hold.ts";
 
 export interface LimitedToWritable {
   /** Prefixes of the keys that the user may change. Undefined if the user may change all keys. */
   readonly writable?: readonly Uint8Array[];
 }
 
-export function writeWritable(writer: ByteWriter, { writable }: LimitedToWritable): void {
-  writeFlag(writer, writable !== undefined);
-  if (writable !== undefined) writeKeys(writer, writable);
-}
-
-export function readWritable(reader: ByteReader): LimitedToWritable {
-  return readFlag(reader) ? { writable: readKeys(reader) } : {};
-}
+/** The last fields of such a command. */
+export const writableFields: codec.Fields<LimitedToWritable & MayBeInBatch> = {
+  writable: codec.optional(bytesList),
+  isInBatch: codec.constant<true | undefined>(undefined),
+};
 
 /** True if the user may change all counters of the hold, also those on other shards. The hold must have its content. */
 export function mayChangeAll({ holds }: State, id: number, { writable }: LimitedToWritable): boolean {

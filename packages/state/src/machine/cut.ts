@@ -3,7 +3,7 @@
  * within a record, because a cross-shard transaction carries the time of another shard.
  */
 import { type ByteReader, DecodeError } from "@quipu/core";
-import { readStep } from "../record/codec-steps.ts";
+import { readStep } from "../record/codec.ts";
 import { type Command, operationsOf } from "../record/command.ts";
 import { opcodes } from "../record/opcodes.ts";
 import { commandsOf } from "../record/sent-commands.ts";

@@ -16,10 +16,10 @@ import { ApplyFailure, type FailedWork } from "../apply/apply-failure.ts";
 import { applyEncodedOnce } from "../apply/apply-once.ts";
 import { applySession } from "../apply/apply-session.ts";
 import { applyTransaction } from "../apply/apply-transaction.ts";
+import type { CounterFailpoint } from "../common/failpoint.ts";
 import { featureLevelMax as versionsFeatureLevelMax } from "../common/feature-level.ts";
 import { firstFieldDatabase } from "../common/field-name.ts";
 import { defaultLimits, type MachineLimits } from "../common/limits.ts";
-import type { CounterFailpoint } from "../common/failpoint.ts";
 import { type OutcomeValue, RunOutcome } from "../common/outcome.ts";
 import { failure, isZero, nil } from "../common/outcomes.ts";
 import { readRecordId, RecordHeader } from "../common/record-header.ts";
@@ -27,8 +27,7 @@ import type { CommandPlace, Resumed } from "../common/resumed.ts";
 import { opcodeRun, readRun } from "../common/run-layout.ts";
 import type { AwaitLock } from "../operations/await-lock.ts";
 import { applyOperation } from "../operations/operations.ts";
-import { readStep } from "../record/codec-steps.ts";
-import { readCommand } from "../record/codec.ts";
+import { readCommand, readStep } from "../record/codec.ts";
 import { type Command, operationsOf, type SessionCommand } from "../record/command.ts";
 import { opcodes } from "../record/opcodes.ts";
 import { exhaustedOfSender, readUsers } from "../record/record-users.ts";
@@ -36,7 +35,7 @@ import { commandOf, readSent } from "../record/sent-commands.ts";
 import type { TransactionStep } from "../record/step-commands.ts";
 import { StateScriptRunner } from "../scripts/script-runner.ts";
 import { applySplit } from "../split/apply-split.ts";
-import { StateSplit, SplitPreparation } from "../split/state-split.ts";
+import { SplitPreparation, StateSplit } from "../split/state-split.ts";
 import type { Waiting } from "../storage/intents.ts";
 import { Lookahead } from "../tables/counters/lookahead.ts";
 import type { Admission } from "../tables/sessions/writers.ts";
@@ -45,7 +44,7 @@ import type { StepAnswer } from "../tables/transactions/answers.ts";
 import { encodeStepAnswer } from "../tables/transactions/codec-answer.ts";
 import { applyStep } from "../transactions/apply-step.ts";
 import { needsNow } from "../transactions/needs.ts";
-import { isAddFree, mustStillWait, Stall, stallOf, stallOfRun, enqueue } from "../transactions/stall.ts";
+import { enqueue, isAddFree, mustStillWait, Stall, stallOf, stallOfRun } from "../transactions/stall.ts";
 import { CrossingWatch } from "../watch/crossing-watch.ts";
 import { KeyWatch, type KeyWatcher } from "../watch/key-watch.ts";
 import {
@@ -55,10 +54,10 @@ import {
   type FrozenChanges,
   FrozenSet,
   hasBacklog,
-  workOffBacklog,
   loadEntry,
   snapshotEntries,
   type StoreEntry,
+  workOffBacklog,
 } from "./checkpoint.ts";
 import { timeBroughtBy } from "./cut.ts";
 import { endDue, endLeftovers } from "./end-due.ts";

@@ -1,11 +1,12 @@
 /** INCRBYFLOAT: exact decimal addition, 17 digits after the point kept. bytes | error. Keeps the expiry. */
-import type { Int64 } from "@quipu/core";
+import { codec, type Int64 } from "@quipu/core";
 import { decimalOf, failureOf, spendOnDecimals, stay, type Step, storedForm, takeStep } from "../access/steps.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import { addDecimals, type Decimal, decimalStepsMax, formatDecimal, parseDecimal } from "../common/decimal.ts";
 import type { KeyName } from "../common/keys.ts";
 import { bytes, failure } from "../common/outcomes.ts";
 import type { State } from "../tables/state.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 export interface AddDecimal extends KeyName {
   readonly type: "addDecimal";
@@ -13,21 +14,13 @@ export interface AddDecimal extends KeyName {
 }
 
 export const addDecimal: WriteKind<AddDecimal> = {
-  type: "addDecimal",
   opcode: 16,
   level: 1,
   mode: "write",
   stepsMax: 2 * decimalStepsMax,
   keys: oneKey,
   growsOnly: () => true,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writer.bytesWithLength(operation.increment);
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "addDecimal", database, key, increment: reader.bytes() };
-  },
+  encoding: { ...keyFields, increment: codec.bytes },
   apply: (state, operation) => takeStep(state, operation, (current) => sum(state, current, operation.increment)),
 };
 

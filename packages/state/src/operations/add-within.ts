@@ -3,20 +3,10 @@
  * bits, the outcome is [current, 0] and nothing changes; with SATURATE, the value moves to the end of the range.
  * Leaving the counter's own bounds is an error.
  */
-import { type Int64, int64FromBigInt, int64Max, int64Min } from "@quipu/core";
+import { codec, type Int64, int64FromBigInt, int64Max, int64Min } from "@quipu/core";
 import { changeExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
 import { decimalOf, failureOf, spendOnDecimals, stay, type Step, storedForm, takeStep } from "../access/steps.ts";
-import {
-  type ExpiryChange,
-  readExpiry,
-  readFlag,
-  readOptionalBytes,
-  readOptionalInt64,
-  writeExpiry,
-  writeFlag,
-  writeOptionalBytes,
-  writeOptionalInt64,
-} from "../common/codec-fields.ts";
+import { bytesOrNull, type ExpiryChange, expiryCodec, int64OrNull, keyFields } from "../common/codec-fields.ts";
 import {
   addDecimals,
   compareDecimals,
@@ -31,7 +21,7 @@ import {
 import type { KeyName } from "../common/keys.ts";
 import { array, bytes, failure, integer, isZero, zero } from "../common/outcomes.ts";
 import type { State } from "../tables/state.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 interface ByInteger {
   readonly type: "integer";
@@ -56,50 +46,19 @@ export interface AddWithin extends KeyName {
   readonly expiryOnlyIfNone: boolean;
 }
 
+const byCodec = codec.union<AddWithin["by"]>("type", {
+  integer: [0, { delta: codec.int64, lower: int64OrNull, upper: int64OrNull }],
+  decimal: [1, { increment: codec.bytes, lower: bytesOrNull, upper: bytesOrNull }],
+});
+
 export const addWithin: WriteKind<AddWithin> = {
-  type: "addWithin",
   opcode: 17,
   level: 1,
   mode: "write",
   stepsMax: 4 * decimalStepsMax,
   keys: oneKey,
   growsOnly: ({ expiry }) => expiry.type === "keep",
-  write(writer, operation) {
-    const { by } = operation;
-    writeName(writer, operation);
-    writeFlag(writer, by.type === "decimal");
-    if (by.type === "integer") {
-      writer.int64(by.delta);
-      writeOptionalInt64(writer, by.lower);
-      writeOptionalInt64(writer, by.upper);
-    } else {
-      writer.bytesWithLength(by.increment);
-      writeOptionalBytes(writer, by.lower);
-      writeOptionalBytes(writer, by.upper);
-    }
-    writeFlag(writer, operation.saturate);
-    writeExpiry(writer, operation.expiry);
-    writeFlag(writer, operation.expiryOnlyIfNone);
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    const by: AddWithin["by"] = readFlag(reader)
-      ? {
-          type: "decimal",
-          increment: reader.bytes(),
-          lower: readOptionalBytes(reader),
-          upper: readOptionalBytes(reader),
-        }
-      : {
-          type: "integer",
-          delta: reader.int64(),
-          lower: readOptionalInt64(reader),
-          upper: readOptionalInt64(reader),
-        };
-    const saturate = readFlag(reader);
-    const expiry = readExpiry(reader);
-    return { type: "addWithin", database, key, by, saturate, expiry, expiryOnlyIfNone: readFlag(reader) };
-  },
+  encoding: { ...keyFields, by: byCodec, saturate: codec.flag, expiry: expiryCodec, expiryOnlyIfNone: codec.flag },
   apply(state, operation) {
     const { by, saturate } = operation;
     const resolved = resolveExpiry(state, operation.expiry);

@@ -20,17 +20,20 @@ export interface Add extends KeyName {
 const outcome = new RunOutcome();
 
 export const add: WriteKind<Add> = {
-  type: "add",
   opcode: opcodeRun,
   level: 1,
   mode: "add",
   keys: oneKey,
   growsOnly: () => true,
-  write: (writer, { database, key, delta }) => writeRun(writer, database, 1, delta, key, 0, key.length),
-  read(reader) {
-    const { database, count, delta, start, end } = readRun(reader);
-    if (count !== 1) throw new DecodeError(`a run of ${count} where one operation belongs`);
-    return { type: "add", database, key: reader.source.subarray(start, end), delta };
+  // Written by hand, because the SDK's batches have thousands of additions.
+  encoding: {
+    bytesMin: 8,
+    write: (writer, { database, key, delta }) => writeRun(writer, database, 1, delta, key, 0, key.length),
+    read(reader) {
+      const { database, count, delta, start, end } = readRun(reader);
+      if (count !== 1) throw new DecodeError(`a run of ${count} where one operation belongs`);
+      return { type: "add", database, key: reader.source.subarray(start, end), delta };
+    },
   },
   apply(state, { database, key, delta }) {
     state.index--; // A run counts its own index.

@@ -4,10 +4,10 @@
  * clients. On `systemDatabase` it goes to the first shard, which decides which of two changes comes first; on all
  * databases (null) it goes to every shard.
  */
-import { readDatabaseOrAll, writeDatabaseOrAll } from "../common/codec-fields.ts";
+import { databaseOrAll } from "../common/codec-fields.ts";
 import type { Database } from "../common/keys.ts";
 import { failure, one, zero } from "../common/outcomes.ts";
-import { readRules, type RuleList, writeRules } from "../tables/rules/rule.ts";
+import { type RuleList, rulesCodec } from "../tables/rules/rule.ts";
 import type { WriteKind } from "./kind.ts";
 
 export interface AdoptRules {
@@ -17,20 +17,12 @@ export interface AdoptRules {
 }
 
 export const adoptRules: WriteKind<AdoptRules> = {
-  type: "adoptRules",
   opcode: 32,
   level: 1,
   // It covers a whole database, so it waits for all transactions that were prepared under the old rules.
   mode: "write",
   keys: null,
-  write(writer, { database, list }) {
-    writeDatabaseOrAll(writer, database);
-    writeRules(writer, list);
-  },
-  read(reader) {
-    const database = readDatabaseOrAll(reader);
-    return { type: "adoptRules", database, list: readRules(reader) };
-  },
+  encoding: { database: databaseOrAll, list: rulesCodec },
   apply(state, { list }) {
     const { counters, lsn, index, logTimeMs, clockMs, limits } = state;
     const result = counters.rules.adopt(list, { lsn, index }, logTimeMs, clockMs + limits.idempotencyBornAheadMaxMs);

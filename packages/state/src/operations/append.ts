@@ -2,13 +2,15 @@
  * APPEND: integer, the new length. A key that does not exist counts as empty. Keeps the expiry. Text that is an integer
  * is stored as one, as by SET.
  */
+import { codec } from "@quipu/core";
 import { refusalOfWrite } from "../access/bounds.ts";
 import { storedForm } from "../access/steps.ts";
 import { ensureCounter } from "../access/windows.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import { formatDecimal } from "../common/decimal.ts";
 import type { KeyName } from "../common/keys.ts";
 import { failure, integer } from "../common/outcomes.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 export interface Append extends KeyName {
   readonly type: "append";
@@ -22,20 +24,12 @@ export interface Append extends KeyName {
 const shortBytesMax = 4_096;
 
 export const append: WriteKind<Append> = {
-  type: "append",
   opcode: 30,
   level: 1,
   mode: "write",
   stepsMax: 8_192,
   keys: oneKey,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writer.bytesWithLength(operation.value);
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "append", database, key, value: reader.bytes() };
-  },
+  encoding: { ...keyFields, value: codec.bytes },
   apply(state, { database, key, value }) {
     const { counters } = state;
     const found = counters.find(database, key);

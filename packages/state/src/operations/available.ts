@@ -8,23 +8,18 @@ import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
 import type { KeyName } from "../common/keys.ts";
 import { array, failure, integer, itemBytes, nil } from "../common/outcomes.ts";
 import type { CounterStore } from "../tables/counters/counter-store.ts";
-import { allKeys, type KeyNames, readNames, type ReadKind, writeNames } from "./kind.ts";
+import { allKeys, type KeyNames, keysFields, type ReadKind } from "./kind.ts";
 
 export interface Available extends KeyNames {
   readonly type: "available";
 }
 
 export const available: ReadKind<Available> = {
-  type: "available",
   opcode: 90,
   level: 1,
   mode: "read",
   keys: allKeys,
-  write: writeNames,
-  read(reader) {
-    const { database, keys } = readNames(reader);
-    return { type: "available", database, keys };
-  },
+  encoding: keysFields,
   evaluate(state, { database, keys }, bytesMax) {
     if (keys.length * itemBytes > bytesMax) return failure("VALUE_TOO_LARGE");
     return array(

@@ -6,10 +6,12 @@
  * {@link MachineLimits.lockAnswerMs}). The client's node then asks again. So a node that fails leaves no waiters
  * behind.
  */
+import { codec } from "@quipu/core";
 import { holderOf, lockOfCommand } from "../access/present-lock.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import type { KeyName } from "../common/keys.ts";
 import { nil, one, zero } from "../common/outcomes.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 export interface AwaitLock extends KeyName {
   readonly type: "awaitLock";
@@ -17,7 +19,6 @@ export interface AwaitLock extends KeyName {
 }
 
 export const awaitLock: WriteKind<AwaitLock> = {
-  type: "awaitLock",
   opcode: 53,
   level: 1,
   mode: "write",
@@ -25,14 +26,7 @@ export const awaitLock: WriteKind<AwaitLock> = {
   keys: oneKey,
   growsOnly: () => true,
   isFinal: true,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writer.varint(operation.token);
-  },
-  read(reader) {
-    const name = readName(reader);
-    return { type: "awaitLock", ...name, token: reader.varint() };
-  },
+  encoding: { ...keyFields, token: codec.varint },
   apply(state, operation) {
     const lock = lockOfCommand(state, operation);
     if (holderOf(lock, operation.token) !== undefined) return one;

@@ -3,15 +3,16 @@
  * BOUND_EXCLUDES_VALUE unless `force`, NOT_PERMITTED past the rule with `withinRule`. A counter's own bound overrides
  * the rule until the counter is deleted. Creates the key with value 0 if it gets a bound of its own.
  */
-import { type ByteReader, type ByteWriter, DecodeError, type Int64, int64Compare } from "@quipu/core";
+import { type Codec, codec, type Int64, int64Compare } from "@quipu/core";
 import { effectiveBound, goesPast } from "../access/bounds.ts";
 import { ensureCounter } from "../access/windows.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import { type BoundEnd, maximumEnd, minimumEnd, unbounded } from "../common/counter-entry.ts";
 import type { KeyName } from "../common/keys.ts";
 import { array, failure } from "../common/outcomes.ts";
 import type { EffectiveRule } from "../tables/rules/rule-set.ts";
 import { boundsOutcome } from "./describe.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 /** The change to one bound. "clear": no bound, even if the rule has one. "rule": use the rule's bound. */
 type Change = Int64 | "keep" | "clear" | "rule";
@@ -25,31 +26,47 @@ export interface Bound extends KeyName {
   readonly withinRule?: true;
 }
 
-const isForced = 1;
-const isWithinRule = 2;
+/** Undefined means that a number follows. */
+const changeTag = codec.oneOf(["keep", "clear", undefined, "rule"]);
+
+const changeCodec: Codec<Change> = {
+  bytesMin: 1,
+  write(writer, change) {
+    changeTag.write(writer, typeof change === "string" ? change : undefined);
+    if (typeof change !== "string") writer.int64(change);
+  },
+  read: (reader) => changeTag.read(reader) ?? reader.int64(),
+};
+
+/** The two flags share a byte. */
+const boundCodec = codec.mapped(
+  codec.struct<
+    Omit<Bound, "type" | "force" | "withinRule"> & { readonly flags: Record<"force" | "withinRule", boolean> }
+  >({
+    ...keyFields,
+    minimum: changeCodec,
+    maximum: changeCodec,
+    flags: codec.bits(["force", "withinRule"]),
+  }),
+  (operation: Bound) => ({
+    ...operation,
+    flags: { force: operation.force, withinRule: operation.withinRule === true },
+  }),
+  ({ flags: { force, withinRule }, ...fields }): Bound => ({
+    type: "bound",
+    ...fields,
+    force,
+    ...(withinRule && { withinRule }),
+  }),
+);
 
 export const bound: WriteKind<Bound> = {
-  type: "bound",
   opcode: 25,
   level: 1,
   mode: "write",
   keys: oneKey,
   growsOnly: () => true,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writeChange(writer, operation.minimum);
-    writeChange(writer, operation.maximum);
-    writer.u8((operation.force ? isForced : 0) | (operation.withinRule === true ? isWithinRule : 0));
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    const minimum = readChange(reader);
-    const maximum = readChange(reader);
-    const flags = reader.u8();
-    if (flags > (isForced | isWithinRule)) throw new DecodeError(`unknown flags ${flags} of a bound`);
-    const limited = (flags & isWithinRule) === 0 ? {} : ({ withinRule: true } as const);
-    return { type: "bound", database, key, minimum, maximum, force: (flags & isForced) !== 0, ...limited };
-  },
+  encoding: boundCodec,
   apply(state, operation) {
     const { counters } = state;
     const { database, key } = operation;
@@ -116,18 +133,4 @@ function ownAfter(change: Change, present: Int64 | null, rule: EffectiveRule, en
   // "No bound" is stored only to override a rule. Otherwise nothing is stored, so that a later rule applies to this
   // counter too.
   return effectiveBound(rule, end, null) === null ? null : (unbounded[end] as Int64);
-}
-
-/** The changes by tag. Undefined means that a number follows. */
-const changes = ["keep", "clear", undefined, "rule"] as const;
-
-function writeChange(writer: ByteWriter, change: Change): void {
-  writer.u8(changes.indexOf(typeof change === "string" ? change : undefined));
-  if (typeof change !== "string") writer.int64(change);
-}
-
-function readChange(reader: ByteReader): Change {
-  const tag = reader.u8();
-  if (tag >= changes.length) throw new DecodeError(`unknown bound tag ${tag}`);
-  return changes[tag] ?? reader.int64();
 }

@@ -2,16 +2,16 @@
  * Q.CAS, the SDK's compareAndSet, and HTTP's If-Match: array [1, new value] or [0, present value | nil] | error
  * (bounds). Keeps bounds and expiry.
  */
-import { type ByteReader, type ByteWriter, DecodeError, type Int64, unreachable } from "@quipu/core";
+import { codec, type Int64, unreachable } from "@quipu/core";
 import { refusalOfWrite } from "../access/bounds.ts";
 import { refusalOfValue } from "../access/hold-refusal.ts";
 import { versionAt } from "../access/version.ts";
 import { ensureCounter } from "../access/windows.ts";
-import { readPosition, writePosition } from "../common/codec-fields.ts";
+import { keyFields, positionCodec } from "../common/codec-fields.ts";
 import { type KeyName, type Position, samePosition } from "../common/keys.ts";
 import { array, failure, integer, isZero, nil, one, valueOutcome, zero } from "../common/outcomes.ts";
 import type { State } from "../tables/state.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 type Expectation =
   | { readonly type: "absent" }
@@ -24,21 +24,18 @@ export interface CompareAndSet extends KeyName {
   readonly value: Int64;
 }
 
+const expectationCodec = codec.union<Expectation>("type", {
+  absent: [0, {}],
+  value: [1, { value: codec.int64 }],
+  version: [2, { version: positionCodec }],
+});
+
 export const compareAndSet: WriteKind<CompareAndSet> = {
-  type: "compareAndSet",
   opcode: 26,
   level: 1,
   mode: "write",
   keys: oneKey,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writeExpectation(writer, operation.expected);
-    writer.int64(operation.value);
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "compareAndSet", database, key, expected: readExpectation(reader), value: reader.int64() };
-  },
+  encoding: { ...keyFields, expected: expectationCodec, value: codec.int64 },
   apply(state, operation) {
     const { counters } = state;
     const { database, key, value } = operation;
@@ -67,20 +64,4 @@ function isExpected(state: State, { expected, ...name }: CompareAndSet, id: numb
     default:
       return unreachable(expected);
   }
-}
-
-/** The kinds of expectation, by their tag in the encoding. */
-const expectations: readonly Expectation["type"][] = ["absent", "value", "version"];
-
-function writeExpectation(writer: ByteWriter, expected: Expectation): void {
-  writer.u8(expectations.indexOf(expected.type));
-  if (expected.type === "value") writer.int64(expected.value);
-  if (expected.type === "version") writePosition(writer, expected.version);
-}
-
-function readExpectation(reader: ByteReader): Expectation {
-  const type = expectations[reader.u8()];
-  if (type === undefined) throw new DecodeError("unknown expectation");
-  if (type === "absent") return { type };
-  return type === "value" ? { type, value: reader.int64() } : { type, version: readPosition(reader) };
 }

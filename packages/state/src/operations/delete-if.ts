@@ -1,13 +1,13 @@
 /**
  * DELEX with a condition: integer 1 if the key was deleted, otherwise 0. A key that does not exist meets no condition.
  */
-import { int64Parse } from "@quipu/core";
+import { codec, int64Parse } from "@quipu/core";
 import { refusalOfRemoval } from "../access/hold-refusal.ts";
-import { readFlag, writeFlag } from "../common/codec-fields.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import type { KeyName } from "../common/keys.ts";
 import { isZero, one, zero } from "../common/outcomes.ts";
 import { compareBytes } from "../common/store-key.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 export interface DeleteIf extends KeyName {
   readonly type: "deleteIf";
@@ -17,20 +17,11 @@ export interface DeleteIf extends KeyName {
 }
 
 export const deleteIf: WriteKind<DeleteIf> = {
-  type: "deleteIf",
   opcode: 31,
   level: 1,
   mode: "write",
   keys: oneKey,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writer.bytesWithLength(operation.value);
-    writeFlag(writer, operation.isEqual);
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "deleteIf", database, key, value: reader.bytes(), isEqual: readFlag(reader) };
-  },
+  encoding: { ...keyFields, value: codec.bytes, isEqual: codec.flag },
   apply({ counters, lsn, index }, { database, key, value, isEqual }) {
     const found = counters.find(database, key);
     if (found < 0) return zero;

@@ -1,24 +1,19 @@
 /** DEL, UNLINK: integer, how many existed | error HELD. */
 import { refusalOfRemoval } from "../access/hold-refusal.ts";
 import { integer } from "../common/outcomes.ts";
-import { allKeys, type KeyNames, readNames, writeNames, type WriteKind } from "./kind.ts";
+import { allKeys, type KeyNames, keysFields, type WriteKind } from "./kind.ts";
 
 export interface Delete extends KeyNames {
   readonly type: "delete";
 }
 
 export const deleteKeys: WriteKind<Delete> = {
-  type: "delete",
   opcode: 22,
   level: 1,
   mode: "write",
   on: "anything",
   keys: allKeys,
-  write: writeNames,
-  read(reader) {
-    const { database, keys } = readNames(reader);
-    return { type: "delete", database, keys };
-  },
+  encoding: keysFields,
   apply(state, { database, keys }) {
     for (const key of keys) {
       const held = refusalOfRemoval(state.counters, state.counters.find(database, key));

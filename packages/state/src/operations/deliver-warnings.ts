@@ -1,8 +1,8 @@
 /** Records that the webhook has received all warnings of the shard up to a position: ok. Nodes send it, not clients. */
-import { readPosition, writePosition } from "../common/codec-fields.ts";
+import { keyFields, positionCodec } from "../common/codec-fields.ts";
 import type { KeyName, Position } from "../common/keys.ts";
 import { ok } from "../common/outcomes.ts";
-import { oneKey, readName, type WriteKind, writeName } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 /** `key` is any key of the shard; it only routes the command. */
 export interface DeliverWarnings extends KeyName {
@@ -11,7 +11,6 @@ export interface DeliverWarnings extends KeyName {
 }
 
 export const deliverWarnings: WriteKind<DeliverWarnings> = {
-  type: "deliverWarnings",
   opcode: 35,
   level: 1,
   mode: "write",
@@ -19,14 +18,7 @@ export const deliverWarnings: WriteKind<DeliverWarnings> = {
   keys: oneKey,
   growsOnly: () => true,
   isFinal: true,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writePosition(writer, operation.upTo);
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "deliverWarnings", database, key, upTo: readPosition(reader) };
-  },
+  encoding: { ...keyFields, upTo: positionCodec },
   apply(state, { upTo }) {
     state.warnings.delivered(upTo);
     return ok;

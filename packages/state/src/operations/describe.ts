@@ -5,28 +5,24 @@
  */
 import type { Int64 } from "@quipu/core";
 import { findForRead } from "../access/overdue.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
 import { type KeyName, positionText } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import { array, integer, nil, textOutcome, valueOutcome } from "../common/outcomes.ts";
 import { expiresAt } from "../tables/rules/window-entry.ts";
-import { oneKey, readName, type ReadKind, writeName } from "./kind.ts";
+import { oneKey, type ReadKind } from "./kind.ts";
 
 export interface Describe extends KeyName {
   readonly type: "describe";
 }
 
 export const describe: ReadKind<Describe> = {
-  type: "describe",
   opcode: 73,
   level: 1,
   mode: "read",
   keys: oneKey,
-  write: writeName,
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "describe", database, key };
-  },
+  encoding: keyFields,
   evaluate(state, { database, key }) {
     const { counters } = state;
     const id = findForRead(state, database, key);

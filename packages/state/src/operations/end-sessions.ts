@@ -3,8 +3,7 @@
  * its own expiry, so a late copy of a batch is not applied again. Nodes send it to every shard when an admin asks for
  * it.
  */
-import { DecodeError } from "@quipu/core";
-import { readDatabaseOrAll, readUserName, writeDatabaseOrAll, writeUserName } from "../common/codec-fields.ts";
+import { allDatabases, userNameCodec } from "../common/codec-fields.ts";
 import { ok } from "../common/outcomes.ts";
 import type { WriteKind } from "./kind.ts";
 
@@ -15,19 +14,11 @@ export interface EndSessions {
 }
 
 export const endSessions: WriteKind<EndSessions> = {
-  type: "endSessions",
   opcode: 36,
   level: 1,
   mode: "write",
   keys: null,
-  write(writer, { owner }) {
-    writeDatabaseOrAll(writer, null);
-    writeUserName(writer, owner);
-  },
-  read(reader) {
-    if (readDatabaseOrAll(reader) !== null) throw new DecodeError("sessions of one database");
-    return { type: "endSessions", database: null, owner: readUserName(reader) };
-  },
+  encoding: { database: allDatabases, owner: userNameCodec },
   apply({ sessions }, { owner }) {
     sessions.revokeAll(owner);
     return ok;

@@ -3,25 +3,20 @@
  * that are live. Nodes send it, not clients.
  */
 import { integer } from "../common/outcomes.ts";
-import { allKeys, type KeyNames, readNames, writeNames, type WriteKind } from "./kind.ts";
+import { allKeys, type KeyNames, keysFields, type WriteKind } from "./kind.ts";
 
 export interface EnterWindows extends KeyNames {
   readonly type: "enterWindows";
 }
 
 export const enterWindows: WriteKind<EnterWindows> = {
-  type: "enterWindows",
   opcode: 33,
   level: 1,
   mode: "write",
   on: "anything",
   keys: allKeys,
   growsOnly: () => true,
-  write: writeNames,
-  read(reader) {
-    const { database, keys } = readNames(reader);
-    return { type: "enterWindows", database, keys };
-  },
+  encoding: keysFields,
   // Nothing is left to do: like the keys of every command, these got their windows before `apply`.
   apply: ({ counters }, { database, keys }) => integer(keys.filter((key) => counters.find(database, key) >= 0).length),
 };

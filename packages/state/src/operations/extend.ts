@@ -2,6 +2,8 @@
  * Q.EXTEND: integer, the new end of the hold (Unix time in ms) | error. Never shortens the hold, so a retry is
  * harmless.
  */
+import { codec } from "@quipu/core";
+import { keyFields } from "../common/codec-fields.ts";
 import type { KeyName } from "../common/keys.ts";
 import { failure, integer } from "../common/outcomes.ts";
 import {
@@ -13,10 +15,10 @@ import {
   spendOnHold,
   unknownHold,
 } from "../holds/known-hold.ts";
-import { type LimitedToWritable, mayChangeAll, readWritable, writeWritable } from "../holds/writable.ts";
+import { type LimitedToWritable, mayChangeAll, writableFields } from "../holds/writable.ts";
 import { endIn } from "../tables/holds/hold-ends.ts";
 import { holdOpen } from "../tables/holds/hold.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 /** Extends a hold. `key` is the id of the hold. */
 export interface Extend extends KeyName, LimitedToWritable, MayBeInBatch {
@@ -26,22 +28,13 @@ export interface Extend extends KeyName, LimitedToWritable, MayBeInBatch {
 }
 
 export const extend: WriteKind<Extend> = {
-  type: "extend",
   opcode: 43,
   level: 1,
   mode: "write",
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writer.int64(operation.lifetimeMs);
-    writeWritable(writer, operation);
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "extend", database, key, lifetimeMs: reader.safeInteger(), ...readWritable(reader) };
-  },
+  encoding: { ...keyFields, lifetimeMs: codec.safeInteger, ...writableFields },
   apply(state, operation) {
     const { database, key, lifetimeMs } = operation;
     const { holds, limits } = state;

@@ -1,14 +1,15 @@
 /** HGETALL, HKEYS, HVALS: array of fields, values, or both in turn, in the order of the fields. */
-import { DecodeError } from "@quipu/core";
+import { codec } from "@quipu/core";
 import { listSteps, lookSteps } from "../access/key-search.ts";
 import { findForRead } from "../access/overdue.ts";
 import { SortedFields } from "../access/sorted-fields.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import { fieldStartOf } from "../common/field-name.ts";
 import type { KeyName } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import { array, bytes, failure, itemBytes, valueOutcome } from "../common/outcomes.ts";
 import type { CounterStore } from "../tables/counters/counter-store.ts";
-import { oneKey, readName, type ReadKind, writeName } from "./kind.ts";
+import { oneKey, type ReadKind } from "./kind.ts";
 
 export interface Fields extends KeyName {
   readonly type: "fields";
@@ -37,27 +38,14 @@ function measure(
   return { size, steps };
 }
 
-/** The values of `what`, by their tag in the encoding. */
-const whats: readonly Fields["what"][] = ["all", "names", "values"];
-
 export const fields: ReadKind<Fields> = {
-  type: "fields",
   opcode: 101,
   level: 1,
   mode: "read",
   stepsMax: Infinity,
   on: "hashes",
   keys: oneKey,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writer.u8(whats.indexOf(operation.what));
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    const what = whats[reader.u8()];
-    if (what === undefined) throw new DecodeError("unknown part of a hash");
-    return { type: "fields", database, key, what };
-  },
+  encoding: { ...keyFields, what: codec.oneOf(["all", "names", "values"]) },
   evaluate(state, { database, key, what }, bytesMax) {
     const { counters } = state;
     const hash = findForRead(state, database, key);

@@ -6,7 +6,7 @@
  */
 import { tableWalkSteps } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
-import { readDatabaseOrAll, systemDatabase, writeDatabaseOrAll } from "../common/codec-fields.ts";
+import { databaseOrAll, systemDatabase } from "../common/codec-fields.ts";
 import type { Database } from "../common/keys.ts";
 import { ok } from "../common/outcomes.ts";
 import type { CounterStore } from "../tables/counters/counter-store.ts";
@@ -26,14 +26,12 @@ export const notedKeysMax = 10_000;
 const notedBytesMax = 16 * 1024 * 1024;
 
 export const flush: WriteKind<Flush> = {
-  type: "flush",
   opcode: 27,
   level: 1,
   mode: "write",
   stepsMax: Infinity,
   keys: null,
-  write: (writer, { database }) => writeDatabaseOrAll(writer, database),
-  read: (reader) => ({ type: "flush", database: readDatabaseOrAll(reader) }),
+  encoding: { database: databaseOrAll },
   apply(state, operation) {
     const { counters, holds } = state;
     const all = Array.from({ length: systemDatabase }, (_, database) => database);

@@ -2,12 +2,13 @@
  * Applies to a part of a hold the answer of its primary shard: the hold has ended, or will end later. ok, even if the
  * part has ended meanwhile.
  */
-import { readFlag, writeFlag } from "../common/codec-fields.ts";
+import { codec } from "@quipu/core";
+import { keyFields } from "../common/codec-fields.ts";
 import type { KeyName } from "../common/keys.ts";
 import { failure, ok } from "../common/outcomes.ts";
 import { endAt } from "../tables/holds/hold-ends.ts";
 import { holdExpired, holdOpen } from "../tables/holds/hold.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 /** `key` is the name of the part. */
 export interface FollowPrimary extends KeyName {
@@ -21,22 +22,13 @@ export interface FollowPrimary extends KeyName {
 }
 
 export const followPrimary: WriteKind<FollowPrimary> = {
-  type: "followPrimary",
   opcode: 44,
   level: 1,
   mode: "write",
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writeFlag(writer, operation.isOpen);
-    writer.varint(operation.endsAtMs);
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "followPrimary", database, key, isOpen: readFlag(reader), endsAtMs: reader.varint() };
-  },
+  encoding: { ...keyFields, isOpen: codec.flag, endsAtMs: codec.varint },
   apply(state, { database, key, isOpen, endsAtMs }) {
     const { holds } = state;
     const id = holds.find(database, key);

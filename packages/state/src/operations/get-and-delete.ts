@@ -1,24 +1,20 @@
 /** GETDEL: value | nil | error HELD. */
 import { refusalOfRemoval } from "../access/hold-refusal.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import type { KeyName } from "../common/keys.ts";
 import { failure, nil, valueOutcome } from "../common/outcomes.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 export interface GetAndDelete extends KeyName {
   readonly type: "getAndDelete";
 }
 
 export const getAndDelete: WriteKind<GetAndDelete> = {
-  type: "getAndDelete",
   opcode: 20,
   level: 1,
   mode: "write",
   keys: oneKey,
-  write: writeName,
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "getAndDelete", database, key };
-  },
+  encoding: keyFields,
   apply(state, { database, key }) {
     const id = state.counters.find(database, key);
     if (id < 0) return nil;

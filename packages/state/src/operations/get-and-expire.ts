@@ -1,9 +1,9 @@
 /** GETEX: value | nil. */
 import { changeExpiry, clearExpiry, keepExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
-import { type ExpiryChange, readExpiry, writeExpiry } from "../common/codec-fields.ts";
+import { type ExpiryChange, expiryCodec, keyFields } from "../common/codec-fields.ts";
 import type { KeyName } from "../common/keys.ts";
 import { failure, nil, valueOutcome } from "../common/outcomes.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 export interface GetAndExpire extends KeyName {
   readonly type: "getAndExpire";
@@ -11,19 +11,11 @@ export interface GetAndExpire extends KeyName {
 }
 
 export const getAndExpire: WriteKind<GetAndExpire> = {
-  type: "getAndExpire",
   opcode: 21,
   level: 1,
   mode: "write",
   keys: oneKey,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writeExpiry(writer, operation.expiry);
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "getAndExpire", database, key, expiry: readExpiry(reader) };
-  },
+  encoding: { ...keyFields, expiry: expiryCodec },
   apply(state, { database, key, expiry }) {
     const { counters } = state;
     const id = counters.find(database, key);

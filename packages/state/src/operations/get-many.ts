@@ -3,24 +3,19 @@ import { hashValue } from "../common/hash-value.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import { array, failure, nil, outcomeBytes } from "../common/outcomes.ts";
 import { get } from "./get.ts";
-import { allKeys, type KeyNames, readNames, type ReadKind, writeNames } from "./kind.ts";
+import { allKeys, type KeyNames, keysFields, type ReadKind } from "./kind.ts";
 
 export interface GetMany extends KeyNames {
   readonly type: "getMany";
 }
 
 export const getMany: ReadKind<GetMany> = {
-  type: "getMany",
   opcode: 65,
   level: 1,
   mode: "read",
   on: "anything",
   keys: allKeys,
-  write: writeNames,
-  read(reader) {
-    const { database, keys } = readNames(reader);
-    return { type: "getMany", database, keys };
-  },
+  encoding: keysFields,
   evaluate(state, { database, keys }, bytesMax, nowMs) {
     const items: OutcomeValue[] = [];
     let bytesLeft = bytesMax;

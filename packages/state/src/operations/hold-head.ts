@@ -3,11 +3,12 @@
  * else 0; the log time before which it does not end; its counters; their places in the request, if it has parts; array
  * of its parts, each [name, counters, places]].
  */
+import { keyFields } from "../common/codec-fields.ts";
 import type { KeyName } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import { array, bytes, integer, nil, one, zero } from "../common/outcomes.ts";
 import { holdOpen } from "../tables/holds/hold.ts";
-import { oneKey, readName, type ReadKind, writeName } from "./kind.ts";
+import { oneKey, type ReadKind } from "./kind.ts";
 
 function keysOutcome(keys: readonly Uint8Array[]): OutcomeValue {
   return array(keys.map((key) => bytes(key.slice())));
@@ -19,17 +20,12 @@ export interface HoldHead extends KeyName {
 }
 
 export const holdHead: ReadKind<HoldHead> = {
-  type: "holdHead",
   opcode: 93,
   level: 1,
   mode: "read",
   on: "anything",
   keys: oneKey,
-  write: writeName,
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "holdHead", database, key };
-  },
+  encoding: keyFields,
   evaluate({ holds }, { database, key }) {
     const id = holds.find(database, key);
     if (id < 0) return nil;

@@ -3,8 +3,8 @@
  * at, counter, amount, counter, amount, …], with the counters in the order of their keys. Each part of a hold over
  * shards has an array of its own. It looks at every hold.
  */
-import { tableWalkSteps } from "@quipu/core";
-import { readDatabase, readOptionalBytes, writeDatabase, writeOptionalBytes } from "../common/codec-fields.ts";
+import { codec, tableWalkSteps } from "@quipu/core";
+import { bytesOrNull, databaseCodec } from "../common/codec-fields.ts";
 import { FirstOf } from "../common/first-of.ts";
 import type { Database } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
@@ -31,24 +31,17 @@ export interface HoldsList {
 }
 
 export const holdsList: ReadKind<HoldsList> = {
-  type: "holdsList",
   opcode: 92,
   level: 1,
   mode: "read",
   stepsMax: Infinity,
   keys: null,
-  write(writer, operation) {
-    writeDatabase(writer, operation.database);
-    writeOptionalBytes(writer, operation.counter);
-    writeOptionalBytes(writer, operation.owner);
-    writer.varint(operation.olderMs);
-    writer.varint(operation.count);
-  },
-  read(reader) {
-    const database = readDatabase(reader);
-    const counter = readOptionalBytes(reader);
-    const owner = readOptionalBytes(reader);
-    return { type: "holdsList", database, counter, owner, olderMs: reader.varint(), count: reader.varint() };
+  encoding: {
+    database: databaseCodec,
+    counter: bytesOrNull,
+    owner: bytesOrNull,
+    olderMs: codec.varint,
+    count: codec.varint,
   },
   evaluate(state, operation, bytesMax, nowMs) {
     const items: OutcomeValue[] = [];

@@ -4,6 +4,7 @@
  * a byte string.
  */
 import { findForRead } from "../access/overdue.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
 import { type KeyName, positionText } from "../common/keys.ts";
 import { array, integer, nil, textOutcome, valueOutcome } from "../common/outcomes.ts";
@@ -11,23 +12,18 @@ import { amountHeld } from "../tables/counters/held-counters.ts";
 import { expiresAt } from "../tables/rules/window-entry.ts";
 import { availableOf, roomOf } from "./available.ts";
 import { boundsOutcome } from "./describe.ts";
-import { oneKey, readName, type ReadKind, writeName } from "./kind.ts";
+import { oneKey, type ReadKind } from "./kind.ts";
 
 export interface Info extends KeyName {
   readonly type: "info";
 }
 
 export const info: ReadKind<Info> = {
-  type: "info",
   opcode: 91,
   level: 1,
   mode: "read",
   keys: oneKey,
-  write: writeName,
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "info", database, key };
-  },
+  encoding: keyFields,
   evaluate(state, { database, key }) {
     const { counters } = state;
     const id = findForRead(state, database, key);

@@ -1,7 +1,8 @@
 /** KEYS: array of keys that match a glob. */
+import { codec } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import { Search } from "../access/key-search.ts";
-import { readDatabase, writeDatabase } from "../common/codec-fields.ts";
+import { databaseCodec } from "../common/codec-fields.ts";
 import type { Database } from "../common/keys.ts";
 import { array, failure } from "../common/outcomes.ts";
 import { listsTogether } from "../storage/slot-lists.ts";
@@ -14,17 +15,12 @@ export interface Keys {
 }
 
 export const keys: ReadKind<Keys> = {
-  type: "keys",
   opcode: 71,
   level: 1,
   mode: "read",
   stepsMax: Infinity,
   keys: null,
-  write(writer, { database, pattern }) {
-    writeDatabase(writer, database);
-    writer.bytesWithLength(pattern);
-  },
-  read: (reader) => ({ type: "keys", database: readDatabase(reader), pattern: reader.bytes() }),
+  encoding: { database: databaseCodec, pattern: codec.bytes },
   evaluate(state, { database, pattern }, bytesMax) {
     state.budget.spend(slotCount >> 3);
     const search = new Search(state, pattern, bytesMax);

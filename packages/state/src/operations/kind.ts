@@ -2,8 +2,8 @@
  * The interface that the file of each operation implements. Everything else (encoding, intents, slots and shards, the
  * feature level of a record) is derived from the table in `operations.ts`.
  */
-import type { ByteReader, ByteWriter } from "@quipu/core";
-import { readDatabase, readKeys, writeDatabase, writeKeys } from "../common/codec-fields.ts";
+import { codec } from "@quipu/core";
+import { bytesList, databaseCodec } from "../common/codec-fields.ts";
 import type { Database, KeyName } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import type { IntentMode } from "../storage/intents.ts";
@@ -16,7 +16,6 @@ import type { State } from "../tables/state.ts";
 export type TakeKey = (key: Uint8Array, mode?: IntentMode) => void;
 
 interface Kind<Operation extends { readonly type: string }> {
-  readonly type: Operation["type"];
   /** First byte of the encoding. Never reused, because new code replays old logs. */
   readonly opcode: number;
   /**
@@ -37,10 +36,8 @@ interface Kind<Operation extends { readonly type: string }> {
   readonly stepsMax?: number;
   /** Calls `take` with each key of the operation. Null if it covers a whole database. */
   readonly keys: ((operation: Operation, take: TakeKey) => void) | null;
-  /** Writes everything after the opcode. */
-  write(writer: ByteWriter, operation: Operation): void;
-  /** Reads what `write` has written. Byte strings are views. Throws DecodeError. */
-  read(reader: ByteReader): Operation;
+  /** The bytes after the opcode: a codec for each field, in the order of the bytes. Byte strings are read as views. */
+  readonly encoding: codec.Body<Operation, "type">;
 }
 
 export interface WriteKind<Operation extends { readonly type: string }> extends Kind<Operation> {
@@ -82,30 +79,12 @@ export interface ReadKind<Operation extends { readonly type: string }> extends K
 
 export const oneKey = ({ key }: KeyName, take: (key: Uint8Array) => void): void => take(key);
 
-export function writeName(writer: ByteWriter, { database, key }: KeyName): void {
-  writeDatabase(writer, database);
-  writer.bytesWithLength(key);
-}
-
-export function readName(reader: ByteReader): KeyName {
-  const database = readDatabase(reader);
-  return { database, key: reader.bytes() };
-}
-
 /** Several keys of one database. */
 export interface KeyNames {
   readonly database: Database;
   readonly keys: readonly Uint8Array[];
 }
 
+export const keysFields: codec.Fields<KeyNames> = { database: databaseCodec, keys: bytesList };
+
 export const allKeys = ({ keys }: KeyNames, take: (key: Uint8Array) => void): void => keys.forEach((key) => take(key));
-
-export function writeNames(writer: ByteWriter, { database, keys }: KeyNames): void {
-  writeDatabase(writer, database);
-  writeKeys(writer, keys);
-}
-
-export function readNames(reader: ByteReader): KeyNames {
-  const database = readDatabase(reader);
-  return { database, keys: readKeys(reader) };
-}

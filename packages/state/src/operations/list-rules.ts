@@ -2,7 +2,8 @@
  * The rules of a database whose prefix begins with `prefix`, as bytes that `decodeRules` reads. On `systemDatabase`:
  * those of all databases.
  */
-import { readDatabase, systemDatabase, writeDatabase } from "../common/codec-fields.ts";
+import { codec } from "@quipu/core";
+import { databaseCodec, systemDatabase } from "../common/codec-fields.ts";
 import type { Database } from "../common/keys.ts";
 import { bytes, failure } from "../common/outcomes.ts";
 import { compareBytes } from "../common/store-key.ts";
@@ -16,20 +17,12 @@ export interface ListRules {
 }
 
 export const listRules: ReadKind<ListRules> = {
-  type: "listRules",
   opcode: 75,
   level: 1,
   mode: "read",
   stepsMax: Infinity,
   keys: null,
-  write(writer, { database, prefix }) {
-    writeDatabase(writer, database);
-    writer.bytesWithLength(prefix);
-  },
-  read(reader) {
-    const database = readDatabase(reader);
-    return { type: "listRules", database, prefix: reader.bytes() };
-  },
+  encoding: { database: databaseCodec, prefix: codec.bytes },
   evaluate({ counters, budget }, { database, prefix }, bytesMax) {
     const { version, rules } = counters.rules.list;
     budget.spend(rules.length * (4 + (prefix.length >> 5)));

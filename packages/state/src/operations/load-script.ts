@@ -2,15 +2,8 @@
  * SCRIPT LOAD: ok | bytes, an error in the notation of RESP2 | error OVERLOADED. SCRIPT FLUSH (`script` null): ok. It
  * goes to every shard, because a script can be called for any key.
  */
-import { DecodeError } from "@quipu/core";
-import {
-  readDatabaseOrAll,
-  readFlag,
-  readUserName,
-  writeDatabaseOrAll,
-  writeFlag,
-  writeUserName,
-} from "../common/codec-fields.ts";
+import { codec, DecodeError } from "@quipu/core";
+import { allDatabases, readUserName, userNameCodec } from "../common/codec-fields.ts";
 import { failure, ok } from "../common/outcomes.ts";
 import type { WriteKind } from "./kind.ts";
 import { runnerOf } from "./run-script.ts";
@@ -31,33 +24,35 @@ const fromEval = 1;
 const owned = 2;
 
 export const loadScript: WriteKind<LoadScript> = {
-  type: "loadScript",
   opcode: 61,
   level: 1,
   mode: "write",
   stepsMax: Infinity,
   keys: null,
-  write(writer, { script, owner }) {
-    writeDatabaseOrAll(writer, null);
-    writeFlag(writer, script !== null);
-    if (script === null) return;
-    writer.bytesWithLength(script.hash);
-    writer.bytesWithLength(script.source);
-    writer.u8((script.isFromEval === true ? fromEval : 0) | (owner === undefined ? 0 : owned));
-    if (owner !== undefined) writeUserName(writer, owner);
-  },
-  read(reader) {
-    if (readDatabaseOrAll(reader) !== null) throw new DecodeError("a script for one database");
-    if (!readFlag(reader)) return { type: "loadScript", database: null, script: null };
-    const script = { hash: reader.bytes(), source: reader.bytes() };
-    const flags = reader.u8();
-    if (flags > (fromEval | owned)) throw new DecodeError(`flags of a script: ${flags}`);
-    return {
-      type: "loadScript",
-      database: null,
-      script: (flags & fromEval) === 0 ? script : { ...script, isFromEval: true },
-      ...((flags & owned) === 0 ? {} : { owner: readUserName(reader) }),
-    };
+  encoding: {
+    bytesMin: 2,
+    write(writer, { script, owner }) {
+      allDatabases.write(writer, null);
+      codec.flag.write(writer, script !== null);
+      if (script === null) return;
+      writer.bytesWithLength(script.hash);
+      writer.bytesWithLength(script.source);
+      writer.u8((script.isFromEval === true ? fromEval : 0) | (owner === undefined ? 0 : owned));
+      if (owner !== undefined) userNameCodec.write(writer, owner);
+    },
+    read(reader) {
+      allDatabases.read(reader);
+      if (!codec.flag.read(reader)) return { type: "loadScript", database: null, script: null };
+      const script = { hash: reader.bytes(), source: reader.bytes() };
+      const flags = reader.u8();
+      if (flags > (fromEval | owned)) throw new DecodeError(`flags of a script: ${flags}`);
+      return {
+        type: "loadScript",
+        database: null,
+        script: (flags & fromEval) === 0 ? script : { ...script, isFromEval: true },
+        ...((flags & owned) === 0 ? {} : { owner: readUserName(reader) }),
+      };
+    },
   },
   apply(state, { script, owner }) {
     const { scripts } = state;

@@ -2,15 +2,16 @@
  * Q.LOCK: asks for a lock. integer: the fencing token, and the lock is held | array [token]: the request waits, see
  * await-lock.ts | nil: the lock is taken, and the client does not want to wait | error.
  */
+import { codec } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { lockOfCommand } from "../access/present-lock.ts";
-import { readOptionalBytes, writeOptionalBytes } from "../common/codec-fields.ts";
+import { bytesOrNull, keyFields } from "../common/codec-fields.ts";
 import { deadlineIn } from "../common/deadline.ts";
 import type { KeyName } from "../common/keys.ts";
 import { array, failure, integer, nil } from "../common/outcomes.ts";
 import { hasPlace } from "../tables/locks/lock.ts";
 import type { State } from "../tables/state.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 /** `key` is the name of the lock. A lock is not a counter, and a counter may have the same name. */
 export interface TakeLock extends KeyName {
@@ -29,7 +30,6 @@ export interface TakeLock extends KeyName {
 }
 
 export const takeLock: WriteKind<TakeLock> = {
-  type: "lock",
   opcode: 50,
   level: 1,
   mode: "write",
@@ -38,19 +38,13 @@ export const takeLock: WriteKind<TakeLock> = {
   keys: oneKey,
   growsOnly: () => true,
   isFinal: true,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writer.varint(operation.leaseMs);
-    writer.varint(operation.waitMs);
-    writer.varint(operation.permits);
-    writer.varint(operation.delayMs);
-    writeOptionalBytes(writer, operation.owner);
-  },
-  read(reader) {
-    const name = readName(reader);
-    const times = { leaseMs: reader.varint(), waitMs: reader.varint() };
-    const terms = { permits: reader.varint(), delayMs: reader.varint() };
-    return { type: "lock", ...name, ...times, ...terms, owner: readOptionalBytes(reader) };
+  encoding: {
+    ...keyFields,
+    leaseMs: codec.varint,
+    waitMs: codec.varint,
+    permits: codec.varint,
+    delayMs: codec.varint,
+    owner: bytesOrNull,
   },
   apply(state, operation) {
     const { locks, limits } = state;

@@ -3,8 +3,8 @@
  * "lost", permits or 0 for a shared lock, owner | nil, since | nil, ends at], by name and token. It looks at every
  * lock.
  */
-import { tableWalkSteps } from "@quipu/core";
-import { readDatabase, readOptionalBytes, writeDatabase, writeOptionalBytes } from "../common/codec-fields.ts";
+import { codec, tableWalkSteps } from "@quipu/core";
+import { bytesOrNull, databaseCodec } from "../common/codec-fields.ts";
 import { isReached } from "../common/deadline.ts";
 import { FirstOf } from "../common/first-of.ts";
 import { globMatches } from "../common/glob.ts";
@@ -27,23 +27,12 @@ export interface LocksList {
 }
 
 export const locksList: ReadKind<LocksList> = {
-  type: "locksList",
   opcode: 95,
   level: 1,
   mode: "read",
   stepsMax: Infinity,
   keys: null,
-  write(writer, { database, pattern, owner, count }) {
-    writeDatabase(writer, database);
-    writeOptionalBytes(writer, pattern);
-    writeOptionalBytes(writer, owner);
-    writer.varint(count);
-  },
-  read(reader) {
-    const database = readDatabase(reader);
-    const pattern = readOptionalBytes(reader);
-    return { type: "locksList", database, pattern, owner: readOptionalBytes(reader), count: reader.varint() };
-  },
+  encoding: { database: databaseCodec, pattern: bytesOrNull, owner: bytesOrNull, count: codec.varint },
   evaluate(state, operation, bytesMax) {
     const items: OutcomeValue[] = [];
     let bytesLeft = bytesMax;

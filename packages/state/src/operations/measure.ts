@@ -5,12 +5,13 @@
  */
 import { listSteps, pageEndSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
 import { findForRead } from "../access/overdue.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import { fieldOf } from "../common/field-name.ts";
 import type { KeyName } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import { array, integer, nil } from "../common/outcomes.ts";
 import type { CounterStore } from "../tables/counters/counter-store.ts";
-import { oneKey, readName, type ReadKind, writeName } from "./kind.ts";
+import { oneKey, type ReadKind } from "./kind.ts";
 import { pageBytesMax } from "./scan.ts";
 
 export interface Measure extends KeyName {
@@ -18,18 +19,13 @@ export interface Measure extends KeyName {
 }
 
 export const measure: ReadKind<Measure> = {
-  type: "measure",
   opcode: 103,
   level: 1,
   mode: "read",
   on: "anything",
   stepsMax: pageEndSteps + slotPageKeys * listSteps,
   keys: oneKey,
-  write: writeName,
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "measure", database, key };
-  },
+  encoding: keyFields,
   evaluate(state, { database, key }) {
     const { counters } = state;
     const id = findForRead(state, database, key);

@@ -5,7 +5,7 @@
  * Times are log time in milliseconds since the Unix epoch. A relative time is resolved when the record is applied, so a
  * retry has the same bytes.
  */
-import { type ByteReader, type ByteWriter, DecodeError, invariant, OutOfSteps } from "@quipu/core";
+import { type ByteReader, type ByteWriter, codec, DecodeError, OutOfSteps } from "@quipu/core";
 import { mayHaveField } from "../access/may-have-field.ts";
 import { findForRead, removeOverdueKey } from "../access/overdue.ts";
 import { systemDatabase } from "../common/codec-fields.ts";
@@ -217,13 +217,15 @@ type AnyKind = WriteKind<Operation> | ReadKind<Operation>;
 
 // The cast loses the link between an operation's type and its kind. It is safe, because a kind is only used for
 // operations of the type by which it was found, or that it has decoded.
-const kinds = table as Readonly<Record<Operation["type"], AnyKind>>;
+const kinds = table as unknown as Readonly<Record<Operation["type"], AnyKind>>;
 
-const kindsByOpcode: (AnyKind | undefined)[] = [];
-for (const kind of Object.values(kinds)) {
-  invariant(kindsByOpcode[kind.opcode] === undefined, `two operations have opcode ${kind.opcode}`);
-  kindsByOpcode[kind.opcode] = kind;
-}
+/** The opcode of an operation, and then its fields. */
+export const operationCodec: codec.Union<Operation> = codec.union<Operation>(
+  "type",
+  Object.fromEntries(
+    Object.entries(kinds).map(([type, { opcode, encoding }]) => [type, [opcode, encoding]]),
+  ) as unknown as codec.Variants<Operation, "type">,
+);
 
 /** First bytes of operations. */
 export const operationOpcodes: readonly number[] = Object.values(kinds).map(({ opcode }) => opcode);
@@ -309,16 +311,14 @@ export function opcodeOf(operation: Operation): number {
 }
 
 export function writeOperation(writer: ByteWriter, operation: Operation): void {
-  const kind = kinds[operation.type];
-  writer.u8(kind.opcode);
-  kind.write(writer, operation);
+  operationCodec.write(writer, operation);
 }
 
 /** Reads an operation whose opcode is already read. Its byte strings are views. */
 export function readOperation(reader: ByteReader, opcode: number = reader.u8()): Operation {
-  const kind = kindsByOpcode[opcode];
-  if (kind === undefined) throw new DecodeError(`unknown opcode ${opcode}`);
-  return kind.read(reader);
+  const variant = operationCodec.variantWithTag(opcode);
+  if (variant === undefined) throw new DecodeError(`unknown opcode ${opcode}`);
+  return variant.body.read(reader);
 }
 
 /**

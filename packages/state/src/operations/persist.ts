@@ -1,26 +1,22 @@
 /** PERSIST: integer 1 or 0. */
 import { changeExpiry, clearExpiry } from "../access/apply-expiry.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import type { KeyName } from "../common/keys.ts";
 import { one, zero } from "../common/outcomes.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 export interface Persist extends KeyName {
   readonly type: "persist";
 }
 
 export const persist: WriteKind<Persist> = {
-  type: "persist",
   opcode: 24,
   level: 1,
   mode: "write",
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
-  write: writeName,
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "persist", database, key };
-  },
+  encoding: keyFields,
   apply(state, { database, key }) {
     const { counters } = state;
     const id = counters.find(database, key);

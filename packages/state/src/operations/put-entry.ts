@@ -2,17 +2,17 @@
  * Writes a whole entry, as `describe` has returned it for another key: the second half of a RENAME over shards.
  * Replaces bounds and expiry too. If the expiry has passed, deletes the key. ok.
  */
-import { type Int64, int64Compare } from "@quipu/core";
+import { type Codec, codec, type Int64, int64Compare } from "@quipu/core";
 import { ownBoundsAt, refusalOfEntry } from "../access/bounds.ts";
 import { refusalOfRemoval } from "../access/hold-refusal.ts";
 import { putEntryIn } from "../access/put-content.ts";
 import { storedForm } from "../access/steps.ts";
-import { readFlag, readOptionalInt64, writeFlag, writeOptionalInt64 } from "../common/codec-fields.ts";
+import { int64OrNull, keyFields } from "../common/codec-fields.ts";
 import { isUnbounded, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
 import type { KeyName } from "../common/keys.ts";
 import { failure, ok } from "../common/outcomes.ts";
 import { exemptionsOfRename } from "../users/shares.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 export interface PutEntry extends KeyName {
   readonly type: "putEntry";
@@ -24,28 +24,28 @@ export interface PutEntry extends KeyName {
   readonly expiresAtMs: number;
 }
 
+/** A flag says whether the value is a byte string. */
+const valueCodec: Codec<PutEntry["value"]> = {
+  bytesMin: 2,
+  write(writer, value) {
+    codec.flag.write(writer, typeof value === "object");
+    if (typeof value === "object") writer.bytesWithLength(value);
+    else writer.int64(value);
+  },
+  read: (reader) => (codec.flag.read(reader) ? reader.bytes() : reader.int64()),
+};
+
 export const putEntry: WriteKind<PutEntry> = {
-  type: "putEntry",
   opcode: 29,
   level: 1,
   mode: "write",
   keys: oneKey,
-  write(writer, operation) {
-    const { value } = operation;
-    writeName(writer, operation);
-    writeFlag(writer, typeof value === "object");
-    if (typeof value === "object") writer.bytesWithLength(value);
-    else writer.int64(value);
-    writeOptionalInt64(writer, operation.minimum);
-    writeOptionalInt64(writer, operation.maximum);
-    writer.int64(operation.expiresAtMs);
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    const value = readFlag(reader) ? reader.bytes() : reader.int64();
-    const minimum = readOptionalInt64(reader);
-    const maximum = readOptionalInt64(reader);
-    return { type: "putEntry", database, key, value, minimum, maximum, expiresAtMs: reader.safeInteger() };
+  encoding: {
+    ...keyFields,
+    value: valueCodec,
+    minimum: int64OrNull,
+    maximum: int64OrNull,
+    expiresAtMs: codec.safeInteger,
   },
   apply(state, operation) {
     const { counters } = state;

@@ -1,8 +1,9 @@
 /** RANDOMKEY: bytes | nil; `choice` is a random unsigned 32-bit integer drawn by the caller. */
+import { codec } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import { listSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
 import { isOverdue } from "../access/overdue.ts";
-import { readDatabase, writeDatabase } from "../common/codec-fields.ts";
+import { databaseCodec } from "../common/codec-fields.ts";
 import type { Database } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import { bytes, nil } from "../common/outcomes.ts";
@@ -21,17 +22,12 @@ export interface RandomKey {
 const randomKeyTriesMax = 100;
 
 export const randomKey: ReadKind<RandomKey> = {
-  type: "randomKey",
   opcode: 72,
   level: 1,
   mode: "read",
   stepsMax: Infinity,
   keys: null,
-  write(writer, { database, choice }) {
-    writeDatabase(writer, database);
-    writer.u32(choice);
-  },
-  read: (reader) => ({ type: "randomKey", database: readDatabase(reader), choice: reader.u32() }),
+  encoding: { database: databaseCodec, choice: codec.u32 },
   evaluate: anyKey,
 };
 

@@ -2,6 +2,8 @@
  * Q.RELEASE: gives back the amounts of a hold and ends it for good, so that an expired hold can no longer be settled
  * late. integer, the number of counters that got something back | error.
  */
+import { codec } from "@quipu/core";
+import { keyFields } from "../common/codec-fields.ts";
 import type { KeyName } from "../common/keys.ts";
 import { failure, integer } from "../common/outcomes.ts";
 import {
@@ -14,9 +16,9 @@ import {
   spreadHold,
   unknownHold,
 } from "../holds/known-hold.ts";
-import { type LimitedToWritable, mayChangeAll, readWritable, writeWritable } from "../holds/writable.ts";
+import { type LimitedToWritable, mayChangeAll, writableFields } from "../holds/writable.ts";
 import { holdExpired, holdReleased, partsOf } from "../tables/holds/hold.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 /** Releases a hold. `key` is the id of the hold. */
 export interface Release extends KeyName, LimitedToWritable, MayBeInBatch {
@@ -26,22 +28,13 @@ export interface Release extends KeyName, LimitedToWritable, MayBeInBatch {
 }
 
 export const release: WriteKind<Release> = {
-  type: "release",
   opcode: 42,
   level: 1,
   mode: "write",
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writer.varint(operation.parts);
-    writeWritable(writer, operation);
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "release", database, key, parts: reader.varint(), ...readWritable(reader) };
-  },
+  encoding: { ...keyFields, parts: codec.varint, ...writableFields },
   apply(state, operation) {
     const { database, key, parts } = operation;
     const { holds } = state;

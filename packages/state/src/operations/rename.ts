@@ -2,15 +2,16 @@
  * RENAME: ok | error NOT_FOUND, HELD. RENAMENX (ifAbsent): integer 1, or 0 if `target` exists. Moves value, own bounds
  * and expiry, and replaces those of the target. The value must satisfy the rule of the target.
  */
+import { codec } from "@quipu/core";
 import { ownBoundsAt, refusalOfEntry } from "../access/bounds.ts";
 import { refusalOfRemoval } from "../access/hold-refusal.ts";
 import { putEntryIn } from "../access/put-content.ts";
-import { readFlag, writeFlag } from "../common/codec-fields.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import type { KeyName } from "../common/keys.ts";
 import { failure, isZero, ok, one, zero } from "../common/outcomes.ts";
 import { compareBytes } from "../common/store-key.ts";
 import { exemptionsOfRename } from "../users/shares.ts";
-import { readName, writeName, type WriteKind } from "./kind.ts";
+import type { WriteKind } from "./kind.ts";
 
 export interface Rename extends KeyName {
   readonly type: "rename";
@@ -19,7 +20,6 @@ export interface Rename extends KeyName {
 }
 
 export const rename: WriteKind<Rename> = {
-  type: "rename",
   opcode: 28,
   level: 1,
   mode: "write",
@@ -27,15 +27,7 @@ export const rename: WriteKind<Rename> = {
     take(key);
     take(target);
   },
-  write(writer, operation) {
-    writeName(writer, operation);
-    writer.bytesWithLength(operation.target);
-    writeFlag(writer, operation.ifAbsent);
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "rename", database, key, target: reader.bytes(), ifAbsent: readFlag(reader) };
-  },
+  encoding: { ...keyFields, target: codec.bytes, ifAbsent: codec.flag },
   apply(state, { database, key, target, ifAbsent }) {
     const { counters } = state;
     const tooLarge = state.refusalOfLength(target);

@@ -2,10 +2,12 @@
  * Q.RENEW: extends the lease of a lock, counted from now; never shortens it. integer, the new end of the lease | error
  * FENCED if the lock is lost.
  */
+import { codec } from "@quipu/core";
 import { fenced, holderOf, lockOfCommand } from "../access/present-lock.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import type { KeyName } from "../common/keys.ts";
 import { failure, integer } from "../common/outcomes.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 export interface RenewLock extends KeyName {
   readonly type: "renewLock";
@@ -14,7 +16,6 @@ export interface RenewLock extends KeyName {
 }
 
 export const renewLock: WriteKind<RenewLock> = {
-  type: "renewLock",
   opcode: 52,
   level: 1,
   mode: "write",
@@ -22,15 +23,7 @@ export const renewLock: WriteKind<RenewLock> = {
   keys: oneKey,
   growsOnly: () => true,
   isFinal: true,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writer.varint(operation.token);
-    writer.varint(operation.leaseMs);
-  },
-  read(reader) {
-    const name = readName(reader);
-    return { type: "renewLock", ...name, token: reader.varint(), leaseMs: reader.varint() };
-  },
+  encoding: { ...keyFields, token: codec.varint, leaseMs: codec.varint },
   apply(state, operation) {
     const { token, leaseMs } = operation;
     if (leaseMs === 0 || leaseMs > state.limits.lockTimeMaxMs) return failure("INVALID_ARGUMENT");

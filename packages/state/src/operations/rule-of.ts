@@ -5,12 +5,13 @@
 import { int64Format } from "@quipu/core";
 import { effectiveBound } from "../access/bounds.ts";
 import { findForRead } from "../access/overdue.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import { type BoundEnd, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
 import type { KeyName } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import { array, bytes, integer, nil, textOutcome } from "../common/outcomes.ts";
 import { encodeWindow } from "../tables/rules/window.ts";
-import { oneKey, readName, type ReadKind, writeName } from "./kind.ts";
+import { oneKey, type ReadKind } from "./kind.ts";
 
 export interface RuleOf extends KeyName {
   readonly type: "ruleOf";
@@ -29,17 +30,12 @@ const warningsOfRules = [
 ] as const;
 
 export const ruleOf: ReadKind<RuleOf> = {
-  type: "ruleOf",
   opcode: 76,
   level: 1,
   mode: "read",
   on: "anything",
   keys: oneKey,
-  write: writeName,
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "ruleOf", database, key };
-  },
+  encoding: keyFields,
   evaluate(state, { database, key }) {
     const { counters } = state;
     const rule = counters.rules.find(database, key);

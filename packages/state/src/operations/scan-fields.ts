@@ -1,14 +1,15 @@
 /** HSCAN: array [next cursor (integer, 0 = done), array of fields, or of fields and values in turn]. */
+import { codec } from "@quipu/core";
 import { listSteps, lookSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
 import { findForRead } from "../access/overdue.ts";
 import { SortedFields } from "../access/sorted-fields.ts";
-import { readFlag, readOptionalBytes, writeFlag, writeOptionalBytes } from "../common/codec-fields.ts";
+import { bytesOrNull, keyFields } from "../common/codec-fields.ts";
 import { globMatches } from "../common/glob.ts";
 import type { KeyName } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import { array, bytes, failure, integer, itemBytes, valueOutcome, zero } from "../common/outcomes.ts";
 import { positionEnd } from "../storage/slot-lists.ts";
-import { oneKey, readName, type ReadKind, writeName } from "./kind.ts";
+import { oneKey, type ReadKind } from "./kind.ts";
 import { pageBytesMax } from "./scan.ts";
 
 export interface ScanFields extends KeyName {
@@ -21,26 +22,13 @@ export interface ScanFields extends KeyName {
 }
 
 export const scanFields: ReadKind<ScanFields> = {
-  type: "scanFields",
   opcode: 102,
   level: 1,
   mode: "read",
   stepsMax: Infinity,
   on: "hashes",
   keys: oneKey,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writer.varint(operation.cursor);
-    writer.varint(operation.count);
-    writeOptionalBytes(writer, operation.pattern);
-    writeFlag(writer, operation.withValues);
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    const [cursor, count] = [reader.varint(), reader.varint()];
-    const pattern = readOptionalBytes(reader);
-    return { type: "scanFields", database, key, cursor, count, pattern, withValues: readFlag(reader) };
-  },
+  encoding: { ...keyFields, cursor: codec.varint, count: codec.varint, pattern: bytesOrNull, withValues: codec.flag },
   evaluate(state, { database, key, cursor, count, pattern, withValues }, bytesMax) {
     const { counters, budget } = state;
     const id = findForRead(state, database, key);

@@ -4,7 +4,7 @@
 import { DecodeError } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import { pageOf, type Room, Search, slotPageKeys } from "../access/key-search.ts";
-import { readDatabase, writeDatabase } from "../common/codec-fields.ts";
+import { databaseCodec } from "../common/codec-fields.ts";
 import type { Database } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import { array, failure, integer } from "../common/outcomes.ts";
@@ -39,27 +39,29 @@ const slotSteps = 2;
 const pageKeySteps = 12;
 
 export const scan: ReadKind<Scan> = {
-  type: "scan",
   opcode: 70,
   level: 1,
   mode: "read",
   stepsMax: Infinity,
   keys: null,
-  write(writer, { database, cursor, count, pattern, of }) {
-    writeDatabase(writer, database);
-    writer.varint(cursor);
-    writer.varint(count);
-    // The first bit says whether there is a pattern.
-    writer.u8((types.indexOf(of) << 1) | (pattern === null ? 0 : 1));
-    if (pattern !== null) writer.bytesWithLength(pattern);
-  },
-  read(reader) {
-    const database = readDatabase(reader);
-    const [cursor, count, flags] = [reader.varint(), reader.varint(), reader.u8()];
-    if (flags >> 1 >= types.length) throw new DecodeError(`unknown flags ${flags} of a scan`);
-    const of = types[flags >> 1];
-    const pattern = (flags & 1) === 0 ? null : reader.bytes();
-    return { type: "scan", database, cursor, count, pattern, ...(of === undefined ? {} : { of }) };
+  encoding: {
+    bytesMin: 4,
+    write(writer, { database, cursor, count, pattern, of }) {
+      databaseCodec.write(writer, database);
+      writer.varint(cursor);
+      writer.varint(count);
+      // The first bit says whether there is a pattern.
+      writer.u8((types.indexOf(of) << 1) | (pattern === null ? 0 : 1));
+      if (pattern !== null) writer.bytesWithLength(pattern);
+    },
+    read(reader) {
+      const database = databaseCodec.read(reader);
+      const [cursor, count, flags] = [reader.varint(), reader.varint(), reader.u8()];
+      if (flags >> 1 >= types.length) throw new DecodeError(`unknown flags ${flags} of a scan`);
+      const of = types[flags >> 1];
+      const pattern = (flags & 1) === 0 ? null : reader.bytes();
+      return { type: "scan", database, cursor, count, pattern, ...(of === undefined ? {} : { of }) };
+    },
   },
   evaluate: scanFrom,
 };

@@ -2,6 +2,7 @@
  * HSET: integer, how many fields are new | error. All or nothing, as MSET. Its keys are those of fields
  * (common/field-name.ts), all of one hash.
  */
+import { codec } from "@quipu/core";
 import { hashNameOf } from "../common/field-name.ts";
 import { integer } from "../common/outcomes.ts";
 import type { State } from "../tables/state.ts";
@@ -13,16 +14,15 @@ export interface SetFields extends Pick<SetMany, "database" | "pairs"> {
 }
 
 export const setFields: WriteKind<SetFields> = {
-  type: "setFields",
   opcode: 62,
   level: 1,
   mode: "write",
   keys: ({ pairs }, take) => pairs.forEach(({ key }) => take(key)),
-  write: (writer, operation) => setMany.write(writer, asSetMany(operation)),
-  read(reader) {
-    const { database, pairs } = setMany.read(reader);
-    return { type: "setFields", database, pairs };
-  },
+  encoding: codec.mapped(codec.variant("type", "setMany", setMany.encoding), asSetMany, ({ database, pairs }) => ({
+    type: "setFields",
+    database,
+    pairs,
+  })),
   apply(state, operation) {
     const before = countOf(state, operation);
     const outcome = setMany.apply(state, asSetMany(operation));

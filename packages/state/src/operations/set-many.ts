@@ -1,10 +1,11 @@
 /** MSET: ok. MSETNX (ifNoneExists): integer 1 or 0. All or nothing: if a bound refuses one value, none is set. */
+import { codec } from "@quipu/core";
 import { changeExpiry, clearExpiry } from "../access/apply-expiry.ts";
 import { refusalOfStep } from "../access/bounds.ts";
 import { refusalOfValue } from "../access/hold-refusal.ts";
 import { storedForm } from "../access/steps.ts";
 import { ensureCounter } from "../access/windows.ts";
-import { itemsMax, readDatabase, readFlag, writeDatabase, writeFlag, writeItemCount } from "../common/codec-fields.ts";
+import { databaseCodec, listOf } from "../common/codec-fields.ts";
 import type { Database } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import { failure, isZero, ok, one, zero } from "../common/outcomes.ts";
@@ -19,7 +20,6 @@ export interface SetMany {
 }
 
 export const setMany: WriteKind<SetMany> = {
-  type: "setMany",
   opcode: 19,
   level: 1,
   mode: "write",
@@ -27,22 +27,10 @@ export const setMany: WriteKind<SetMany> = {
   // MSETNX checks ONLYUP itself, after it has checked that the keys are missing, because that is the order on several
   // shards.
   growsOnly: ({ ifNoneExists }) => ifNoneExists,
-  write(writer, { database, pairs, ifNoneExists }) {
-    writeDatabase(writer, database);
-    writeFlag(writer, ifNoneExists);
-    writeItemCount(writer, pairs.length);
-    for (const { key, value } of pairs) {
-      writer.bytesWithLength(key);
-      writer.bytesWithLength(value);
-    }
-  },
-  read(reader) {
-    const database = readDatabase(reader);
-    const ifNoneExists = readFlag(reader);
-    const count = reader.itemCount(itemsMax, 2);
-    const pairs: { key: Uint8Array; value: Uint8Array }[] = [];
-    for (let index = 0; index < count; index++) pairs.push({ key: reader.bytes(), value: reader.bytes() });
-    return { type: "setMany", database, pairs, ifNoneExists };
+  encoding: {
+    database: databaseCodec,
+    ifNoneExists: codec.flag,
+    pairs: listOf(codec.struct({ key: codec.bytes, value: codec.bytes })),
   },
   apply(state, operation) {
     const { counters } = state;

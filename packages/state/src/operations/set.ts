@@ -1,17 +1,17 @@
 /**
  * SET with all options, SETNX, SETEX, GETSET. returnPrevious: bytes/integer | nil; else ok | nil (condition failed).
  */
-import { DecodeError } from "@quipu/core";
+import { codec } from "@quipu/core";
 import { changeExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
 import { refusalOfWrite } from "../access/bounds.ts";
 import { refusalOfValue } from "../access/hold-refusal.ts";
 import { storedForm } from "../access/steps.ts";
 import { ensureCounter } from "../access/windows.ts";
-import { type ExpiryChange, readExpiry, readFlag, writeExpiry, writeFlag } from "../common/codec-fields.ts";
+import { type ExpiryChange, expiryCodec, keyFields } from "../common/codec-fields.ts";
 import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
 import type { KeyName } from "../common/keys.ts";
 import { failure, nil, ok, valueOutcome } from "../common/outcomes.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 export interface SetValue extends KeyName {
   readonly type: "set";
@@ -21,29 +21,17 @@ export interface SetValue extends KeyName {
   readonly expiry: ExpiryChange;
 }
 
-/** The conditions, by their tag in the encoding. */
-const conditions: readonly SetValue["condition"][] = ["always", "ifAbsent", "ifPresent"];
-
 export const set: WriteKind<SetValue> = {
-  type: "set",
   opcode: 18,
   level: 1,
   mode: "write",
   keys: oneKey,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writer.bytesWithLength(operation.value);
-    writer.u8(conditions.indexOf(operation.condition));
-    writeFlag(writer, operation.returnPrevious);
-    writeExpiry(writer, operation.expiry);
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    const value = reader.bytes();
-    const condition = conditions[reader.u8()];
-    if (condition === undefined) throw new DecodeError("unknown condition of a set");
-    const returnPrevious = readFlag(reader);
-    return { type: "set", database, key, value, condition, returnPrevious, expiry: readExpiry(reader) };
+  encoding: {
+    ...keyFields,
+    value: codec.bytes,
+    condition: codec.oneOf(["always", "ifAbsent", "ifPresent"]),
+    returnPrevious: codec.flag,
+    expiry: expiryCodec,
   },
   apply(state, { database, key, value: text, condition, returnPrevious, expiry }) {
     const { counters } = state;

@@ -1,5 +1,6 @@
 /** Records that all counters have the windows of the rules in `version`: ok. Nodes send it, not clients. */
-import { readDatabaseOrAll, writeDatabaseOrAll } from "../common/codec-fields.ts";
+import { codec } from "@quipu/core";
+import { databaseOrAll } from "../common/codec-fields.ts";
 import type { Database } from "../common/keys.ts";
 import { ok } from "../common/outcomes.ts";
 import type { WriteKind } from "./kind.ts";
@@ -11,19 +12,11 @@ export interface SettleWindows {
 }
 
 export const settleWindows: WriteKind<SettleWindows> = {
-  type: "settleWindows",
   opcode: 34,
   level: 1,
   mode: "write",
   keys: null,
-  write(writer, { database, version }) {
-    writeDatabaseOrAll(writer, database);
-    writer.varint(version);
-  },
-  read(reader) {
-    const database = readDatabaseOrAll(reader);
-    return { type: "settleWindows", database, version: reader.varint() };
-  },
+  encoding: { database: databaseOrAll, version: codec.varint },
   apply(state, { version }) {
     state.counters.rules.settleWindows(version);
     state.noteOverdue();

@@ -2,16 +2,16 @@
  * Q.SETTLE: settles a hold. array [SETTLED | LATE | GONE, new value of each counter or nil if it is gone] | error,
  * which leaves the hold unchanged.
  */
-import { readFlag, readKeys, writeFlag, writeKeys } from "../common/codec-fields.ts";
+import { codec } from "@quipu/core";
+import { bytesList, keyFields } from "../common/codec-fields.ts";
 import type { Settle } from "../holds/commands.ts";
 import { settleHold } from "../holds/settle-hold.ts";
-import { readWritable, writeWritable } from "../holds/writable.ts";
-import { readPlaces, writePlaces } from "../tables/holds/hold.ts";
-import { readAmounts, takeAmounts, writeAmounts } from "./hold.ts";
-import { readName, writeName, type WriteKind } from "./kind.ts";
+import { writableFields } from "../holds/writable.ts";
+import { indexesCodec } from "../tables/holds/hold.ts";
+import { amountsCodec, takeAmounts } from "./hold.ts";
+import type { WriteKind } from "./kind.ts";
 
 export const settle: WriteKind<Settle> = {
-  type: "settle",
   opcode: 41,
   level: 1,
   mode: "write",
@@ -26,22 +26,13 @@ export const settle: WriteKind<Settle> = {
     if (id >= 0 && holds.hasContent(id)) for (const amount of holds.content(id).amounts) take(amount.key);
   },
   growsOnly: () => true,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writeFlag(writer, operation.amounts !== null);
-    if (operation.amounts !== null) writeAmounts(writer, operation.amounts);
-    writeKeys(writer, operation.counters);
-    writePlaces(writer, operation.places);
-    writer.varint(operation.parts);
-    writeWritable(writer, operation);
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    const amounts = readFlag(reader) ? readAmounts(reader) : null;
-    const counters = readKeys(reader);
-    const places = readPlaces(reader);
-    const parts = reader.varint();
-    return { type: "settle", database, key, amounts, counters, places, parts, ...readWritable(reader) };
+  encoding: {
+    ...keyFields,
+    amounts: codec.nullable(amountsCodec),
+    counters: bytesList,
+    places: indexesCodec,
+    parts: codec.varint,
+    ...writableFields,
   },
   apply: settleHold,
 };

@@ -5,13 +5,14 @@
  * The generic cell rate algorithm stores one time: when the bucket will be full again. It is an integer value in
  * nanoseconds, as in redis-cell, and the key expires then, because a full bucket and no bucket are the same.
  */
-import { type Int64, int64FromBigInt } from "@quipu/core";
+import { codec, type Int64, int64FromBigInt } from "@quipu/core";
 import { changeExpiry, refusalOfExpiry } from "../access/apply-expiry.ts";
 import { stay, type Step, takeStep } from "../access/steps.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import type { KeyName } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import { array, failure, integer, isZero } from "../common/outcomes.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 /** `count` tokens come back in each period, and the bucket holds one more than `maxBurst`. */
 export interface ThrottleRate {
@@ -54,22 +55,16 @@ export function isThrottleRate(rate: ThrottleRate): boolean {
 }
 
 export const throttle: WriteKind<Throttle> = {
-  type: "throttle",
   opcode: 110,
   level: 1,
   mode: "write",
   keys: oneKey,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writer.int64(operation.maxBurst);
-    writer.int64(operation.count);
-    writer.int64(operation.periodSeconds);
-    writer.int64(operation.quantity);
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    const rate = { maxBurst: reader.int64(), count: reader.int64(), periodSeconds: reader.int64() };
-    return { type: "throttle", database, key, ...rate, quantity: reader.int64() };
+  encoding: {
+    ...keyFields,
+    maxBurst: codec.int64,
+    count: codec.int64,
+    periodSeconds: codec.int64,
+    quantity: codec.int64,
   },
   apply(state, operation) {
     const bucket = bucketOf(operation);

@@ -2,12 +2,13 @@
  * TTL, PTTL (remaining), EXPIRETIME, PEXPIRETIME (absolute): integer ms or s; -2 no key, -1 no expiry. Seconds round as
  * Redis rounds them: half up.
  */
+import { codec } from "@quipu/core";
 import { findForRead } from "../access/overdue.ts";
-import { readFlag, writeFlag } from "../common/codec-fields.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import type { KeyName } from "../common/keys.ts";
 import { integer } from "../common/outcomes.ts";
 import { expiresAt } from "../tables/rules/window-entry.ts";
-import { oneKey, readName, type ReadKind, writeName } from "./kind.ts";
+import { oneKey, type ReadKind } from "./kind.ts";
 
 export interface TimeToLive extends KeyName {
   readonly type: "timeToLive";
@@ -19,22 +20,12 @@ const noKey = -2;
 const noExpiry = -1;
 
 export const timeToLive: ReadKind<TimeToLive> = {
-  type: "timeToLive",
   opcode: 68,
   level: 1,
   mode: "read",
   on: "anything",
   keys: oneKey,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writeFlag(writer, operation.unit === "s");
-    writeFlag(writer, operation.absolute);
-  },
-  read(reader) {
-    const { database, key } = readName(reader);
-    const unit = readFlag(reader) ? "s" : "ms";
-    return { type: "timeToLive", database, key, unit, absolute: readFlag(reader) };
-  },
+  encoding: { ...keyFields, unit: codec.oneOf(["ms", "s"]), absolute: codec.flag },
   evaluate(state, { database, key, unit, absolute }, _, nowMs) {
     const id = findForRead(state, database, key);
     if (id < 0) return integer(noKey);

@@ -1,25 +1,21 @@
 /** TYPE: integer 0 if the key does not exist, 1 for a counter or string, 2 for a hash. */
 import { findForRead } from "../access/overdue.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import type { KeyName } from "../common/keys.ts";
 import { integer, isZero, one, zero } from "../common/outcomes.ts";
-import { oneKey, readName, type ReadKind, writeName } from "./kind.ts";
+import { oneKey, type ReadKind } from "./kind.ts";
 
 export interface TypeOf extends KeyName {
   readonly type: "typeOf";
 }
 
 export const typeOf: ReadKind<TypeOf> = {
-  type: "typeOf",
   opcode: 67,
   level: 1,
   mode: "read",
   on: "anything",
   keys: oneKey,
-  write: writeName,
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "typeOf", database, key };
-  },
+  encoding: keyFields,
   evaluate(state, { database, key }) {
     const id = findForRead(state, database, key);
     if (id < 0) return zero;

@@ -2,10 +2,12 @@
  * Q.UNLOCK: releases a lock, or leaves its wait queue. integer 1; 0 if the token neither holds the lock nor waits for
  * it.
  */
+import { codec } from "@quipu/core";
 import { lockOfCommand } from "../access/present-lock.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import type { KeyName } from "../common/keys.ts";
 import { one, zero } from "../common/outcomes.ts";
-import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+import { oneKey, type WriteKind } from "./kind.ts";
 
 export interface Unlock extends KeyName {
   readonly type: "unlock";
@@ -13,7 +15,6 @@ export interface Unlock extends KeyName {
 }
 
 export const unlock: WriteKind<Unlock> = {
-  type: "unlock",
   opcode: 51,
   level: 1,
   mode: "write",
@@ -21,14 +22,7 @@ export const unlock: WriteKind<Unlock> = {
   keys: oneKey,
   growsOnly: () => true,
   isFinal: true,
-  write(writer, operation) {
-    writeName(writer, operation);
-    writer.varint(operation.token);
-  },
-  read(reader) {
-    const name = readName(reader);
-    return { type: "unlock", ...name, token: reader.varint() };
-  },
+  encoding: { ...keyFields, token: codec.varint },
   apply(state, operation) {
     const lock = lockOfCommand(state, operation);
     if (lock === undefined) return zero;

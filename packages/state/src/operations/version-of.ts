@@ -3,26 +3,22 @@
  * removal (removals.ts).
  */
 import { versionAt } from "../access/version.ts";
+import { keyFields } from "../common/codec-fields.ts";
 import { type KeyName, positionText } from "../common/keys.ts";
 import { textOutcome } from "../common/outcomes.ts";
-import { oneKey, readName, type ReadKind, writeName } from "./kind.ts";
+import { oneKey, type ReadKind } from "./kind.ts";
 
 export interface VersionOf extends KeyName {
   readonly type: "versionOf";
 }
 
 export const versionOf: ReadKind<VersionOf> = {
-  type: "versionOf",
   opcode: 74,
   level: 1,
   mode: "read",
   on: "anything",
   keys: oneKey,
-  write: writeName,
-  read(reader) {
-    const { database, key } = readName(reader);
-    return { type: "versionOf", database, key };
-  },
+  encoding: keyFields,
   evaluate(state, name) {
     const { lsn, index } = versionAt(state, name);
     return textOutcome(positionText(lsn, index));

@@ -5,30 +5,123 @@
  * The deepest nesting is once > transaction > operation. The layout of once is fixed, so that a record builder can
  * write it without objects: `u8 opcode | id with length | terms (once-terms.ts) | command`.
  */
-import { type ByteReader, type ByteWriter } from "@quipu/core";
+import { type ByteReader, type ByteWriter, type Codec, codec, invariant } from "@quipu/core";
+import { keyFields, listOf, positionCodec } from "../common/codec-fields.ts";
+import { outcomeCodec } from "../common/codec-outcome.ts";
 import { readTermFields, termsOf, writeTerms } from "../common/once-terms.ts";
-import { readSplit, writeSplit } from "../common/split-command.ts";
-import { readOperation, writeOperation } from "../operations/operations.ts";
-import { readStep, writeStep } from "./codec-steps.ts";
-import { readOperations, readTogether, writeOperations, writeTogether } from "./codec-work.ts";
-import type { Command, OnceCommand, SessionCommand } from "./command.ts";
+import { splitCodec } from "../common/split-command.ts";
+import {
+  onceCodec,
+  protocolCodec,
+  slotsCodec,
+  transactionIdCodec,
+  type TransactionOnce,
+} from "../common/transaction-id.ts";
+import { type Operation, operationCodec, readOperation, writeOperation } from "../operations/operations.ts";
+import type { Command, OnceCommand, TransactionCommand } from "./command.ts";
 import { isStep, opcodes } from "./opcodes.ts";
+import type { BranchWork, CompleteCommand, Condition, TransactionStep, Watch } from "./step-commands.ts";
+
+const { flag, int64, varint } = codec;
+
+const operationsCodec = listOf(operationCodec);
+
+/** The watches, conditions and operations that are applied together, at one position. */
+const togetherFields: codec.Fields<Omit<BranchWork, "places">> = {
+  watches: listOf(codec.struct<Watch>({ ...keyFields, version: positionCodec })),
+  atomicity: codec.oneOf(["each", "all"]),
+  conditions: listOf(
+    codec.union<Condition>("type", {
+      exists: [0, { ...keyFields, expected: flag }],
+      equals: [1, { ...keyFields, value: int64 }],
+      atLeast: [2, { ...keyFields, value: int64 }],
+      atMost: [3, { ...keyFields, value: int64 }],
+      locked: [4, { ...keyFields, value: int64 }],
+    }),
+  ),
+  operations: operationsCodec,
+};
+
+const togetherCodec = codec.struct(togetherFields);
+
+/** The places follow the operations, without a count of their own. */
+const workCodec: Codec<BranchWork> = {
+  bytesMin: togetherCodec.bytesMin,
+  write(writer, work) {
+    invariant(work.places.length === work.operations.length, `${work.places.length} places of operations`);
+    togetherCodec.write(writer, work);
+    for (const place of work.places) writer.varint(place);
+  },
+  read(reader) {
+    const { watches, conditions, atomicity, operations } = togetherCodec.read(reader);
+    return { watches, conditions, atomicity, operations, places: operations.map(() => reader.varint()) };
+  },
+};
+
+const stepHead = { transaction: transactionIdCodec, deadlineMs: varint };
+const refusedOnce = codec.checked(onceCodec, (once) => once === null && "a refusal without an idempotency key");
+const completed = codec.struct<CompleteCommand["transactions"][number]>({
+  transaction: transactionIdCodec,
+  reply: codec.nullable(outcomeCodec),
+});
+
+/** All commands but operations and `once`. The commit protocol of a transaction is not encoded: only routers use it. */
+const compoundCodec = codec.union<Exclude<Command, Operation | OnceCommand>>("type", {
+  session: [
+    opcodes.session,
+    { session: codec.bytes, expiresAtMs: varint, number: varint, lowestOpen: varint, operations: operationsCodec },
+  ],
+  transaction: [
+    opcodes.transaction,
+    codec.variant<Omit<TransactionCommand, "protocol">, "type">("type", "transaction", togetherFields),
+  ],
+  split: [opcodes.split, splitCodec],
+  prepare: [
+    opcodes.prepare,
+    {
+      ...stepHead,
+      startedAtMs: varint,
+      work: workCodec,
+      protocol: protocolCodec,
+      participants: slotsCodec,
+      remembers: flag,
+      once: onceCodec,
+    },
+  ],
+  decide: [
+    opcodes.decide,
+    {
+      ...stepHead,
+      preparedAtMs: varint,
+      startedAtMs: varint,
+      work: workCodec,
+      participants: slotsCodec,
+      once: onceCodec,
+    },
+  ],
+  resolve: [opcodes.resolve, stepHead],
+  attempt: [opcodes.attempt, { ...stepHead, attempt: varint }],
+  preCommit: [opcodes.preCommit, { ...stepHead, attempt: varint, commit: flag, decidedAtMs: varint }],
+  finish: [opcodes.finish, { ...stepHead, commit: flag, decidedAtMs: varint }],
+  complete: [opcodes.complete, { transactions: listOf(completed) }],
+  forget: [opcodes.forget, { transactions: listOf(transactionIdCodec) }],
+  refuse: [
+    opcodes.refuse,
+    { transaction: transactionIdCodec, once: refusedOnce as Codec<TransactionOnce>, reply: outcomeCodec },
+  ],
+});
 
 export function writeCommand(writer: ByteWriter, command: Command): void {
   switch (command.type) {
-    case "transaction":
-      writer.u8(opcodes.transaction);
-      return writeTogether(writer, command);
     case "once":
       writeOnceHead(writer, command.id, 0, command.id.length, command.retentionMs, command.bornAtMs, termsOf(command));
       return writeCommand(writer, command.command);
     case "session":
-      return writeSession(writer, command);
     case "split":
-      writer.u8(opcodes.split);
-      return writeSplit(writer, command);
+    case "transaction":
+      return compoundCodec.write(writer, command);
     default:
-      return isStep(command) ? writeStep(writer, command) : writeOperation(writer, command);
+      return isStep(command) ? compoundCodec.write(writer, command) : writeOperation(writer, command);
   }
 }
 
@@ -47,15 +140,6 @@ export function writeOnceHead(
   writeTerms(writer, retentionMs, bornAtMs, terms);
 }
 
-function writeSession(writer: ByteWriter, command: SessionCommand): void {
-  writer.u8(opcodes.session);
-  writer.bytesWithLength(command.session);
-  writer.varint(command.expiresAtMs);
-  writer.varint(command.number);
-  writer.varint(command.lowestOpen);
-  writeOperations(writer, command.operations);
-}
-
 /** Reads the next command. Its byte strings are views. Throws DecodeError. */
 export function readCommand(reader: ByteReader): Command {
   const opcode = reader.u8();
@@ -63,24 +147,19 @@ export function readCommand(reader: ByteReader): Command {
     const id = reader.bytes();
     return { type: "once", id, ...readTermFields(reader), command: readOnceCommand(reader) };
   }
-  if (opcode === opcodes.session) return readSession(reader);
-  if (opcode === opcodes.transaction) return { type: "transaction", ...readTogether(reader) };
-  if (opcode === opcodes.split) return readSplit(reader);
-  return readStep(reader, opcode) ?? readOperation(reader, opcode);
+  return compoundCodec.variantWithTag(opcode)?.body.read(reader) ?? readOperation(reader, opcode);
+}
+
+/** Reads a step whose opcode is already read. Undefined if the opcode is not that of a step. */
+export function readStep(reader: ByteReader, opcode: number): TransactionStep | undefined {
+  if (opcode < opcodes.prepare) return undefined;
+  return compoundCodec.variantWithTag(opcode)?.body.read(reader) as TransactionStep | undefined;
 }
 
 /** Reads the inner command of a `once`. */
 export function readOnceCommand(reader: ByteReader): OnceCommand["command"] {
   const opcode = reader.u8();
   return opcode === opcodes.transaction
-    ? { type: "transaction", ...readTogether(reader) }
+    ? { type: "transaction", ...togetherCodec.read(reader) }
     : readOperation(reader, opcode);
-}
-
-function readSession(reader: ByteReader): SessionCommand {
-  const session = reader.bytes();
-  const expiresAtMs = reader.varint();
-  const number = reader.varint();
-  const lowestOpen = reader.varint();
-  return { type: "session", session, expiresAtMs, number, lowestOpen, operations: readOperations(reader) };
 }

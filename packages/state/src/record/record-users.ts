@@ -8,7 +8,7 @@
  * its {@link senderOf}, in ASCII with its length.
  */
 import { ByteReader, ByteWriter, DecodeError, invariant } from "@quipu/core";
-import { readUserName, writeUserName } from "../common/codec-fields.ts";
+import { readUserName, userNameCodec } from "../common/codec-fields.ts";
 
 const nobody = 0;
 /** Printable ASCII, because a history prints names to terminals. The names of users are no longer than this. */
@@ -82,7 +82,7 @@ export class UserMarks {
     if (known < 0 && user !== undefined) {
       this.#numbers.set(user, number);
       this.hasExhausted ||= exhaustedOfSender(user) !== 0;
-      writeUserName(this.#writer, user);
+      userNameCodec.write(this.#writer, user);
     }
     this.#user = user;
     this.#number = number;

@@ -2,12 +2,11 @@
  * The meta entry of a store or snapshot: the fields of the state outside its tables, and the position up to which it is
  * applied.
  */
-import { type ByteReader, ByteWriter, DecodeError, type Lsn } from "@quipu/core";
+import { type ByteReader, ByteWriter, codec, DecodeError, type Lsn } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
-import { readFlag, writeFlag } from "../common/codec-fields.ts";
 import { firstFeatureLevel } from "../common/feature-level.ts";
 import { ContentHash } from "../common/hash.ts";
-import { readSlotSet, writeSlotSet } from "../common/split-command.ts";
+import { slotSetCodec } from "../common/split-command.ts";
 import { makeStoreKey } from "../common/store-key.ts";
 
 export interface Meta {
@@ -35,13 +34,13 @@ export function metaEntry(meta: Meta, position: number): { readonly key: Uint8Ar
   writer.u8(storeFormat);
   writer.varint(position);
   writer.varint(meta.logTimeMs);
-  writeFlag(writer, meta.keyLagMs !== Infinity);
+  codec.flag.write(writer, meta.keyLagMs !== Infinity);
   if (meta.keyLagMs !== Infinity) writer.varint(meta.keyLagMs);
   writer.varint(meta.expiredKeys);
   writer.varint(meta.featureLevel);
   writer.varint(meta.epoch);
-  writeFlag(writer, meta.slots !== undefined);
-  if (meta.slots !== undefined) writeSlotSet(writer, meta.slots);
+  codec.flag.write(writer, meta.slots !== undefined);
+  if (meta.slots !== undefined) slotSetCodec.write(writer, meta.slots);
   writer.u32(checkOf(meta, position));
   return { key: makeStoreKey(metaPrefix, 0, 0, 0), value: writer.copy() };
 }
@@ -52,11 +51,11 @@ export function loadMeta(meta: Meta, reader: ByteReader): Lsn {
   if (format !== storeFormat) throw new DecodeError(`format ${format}, ours is ${storeFormat}`);
   const position = reader.varint() as Lsn; // A varint is a safe integer >= 0, which is all that an Lsn requires.
   meta.logTimeMs = reader.varint();
-  meta.keyLagMs = readFlag(reader) ? reader.varint() : Infinity;
+  meta.keyLagMs = codec.flag.read(reader) ? reader.varint() : Infinity;
   meta.expiredKeys = reader.varint();
   meta.featureLevel = readLevel(reader);
   meta.epoch = reader.varint();
-  meta.slots = readFlag(reader) ? readSlotSet(reader) : undefined;
+  meta.slots = codec.flag.read(reader) ? slotSetCodec.read(reader) : undefined;
   if (reader.u32() !== checkOf(meta, position)) throw new DecodeError("wrong checksum");
   return position;
 }

@@ -30,7 +30,12 @@ export function commandText(command: Command | ReadOperation, isRequest: boolean
     // The replica decides this, not the client: the request is the same.
     if (name === "forgetsRefusals") return undefined;
     if (value instanceof Uint8Array) return textOf(value);
-    return typeof value === "bigint" ? `${value}` : value;
+    if (typeof value === "bigint") return `${value}`;
+    // A decoded command has its fields in the order of the bytes.
+    const isObject = typeof value === "object" && value !== null && !Array.isArray(value);
+    return isObject
+      ? Object.fromEntries(Object.entries(value).sort(([left], [right]) => (left < right ? -1 : 1)))
+      : value;
   });
 }
 

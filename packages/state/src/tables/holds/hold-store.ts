@@ -7,9 +7,9 @@
 import { ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { databaseCount } from "../../common/codec-fields.ts";
+import type { CounterFailpoint } from "../../common/failpoint.ts";
 import type { ContentHash, HashSum } from "../../common/hash.ts";
 import { type KeyName, samePosition } from "../../common/keys.ts";
-import type { CounterFailpoint } from "../../common/failpoint.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
 import { ByteColumn } from "../../storage/byte-column.ts";
 import { ByteTable, ownerField, shapeField } from "../../storage/byte-table.ts";
@@ -23,12 +23,11 @@ import { HoldSummaries } from "./hold-summaries.ts";
 import {
   type HeldAmount,
   type HoldContent,
+  holdContentCodec,
   holdExpired,
   holdOpen,
   type HoldState,
-  readHoldContent,
   holdStateOf,
-  writeHoldContent,
 } from "./hold.ts";
 import { LostNames, withoutNames } from "./lost-names.ts";
 
@@ -188,7 +187,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   #storedContent(id: number): HoldContent {
     this.#reader.reset(this.#contents.get(id));
-    return readHoldContent(this.#reader);
+    return holdContentCodec.read(this.#reader);
   }
 
   /** Returns the size of a hold's encoded content. */
@@ -215,7 +214,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     const id = this.#insert(database, name, holdOpen, hold);
     if (hold.spread?.type === "part") this.#words.setWord(id, fieldState, holdOpen | partFlag);
     this.#writer.reset();
-    writeHoldContent(this.#writer, hold);
+    holdContentCodec.write(this.#writer, hold);
     this.#setContent(id, this.#writer.copy(), hold);
     this.summaries.set(id, hold);
     this.#ends.set(id, hold.end);
@@ -297,7 +296,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     const content = this.content(id);
     this.tracker.beforeChange(id);
     this.#writer.reset();
-    writeHoldContent(this.#writer, content);
+    holdContentCodec.write(this.#writer, content);
     this.#dropContent(id);
     this.#setContent(id, this.#writer.copy(), content);
   }
@@ -442,7 +441,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   /** The value of the entry with another content. */
   storeValueWith(id: number, content: HoldContent): Uint8Array {
     const writer = this.#startValue(id);
-    writeHoldContent(writer, content);
+    holdContentCodec.write(writer, content);
     return writer.copy();
   }
 
@@ -478,7 +477,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#ends.set(id, end);
     if (!this.hasContent(id)) return id;
     const start = reader.position;
-    const content = readHoldContent(reader);
+    const content = holdContentCodec.read(reader);
     this.summaries.set(id, content);
     if (content.spread?.type === "part" && state === holdOpen) this.#words.setWord(id, fieldState, state | partFlag);
     this.#setContent(id, reader.source.subarray(start, reader.position), content);

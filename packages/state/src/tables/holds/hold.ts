@@ -1,15 +1,7 @@
 /** The content of a hold, which reserves amounts of counters for a limited time, and its encoding. */
-import { type ByteReader, type ByteWriter, DecodeError, type Int64 } from "@quipu/core";
+import { type Codec, codec, DecodeError, type Int64 } from "@quipu/core";
 import { keySlot, slot, tagOfSlot } from "@quipu/routing";
-import {
-  itemsMax,
-  readKeys,
-  readOptionalBytes,
-  readPosition,
-  writeKeys,
-  writeOptionalBytes,
-  writePosition,
-} from "../../common/codec-fields.ts";
+import { bytesList, bytesOrNull, listOf, positionCodec } from "../../common/codec-fields.ts";
 import { type Position, samePosition } from "../../common/keys.ts";
 
 /** An addition to one counter. */
@@ -141,67 +133,30 @@ export function holdStateOf(state: number): HoldState {
 /** No counter has this mark: positions in the log begin at 1. */
 const noMark: Position = { lsn: 0 as Position["lsn"], index: 0 };
 
-/** Encodes the content. The amounts come first, because they are read most often. */
-export function writeHoldContent(writer: ByteWriter, { owner, amounts, spread }: HoldContent): void {
-  writer.varint(amounts.length);
-  for (const { key, delta, mark } of amounts) {
-    writer.bytesWithLength(key);
-    writer.int64(delta);
-    writePosition(writer, mark ?? noMark);
-  }
-  writeOptionalBytes(writer, owner);
-  writeSpread(writer, spread);
+const markCodec = codec.mapped(
+  positionCodec,
+  (mark: Position | null) => mark ?? noMark,
+  (mark) => (samePosition(mark, noMark) ? null : mark),
+);
+
+export const amountFields: codec.Fields<Amount> = { key: codec.bytes, delta: codec.int64 };
+/** Indexes in a request. */
+export const indexesCodec: Codec<readonly number[]> = listOf(codec.varint);
+
+const partsCodec = listOf(codec.struct<HoldPart>({ key: codec.bytes, places: indexesCodec, counters: bytesList }));
+
+/** Returns the codec of a spread, or of null for none. `more` has the fields that follow those of the spread. */
+export function spreadCodec<More>(more: codec.Fields<More>): Codec<(Spread & More) | null> {
+  const spread = codec.union<Spread>("type", {
+    primary: [1, { places: indexesCodec, parts: partsCodec, ...more }],
+    part: [2, { primary: codec.bytes, ...more }],
+  });
+  return codec.unionOr(null, spread) as Codec<(Spread & More) | null>;
 }
 
-/** Decodes the content of a hold. Its byte strings are views. Throws DecodeError. */
-export function readHoldContent(reader: ByteReader): HoldContent {
-  // A key, an amount and a mark have at least 1 + 5 + 2 bytes.
-  const count = reader.itemCount(itemsMax, 8);
-  const amounts: HeldAmount[] = [];
-  for (let at = 0; at < count; at++) {
-    const [key, delta, mark] = [reader.bytes(), reader.int64(), readPosition(reader)];
-    amounts.push({ key, delta, mark: samePosition(mark, noMark) ? null : mark });
-  }
-  return { owner: readOptionalBytes(reader), amounts, spread: readSpread(reader) };
-}
-
-const spreadTypes: readonly (Spread["type"] | null)[] = [null, "primary", "part"];
-
-export function writeSpread(writer: ByteWriter, spread: Spread | null): void {
-  writer.u8(spreadTypes.indexOf(spread?.type ?? null));
-  if (spread?.type === "part") writer.bytesWithLength(spread.primary);
-  if (spread?.type !== "primary") return;
-  writePlaces(writer, spread.places);
-  writer.varint(spread.parts.length);
-  for (const { key, places, counters } of spread.parts) {
-    writer.bytesWithLength(key);
-    writePlaces(writer, places);
-    writeKeys(writer, counters);
-  }
-}
-
-export function readSpread(reader: ByteReader): Spread | null {
-  const type = spreadTypes[reader.u8()];
-  if (type === undefined) throw new DecodeError("unknown spread of a hold");
-  if (type === null) return null;
-  if (type === "part") return { type, primary: reader.bytes() };
-  const places = readPlaces(reader);
-  const count = reader.itemCount(itemsMax, 3);
-  const parts: HoldPart[] = [];
-  for (let at = 0; at < count; at++) {
-    parts.push({ key: reader.bytes(), places: readPlaces(reader), counters: readKeys(reader) });
-  }
-  return { type, places, parts };
-}
-
-export function writePlaces(writer: ByteWriter, places: readonly number[]): void {
-  writer.varint(places.length);
-  for (const place of places) writer.varint(place);
-}
-
-export function readPlaces(reader: ByteReader): number[] {
-  const count = reader.itemCount(itemsMax, 1);
-  const places: number[] = [];
-  for (let at = 0; at < count; at++) places.push(reader.varint());
-  return places;
-}
+/** The amounts come first, because they are read most often. Byte strings are views. */
+export const holdContentCodec: Codec<HoldContent> = codec.struct<HoldContent>({
+  amounts: listOf(codec.struct<HeldAmount>({ ...amountFields, mark: markCodec })),
+  owner: bytesOrNull,
+  spread: spreadCodec<unknown>({}),
+});

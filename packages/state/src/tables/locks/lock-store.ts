@@ -9,10 +9,10 @@ import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { databaseCount } from "../../common/codec-fields.ts";
 import { adjusted, deadlineAfter, deadlineIn, isReached, laterOf, type Now } from "../../common/deadline.ts";
+import type { CounterFailpoint } from "../../common/failpoint.ts";
 import type { HashSum } from "../../common/hash.ts";
 import { type KeyName, keyText } from "../../common/keys.ts";
 import type { MachineLimits } from "../../common/limits.ts";
-import type { CounterFailpoint } from "../../common/failpoint.ts";
 import type { OutcomeValue } from "../../common/outcome.ts";
 import { nil, one, zero } from "../../common/outcomes.ts";
 import type { CommandPlace, Resumed } from "../../common/resumed.ts";
@@ -20,7 +20,7 @@ import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
 import type { ExpiryHeap } from "../../storage/expiry-heap.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../../storage/kept-entries.ts";
 import type { EndContext, EndingTable } from "../../storage/state-table.ts";
-import { hasPlace, type Holder, type Lock, nextChangeMs, readPlaces, type Waiter, writeLock } from "./lock.ts";
+import { hasPlace, type Holder, type Lock, nextChangeMs, placesCodec, type Waiter } from "./lock.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x6c; // l
@@ -28,7 +28,7 @@ const prefix = 0x6c; // l
 const kind: EntryKind<Lock> = {
   storeKey: ({ storeKey }) => storeKey,
   storeKeyTie: ({ storeKey }) => bytesTie(storeKey),
-  encode: writeLock,
+  encode: placesCodec.write,
 };
 
 export interface LockStoreOptions {
@@ -271,7 +271,9 @@ export class LockStore implements EndingTable {
     if (database >= databaseCount) throw new DecodeError(`no database ${database}`);
     if (keySlot(key) !== slot) throw new DecodeError(`lock of slot ${keySlot(key)} filed under ${slot}`);
     if (this.find({ database, key }) !== undefined) throw new DecodeError("lock twice");
-    const places = readPlaces(reader);
+    const { holders, waiters } = placesCodec.read(reader);
+    if (holders.length + waiters.length === 0) throw new DecodeError("a lock without holders and waiters");
+    const places = { holders: [...holders], waiters: [...waiters] };
     const lock = this.#insert(storeKey.slice(), places);
     this.#schedule(lock);
   }

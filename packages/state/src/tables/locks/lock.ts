@@ -1,9 +1,8 @@
 /** A lock with its holders and waiters, and its encoding. */
-import { type ByteReader, type ByteWriter, DecodeError, type Lsn } from "@quipu/core";
-import { readFlag, readOptionalBytes, writeFlag, writeOptionalBytes } from "../../common/codec-fields.ts";
-import { type Deadline, readDeadline, writeDeadline } from "../../common/deadline.ts";
+import { type Codec, codec } from "@quipu/core";
+import { type Deadline, deadlineCodec } from "../../common/deadline.ts";
 import type { KeyName } from "../../common/keys.ts";
-import type { CommandPlace } from "../../common/resumed.ts";
+import { type CommandPlace, commandPlaceCodec } from "../../common/resumed.ts";
 
 /** The fields that holders and waiters have in common. */
 interface Request {
@@ -61,68 +60,35 @@ export function nextChangeMs({ holders, waiters }: Lock): number {
   return next;
 }
 
-export function writeLock(writer: ByteWriter, { holders, waiters }: Lock): void {
-  writer.varint(holders.length);
-  for (const holder of holders) {
-    writeRequest(writer, holder);
-    writer.varint(holder.sinceMs);
-    writeDeadline(writer, holder.ends);
-    writeFlag(writer, holder.isLost);
-  }
-  writer.varint(waiters.length);
-  for (const waiter of waiters) {
-    writeRequest(writer, waiter);
-    writer.varint(waiter.untilMs);
-    writeDeadline(writer, waiter.due);
-    writeFlag(writer, waiter.answerTo !== null);
-    if (waiter.answerTo === null) continue;
-    writer.varint(waiter.answerTo.lsn);
-    writer.varint(waiter.answerTo.command);
-  }
-}
-
-/** Throws DecodeError. */
-export function readPlaces(reader: ByteReader): Pick<Lock, "holders" | "waiters"> {
-  const holders: Holder[] = [];
-  for (let left = reader.itemCount(placesMax, holderBytesMin); left > 0; left--) {
-    const request = readRequest(reader);
-    holders.push({ ...request, sinceMs: reader.varint(), ends: readDeadline(reader), isLost: readFlag(reader) });
-  }
-  const waiters: Waiter[] = [];
-  for (let left = reader.itemCount(placesMax, waiterBytesMin); left > 0; left--) {
-    const request = readRequest(reader);
-    const times = { untilMs: reader.varint(), due: readDeadline(reader) };
-    waiters.push({ ...request, ...times, answerTo: readFlag(reader) ? readPlace(reader) : null });
-  }
-  if (holders.length + waiters.length === 0) throw new DecodeError("a lock without holders and waiters");
-  return { holders, waiters };
-}
-
-/**
- * The decoder has no limit of its own, because {@link MachineLimits.lockPlacesMax} was enforced when the places were
- * added.
- */
+/** The codec has no limit of its own, because {@link MachineLimits.lockPlacesMax} is enforced when places are added. */
 const placesMax = Number.MAX_SAFE_INTEGER;
-/** The shortest encoding of a holder or waiter: a token, permits, a flag, a delay, a lease, three times and a flag. */
-const holderBytesMin = 9;
-const waiterBytesMin = 9;
 
-function writeRequest(writer: ByteWriter, { token, permits, owner, delayMs, leaseMs }: Request): void {
-  writer.varint(token);
-  writer.varint(permits);
-  writeOptionalBytes(writer, owner);
-  writer.varint(delayMs);
-  writer.varint(leaseMs);
-}
+const requestFields: codec.Fields<Request> = {
+  token: codec.varint,
+  permits: codec.varint,
+  owner: codec.nullable(codec.copiedBytes),
+  delayMs: codec.varint,
+  leaseMs: codec.varint,
+};
 
-function readRequest(reader: ByteReader): Request {
-  const token = reader.varint();
-  const permits = reader.varint();
-  const owner = readOptionalBytes(reader)?.slice() ?? null;
-  return { token, permits, owner, delayMs: reader.varint(), leaseMs: reader.varint() };
-}
+const holderCodec = codec.struct<Holder>({
+  ...requestFields,
+  sinceMs: codec.varint,
+  ends: deadlineCodec,
+  isLost: codec.flag,
+});
 
-function readPlace(reader: ByteReader): CommandPlace {
-  const lsn = reader.varint() as Lsn; // A varint is a safe integer >= 0, which is all that an Lsn requires.
-  return { lsn, command: reader.varint() };
-}
+const waiterCodec = codec.struct<Waiter>({
+  ...requestFields,
+  untilMs: codec.varint,
+  due: deadlineCodec,
+  answerTo: codec.nullable(commandPlaceCodec),
+});
+
+type Places = { readonly holders: readonly Holder[]; readonly waiters: readonly Waiter[] };
+
+/** The holders and waiters of a lock. Its name is in the store key. */
+export const placesCodec: Codec<Places> = codec.struct<Places>({
+  holders: codec.list(holderCodec, placesMax),
+  waiters: codec.list(waiterCodec, placesMax),
+});

@@ -4,11 +4,11 @@
  * A counter's rule is looked up once, and cached in a column until the list changes. The whole column is then dropped,
  * so no record has to visit all keys. The column is not stored, because it is derived from the keys and the list.
  */
-import { type ByteReader, ByteWriter, lsn } from "@quipu/core";
-import { readFlag, readPosition, systemDatabase, writeFlag, writePosition } from "../../common/codec-fields.ts";
+import { type ByteReader, ByteWriter, codec, lsn } from "@quipu/core";
+import { positionCodec, systemDatabase } from "../../common/codec-fields.ts";
+import type { CounterFailpoint } from "../../common/failpoint.ts";
 import type { ContentHash, HashSum } from "../../common/hash.ts";
 import type { Position } from "../../common/keys.ts";
-import type { CounterFailpoint } from "../../common/failpoint.ts";
 import { makeStoreKey } from "../../common/store-key.ts";
 import type { ByteTable } from "../../storage/byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "../../storage/change-tracker.ts";
@@ -20,12 +20,11 @@ import {
   decodeRules,
   encodeRules,
   prefixBytesMax,
-  readRules,
   retentionMsMax,
   type Rule,
   type RuleList,
+  rulesCodec,
   rulesMax,
-  writeRules,
 } from "./rule.ts";
 import { isWarningLevel } from "./warning-level.ts";
 
@@ -182,9 +181,9 @@ export class RuleTable implements StateTable, TrackedEntries {
     writer.varint(this.#before.untilMs);
     writer.varint(this.#before.shortestMs);
     writer.varint(this.windowsSinceMs);
-    writePosition(writer, this.windowsSince);
-    writeFlag(writer, this.areWindowsSettled);
-    writeRules(writer, this.list);
+    positionCodec.write(writer, this.windowsSince);
+    codec.flag.write(writer, this.areWindowsSettled);
+    rulesCodec.write(writer, this.list);
     this.#encoded = writer.copy();
   }
 
@@ -215,9 +214,9 @@ export class RuleTable implements StateTable, TrackedEntries {
     this.tracker.beforeChange(0);
     this.#before = { untilMs: reader.varint(), shortestMs: reader.varint() };
     this.windowsSinceMs = reader.varint();
-    this.windowsSince = readPosition(reader);
-    this.areWindowsSettled = readFlag(reader);
-    this.#take(new RuleSet(decodeRules(encodeRules(readRules(reader)))));
+    this.windowsSince = positionCodec.read(reader);
+    this.areWindowsSettled = codec.flag.read(reader);
+    this.#take(new RuleSet(decodeRules(encodeRules(rulesCodec.read(reader)))));
   }
 
   /** The list is only replaced. */

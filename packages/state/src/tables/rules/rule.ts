@@ -1,15 +1,8 @@
 /** A rule: the settings for all keys with a prefix, and its encoding. */
-import { ByteReader, ByteWriter, DecodeError, type Int64 } from "@quipu/core";
-import {
-  readDatabase,
-  readFlag,
-  readOptionalInt64,
-  writeDatabase,
-  writeFlag,
-  writeOptionalInt64,
-} from "../../common/codec-fields.ts";
+import { ByteReader, ByteWriter, type Codec, codec, DecodeError, type Int64 } from "@quipu/core";
+import { databaseCodec, int64OrNull } from "../../common/codec-fields.ts";
 import type { Database } from "../../common/keys.ts";
-import { readWarningLevel, type WarningLevel, writeWarningLevel } from "./warning-level.ts";
+import { type WarningLevel, warningLevelCodec } from "./warning-level.ts";
 import { readWindow, type Window, writeWindow } from "./window.ts";
 
 /** The settings of a rule. A missing property comes from the next shorter prefix that has it. */
@@ -56,86 +49,72 @@ export const prefixBytesMax = 1_024;
  */
 export const retentionMsMax: number = 366 * 24 * 3_600_000;
 
-interface Property<Value> {
-  /** The tag of the property in the encoding. Never reused. */
-  readonly tag: number;
-  readonly write: (writer: ByteWriter, value: Value) => void;
-  readonly read: (reader: ByteReader) => Value;
-}
+const warning = codec.nullable(warningLevelCodec);
+const duration = codec.mapped(
+  codec.varint,
+  (ms: number | null) => ms ?? 0,
+  (ms) => (ms === 0 ? null : ms),
+);
 
-const bound = { write: writeOptionalInt64, read: readOptionalInt64 } as const;
-const flag = { write: writeFlag, read: readFlag } as const;
-const warning = { write: writeWarningLevel, read: readWarningLevel } as const;
-const duration = {
-  write: (writer: ByteWriter, ms: number | null): void => writer.varint(ms ?? 0),
-  read(reader: ByteReader): number | null {
-    const ms = reader.varint();
-    return ms === 0 ? null : ms;
-  },
-} as const;
+/** The tag of a property in the encoding, which is never reused, and the codec of its value. */
+type Property<Value> = readonly [tag: number, value: Codec<Value>];
 
 const properties: { readonly [Name in keyof RuleProperties]-?: Property<Required<RuleProperties>[Name]> } = {
-  minimum: { tag: 1, ...bound },
-  maximum: { tag: 2, ...bound },
-  onlyUp: { tag: 3, ...flag },
-  overdraft: { tag: 4, ...flag },
-  retentionMs: { tag: 5, ...duration },
-  refusalRetentionMs: { tag: 6, ...duration },
-  window: { tag: 7, write: writeWindow, read: readWindow },
-  warnBelow: { tag: 8, ...warning },
-  warnAbove: { tag: 9, ...warning },
+  minimum: [1, int64OrNull],
+  maximum: [2, int64OrNull],
+  onlyUp: [3, codec.flag],
+  overdraft: [4, codec.flag],
+  retentionMs: [5, duration],
+  refusalRetentionMs: [6, duration],
+  window: [7, { bytesMin: 1, write: writeWindow, read: readWindow }],
+  warnBelow: [8, warning],
+  warnAbove: [9, warning],
 };
 
 const names = Object.keys(properties) as (keyof RuleProperties)[];
 
-/** `varint version | varint count | count × (u8 database | prefix | count × (u8 tag | value))`. */
-export function writeRules(writer: ByteWriter, { version, rules }: RuleList): void {
-  writer.varint(version);
-  writer.varint(rules.length);
-  for (const rule of rules) {
-    writeDatabase(writer, rule.database);
+/** `u8 database | prefix | u8 count | count × (u8 tag | value)`. */
+const ruleCodec: Codec<Rule> = {
+  bytesMin: 3,
+  write(writer, rule) {
+    databaseCodec.write(writer, rule.database);
     writer.bytesWithLength(rule.prefix);
     const present = names.filter((name) => rule[name] !== undefined);
     writer.u8(present.length);
     for (const name of present) {
-      const { tag, write } = properties[name] as Property<unknown>;
+      const [tag, value] = properties[name] as Property<unknown>;
       writer.u8(tag);
-      write(writer, rule[name]);
+      value.write(writer, rule[name]);
     }
-  }
-}
+  },
+  read: (reader) => ({ database: databaseCodec.read(reader), prefix: reader.bytes(), ...readProperties(reader) }),
+};
 
-/** Prefixes are views. Throws DecodeError. */
-export function readRules(reader: ByteReader): RuleList {
-  const version = reader.varint();
-  const count = reader.itemCount(rulesMax, 3);
-  const rules: Rule[] = [];
-  for (let index = 0; index < count; index++) {
-    const database = readDatabase(reader);
-    rules.push({ database, prefix: reader.bytes(), ...readProperties(reader) });
-  }
-  return { version, rules };
-}
+/** Prefixes are views. */
+export const rulesCodec: Codec<RuleList> = codec.struct<RuleList>({
+  version: codec.varint,
+  rules: codec.list(ruleCodec, rulesMax),
+});
 
 export function encodeRules(list: RuleList): Uint8Array {
   const writer = new ByteWriter(256);
-  writeRules(writer, list);
+  rulesCodec.write(writer, list);
   return writer.copy();
 }
 
 export function decodeRules(bytes: Uint8Array): RuleList {
   const reader = new ByteReader();
   reader.reset(bytes);
-  return readRules(reader);
+  return rulesCodec.read(reader);
 }
 
 function readProperties(reader: ByteReader): RuleProperties {
   const found: Partial<Record<keyof RuleProperties, unknown>> = {};
   for (let left = reader.u8(); left > 0; left--) {
     const tag = reader.u8();
-    const name = names.find((each) => properties[each].tag === tag);
+    const name = names.find((each) => properties[each][0] === tag);
     if (name === undefined || name in found) throw new DecodeError(`property ${tag} of a rule`);
-    found[name] = properties[name].read(reader);
+    found[name] = properties[name][1].read(reader);
   }
   return found as RuleProperties;
 }

@@ -1,6 +1,5 @@
 /** The threshold at which a rule warns: `WARN BELOW 10`, `WARN ABOVE 90%`. */
-import type { ByteReader, ByteWriter, Int64 } from "@quipu/core";
-import { readFlag, writeFlag } from "../../common/codec-fields.ts";
+import { type Codec, codec, type Int64 } from "@quipu/core";
 
 export interface WarningLevel {
   readonly amount: Int64;
@@ -16,18 +15,10 @@ const percentMax = 100;
  */
 const exactMax: number = 2 ** 40;
 
-export function writeWarningLevel(writer: ByteWriter, level: WarningLevel | null): void {
-  writeFlag(writer, level !== null);
-  if (level === null) return;
-  writeFlag(writer, level.isPercent);
-  writer.int64(level.amount);
-}
-
-export function readWarningLevel(reader: ByteReader): WarningLevel | null {
-  if (!readFlag(reader)) return null;
-  const isPercent = readFlag(reader);
-  return { isPercent, amount: reader.int64() };
-}
+export const warningLevelCodec: Codec<WarningLevel> = codec.struct<WarningLevel>({
+  isPercent: codec.flag,
+  amount: codec.int64,
+});
 
 /** False if the level is a percentage outside 1 to 100. */
 export function isWarningLevel(level: WarningLevel | null | undefined): boolean {

@@ -3,7 +3,7 @@
  * client that has loaded a script can rely on it after a restart, a failover, a split or a restore.
  */
 import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
-import { readUserName, writeUserName } from "../../common/codec-fields.ts";
+import { readUserName, userNameCodec } from "../../common/codec-fields.ts";
 import type { HashSum } from "../../common/hash.ts";
 import type { Database } from "../../common/keys.ts";
 import type { OutcomeValue } from "../../common/outcome.ts";
@@ -63,7 +63,7 @@ const kind: EntryKind<Script> = {
   storeKeyTie: (script) => bytesTie(kind.storeKey(script)),
   encode(writer, { source, owner }) {
     writer.bytesWithLength(source);
-    if (owner !== undefined) writeUserName(writer, owner);
+    if (owner !== undefined) userNameCodec.write(writer, owner);
   },
 };
 

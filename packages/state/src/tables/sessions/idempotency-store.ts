@@ -4,8 +4,7 @@
  * Small outcomes (safe integers, OK, nil, errors) are stored inline: such an entry costs about 70 bytes besides its id.
  * The name space of the table is the slot, which is the scope of the id.
  */
-import { ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
-import { readFlag, writeFlag } from "../../common/codec-fields.ts";
+import { ByteReader, type ByteWriter, codec, DecodeError, invariant } from "@quipu/core";
 import { errorCodesByNumber, errorNumbers, readOutcome, writeOutcome } from "../../common/codec-outcome.ts";
 import type { ContentHash, HashSum } from "../../common/hash.ts";
 import type { OutcomeValue } from "../../common/outcome.ts";
@@ -184,7 +183,7 @@ export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable
     this.#words.setWord(id, fieldTag, description === undefined ? tagEncoded : tagDescribed);
     this.#writer.reset();
     writeOutcome(this.#writer, outcome);
-    writeFlag(this.#writer, description !== undefined);
+    codec.flag.write(this.#writer, description !== undefined);
     if (description !== undefined) writeOutcome(this.#writer, description);
     this.#encoded.set(id, this.#writer.copy());
     this.#outcomeBytes += this.#writer.length;
@@ -217,7 +216,7 @@ export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable
     if (this.#words.word(id, fieldTag) !== tagDescribed) return undefined;
     this.#reader.reset(this.#encoded.get(id));
     readOutcome(this.#reader);
-    return readFlag(this.#reader) ? readOutcome(this.#reader) : undefined;
+    return codec.flag.read(this.#reader) ? readOutcome(this.#reader) : undefined;
   }
 
   #isEncoded(id: number): boolean {
@@ -265,7 +264,7 @@ export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable
       writer.raw(this.#encoded.get(id));
     } else {
       writeOutcome(writer, this.outcome(id));
-      writeFlag(writer, false);
+      codec.flag.write(writer, false);
     }
     return writer.copy();
   }
@@ -278,7 +277,7 @@ export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable
     const high = reader.u32() | 0;
     const id = this.add(slot, key, 0, key.length, found, low, high, reader.varint());
     const outcome = readOutcome(reader);
-    this.setOutcome(id, outcome, readFlag(reader) ? readOutcome(reader) : undefined);
+    this.setOutcome(id, outcome, codec.flag.read(reader) ? readOutcome(reader) : undefined);
   }
 
   /** Postpones the expiry of all entries by `byMs`. */

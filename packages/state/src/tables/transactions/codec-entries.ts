@@ -1,37 +1,72 @@
 /** Encodes the entries of a branch: for each slot the head of the branch, and what belongs to the slot. */
-import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
-import {
-  itemsMax,
-  readDatabase,
-  readFlag,
-  readOptionalBytes,
-  writeDatabase,
-  writeFlag,
-  writeItemCount,
-  writeOptionalBytes,
-} from "../../common/codec-fields.ts";
-import { readOutcome, writeOutcome } from "../../common/codec-outcome.ts";
+import { type ByteReader, type ByteWriter, type Codec, codec } from "@quipu/core";
+import { copiedKeyFields, listOf } from "../../common/codec-fields.ts";
+import { outcomeCodec } from "../../common/codec-outcome.ts";
 import { readContent, writeContent } from "../../common/counter-entry.ts";
 import {
-  readOnce,
-  readProtocol,
-  readSlots,
+  onceCodec,
+  protocolCodec,
+  slotsCodec,
   type TransactionId,
   type TransactionOnce,
-  writeOnce,
-  writeSlots,
 } from "../../common/transaction-id.ts";
-import type { PlacedOutcome } from "./answers.ts";
-import { Branch, type BranchHead, type BranchSlot, type EntryChange, type Reservation } from "./branch.ts";
+import type { Accepted, PlacedOutcome } from "./answers.ts";
+import {
+  Branch,
+  type BranchHead,
+  type BranchSlot,
+  type EntryChange,
+  type Reservation,
+  type ReservedRoom,
+} from "./branch.ts";
 
-const branchStates: readonly Branch["state"][] = ["prepared", "committed", "aborted"];
-const modes: readonly Reservation["mode"][] = ["add", "read", "write", "fields"];
-/** The shortest encoding of a reservation: a mode, a database, a length and the room. */
-const reservationBytesMin = 5;
-/** The shortest encoding of a change: a database, a length and two flags. */
-const changeBytesMin = 4;
-/** The shortest encoding of a placed outcome: a place and a tag. */
-const outcomeBytesMin = 2;
+const { flag, varint } = codec;
+
+/** A copy that does not refer to the bytes from which it was read. */
+export function copied(once: TransactionOnce | null): TransactionOnce | null {
+  if (once === null) return null;
+  return { ...once, id: once.id.slice(), first: { ...once.first, key: once.first.key.slice() } };
+}
+
+export const copiedOnceCodec: Codec<TransactionOnce | null> = codec.mapped(onceCodec, (once) => once, copied);
+
+export const placedOutcomesCodec: Codec<readonly PlacedOutcome[]> = listOf(
+  codec.struct<PlacedOutcome>({ place: varint, outcome: outcomeCodec }),
+);
+
+/** The id of the transaction is in the store key. */
+const headCodec = codec.struct<Omit<BranchHead, "transaction">>({
+  startedAtMs: varint,
+  deadlineMs: varint,
+  protocol: protocolCodec,
+  participants: slotsCodec,
+  remembers: flag,
+  once: copiedOnceCodec,
+});
+
+const progressCodec = codec.struct<Pick<Branch, "state" | "decidedAtMs" | "promisedAttempt" | "accepted">>({
+  state: codec.oneOf(["prepared", "committed", "aborted"]),
+  decidedAtMs: varint,
+  promisedAttempt: varint,
+  accepted: codec.nullable(codec.struct<Accepted>({ attempt: varint, commit: flag, decidedAtMs: varint })),
+});
+
+const changeCodec = codec.struct<EntryChange>({
+  ...copiedKeyFields,
+  wasRemoved: flag,
+  content: codec.nullable({ bytesMin: 3, write: writeContent, read: readContent }),
+});
+
+const reserved = { ...copiedKeyFields, room: codec.struct<ReservedRoom>({ keys: varint, bytes: varint }) };
+
+const reservationsCodec = listOf(
+  codec.union<Reservation, "mode">("mode", {
+    add: [0, { ...reserved, delta: codec.int64, place: varint }],
+    read: [1, reserved],
+    write: [2, { ...reserved, entries: listOf(changeCodec), hold: codec.nullable(codec.copiedBytes) }],
+    fields: [3, reserved],
+  }),
+);
 
 /**
  * Encodes one slot of a branch. `isFirst` is true for its lowest slot. Only that one has the participants, because
@@ -43,25 +78,10 @@ export function writeBranchSlot(
   isFirst: boolean = part === part.branch.slots[0],
 ): void {
   const { branch, reservations, outcomes } = part;
-  const { head } = branch;
-  writer.varint(head.startedAtMs);
-  writer.varint(head.deadlineMs);
-  writer.u8(head.protocol === "two" ? 2 : 3);
-  writeSlots(writer, isFirst ? head.participants : []);
-  writeFlag(writer, head.remembers);
-  writeOnce(writer, head.once);
-  writer.u8(branchStates.indexOf(branch.state));
-  writer.varint(branch.decidedAtMs);
-  writer.varint(branch.promisedAttempt);
-  writeFlag(writer, branch.accepted !== null);
-  if (branch.accepted !== null) {
-    writer.varint(branch.accepted.attempt);
-    writeFlag(writer, branch.accepted.commit);
-    writer.varint(branch.accepted.decidedAtMs);
-  }
-  writeItemCount(writer, reservations.length);
-  for (const reservation of reservations) writeReservation(writer, reservation);
-  writePlacedOutcomes(writer, outcomes);
+  headCodec.write(writer, isFirst ? branch.head : { ...branch.head, participants: [] });
+  progressCodec.write(writer, branch);
+  reservationsCodec.write(writer, reservations);
+  placedOutcomesCodec.write(writer, outcomes);
 }
 
 /** Decodes one slot of a branch. `known` is the branch, if another of its slots is already loaded. */
@@ -71,94 +91,12 @@ export function readBranchSlot(
   slot: number,
   known: Branch | undefined,
 ): BranchSlot {
-  const head = readHead(reader, transaction);
+  const head = { transaction, ...headCodec.read(reader) };
   const branch = known ?? new Branch(head);
   if (head.participants.length > 0) branch.head = head;
-  const state = branchStates[reader.u8()];
-  if (state === undefined) throw new DecodeError("unknown state of a branch");
-  branch.state = state;
-  branch.decidedAtMs = reader.varint();
-  branch.promisedAttempt = reader.varint();
-  branch.accepted = readFlag(reader)
-    ? { attempt: reader.varint(), commit: readFlag(reader), decidedAtMs: reader.varint() }
-    : null;
+  Object.assign(branch, progressCodec.read(reader));
   const entry = branch.in(slot);
-  const count = reader.itemCount(itemsMax, reservationBytesMin);
-  for (let index = 0; index < count; index++) entry.reservations.push(readReservation(reader));
-  entry.outcomes.push(...readPlacedOutcomes(reader));
+  for (const reservation of reservationsCodec.read(reader)) entry.reservations.push(reservation);
+  for (const outcome of placedOutcomesCodec.read(reader)) entry.outcomes.push(outcome);
   return entry;
-}
-
-function readHead(reader: ByteReader, transaction: TransactionId): BranchHead {
-  const startedAtMs = reader.varint();
-  const deadlineMs = reader.varint();
-  const protocol = readProtocol(reader);
-  const participants = readSlots(reader);
-  const remembers = readFlag(reader);
-  return { transaction, startedAtMs, deadlineMs, protocol, participants, remembers, once: copied(readOnce(reader)) };
-}
-
-/** A copy that does not refer to the bytes from which it was read. */
-export function copied(once: TransactionOnce | null): TransactionOnce | null {
-  if (once === null) return null;
-  return { ...once, id: once.id.slice(), first: { ...once.first, key: once.first.key.slice() } };
-}
-
-function writeReservation(writer: ByteWriter, reservation: Reservation): void {
-  writer.u8(modes.indexOf(reservation.mode));
-  writeDatabase(writer, reservation.database);
-  writer.bytesWithLength(reservation.key);
-  writer.varint(reservation.room.keys);
-  writer.varint(reservation.room.bytes);
-  if (reservation.mode === "add") {
-    writer.int64(reservation.delta);
-    writer.varint(reservation.place);
-  } else if (reservation.mode === "write") {
-    writeItemCount(writer, reservation.entries.length);
-    for (const change of reservation.entries) writeChange(writer, change);
-    writeOptionalBytes(writer, reservation.hold);
-  }
-}
-
-function readReservation(reader: ByteReader): Reservation {
-  const mode = modes[reader.u8()];
-  if (mode === undefined) throw new DecodeError("unknown mode of a reservation");
-  const database = readDatabase(reader);
-  const key = reader.bytes().slice();
-  const room = { keys: reader.varint(), bytes: reader.varint() };
-  if (mode === "read" || mode === "fields") return { mode, database, key, room };
-  if (mode === "add") return { mode, database, key, room, delta: reader.int64(), place: reader.varint() };
-  const entries = Array.from({ length: reader.itemCount(itemsMax, changeBytesMin) }, () => readChange(reader));
-  return { mode, database, key, room, entries, hold: readOptionalBytes(reader)?.slice() ?? null };
-}
-
-function writeChange(writer: ByteWriter, { database, key, wasRemoved, content }: EntryChange): void {
-  writeDatabase(writer, database);
-  writer.bytesWithLength(key);
-  writeFlag(writer, wasRemoved);
-  writeFlag(writer, content !== null);
-  if (content !== null) writeContent(writer, content);
-}
-
-function readChange(reader: ByteReader): EntryChange {
-  const name = { database: readDatabase(reader), key: reader.bytes().slice() };
-  return { ...name, wasRemoved: readFlag(reader), content: readFlag(reader) ? readContent(reader) : null };
-}
-
-export function writePlacedOutcomes(writer: ByteWriter, outcomes: readonly PlacedOutcome[]): void {
-  writeItemCount(writer, outcomes.length);
-  for (const { place, outcome } of outcomes) {
-    writer.varint(place);
-    writeOutcome(writer, outcome);
-  }
-}
-
-export function readPlacedOutcomes(reader: ByteReader): PlacedOutcome[] {
-  const count = reader.itemCount(itemsMax, outcomeBytesMin);
-  const outcomes: PlacedOutcome[] = [];
-  for (let index = 0; index < count; index++) {
-    const place = reader.varint();
-    outcomes.push({ place, outcome: readOutcome(reader) });
-  }
-  return outcomes;
 }

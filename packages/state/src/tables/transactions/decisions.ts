@@ -9,19 +9,12 @@
 import { type ByteReader, type ByteWriter, DecodeError, invariant, NumberMap } from "@quipu/core";
 import type { HashSum } from "../../common/hash.ts";
 import { outcomeBytes } from "../../common/outcomes.ts";
-import {
-  readOnce,
-  readSlots,
-  type TransactionId,
-  type TransactionOnce,
-  writeOnce,
-  writeSlots,
-} from "../../common/transaction-id.ts";
+import { onceCodec, slotsCodec, type TransactionId, type TransactionOnce } from "../../common/transaction-id.ts";
 import type { ExpiryHeap } from "../../storage/expiry-heap.ts";
 import { type EntryKind, KeptEntries } from "../../storage/kept-entries.ts";
 import type { EndingTable } from "../../storage/state-table.ts";
 import type { PlacedOutcome } from "./answers.ts";
-import { copied, readPlacedOutcomes, writePlacedOutcomes } from "./codec-entries.ts";
+import { copiedOnceCodec, placedOutcomesCodec } from "./codec-entries.ts";
 import { isPendingReply, type PendingReplies } from "./pending-replies.ts";
 import { transactionOfKey, transactionStoreKey, transactionStoreKeyTie } from "./store-keys.ts";
 import { type OfTransaction, TransactionMap } from "./transaction-map.ts";
@@ -177,16 +170,16 @@ function encode(writer: ByteWriter, { state, deadlineMs }: Decision): void {
   if (typeof state === "string") return;
   writer.varint(state.startedAtMs);
   writer.varint(state.decidedAtMs);
-  writeSlots(writer, state.participants);
-  writePlacedOutcomes(writer, state.outcomes);
-  writeOnce(writer, state.once);
+  slotsCodec.write(writer, state.participants);
+  placedOutcomesCodec.write(writer, state.outcomes);
+  onceCodec.write(writer, state.once);
 }
 
 function readCommitment(reader: ByteReader, transaction: TransactionId, deadlineMs: number): Commitment {
   const startedAtMs = reader.varint();
   const decidedAtMs = reader.varint();
-  const participants = readSlots(reader);
-  const outcomes = readPlacedOutcomes(reader);
-  const once = copied(readOnce(reader));
+  const participants = slotsCodec.read(reader);
+  const outcomes = placedOutcomesCodec.read(reader);
+  const once = copiedOnceCodec.read(reader);
   return { transaction, protocol: "two", startedAtMs, deadlineMs, decidedAtMs, participants, outcomes, once };
 }

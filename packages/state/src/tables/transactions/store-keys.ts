@@ -1,7 +1,7 @@
 /** Makes the store keys of entries that belong to a transaction: a slot and the transaction id. */
 import { ByteReader, ByteWriter, DecodeError } from "@quipu/core";
 import { compareBytes, makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
-import { readTransactionId, type TransactionId, writeTransactionId } from "../../common/transaction-id.ts";
+import { type TransactionId, transactionIdCodec } from "../../common/transaction-id.ts";
 import { tieWith } from "../../storage/kept-entries.ts";
 
 const writer = new ByteWriter(64);
@@ -9,7 +9,7 @@ const reader = new ByteReader();
 
 export function transactionStoreKey(prefix: number, slot: number, transaction: TransactionId): Uint8Array {
   writer.reset();
-  writeTransactionId(writer, transaction);
+  transactionIdCodec.write(writer, transaction);
   const key = makeStoreKey(prefix, slot, 0, writer.length);
   key.set(writer.bytes(), storeKeyHeadBytes);
   return key;
@@ -37,7 +37,7 @@ function tieWithVarint(tie: number, value: number): number {
 /** The transaction id in a store key. */
 export function transactionOfKey(storeKey: Uint8Array, prefix: number, slot: number): TransactionId {
   reader.reset(storeKey, storeKeyHeadBytes);
-  const transaction = readTransactionId(reader);
+  const transaction = transactionIdCodec.read(reader);
   if (reader.remaining !== 0) throw new DecodeError(`${reader.remaining} bytes too many behind a transaction's id`);
   // Keys are made again from the id, so they must be encoded exactly as here.
   const own = transactionStoreKey(prefix, slot, transaction);

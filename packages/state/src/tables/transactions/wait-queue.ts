@@ -5,15 +5,16 @@
  */
 import { type ByteReader, type ByteWriter, DecodeError, type Lsn } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import { readDatabase, writeDatabase } from "../../common/codec-fields.ts";
+import { databaseCodec } from "../../common/codec-fields.ts";
 import type { HashSum } from "../../common/hash.ts";
 import type { KeyName } from "../../common/keys.ts";
 import type { OutcomeValue } from "../../common/outcome.ts";
 import { failure } from "../../common/outcomes.ts";
 import type { Resumed } from "../../common/resumed.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
-import { readOptionalAge, transactionText, writeOptionalAge } from "../../common/transaction-age.ts";
-import { readTransactionId, type TransactionId, writeTransactionId } from "../../common/transaction-id.ts";
+import { optionalAgeCodec, transactionText } from "../../common/transaction-age.ts";
+import { type TransactionId, transactionIdCodec } from "../../common/transaction-id.ts";
+import type { ExpiryHeap } from "../../storage/expiry-heap.ts";
 import {
   type IntentMode,
   type IntentTable,
@@ -23,7 +24,6 @@ import {
   Waiting,
   type WaitingFields,
 } from "../../storage/intents.ts";
-import type { ExpiryHeap } from "../../storage/expiry-heap.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../../storage/kept-entries.ts";
 import type { EndingTable } from "../../storage/state-table.ts";
 import { encodeStepAnswer } from "./codec-answer.ts";
@@ -209,12 +209,12 @@ export class WaitQueue implements EndingTable {
     if (!Number.isSafeInteger(position) || position < 0) throw new DecodeError(`no position ${position}`);
     const command = view.getUint32(storeKeyHeadBytes + 8);
     const dueMs = reader.varint();
-    const oldest = readOptionalAge(reader);
+    const oldest = optionalAgeCodec.read(reader);
     const flags = reader.varint();
-    const transaction = flags % 2 === 1 ? readTransactionId(reader) : null;
+    const transaction = flags % 2 === 1 ? transactionIdCodec.read(reader) : null;
     const bytes = reader.bytes().slice();
     const implied: KeyName[] = [];
-    while (reader.remaining > 0) implied.push({ database: readDatabase(reader), key: reader.bytes().slice() });
+    while (reader.remaining > 0) implied.push({ database: databaseCodec.read(reader), key: reader.bytes().slice() });
     const fields = {
       lsn: position as Lsn,
       command,
@@ -265,12 +265,12 @@ function unlink({ intent, next, previous }: Place): void {
 
 function encode(writer: ByteWriter, { fields }: Waiting): void {
   writer.varint(fields.dueMs);
-  writeOptionalAge(writer, fields.oldest);
+  optionalAgeCodec.write(writer, fields.oldest);
   writer.varint(2 * fields.exhausted + (fields.transaction === null ? 0 : 1));
-  if (fields.transaction !== null) writeTransactionId(writer, fields.transaction);
+  if (fields.transaction !== null) transactionIdCodec.write(writer, fields.transaction);
   writer.bytesWithLength(fields.bytes);
   for (const { database, key } of fields.implied) {
-    writeDatabase(writer, database);
+    databaseCodec.write(writer, database);
     writer.bytesWithLength(key);
   }
 }

@@ -4,13 +4,13 @@
  * changes.
  */
 import { type ByteReader, type ByteWriter, DecodeError, type Lsn } from "@quipu/core";
-import { readPosition, writePosition } from "../../common/codec-fields.ts";
+import { positionCodec } from "../../common/codec-fields.ts";
 import type { HashSum } from "../../common/hash.ts";
 import type { Position } from "../../common/keys.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../../storage/kept-entries.ts";
 import type { StateTable } from "../../storage/state-table.ts";
-import { comparePositions, noPosition, readWarning, type Warning, warningSlot, writeWarning } from "./warning.ts";
+import { comparePositions, noPosition, type Warning, warningCodec, warningSlot } from "./warning.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x61; // a
@@ -42,8 +42,8 @@ const kind: EntryKind<Entry> = {
   },
   storeKeyTie: (entry) => bytesTie(kind.storeKey(entry)),
   encode(writer, entry) {
-    if ("deliveredUpTo" in entry) writePosition(writer, entry.deliveredUpTo);
-    else writeWarning(writer, entry);
+    if ("deliveredUpTo" in entry) positionCodec.write(writer, entry.deliveredUpTo);
+    else warningCodec.write(writer, entry);
   },
 };
 
@@ -116,13 +116,13 @@ export class WarningStore implements StateTable {
   load(slot: number, storeKey: Uint8Array, reader: ByteReader): void {
     if (storeKey.length === storeKeyHeadBytes) {
       if (this.#deliveredId >= 0) throw new DecodeError("key twice");
-      this.#deliveredId = this.entries.add({ deliveredUpTo: readPosition(reader) });
+      this.#deliveredId = this.entries.add({ deliveredUpTo: positionCodec.read(reader) });
       return;
     }
     if (storeKey.length !== storeKeyHeadBytes + positionBytes) throw new DecodeError("not the key of a warning");
     const view = new DataView(storeKey.buffer, storeKey.byteOffset + storeKeyHeadBytes);
     const position = { lsn: Number(view.getBigUint64(0)) as Lsn, index: view.getUint32(8) };
-    const warning = readWarning(reader, position);
+    const warning = { position, ...warningCodec.read(reader) };
     if (warningSlot(warning) !== slot)
       throw new DecodeError(`warning of slot ${warningSlot(warning)} filed under ${slot}`);
     if (this.#ids.length === warningsMax) throw new DecodeError("more warnings than the limit");

@@ -1,7 +1,7 @@
 /** A warning that a rule has raised, and its encoding (docs/design/state-machine.md#warnings). */
-import { type ByteReader, type ByteWriter, type Int64, type Lsn } from "@quipu/core";
+import { type Codec, codec, type Int64, type Lsn } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import { readDatabase, readFlag, writeDatabase, writeFlag } from "../../common/codec-fields.ts";
+import { copiedKeyFields } from "../../common/codec-fields.ts";
 import { clientDatabaseOf, clientKeyOf, fieldOf, firstFieldDatabase } from "../../common/field-name.ts";
 import type { KeyName, Position } from "../../common/keys.ts";
 import type { WarningEnd } from "../rules/warning-level.ts";
@@ -32,24 +32,14 @@ export function warningSlot({ key }: Warning): number {
   return keySlot(key);
 }
 
-/** Encodes a warning without its position, which is in the store key. */
-export function writeWarning(writer: ByteWriter, warning: Warning): void {
-  writeDatabase(writer, warning.database);
-  writer.bytesWithLength(warning.key);
-  writer.varint(warning.atMs);
-  writeFlag(writer, warning.end === "above");
-  writer.int64(warning.limit);
-  writer.int64(warning.value);
-}
-
-/** Decodes a warning, and copies its bytes. Throws DecodeError. */
-export function readWarning(reader: ByteReader, position: Position): Warning {
-  const database = readDatabase(reader);
-  const key = reader.bytes().slice();
-  const atMs = reader.varint();
-  const end = readFlag(reader) ? "above" : "below";
-  return { position, database, key, atMs, end, limit: reader.int64(), value: reader.int64() };
-}
+/** A warning without its position, which is in the store key. */
+export const warningCodec: Codec<Omit<Warning, "position">> = codec.struct<Omit<Warning, "position">>({
+  ...copiedKeyFields,
+  atMs: codec.varint,
+  end: codec.oneOf(["below", "above"]),
+  limit: codec.int64,
+  value: codec.int64,
+});
 
 /** Compares two positions; negative if `left` comes first. */
 export function comparePositions(left: Position, right: Position): number {
