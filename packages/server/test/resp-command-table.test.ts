@@ -1,9 +1,9 @@
 /** The command table: its rows are consistent, and match those of Redis for commands that Redis has too. */
+import { leastWords, readSyntax } from "@quipu/state/redis";
 import { hasRedis, startRedis } from "@quipu/testkit/fixtures/real-redis";
 import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { describe, expect, test } from "vitest";
-import { leastWords, readSyntax } from "../src/resp/base/command-syntax.ts";
 import type { CommandEntry } from "../src/resp/base/connection-interface.ts";
 import { commandTable } from "../src/resp/commands/command-table.ts";
 

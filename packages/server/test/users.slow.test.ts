@@ -4,13 +4,12 @@
  */
 import path from "node:path";
 import { readdirSync, readFileSync, statSync } from "node:fs";
+import { type CommandArgument, hasFlag, readSyntax } from "@quipu/state/redis";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
-import { type CommandArgument, readSyntax } from "../src/resp/base/command-syntax.ts";
-import { hasFlag } from "../src/resp/base/command.ts";
 import { commandTable } from "../src/resp/commands/command-table.ts";
 import { adminSecret, openSecured } from "./secured-server.ts";
 

@@ -8,11 +8,11 @@
  */
 import { type Clock, redisErrorText } from "@quipu/core";
 import { appendCommand, ReplyError, type ReplyValue } from "@quipu/protocol";
+import { type CommandArguments, nameAt } from "@quipu/state/redis";
 import type { Fence } from "quipudb-client";
-import { type CommandArguments, nameAt } from "quipudb/arguments/command-arguments";
 import { wordsOf } from "./command-words.ts";
-import { type Answer, type CommandLink, RetryingLinks } from "./retrying-links.ts";
 import { jsonOf, meaningOf } from "./reply-meaning.ts";
+import { type Answer, type CommandLink, RetryingLinks } from "./retrying-links.ts";
 import type { CommandRow, Settled } from "./row.ts";
 import { doubtsMax, Reign, Round, type Sending, type Verdict } from "./sending.ts";
 import { accessOf, wavesOf } from "./waves.ts";

@@ -8,9 +8,7 @@
  */
 import type { Int64 } from "@quipu/core";
 import type { Operation } from "@quipu/state";
-import { type CommandArguments, isWord, nameAt } from "quipudb/arguments/command-arguments";
-import { Refusal } from "quipudb/arguments/refusal";
-import { hasArity, keyIndexes } from "quipudb/resp/base/command";
+import { type CommandArguments, hasArity, isWord, keyIndexes, nameAt, Refusal } from "@quipu/state/redis";
 import { findCommand } from "quipudb/resp/commands/command-table";
 import { planOperation } from "quipudb/resp/commands/operation-words";
 import { strictTransactionName } from "quipudb/resp/commands/strict-transaction";

@@ -5,7 +5,7 @@
 import pg from "pg";
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
-import { isWord } from "quipudb/arguments/command-arguments";
+import { isWord } from "@quipu/state/redis";
 import { integerOf } from "../import-export/entry.ts";
 import { wordsOf } from "../outbox/command-words.ts";
 import { accessOf } from "../outbox/waves.ts";

@@ -6,27 +6,9 @@ import { errorCatalogue, type ErrorCode, type QuipuError, redisErrorText } from 
 import type { OutcomeValue } from "@quipu/state";
 import { detailText } from "../common/error-detail.ts";
 
-/** Thrown if the arguments of a command are invalid. `text` is the error reply, including its first word. */
-export class Refusal extends Error {
-  override readonly name = "Refusal";
-  readonly text: string;
-  constructor(text: string) {
-    super(text);
-    this.text = text;
-  }
-}
-
-export const notAnIntegerText: string = redisErrorText("NOT_AN_INTEGER");
-export const notAFloatText: string = redisErrorText("NOT_A_FLOAT");
-export const syntaxErrorText = "ERR syntax error";
-
 /** The reply to a client that is disconnected for using too much memory. */
 export const evictedText =
   "-OVERLOADED clients use too much memory, and this connection used most; send smaller requests\r\n";
-
-export function syntaxError(): Refusal {
-  return new Refusal(syntaxErrorText);
-}
 
 const encoder = new TextEncoder();
 const encodedByCode = new Map<ErrorCode, Uint8Array>();
@@ -54,10 +36,6 @@ export function encodedError(code: ErrorCode): Uint8Array {
 /** The error text for a command that the state machine did not answer. */
 export function failureText(error: QuipuError): string {
   return redisErrorText(error.code, error.message);
-}
-
-export function wrongArity(name: string): string {
-  return `ERR wrong number of arguments for '${name}' command`;
 }
 
 /** The number of bytes of an unknown command that Redis quotes. */

@@ -15,12 +15,11 @@ import {
   type OutcomeValue,
   type TransactionCommand,
 } from "@quipu/state";
-import { Refusal } from "../arguments/refusal.ts";
+import { type Plan, Refusal } from "@quipu/state/redis";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
 import { errorOf, unexpected } from "../common/outcome-error.ts";
 import { integerText } from "../common/outcome-values.ts";
 import { type Answer, submit } from "../common/promise-caller.ts";
-import type { Plan } from "../resp/base/plan.ts";
 import { planOperation } from "../resp/commands/operation-words.ts";
 import { encodeText, parseInteger } from "./encoding.ts";
 import { fencesOf } from "./fence.ts";

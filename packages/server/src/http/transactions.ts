@@ -1,7 +1,7 @@
 /** /v1/transactions: changes several counters, all or none. */
 import { createHash } from "node:crypto";
 import { invariant } from "@quipu/core";
-import { type ReplyValue, replyText, RespReplyParser, RespWriter } from "@quipu/protocol";
+import { replyText, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
 import type { RequestHandler } from "@quipu/shard";
 import {
   type Condition,
@@ -9,14 +9,14 @@ import {
   type OnceCommand,
   type Operation,
   type OutcomeValue,
-  type TransactionCommand,
   ownedId,
+  type TransactionCommand,
 } from "@quipu/state";
+import type { Plan } from "@quipu/state/redis";
 import { problems } from "../clients/http-problem.ts";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
 import { errorOf, unexpected } from "../common/outcome-error.ts";
 import { submit } from "../common/promise-caller.ts";
-import type { Plan } from "../resp/base/plan.ts";
 import { type PlannedReply, plannedReplyOf, writeReplies } from "../resp/base/planned-reply.ts";
 import { namingHandler } from "../users/naming-handler.ts";
 import type { User } from "../users/rights.ts";

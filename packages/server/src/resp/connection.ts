@@ -8,7 +8,8 @@ import { type Int64, InternalError, QuipuError } from "@quipu/core";
 import { RespRequestParser, type RespVersion, type RespWriter } from "@quipu/protocol";
 import type { Caller, RequestHandler } from "@quipu/shard";
 import { type Command, costOf, costOfKeys, isRead, type OutcomeValue, type ReadOperation } from "@quipu/state";
-import { type CommandArguments, copyWords } from "../arguments/command-arguments.ts";
+import { type CommandArguments, formatByContext, formatInteger, type Plan, type ReplyFormat } from "@quipu/state/redis";
+import { copyWords } from "../arguments/command-arguments.ts";
 import { evictedText, failureText } from "../arguments/refusal.ts";
 import type { MemoryHolder } from "../clients/client-memory.ts";
 import { type ClientStream, onLeave } from "../clients/client-stream.ts";
@@ -20,21 +21,14 @@ import { authorizingHandler } from "../users/authorizing-handler.ts";
 import { haveSameLimits, haveSameRights, type User } from "../users/rights.ts";
 import { buffersOf } from "./base/client-description.ts";
 import type { CommandRow } from "./base/command-statistics.ts";
-import type { ClientState, ServerServices, ReplyMode, RespConnection } from "./base/connection-interface.ts";
+import type { ClientState, ReplyMode, RespConnection, ServerServices } from "./base/connection-interface.ts";
 import { ConnectionScripts } from "./base/connection-scripts.ts";
 import { newClient } from "./base/new-client.ts";
-import type { Plan, ReplyContext } from "./base/plan.ts";
+import type { ReplyContext } from "./base/plan.ts";
 import { contextOf } from "./base/planned-reply.ts";
 import { Reading } from "./base/reading.ts";
 import { Replies } from "./base/replies.ts";
-import {
-  commandTag,
-  formatByContext,
-  formatInteger,
-  type ReplyFormat,
-  replyMask,
-  silentFlag,
-} from "./base/reply-format.ts";
+import { commandTag, replyMask, silentFlag } from "./base/reply-format.ts";
 import type { Turn } from "./base/script-queue.ts";
 import { StepWindow } from "./base/step-window.ts";
 import { heldBytesOf, TransactionState } from "./base/transaction-state.ts";

@@ -2,18 +2,27 @@
  * Runs every command that does not take the fast path. It finds the command, checks it in the order of Redis
  * (existence, arity, authentication, MULTI), and then submits, answers or queues it.
  */
-import { type CommandArguments, nameAt, textAt } from "../arguments/command-arguments.ts";
-import { Refusal, unknownCommandText, unknownSubcommandText, wrongArity } from "../arguments/refusal.ts";
-import { requestKeysMax, requestWordsMax } from "../common/limits.ts";
+import {
+  type CommandArguments,
+  hasArity,
+  hasFlag,
+  keyIndexes,
+  nameAt,
+  Refusal,
+  repeatedKeyBytes,
+  requestKeysMax,
+  textAt,
+  wrongArity,
+} from "@quipu/state/redis";
+import { unknownCommandText, unknownSubcommandText } from "../arguments/refusal.ts";
+import { requestWordsMax } from "../common/limits.ts";
 import { suggestion } from "../config/suggest.ts";
 import type { CommandRow } from "./base/command-statistics.ts";
-import { hasArity, hasFlag, keyIndexes } from "./base/command.ts";
 import type { CommandEntry, RespConnection } from "./base/connection-interface.ts";
 import { replyWhenLocked } from "./base/lock-reply.ts";
 import { planContextOf } from "./base/plan.ts";
 import { bytesOf, heldBytesOf } from "./base/transaction-state.ts";
 import { commandTable, findCommand } from "./commands/command-table.ts";
-import { repeatedKeyBytes } from "./commands/hashes.ts";
 import { httpRefusal, isHttpRequest } from "./cross-protocol.ts";
 import { redirectWhereNotServed } from "./redirection.ts";
 

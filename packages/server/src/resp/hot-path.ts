@@ -4,12 +4,19 @@
  */
 import { type Int64, int64Parse } from "@quipu/core";
 import type { RespRequestParser } from "@quipu/protocol";
-import type { AddRequest, Caller, RequestHandler, OnceAddRequest } from "@quipu/shard";
+import type { AddRequest, Caller, OnceAddRequest, RequestHandler } from "@quipu/shard";
 import { fieldNameBytes, firstFieldDatabase, hashValue, type ReadOperation, writeFieldKey } from "@quipu/state";
+import {
+  expiryCleared,
+  formatBulk,
+  formatInteger,
+  formatStatus,
+  keyBytesMax,
+  Refusal,
+  type ReplyFormat,
+  valueBytesMax,
+} from "@quipu/state/redis";
 import { copyOf, viewOf } from "../arguments/byte-slices.ts";
-import { expiryCleared } from "../arguments/command-arguments.ts";
-import { Refusal } from "../arguments/refusal.ts";
-import { keyBytesMax, valueBytesMax } from "../common/limits.ts";
 import { timeOfUuid7 } from "../common/uuid7.ts";
 import type { CommandRow, CommandStatistics } from "./base/command-statistics.ts";
 import type { RespConnection } from "./base/connection-interface.ts";
@@ -27,7 +34,7 @@ import {
 } from "./base/hot-commands.ts";
 import type { Reading } from "./base/reading.ts";
 import type { Replies } from "./base/replies.ts";
-import { commandTag, formatBulk, formatInteger, formatStatus, type ReplyFormat } from "./base/reply-format.ts";
+import { commandTag } from "./base/reply-format.ts";
 import { submitBatch } from "./commands/batch.ts";
 
 /** Results of {@link HotPath.start}. */

@@ -3,10 +3,8 @@
  * specification, "Redirection").
  */
 import { keySlot } from "@quipu/routing";
-import type { CommandArguments } from "../arguments/command-arguments.ts";
-import { Refusal } from "../arguments/refusal.ts";
+import { type CommandArguments, keyIndexes, Refusal } from "@quipu/state/redis";
 import { hostFor } from "./base/cluster-replies.ts";
-import { keyIndexes } from "./base/command.ts";
 import type { CommandEntry, RespConnection } from "./base/connection-interface.ts";
 
 /**

@@ -3,7 +3,7 @@ import { QuipuError } from "@quipu/core";
 import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
 import { presentMsOf } from "@quipu/shard";
 import type { Rule } from "@quipu/state";
-import { Refusal } from "../arguments/refusal.ts";
+import { Refusal } from "@quipu/state/redis";
 import { changeRules } from "./change-rules.ts";
 import type { RulesPort } from "./finish-rules.ts";
 import { propertiesOf, type RuleDocument } from "./rule-document.ts";

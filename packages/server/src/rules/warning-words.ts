@@ -1,14 +1,7 @@
 /** Parses and formats the warning thresholds of a rule: `WARN BELOW 10`, `WARN ABOVE 90%`, `WARN NONE`. */
 import { int64Format } from "@quipu/core";
 import { isWarningLevel, type RuleProperties, type WarningLevel } from "@quipu/state";
-import {
-  type CommandArguments,
-  int64At,
-  keywordAt,
-  requireOptionValue,
-  textAt,
-} from "../arguments/command-arguments.ts";
-import { Refusal } from "../arguments/refusal.ts";
+import { type CommandArguments, int64At, keywordAt, Refusal, requireOptionValue, textAt } from "@quipu/state/redis";
 
 export const warningSyntax = "[WARN BELOW|ABOVE limit|percent%|NONE]";
 

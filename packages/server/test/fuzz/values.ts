@@ -4,7 +4,7 @@
  */
 import type { Random } from "@quipu/core";
 import { defaultLimits } from "@quipu/state";
-import type { CommandArgument } from "../../src/resp/base/command-syntax.ts";
+import type { CommandArgument } from "@quipu/state/redis";
 import { sha1Of, tokenOf, type Words } from "./request.ts";
 
 /** The clocks of the nodes begin here, unless Redis takes part: 2031-03-10, shortly before midnight. */

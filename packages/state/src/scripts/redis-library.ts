@@ -1,5 +1,5 @@
 /** The library `redis` of scripts (https://redis.io/docs/latest/develop/programmability/lua-api/). */
-import { redisErrorText, stringOfBytes } from "@quipu/core";
+import { stringOfBytes } from "@quipu/core";
 import {
   bytesOfString,
   errorSteps,
@@ -13,28 +13,12 @@ import {
   textOfC,
   type Value,
 } from "@quipu/lua";
-import type { OutcomeValue } from "../common/outcome.ts";
-import type { Operation } from "../operations/operations.ts";
+import { Refusal, wrongArity } from "../redis/arguments.ts";
 import { hashText } from "../tables/scripts/script-store.ts";
-import type { Shape } from "./call.ts";
-import { readCall } from "./calls.ts";
+import { type CallContext, field, runCall, wrongCount } from "./calls.ts";
 import { sha1 } from "./sha1.ts";
-import { CallError, Words, wrongCount } from "./words.ts";
 
 type Values = readonly Value[];
-
-export interface CallContext {
-  /** Throws CallError. */
-  apply(operation: Operation): OutcomeValue;
-  database(): number;
-  timeMs(): number;
-}
-
-function field(name: "err" | "ok", text: string): LuaTable {
-  const table = new LuaTable();
-  table.set(name, text);
-  return table;
-}
 
 /** Steps of a word of a command, besides those for its length. */
 const wordSteps = 5;
@@ -43,55 +27,29 @@ const wordSteps = 5;
 function wordOf(value: Value, runtime: Runtime): string {
   runtime.spend(wordSteps + (typeof value === "string" ? value.length >> 3 : 0));
   if (typeof value === "string") return value;
-  if (typeof value !== "number") throw new CallError("ERR Lua redis lib command arguments must be strings or integers");
+  if (typeof value !== "number") throw new Refusal("ERR Lua redis lib command arguments must be strings or integers");
   if (Number.isSafeInteger(value) && !Object.is(value, -0)) return String(value);
   runtime.spend(fractionSteps);
   return formatGeneral(value, 17, false);
 }
 
-function valueOf(outcome: OutcomeValue, shape: Shape): Value {
-  switch (outcome.type) {
-    case "ok":
-      return shape === "wasSet" ? 1 : field("ok", "OK");
-    case "nil":
-      return shape === "wasSet" ? 0 : false;
-    case "integer":
-      if (shape === "type") return field("ok", ["none", "string", "hash"][Number(outcome.value)] ?? "none");
-      return shape === "text" ? String(outcome.value) : Number(outcome.value);
-    case "bytes":
-      return stringOfBytes(outcome.value);
-    case "array":
-      return new LuaTable(outcome.items.map((item) => valueOf(item, shape)));
-    case "error":
-      throw new CallError(redisErrorText(outcome.code));
-    default:
-      return outcome satisfies never;
-  }
-}
-
 function call(context: CallContext, args: Values, runtime: Runtime): Value {
-  if (args.length === 0) throw new CallError("ERR Please specify at least one argument for this redis lib call");
-  const words = new Words(
-    args.map((word) => wordOf(word, runtime)),
-    runtime,
-  );
-  if (words.name === "ping" && words.count > 2) throw new CallError("ERR wrong number of arguments for 'ping' command");
-  const wordsMax = words.name === "echo" ? 2 : words.name === "time" ? 1 : Infinity;
-  if (words.count > wordsMax || (words.name === "echo" && words.count < wordsMax)) throw wrongCount();
-  switch (words.name) {
+  if (args.length === 0) throw new Refusal("ERR Please specify at least one argument for this redis lib call");
+  const words = args.map((word) => wordOf(word, runtime));
+  const name = (words[0] as string).toLowerCase();
+  if (name === "ping" && words.length > 2) throw new Refusal(wrongArity("ping"));
+  if ((name === "echo" && words.length !== 2) || (name === "time" && words.length > 1)) throw wrongCount();
+  switch (name) {
     case "ping":
-      return words.count > 1 ? words.text(1) : field("ok", "PONG");
+      return words[1] ?? field("ok", "PONG");
     case "echo":
-      return words.text(1);
+      return words[1];
     case "time": {
       const ms = context.timeMs();
       return new LuaTable([String(Math.floor(ms / 1000)), String((ms % 1000) * 1000)]);
     }
-    default: {
-      const { operation, shape, after } = readCall(words, context.database());
-      const outcome = context.apply(operation);
-      return valueOf(after === undefined ? outcome : after(outcome), shape);
-    }
+    default:
+      return runCall(name, words, context, runtime);
   }
 }
 
@@ -119,14 +77,17 @@ function errorOfLog([level, ...texts]: Values, runtime: Runtime): string | undef
   return Math.trunc(number) >= 0 && Math.trunc(number) <= 3 ? undefined : "ERR Invalid debug level.";
 }
 
+const encoder = new TextEncoder();
+
 /** Runs `run`, and gives its error to `fail`. */
 function attempt(runtime: Runtime, run: () => Value, fail: (error: LuaTable) => Value): Values {
   try {
     return [run()];
   } catch (error) {
-    if (!(error instanceof CallError)) throw error;
+    if (!(error instanceof Refusal)) throw error;
     runtime.spend(errorSteps);
-    return [fail(field("err", error.text))];
+    // The text may quote a word. A Lua string has one character for each byte.
+    return [fail(field("err", stringOfBytes(encoder.encode(error.text))))];
   }
 }
 

@@ -24,7 +24,7 @@ function oneLine(text: string): string {
 export class ReplyTooLong extends Error {}
 
 /** Writes the reply of a value. */
-export class ReplyWriter {
+export class ScriptReply {
   readonly #parts: string[] = [];
   #bytesLeft: number;
 
@@ -37,7 +37,7 @@ export class ReplyWriter {
 
   /** Throws ReplyTooLong or OutOfSteps. */
   static of(runtime: Runtime, value: Value, bytesMax: number): string {
-    const writer = new ReplyWriter(runtime, bytesMax);
+    const writer = new ScriptReply(runtime, bytesMax);
     writer.#value(value, 0);
     return writer.#parts.join("");
   }

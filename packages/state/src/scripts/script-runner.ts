@@ -21,6 +21,7 @@ import type { OutcomeValue } from "../common/outcome.ts";
 import { failure, outcomeBytes, textOutcome } from "../common/outcomes.ts";
 import { compareBytes } from "../common/store-key.ts";
 import { applyOperation, eachKey, evaluateRead, isRead, type Operation } from "../operations/operations.ts";
+import { Refusal } from "../redis/arguments.ts";
 import {
   hashText,
   scriptBytesMax,
@@ -31,10 +32,9 @@ import {
 import type { State } from "../tables/state.ts";
 import { NameList } from "./name-list.ts";
 import { redisLibrary } from "./redis-library.ts";
-import { errorReply, ReplyTooLong, ReplyWriter } from "./reply.ts";
+import { errorReply, ReplyTooLong, ScriptReply } from "./reply.ts";
 import { sha1 } from "./sha1.ts";
 import { readShebang } from "./shebang.ts";
-import { CallError } from "./words.ts";
 
 /** The name that Redis gives to every script in its messages. */
 const chunk = "user_script";
@@ -173,7 +173,7 @@ export class StateScriptRunner implements ScriptRunner {
       return compiled;
     } catch (error) {
       budget.take(2 * errorSteps);
-      if (error instanceof CallError) return textOutcome(errorReply(error.text));
+      if (error instanceof Refusal) return textOutcome(errorReply(error.text));
       if (!(error instanceof LuaError)) throw error;
       return textOutcome(errorReply(`ERR Error compiling script (new function): ${error.message}`));
     }
@@ -237,7 +237,7 @@ export class StateScriptRunner implements ScriptRunner {
     state.journal.begin();
     try {
       const [value] = this.#lua.run(script, state.lsn + index);
-      outcome = textOutcome(ReplyWriter.of(this.#lua.runtime, value, replyBytesMax));
+      outcome = textOutcome(ScriptReply.of(this.#lua.runtime, value, replyBytesMax));
       if (nowMs === undefined) state.outcomeBytesLeft = outcomeBytesLeft;
       if (nowMs === undefined && !state.takesOutcome(outcome)) throw new ReplyTooLong();
       state.journal.commit();
@@ -277,11 +277,11 @@ export class StateScriptRunner implements ScriptRunner {
     const state = this.#state;
     const { runtime } = this.#lua;
     const isReading = isRead(operation);
-    if (!isReading && run.isReadOnly) throw new CallError("ERR Write commands are not allowed from read-only scripts.");
+    if (!isReading && run.isReadOnly) throw new Refusal("ERR Write commands are not allowed from read-only scripts.");
     eachKey(operation, (database, name) => {
       runtime.spend(keySteps);
       if (!run.keys.has(run.call.database, clientKeyOf(database, name))) {
-        throw new CallError("ERR Script attempted to access a key that is not in KEYS");
+        throw new Refusal("ERR Script attempted to access a key that is not in KEYS");
       }
     });
     let outcome: OutcomeValue;

@@ -1,8 +1,7 @@
 /** COMMAND INFO and COMMAND DOCS: the rows of the command table in the format that clients expect. */
 import type { RespWriter } from "@quipu/protocol";
-import { type CommandGroup, hasFlag } from "./command.ts";
+import { type CommandArgument, type CommandGroup, hasFlag, readSyntax } from "@quipu/state/redis";
 import type { CommandEntry } from "./connection-interface.ts";
-import { type CommandArgument, readSyntax } from "./command-syntax.ts";
 
 const categoriesOfGroup: Readonly<Partial<Record<CommandGroup, string>>> = {
   connection: "connection",

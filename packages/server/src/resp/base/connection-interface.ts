@@ -3,9 +3,9 @@ import type { Clock, Lsn, Random } from "@quipu/core";
 import type { ClientSlots } from "@quipu/platform/connections/client-slots";
 import type { RareWarning } from "@quipu/platform/process/rare-warning";
 import type { RespVersion, RespWriter } from "@quipu/protocol";
-import type { RequestHandler, KeyEvents, ShardPositions } from "@quipu/shard";
+import type { KeyEvents, RequestHandler, ShardPositions } from "@quipu/shard";
 import type { Command } from "@quipu/state";
-import type { CommandArguments } from "../../arguments/command-arguments.ts";
+import type { CommandArguments, Plan, ReplyFormat } from "@quipu/state/redis";
 import type { ClientMemory } from "../../clients/client-memory.ts";
 import type { RespServerLimits } from "../../common/limits.ts";
 import type { Turns } from "../../common/turns.ts";
@@ -16,11 +16,10 @@ import type { ClusterPort } from "./cluster-port.ts";
 import type { CommandRow } from "./command-statistics.ts";
 import type { CommandOf } from "./command.ts";
 import type { ConnectionScripts } from "./connection-scripts.ts";
-import type { ServerSettings } from "./server-settings.ts";
 import type { LatencyEvents } from "./latency-events.ts";
-import type { Plan, ReplyContext } from "./plan.ts";
-import type { ReplyFormat } from "./reply-format.ts";
+import type { ReplyContext } from "./plan.ts";
 import type { ScriptQueue } from "./script-queue.ts";
+import type { ServerSettings } from "./server-settings.ts";
 import type { SlowLog } from "./slow-log.ts";
 import type { ServerStatistics } from "./statistics.ts";
 import type { TransactionState } from "./transaction-state.ts";
@@ -86,11 +85,11 @@ export interface RespConnection {
   /** Replies from the connection itself, after all pending replies. Only allowed while no read is pending. */
   replyLocally(write: (reply: RespWriter) => void): void;
   /** Submits a plan. Returns false if that is not possible yet; try the command again after the next reply. */
-  submit(plan: Plan): boolean;
+  submit(plan: Plan<RespWriter>): boolean;
   /** Submits a command to the log. Only allowed while no read is pending. */
   submitCommand(command: Command, format: ReplyFormat, context?: ReplyContext): void;
   /** Submits one of several reads for a single reply, which `context` writes. */
-  submitRead(plan: Plan, context: ReplyContext): void;
+  submitRead(plan: Plan<RespWriter>, context: ReplyContext): void;
   /** Makes the current command wait. It is tried again after the turns of other connections. */
   waitForTurn(): void;
   /** Makes the current command wait. It is tried again when the node serves requests. */

@@ -1,18 +1,9 @@
-/** Plans: the operation for a command, and how to reply. */
-import type { QuipuError, Random } from "@quipu/core";
+/** The context in which a connection plans a command and writes its reply. */
+import type { QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
-import type { Operation, OutcomeValue } from "@quipu/state";
-import type { CommandArguments } from "../../arguments/command-arguments.ts";
+import type { OutcomeValue } from "@quipu/state";
+import type { CommandArguments, Plan, PlanContext } from "@quipu/state/redis";
 import type { ConnectionScripts } from "./connection-scripts.ts";
-import type { ReplyFormat } from "./reply-format.ts";
-
-/** An operation of the state machine, and the format of the reply. */
-export interface Plan {
-  readonly operation: Operation;
-  readonly format: ReplyFormat;
-  /** Set with {@link formatByContext}: writes the reply, unless the outcome is an error. */
-  readonly show?: (reply: RespWriter, outcome: OutcomeValue) => void;
-}
 
 /** Writes a reply for which a format number is not enough. */
 export interface ReplyContext {
@@ -23,12 +14,10 @@ export interface ReplyContext {
 /**
  * Makes the plan for a command. Has no side effects, except on `scripts`; it may be called again for the same command.
  */
-export type PlanCommand = (args: CommandArguments, context: PlanContext) => Plan;
+export type PlanCommand = (args: CommandArguments, context: ConnectionContext) => Plan<RespWriter>;
 
-/** The context that a plan can use in addition to the command's arguments. */
-export interface PlanContext {
-  readonly database: number;
-  readonly random: Random;
+/** The context for commands about the server and its scripts. */
+export interface ConnectionContext extends PlanContext {
   readonly isFlushAllowed: boolean;
   /** Absent where no command can be a script. */
   readonly scripts?: ConnectionScripts;
@@ -41,8 +30,8 @@ export function planContextOf({
   scripts,
 }: {
   readonly client: Pick<PlanContext, "database">;
-  readonly server: Omit<PlanContext, "database" | "scripts">;
+  readonly server: Omit<ConnectionContext, "database" | "scripts">;
   readonly scripts: ConnectionScripts;
-}): PlanContext {
+}): ConnectionContext {
   return { database: client.database, random: server.random, isFlushAllowed: server.isFlushAllowed, scripts };
 }

@@ -4,11 +4,12 @@
  */
 import type { RespWriter } from "@quipu/protocol";
 import type { OutcomeValue } from "@quipu/state";
+import { formatByContext, type Plan, type ReplyFormat, type ShowOutcome } from "@quipu/state/redis";
 import { failureText } from "../../arguments/refusal.ts";
-import type { Plan, ReplyContext } from "./plan.ts";
-import { formatByContext, type ReplyFormat, writeOutcome } from "./reply-format.ts";
+import type { ReplyContext } from "./plan.ts";
+import { writeOutcome } from "./reply-format.ts";
 
-export type Show = NonNullable<Plan["show"]>;
+export type Show = ShowOutcome<RespWriter>;
 
 /**
  * One of several replies. A format or a context builds it from the next outcome. The other variants need no outcome:
@@ -27,7 +28,7 @@ export function contextOf(show: Show): ReplyContext {
   };
 }
 
-export function plannedReplyOf({ format, show }: Plan): PlannedReply {
+export function plannedReplyOf({ format, show }: Plan<RespWriter>): PlannedReply {
   return show === undefined ? format : contextOf(show);
 }
 

@@ -5,6 +5,7 @@
 import { type ErrorCode, InternalError, type QuipuError } from "@quipu/core";
 import { type RespVersion, RespWriter } from "@quipu/protocol";
 import type { OutcomeValue } from "@quipu/state";
+import { formatByContext } from "@quipu/state/redis";
 import { failureText } from "../../arguments/refusal.ts";
 import type { ClientMemory } from "../../clients/client-memory.ts";
 import type { ClientStream } from "../../clients/client-stream.ts";
@@ -12,7 +13,7 @@ import { Fifo } from "../../common/fifo.ts";
 import type { RespServerLimits } from "../../common/limits.ts";
 import type { ServerServices } from "./connection-interface.ts";
 import type { ReplyContext } from "./plan.ts";
-import { commandNumberOf, formatByContext, replyMask, silentFlag, writeOutcome } from "./reply-format.ts";
+import { commandNumberOf, replyMask, silentFlag, writeOutcome } from "./reply-format.ts";
 import type { ServerStatistics } from "./statistics.ts";
 
 /** While the socket is full, replies are collected up to this size: about as much as a socket accepts at once. */

@@ -2,7 +2,8 @@
  * The Redis settings for CONFIG GET and CONFIG SET: those that clients and monitoring tools ask for, with values that
  * are true for Quipu, and no secrets. docs/configuration.md describes the settings of Quipu itself.
  */
-import { connectionBacklog, databaseCount, valueBytesMax } from "../../common/limits.ts";
+import { valueBytesMax } from "@quipu/state/redis";
+import { connectionBacklog, databaseCount } from "../../common/limits.ts";
 import type { ServerServices } from "./connection-interface.ts";
 
 /** The maximum of `slowlog-max-len`. Each entry takes a few kilobytes at most. */

@@ -6,12 +6,11 @@
 import { redisErrorText } from "@quipu/core";
 import { RespWriter } from "@quipu/protocol";
 import type { Operation } from "@quipu/state";
-import { Refusal } from "../../arguments/refusal.ts";
+import { formatByContext, Refusal } from "@quipu/state/redis";
 import { carriedScriptBytesMax, loadedScriptBytesMax } from "../../common/limits.ts";
 import type { CommandEntry, RespConnection } from "./connection-interface.ts";
 import { planContextOf, type ReplyContext } from "./plan.ts";
 import { contextOf, type PlannedReply, plannedReplyOf } from "./planned-reply.ts";
-import { formatByContext } from "./reply-format.ts";
 import type { QueuedCommand, TransactionPlan } from "./transaction-state.ts";
 
 /** The time limit for planning one transaction in one turn. Other clients wait during it. */

@@ -1,6 +1,6 @@
 /** The state of MULTI and WATCH on one connection. */
 import type { Operation, Watch } from "@quipu/state";
-import type { CommandArguments } from "../../arguments/command-arguments.ts";
+import type { CommandArguments } from "@quipu/state/redis";
 import type { PlannedReply } from "./planned-reply.ts";
 
 export interface QueuedCommand<Entry> {

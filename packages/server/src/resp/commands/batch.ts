@@ -18,16 +18,25 @@ import {
   type OutcomeValue,
   type SessionCommand,
 } from "@quipu/state";
+import {
+  type CommandArguments,
+  formatByContext,
+  formatInteger,
+  isWord,
+  keyBytesMax,
+  notAnIntegerText,
+  Refusal,
+  wrongArity,
+} from "@quipu/state/redis";
 import { viewOf } from "../../arguments/byte-slices.ts";
-import { type CommandArguments, isWord } from "../../arguments/command-arguments.ts";
-import { errorText, failureText, notAnIntegerText, Refusal, wrongArity } from "../../arguments/refusal.ts";
-import { batchOperationsMax, clocksDifferMsMax, keyBytesMax, sessionLifetimeMsMax } from "../../common/limits.ts";
+import { errorText, failureText } from "../../arguments/refusal.ts";
+import { batchOperationsMax, clocksDifferMsMax, sessionLifetimeMsMax } from "../../common/limits.ts";
 import { refusalOfOperation } from "../../users/authorizing-handler.ts";
 import type { User } from "../../users/rights.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import type { ReplyContext } from "../base/plan.ts";
 import { type PlannedReply, writeReplies } from "../base/planned-reply.ts";
-import { formatByContext, formatInteger, writeOutcome } from "../base/reply-format.ts";
+import { writeOutcome } from "../base/reply-format.ts";
 import { expiryOfSessionId, issueOfSessionId } from "../base/session-id.ts";
 import { countAt, keysOfOperations, OperationList } from "./operation-words.ts";
 import { underSession } from "./strict-transaction.ts";

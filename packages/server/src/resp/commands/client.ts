@@ -2,16 +2,17 @@
 import type { RespWriter } from "@quipu/protocol";
 import {
   type CommandArguments,
+  type CommandFlag,
   integerAt,
   keywordAt,
+  Refusal,
   requireOptionValue,
+  syntaxError,
   textAt,
-} from "../../arguments/command-arguments.ts";
-import { Refusal, syntaxError } from "../../arguments/refusal.ts";
-import { adminName } from "../../users/rights.ts";
+} from "@quipu/state/redis";
 import { namesMax } from "../../common/limits.ts";
+import { adminName } from "../../users/rights.ts";
 import { describeClient } from "../base/client-description.ts";
-import type { CommandFlag } from "../base/command.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 import { nameAt } from "./connection.ts";

@@ -4,15 +4,21 @@ import type { RespWriter } from "@quipu/protocol";
 import { keySlot, slotCount } from "@quipu/routing";
 import { machinesOf } from "@quipu/shard";
 import { type OutcomeValue, scanCursor } from "@quipu/state";
-import { type CommandArguments, integerAt, textAt } from "../../arguments/command-arguments.ts";
-import { failureText, Refusal } from "../../arguments/refusal.ts";
-import { scanCountMax } from "../../common/limits.ts";
+import {
+  type CommandArguments,
+  type CommandFlag,
+  formatByContext,
+  integerAt,
+  Refusal,
+  scanCountMax,
+  textAt,
+} from "@quipu/state/redis";
+import { failureText } from "../../arguments/refusal.ts";
 import { clusterInfoText, nodeLine, nodesText, writeShards, writeSlots } from "../base/cluster-replies.ts";
 import type { RedisClusterRoles } from "../base/cluster-view.ts";
-import type { CommandFlag } from "../base/command.ts";
-import type { CommandEntry, ServerServices, RespConnection } from "../base/connection-interface.ts";
+import type { CommandEntry, RespConnection, ServerServices } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
-import { formatByContext, writeOutcome } from "../base/reply-format.ts";
+import { writeOutcome } from "../base/reply-format.ts";
 
 /**
  * Returns the roles of the nodes. On the ordinary port, refuses like a Redis without cluster support, so that clients

@@ -1,5 +1,5 @@
 /** The table of all commands, and how to find one by the words of a client. */
-import { type CommandArguments, nameAt } from "../../arguments/command-arguments.ts";
+import { type CommandArguments, nameAt, operationCommands } from "@quipu/state/redis";
 import type { CommandEntry, CommandTable, FoundCommand } from "../base/connection-interface.ts";
 import { aclCommands } from "./acl.ts";
 import { awaitCommands } from "./await.ts";
@@ -12,8 +12,8 @@ import { eventCommands } from "./events.ts";
 import { fenceCommands } from "./fence.ts";
 import { introspectionCommands } from "./introspection.ts";
 import { latencyCommands } from "./latency.ts";
+import { objectCommands } from "./objects.ts";
 import { onceCommands } from "./once.ts";
-import { operationCommands } from "./operation-words.ts";
 import { quipuCommands } from "./quipu.ts";
 import { ruleCommands } from "./rules.ts";
 import { scriptCommands } from "./scripts.ts";
@@ -42,6 +42,7 @@ const byName = new Map<string, CommandEntry>(
     ...latencyCommands,
     ...introspectionCommands(commandTable),
     ...operationCommands,
+    ...objectCommands,
     ...transactionCommands,
     ...strictTransactionCommands,
     ...onceCommands(commandTable),

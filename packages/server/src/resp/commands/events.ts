@@ -7,8 +7,7 @@
 import { QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
 import { type EventReader, parsePositions, type ReadEvent } from "@quipu/shard";
-import { type CommandArguments, integerAt, keyAt, keywordAt, textAt } from "../../arguments/command-arguments.ts";
-import { Refusal, syntaxError } from "../../arguments/refusal.ts";
+import { type CommandArguments, integerAt, keyAt, keywordAt, Refusal, syntaxError, textAt } from "@quipu/state/redis";
 import { keyText } from "../../users/authorizing-handler.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { replyAfter } from "../base/deferred-reply.ts";

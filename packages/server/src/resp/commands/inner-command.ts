@@ -4,14 +4,24 @@
  *   Q.ONCE payment-17 Q.FENCE job:7 12 DECRBY credit 5
  */
 import { type Condition, isOnDatabase, type Operation, type TransactionCommand } from "@quipu/state";
-import { type CommandArguments, isWord, nameAt } from "../../arguments/command-arguments.ts";
-import { Refusal, unknownCommandText, wrongArity } from "../../arguments/refusal.ts";
-import { hasArity, hasFlag, keyIndexes } from "../base/command.ts";
+import {
+  type CommandArguments,
+  formatByContext,
+  hasArity,
+  hasFlag,
+  isWord,
+  keyIndexes,
+  lockNameAt,
+  nameAt,
+  Refusal,
+  type ReplyFormat,
+  tokenAt,
+  wrongArity,
+} from "@quipu/state/redis";
+import { unknownCommandText } from "../../arguments/refusal.ts";
 import type { CommandTable, RespConnection } from "../base/connection-interface.ts";
 import { planContextOf, type ReplyContext } from "../base/plan.ts";
 import { contextOf, onlyReply } from "../base/planned-reply.ts";
-import { formatByContext, type ReplyFormat } from "../base/reply-format.ts";
-import { lockNameAt, tokenAt } from "./locks.ts";
 import { strictTransactionName } from "./strict-transaction.ts";
 import { readTransaction } from "./transaction-words.ts";
 import { takeTransaction } from "./transactions.ts";

@@ -3,15 +3,16 @@ import { type RespVersion, RespWriter } from "@quipu/protocol";
 import { globMatches } from "@quipu/state";
 import {
   type CommandArguments,
+  hasArity,
   isWord,
+  keyIndexes,
   keywordAt,
-  namesFrom,
-  shortPattern,
+  Refusal,
+  syntaxError,
   textAt,
-} from "../../arguments/command-arguments.ts";
-import { Refusal, syntaxError } from "../../arguments/refusal.ts";
+} from "@quipu/state/redis";
+import { namesFrom, shortPattern } from "../../arguments/command-arguments.ts";
 import { categoriesOf, writeDocs, writeInfo } from "../base/command-descriptions.ts";
-import { hasArity, keyIndexes } from "../base/command.ts";
 import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 

@@ -1,23 +1,18 @@
-/** Commands about the value of a key: STRLEN, OBJECT, MEMORY USAGE. Tools use them to find large keys. */
-import type { RespWriter } from "@quipu/protocol";
-import type { OutcomeValue } from "@quipu/state";
-import { type CommandArguments, int64At, isWord, keyAt } from "../../arguments/command-arguments.ts";
-import { syntaxError } from "../../arguments/refusal.ts";
+/** Commands about the value of a key: OBJECT, MEMORY USAGE. Tools use them to find large keys. */
+import {
+  type CommandArguments,
+  formatByContext,
+  int64At,
+  isWord,
+  keyAt,
+  operationRows,
+  type Plan,
+  type PlanContext,
+  type ReplyWriter,
+  syntaxError,
+} from "@quipu/state/redis";
 import type { CommandEntry } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
-import { operationRows } from "../base/operation-command.ts";
-import type { Plan, PlanContext } from "../base/plan.ts";
-import type { Show } from "../base/planned-reply.ts";
-import { formatByContext } from "../base/reply-format.ts";
-
-/** Reads the value of the key. `show` writes the reply. */
-function reading(show: Show) {
-  return (args: CommandArguments, { database }: PlanContext): Plan => ({
-    operation: { type: "get", database, key: keyAt(args, 1) },
-    format: formatByContext,
-    show,
-  });
-}
 
 /** The result of the operation `measure` for a key. */
 interface Measured {
@@ -30,7 +25,7 @@ interface Measured {
 }
 
 /** Plans a `measure` operation. If the key exists, `show` writes the reply; otherwise the reply is null. */
-function measuring(show: (reply: RespWriter, measured: Measured, args: CommandArguments) => void) {
+function measuring(show: (reply: ReplyWriter, measured: Measured, args: CommandArguments) => void) {
   return (args: CommandArguments, { database }: PlanContext): Plan => ({
     operation: { type: "measure", database, key: keyAt(args, 2) },
     format: formatByContext,
@@ -43,11 +38,6 @@ function measuring(show: (reply: RespWriter, measured: Measured, args: CommandAr
       show(reply, { kind: name, fields, measuredFields, bytes, longest }, args);
     },
   });
-}
-
-export function lengthOf(outcome: OutcomeValue): number {
-  if (outcome.type === "bytes") return outcome.value.length;
-  return outcome.type === "integer" ? outcome.value.toString().length : 0;
 }
 
 /** Longest string that Redis stores together with its header. */
@@ -96,16 +86,6 @@ const noFrequencies =
 const readonlyKey = { syntax: "key", flags: ["readonly"], keyUse: ["RO"], since: "2.2.3" } as const;
 
 export const objectCommands: readonly CommandEntry[] = [
-  ...operationRows("string", [
-    {
-      ...readonlyKey,
-      name: "strlen",
-      flags: ["readonly", "fast"],
-      since: "2.2.0",
-      summary: "Get the length of the value of a key",
-      plan: reading((reply, outcome) => reply.integer(lengthOf(outcome))),
-    },
-  ]),
   container(
     { name: "object", group: "generic", since: "2.2.3", summary: "Show how Redis would store a value" },
     operationRows("generic", [

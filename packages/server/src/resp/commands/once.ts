@@ -3,8 +3,7 @@
  * same for the open MULTI. If the key is a UUIDv7, it contains the time, as with `AT`.
  */
 import { ownedId } from "@quipu/state";
-import { type CommandArguments, integerAt, isWord, keyAt, nameAt } from "../../arguments/command-arguments.ts";
-import { Refusal, syntaxError } from "../../arguments/refusal.ts";
+import { type CommandArguments, integerAt, isWord, keyAt, nameAt, Refusal, syntaxError } from "@quipu/state/redis";
 import { timeOfUuid7 } from "../../common/uuid7.ts";
 import { isWaitingLock } from "../../locks/take-lock.ts";
 import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-interface.ts";

@@ -4,38 +4,27 @@
  *
  *   ADD stock -3  GETDEL offer  *5 SET price 7 EX 60
  *
- * Each operation is a command of the tables in `commands/`, whose row says how it is parsed and answered, so a new row
+ * Each operation is a command of the table in `state/redis/`, whose row says how it is parsed and answered, so a new row
  * works here at once. An operation takes its command's minimum number of words. With options, a leading `*n` gives the
  * number of words.
  */
-import { type Int64, int64Parse, invariant, SeededRandom } from "@quipu/core";
+import { type Int64, int64Parse, SeededRandom } from "@quipu/core";
 import type { Operation } from "@quipu/state";
-import { type CommandArguments, nameAt } from "../../arguments/command-arguments.ts";
-import { Refusal } from "../../arguments/refusal.ts";
-import { hasArity, hasFlag, keyIndexes } from "../base/command.ts";
-import type { CommandEntry } from "../base/connection-interface.ts";
-import type { Plan, PlanContext } from "../base/plan.ts";
+import {
+  type CommandArguments,
+  hasArity,
+  hasFlag,
+  keyIndexes,
+  nameAt,
+  type OperationCommand,
+  operationCommands,
+  type Plan,
+  type PlanContext,
+  Refusal,
+  refuseTooManyFields,
+  repeatedKeyBytes,
+} from "@quipu/state/redis";
 import { type PlannedReply, plannedReplyOf } from "../base/planned-reply.ts";
-import { counterCommands } from "./counters.ts";
-import { expiryCommands } from "./expiry.ts";
-import { hashCommands, refuseTooManyFields, repeatedKeyBytes } from "./hashes.ts";
-import { holdCommands } from "./holds.ts";
-import { keyCommands } from "./keys.ts";
-import { lockCommands } from "./locks.ts";
-import { objectCommands } from "./objects.ts";
-import { stringCommands } from "./strings.ts";
-
-/** The commands that consist of one operation. */
-export const operationCommands: readonly CommandEntry[] = [
-  ...stringCommands,
-  ...counterCommands,
-  ...keyCommands,
-  ...objectCommands,
-  ...expiryCommands,
-  ...hashCommands,
-  ...holdCommands,
-  ...lockCommands,
-];
 
 /**
  * The operation commands that name their keys, by name. Commands on whole databases cannot be in a transaction over
@@ -66,7 +55,7 @@ function pack(name: Uint8Array): number {
   return packed;
 }
 
-function entryAt(args: CommandArguments, index: number): CommandEntry | undefined {
+function entryAt(args: CommandArguments, index: number): OperationCommand | undefined {
   const word = args[index];
   if (word !== undefined && word.length <= 4) return byPackedName.get(pack(word));
   return byName.get(nameAt(args, index) ?? "");
@@ -75,7 +64,7 @@ function entryAt(args: CommandArguments, index: number): CommandEntry | undefine
 const asterisk = 42;
 
 interface FoundOperation {
-  readonly entry: CommandEntry;
+  readonly entry: OperationCommand;
   /** The words of the operation, the command's name first. */
   readonly words: CommandArguments;
   /** Index of the first word. */
@@ -128,7 +117,7 @@ export interface NamedWords {
 }
 
 /** Commands on named keys only use the database of the context. */
-const noContext = { random: new SeededRandom(0), isFlushAllowed: false };
+const random = new SeededRandom(0);
 
 /** Plans a single operation. Throws a Refusal that says what is wrong. */
 export function planOperation(words: CommandArguments, database: number): Plan {
@@ -136,12 +125,7 @@ export function planOperation(words: CommandArguments, database: number): Plan {
   if (entry === undefined || !hasArity(entry, words.length)) {
     throw new Refusal("ERR this is not a command on keys, or some of its arguments are missing");
   }
-  return planEntry(entry, words, { database, ...noContext });
-}
-
-function planEntry({ action }: CommandEntry, words: CommandArguments, context: PlanContext): Plan {
-  invariant(action.type === "state", `a command with the action ${action.type} is not an operation`);
-  return action.plan(words, context);
+  return entry.action.plan(words, { database, random });
 }
 
 /** A list of operations, each with its planned reply. */
@@ -154,7 +138,7 @@ export class OperationList {
 
   /** `owner` names the kind of list in error messages. A transaction also refuses commands that cannot be undone. */
   constructor(database: number, owner: "batch" | "transaction") {
-    this.#context = { database, ...noContext };
+    this.#context = { database, random };
     this.#owner = owner;
   }
 
@@ -172,7 +156,7 @@ export class OperationList {
     }
     this.#repeatedKeyBytes += repeatedKeyBytes(found.entry.name, found.words);
     refuseTooManyFields(this.#repeatedKeyBytes);
-    const plan = planEntry(found.entry, found.words, this.#context);
+    const plan = found.entry.action.plan(found.words, this.#context);
     if (this.#owner === "transaction" && hasFlag(found.entry, "no_multi")) {
       throw new Refusal(
         `ERR ${found.entry.name.toUpperCase()} cannot be undone, so it is not possible in a transaction`,

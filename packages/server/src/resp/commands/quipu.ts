@@ -2,8 +2,7 @@
 import { type Lsn, lsn } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
 import { presentMsOf, type ShardPositions } from "@quipu/shard";
-import { type CommandArguments, integerAt, keywordAt, textAt } from "../../arguments/command-arguments.ts";
-import { Refusal, syntaxError } from "../../arguments/refusal.ts";
+import { type CommandArguments, integerAt, keywordAt, Refusal, syntaxError, textAt } from "@quipu/state/redis";
 import { sessionLifetimeMsDefault, sessionLifetimeMsMax } from "../../common/limits.ts";
 import type { CommandEntry, ReadMode, RespConnection } from "../base/connection-interface.ts";
 import { makeSessionId } from "../base/session-id.ts";

@@ -3,8 +3,17 @@ import { int64Format } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
 import { presentMsOf } from "@quipu/shard";
 import { decodeRules, decodeWindow, type OutcomeValue, type Rule } from "@quipu/state";
-import { type CommandArguments, isWord, keyAt } from "../../arguments/command-arguments.ts";
-import { syntaxError } from "../../arguments/refusal.ts";
+import {
+  type CommandArguments,
+  formatBulk,
+  formatByContext,
+  isWord,
+  keyAt,
+  operationRows,
+  type ShowOutcome,
+  syntaxError,
+  writeReply,
+} from "@quipu/state/redis";
 import { changeRules } from "../../rules/change-rules.ts";
 import { formatDuration } from "../../rules/durations.ts";
 import {
@@ -19,9 +28,6 @@ import { windowText } from "../../rules/window-words.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 import { replyAfter } from "../base/deferred-reply.ts";
-import { operationRows } from "../base/operation-command.ts";
-import type { Show } from "../base/planned-reply.ts";
-import { formatBulk, formatByContext, writeOutcome } from "../base/reply-format.ts";
 
 const isAt =
   (prefix: Uint8Array) =>
@@ -79,7 +85,7 @@ function deleteRule(connection: RespConnection, args: CommandArguments): void {
 }
 
 /** Writes [prefix, properties] for each rule. */
-const showRules: Show = (reply, outcome) => {
+const showRules: ShowOutcome = (reply, outcome) => {
   const { rules } = outcome.type === "bytes" ? decodeRules(outcome.value) : { rules: [] };
   reply.arrayHeader(rules.length);
   for (const rule of rules) {
@@ -90,14 +96,14 @@ const showRules: Show = (reply, outcome) => {
 };
 
 /** Writes [property, value, prefix] for each property. */
-const showRule: Show = (reply, outcome) => {
+const showRule: ShowOutcome = (reply, outcome) => {
   const lines = ruleLines(outcome);
   reply.arrayHeader(lines.length);
   for (const { property, value, prefix } of lines) {
     reply.arrayHeader(3);
     reply.bulkText(property);
     reply.bulkText(value);
-    writeOutcome(reply, prefix, formatBulk);
+    writeReply(reply, prefix, formatBulk);
   }
 };
 

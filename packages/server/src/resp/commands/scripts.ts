@@ -2,13 +2,21 @@
 import { createHash } from "node:crypto";
 import type { RespWriter } from "@quipu/protocol";
 import { type OutcomeValue, scriptBytesMax } from "@quipu/state";
-import { type CommandArguments, integerAt, keyAt, keywordAt, textAt } from "../../arguments/command-arguments.ts";
-import { Refusal } from "../../arguments/refusal.ts";
+import {
+  type CommandArguments,
+  formatByContext,
+  formatStatus,
+  integerAt,
+  keyAt,
+  keywordAt,
+  type Plan,
+  Refusal,
+  textAt,
+} from "@quipu/state/redis";
 import type { CommandEntry } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
-import type { Plan, PlanCommand } from "../base/plan.ts";
+import type { PlanCommand } from "../base/plan.ts";
 import type { Show } from "../base/planned-reply.ts";
-import { formatByContext, formatStatus } from "../base/reply-format.ts";
 
 /** Index of the number of keys in EVAL and EVALSHA. */
 const keyCountAt = 2;
@@ -32,7 +40,7 @@ function sourceAt(args: CommandArguments, index: number): Uint8Array {
 }
 
 function planCall(type: "runScript" | "readScript", isByHash: boolean): PlanCommand {
-  return (args, { database, scripts }): Plan => {
+  return (args, { database, scripts }): Plan<RespWriter> => {
     const keyCount = integerAt(args, keyCountAt);
     if (keyCount > args.length - keyCountAt - 1) {
       throw new Refusal("ERR Number of keys can't be greater than number of args");

@@ -1,16 +1,24 @@
 /** Commands about the server: INFO, TIME, ROLE, FLUSHDB, FLUSHALL, WAIT. */
 import { presentMsOf } from "@quipu/shard";
-import { type CommandArguments, int64At, integerAt, keywordAt, namesFrom } from "../../arguments/command-arguments.ts";
-import { Refusal, syntaxError } from "../../arguments/refusal.ts";
+import {
+  type CommandArguments,
+  formatStatus,
+  int64At,
+  integerAt,
+  keywordAt,
+  type Plan,
+  Refusal,
+  syntaxError,
+} from "@quipu/state/redis";
+import { namesFrom } from "../../arguments/command-arguments.ts";
 import type { CommandEntry } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 import { infoText } from "../base/info.ts";
-import type { Plan, PlanContext } from "../base/plan.ts";
-import { formatStatus } from "../base/reply-format.ts";
+import type { ConnectionContext } from "../base/plan.ts";
 
 /** Plans FLUSHDB or FLUSHALL. If flushing is not allowed, it replies NOPERM, as Redis does for a forbidden command. */
 function planFlush(command: "flushdb" | "flushall") {
-  return (args: CommandArguments, { database, isFlushAllowed }: PlanContext): Plan => {
+  return (args: CommandArguments, { database, isFlushAllowed }: ConnectionContext): Plan => {
     if (args.length > 2) throw syntaxError();
     if (args.length === 2 && keywordAt(args, 1) !== "ASYNC" && keywordAt(args, 1) !== "SYNC") throw syntaxError();
     if (!isFlushAllowed) {

@@ -3,8 +3,8 @@
  * needs WATCH and retries, and an operation that fails does not stop the others.
  */
 import type { SessionCommand, TransactionCommand } from "@quipu/state";
+import { formatByContext } from "@quipu/state/redis";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
-import { formatByContext } from "../base/reply-format.ts";
 import { keysOfTransaction, readTransaction } from "./transaction-words.ts";
 
 export const strictTransactionName = "q.transaction";

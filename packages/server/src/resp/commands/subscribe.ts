@@ -1,8 +1,9 @@
 /** `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE` and `PUNSUBSCRIBE`, for the notifications in subscriptions.ts. */
 import { QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
-import { type CommandArguments, shortPattern } from "../../arguments/command-arguments.ts";
-import { failureText, Refusal } from "../../arguments/refusal.ts";
+import { type CommandArguments, Refusal } from "@quipu/state/redis";
+import { shortPattern } from "../../arguments/command-arguments.ts";
+import { failureText } from "../../arguments/refusal.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { type Subscriptions, subscriptionsMax, subscriptionsOf } from "../base/subscriptions.ts";
 

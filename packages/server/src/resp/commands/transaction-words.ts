@@ -5,8 +5,7 @@
  *   [PROTOCOL 2PC | 3PC]  [IF key EXISTS | ABSENT | EQUALS n | ATLEAST n | ATMOST n | LOCKED token] …  operation …
  */
 import type { CommitProtocol, Condition, TransactionCommand } from "@quipu/state";
-import { type CommandArguments, int64At, isWord, keyAt } from "../../arguments/command-arguments.ts";
-import { Refusal, syntaxError } from "../../arguments/refusal.ts";
+import { type CommandArguments, int64At, isWord, keyAt, Refusal, syntaxError } from "@quipu/state/redis";
 import { transactionOperationsMax } from "../../common/limits.ts";
 import type { ReplyContext } from "../base/plan.ts";
 import { transactionReply } from "../base/planned-reply.ts";

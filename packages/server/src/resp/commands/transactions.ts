@@ -6,13 +6,11 @@ import { lsn, type QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
 import { divideMulti } from "@quipu/shard";
 import { isOnDatabase, type OutcomeValue, type Position, type TransactionCommand } from "@quipu/state";
-import { type CommandArguments, keysFrom } from "../../arguments/command-arguments.ts";
-import { failureText, Refusal } from "../../arguments/refusal.ts";
-import type { CommandFlag } from "../base/command.ts";
+import { type CommandArguments, type CommandFlag, formatByContext, keysFrom, Refusal } from "@quipu/state/redis";
+import { failureText } from "../../arguments/refusal.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import type { ReplyContext } from "../base/plan.ts";
 import { transactionReply } from "../base/planned-reply.ts";
-import { formatByContext } from "../base/reply-format.ts";
 import { planTransaction } from "../base/transaction-plan.ts";
 
 export interface BuiltTransaction {

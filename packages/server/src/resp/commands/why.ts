@@ -4,8 +4,7 @@
  */
 import { type ErrorCode, type Int64, int64Parse, QuipuError } from "@quipu/core";
 import { encodeUtf8, type RespWriter } from "@quipu/protocol";
-import { type CommandArguments, integerAt, keyAt, keywordAt, textAt } from "../../arguments/command-arguments.ts";
-import { Refusal, syntaxError } from "../../arguments/refusal.ts";
+import { type CommandArguments, integerAt, keyAt, keywordAt, Refusal, syntaxError, textAt } from "@quipu/state/redis";
 import { askHistory } from "../../history/ask-history.ts";
 import type { HistoryDocument, ListedChange } from "../../history/history-document.ts";
 import { changesDefault, changesMax, lookBackMsDefault } from "../../history/history-limits.ts";

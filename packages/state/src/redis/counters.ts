@@ -3,7 +3,11 @@
  * own `Q.BOUND` and `Q.CAS`.
  */
 import { type Int64, int64Compare, int64Negate } from "@quipu/core";
-import { type ExpiryChange, isThrottleRate, type WriteOperation } from "@quipu/state";
+import type { ExpiryChange } from "../common/codec-fields.ts";
+import type { AddWithin } from "../operations/add-within.ts";
+import type { CompareAndSet } from "../operations/compare-and-set.ts";
+import type { WriteOperation } from "../operations/operations.ts";
+import { isThrottleRate } from "../operations/throttle.ts";
 import {
   type CommandArguments,
   expiryAt,
@@ -14,13 +18,16 @@ import {
   isWord,
   keyAt,
   keywordAt,
+  notAFloatText,
+  notAnIntegerText,
+  Refusal,
   requireOptionValue,
-} from "../../arguments/command-arguments.ts";
-import { notAFloatText, notAnIntegerText, Refusal, syntaxError, wrongArity } from "../../arguments/refusal.ts";
-import type { CommandEntry } from "../base/connection-interface.ts";
-import { operationRows } from "../base/operation-command.ts";
-import type { Plan, PlanContext } from "../base/plan.ts";
-import { formatBulk, formatDoubles, formatInteger } from "../base/reply-format.ts";
+  syntaxError,
+  textAt,
+  wrongArity,
+} from "./arguments.ts";
+import { formatBulk, formatDoubles, formatInteger } from "./reply-format.ts";
+import { type OperationCommand, operationRows, type Plan, type PlanContext } from "./rows.ts";
 
 function planAdd(args: CommandArguments, database: number, delta: Int64): Plan {
   return { operation: { type: "add", database, key: keyAt(args, 1), delta }, format: formatInteger };
@@ -92,9 +99,6 @@ function planIncrex(args: CommandArguments, { database }: PlanContext): Plan {
   return { operation, format: options.isDecimal ? formatDoubles : formatInteger };
 }
 
-type AddWithin = Extract<WriteOperation, { readonly type: "addWithin" }>;
-type CompareAndSet = Extract<WriteOperation, { readonly type: "compareAndSet" }>;
-
 function integerBy(args: CommandArguments, { by, lower, upper }: IncrexOptions): AddWithin["by"] {
   const bounds = {
     lower: lower === undefined ? null : int64At(args, lower),
@@ -111,7 +115,7 @@ function decimalBy(args: CommandArguments, { by, lower, upper }: IncrexOptions):
     lower: lower === undefined ? null : decimalAt(args, lower),
     upper: upper === undefined ? null : decimalAt(args, upper),
   };
-  if (lower !== undefined && upper !== undefined && Number(asText(args, lower)) > Number(asText(args, upper))) {
+  if (lower !== undefined && upper !== undefined && Number(textAt(args, lower)) > Number(textAt(args, upper))) {
     throw new Refusal(crossedBoundsText);
   }
   return { type: "decimal", increment: decimalAt(args, by as number), ...bounds };
@@ -119,13 +123,9 @@ function decimalBy(args: CommandArguments, { by, lower, upper }: IncrexOptions):
 
 const crossedBoundsText = "ERR LBOUND can't be greater than UBOUND";
 
-function asText(args: CommandArguments, index: number): string {
-  return new TextDecoder("latin1").decode(args[index]);
-}
-
 /** Returns a decimal argument after checking only that it is a number. The state machine parses the exact decimal. */
 function decimalAt(args: CommandArguments, index: number): Uint8Array {
-  const text = asText(args, index);
+  const text = textAt(args, index);
   if (!/^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$/.test(text)) throw new Refusal(notAFloatText);
   return args[index] as Uint8Array;
 }
@@ -188,7 +188,7 @@ function planThrottle(args: CommandArguments, { database }: PlanContext): Plan {
 const noSuchRateText =
   "ERR count and period must be at least 1 and max_burst at least 0, and all tokens must come back within 100 years";
 
-export const counterCommands: readonly CommandEntry[] = operationRows("string", [
+export const counterCommands: readonly OperationCommand[] = operationRows("string", [
   {
     name: "incr",
     syntax: "key",
@@ -235,6 +235,7 @@ export const counterCommands: readonly CommandEntry[] = operationRows("string", 
   },
   {
     name: "increx",
+    isUnknownToScripts: true,
     syntax:
       "key [BYFLOAT decimal | BYINT integer] [LBOUND lowerbound] [UBOUND upperbound] [SATURATE] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] [ENX]",
     flags: ["write", "denyoom", "fast"],

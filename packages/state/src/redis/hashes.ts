@@ -3,38 +3,34 @@
  * so its operations are those of counters and strings, under the name of the field.
  */
 import type { Int64 } from "@quipu/core";
-import { type ExpiryChange, fieldName, fieldNameBytes, type KeyName, type Operation } from "@quipu/state";
+import type { ExpiryChange } from "../common/codec-fields.ts";
+import { fieldName, fieldNameBytes } from "../common/field-name.ts";
+import type { KeyName } from "../common/keys.ts";
+import type { Operation } from "../operations/operations.ts";
 import {
   type CommandArguments,
   expiryCleared,
   int64At,
   keyAt,
   keywordAt,
+  Refusal,
   requireOptionValue,
+  syntaxError,
   valueAt,
-} from "../../arguments/command-arguments.ts";
-import { Refusal, syntaxError, wrongArity } from "../../arguments/refusal.ts";
-import {
-  keyBytesMax,
-  repeatedKeyBytesMax,
-  repeatedKeyBytesMin,
-  requestKeysMax,
-  scanCountMax,
-} from "../../common/limits.ts";
-import type { CommandEntry } from "../base/connection-interface.ts";
-import { operationRows } from "../base/operation-command.ts";
-import type { Plan, PlanContext } from "../base/plan.ts";
-import type { Show } from "../base/planned-reply.ts";
+  wrongArity,
+} from "./arguments.ts";
+import { cursorAt } from "./keys.ts";
+import { keyBytesMax, repeatedKeyBytesMax, repeatedKeyBytesMin, requestKeysMax, scanCountMax } from "./limits.ts";
 import {
   formatBulk,
   formatByContext,
   formatInteger,
   formatStatus,
   formatWhetherSet,
-  writeOutcome,
-} from "../base/reply-format.ts";
-import { cursorAt } from "./keys.ts";
-import { lengthOf } from "./objects.ts";
+  writeReply,
+} from "./reply-format.ts";
+import { type OperationCommand, operationRows, type Plan, type PlanContext, type ShowOutcome } from "./rows.ts";
+import { showLength } from "./strings.ts";
 
 /** The name of the field at `index`. The hash is always the first argument. */
 function fieldAt(args: CommandArguments, { database }: PlanContext, index: number): KeyName {
@@ -54,11 +50,15 @@ const wordsPerField: ReadonlyMap<string, number> = new Map([
   ["hset", 2],
 ]);
 
-/** Returns the bytes that a command's fields after the first add to its size, because each field repeats the key. */
-export function repeatedKeyBytes(name: string, args: CommandArguments): number {
+/** Returns the number of a command's fields after the first. The name of each repeats the key. */
+export function keyRepetitions(name: string, args: CommandArguments): number {
   const words = wordsPerField.get(name);
-  if (words === undefined) return 0;
-  return Math.max((args[1] as Uint8Array).length, repeatedKeyBytesMin) * (Math.ceil((args.length - 2) / words) - 1);
+  return words === undefined ? 0 : Math.ceil((args.length - 2) / words) - 1;
+}
+
+/** Returns the bytes that the repetitions of the key add to the size of a command. */
+export function repeatedKeyBytes(name: string, args: CommandArguments): number {
+  return Math.max(args[1]?.length ?? 0, repeatedKeyBytesMin) * keyRepetitions(name, args);
 }
 
 /** Throws a Refusal if a request names too many fields. `bytes` is its {@link repeatedKeyBytes}. */
@@ -104,10 +104,10 @@ function planSetIfAbsent(args: CommandArguments, context: PlanContext): Plan {
 }
 
 /** Writes fields and values as a map in RESP3, and as an array in RESP2. */
-const showMap: Show = (reply, outcome) => {
+const showMap: ShowOutcome = (reply, outcome) => {
   const items = outcome.type === "array" ? outcome.items : [];
   reply.mapHeader(items.length / 2);
-  for (const item of items) writeOutcome(reply, item, formatBulk);
+  for (const item of items) writeReply(reply, item, formatBulk);
 };
 
 function planFields(what: "all" | "names" | "values") {
@@ -149,7 +149,7 @@ const readAll = {
   complexity: "O(N) where N is the size of the hash",
 } as const;
 
-export const hashCommands: readonly CommandEntry[] = operationRows("hash", [
+export const hashCommands: readonly OperationCommand[] = operationRows("hash", [
   {
     ...changed,
     name: "hincrby",
@@ -220,6 +220,7 @@ export const hashCommands: readonly CommandEntry[] = operationRows("hash", [
   {
     ...read,
     name: "hstrlen",
+    isUnknownToScripts: true,
     syntax: "key field",
     keyUse: ["RO"],
     since: "3.2.0",
@@ -227,7 +228,7 @@ export const hashCommands: readonly CommandEntry[] = operationRows("hash", [
     plan: (args, context) => ({
       operation: { type: "get", ...fieldAt(args, context, 2) },
       format: formatByContext,
-      show: (reply, outcome) => reply.integer(lengthOf(outcome)),
+      show: showLength,
     }),
   },
   {
@@ -256,6 +257,7 @@ export const hashCommands: readonly CommandEntry[] = operationRows("hash", [
   { ...readAll, name: "hvals", summary: "Get all values of a hash", plan: planFields("values") },
   {
     name: "hscan",
+    isUnknownToScripts: true,
     syntax: "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
     flags: ["readonly"],
     since: "2.8.0",

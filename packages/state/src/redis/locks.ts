@@ -3,13 +3,10 @@
  *
  *   Q.LOCK job:7 30000 WAIT 5000      the fencing token, or null       Q.RENEW job:7 12 30000      Q.UNLOCK job:7 12
  */
-import { defaultLimits } from "@quipu/state";
-import { type CommandArguments, integerAt, keywordAt, textAt } from "../../arguments/command-arguments.ts";
-import { Refusal, syntaxError } from "../../arguments/refusal.ts";
-import type { CommandEntry } from "../base/connection-interface.ts";
-import { operationRows } from "../base/operation-command.ts";
-import type { Plan, PlanContext } from "../base/plan.ts";
-import { formatInteger } from "../base/reply-format.ts";
+import { defaultLimits } from "../common/limits.ts";
+import { type CommandArguments, integerAt, keywordAt, Refusal, syntaxError, textAt } from "./arguments.ts";
+import { formatInteger } from "./reply-format.ts";
+import { type OperationCommand, operationRows, type Plan, type PlanContext } from "./rows.ts";
 
 const { lockNameBytesMax: nameBytesMax, lockTimeMaxMs: timeMaxMs, lockHoldersMax: holdersMax } = defaultLimits;
 
@@ -89,7 +86,7 @@ function planList(args: CommandArguments, { database }: PlanContext): Plan {
 const listedUsually = 100;
 const listedMax = 10_000;
 
-export const lockCommands: readonly CommandEntry[] = operationRows("quipu", [
+export const lockCommands: readonly OperationCommand[] = operationRows("quipu", [
   {
     name: "q.lock",
     syntax: "key milliseconds [WAIT milliseconds] [SHARED | PERMITS count] [OWNER owner] [DELAY milliseconds]",

@@ -1,17 +1,8 @@
 /** Commands on the expiry of keys: EXPIRE, TTL, PERSIST and similar ones. */
-import type { ExpireConditions } from "@quipu/state";
-import {
-  anyExpiryAt,
-  type CommandArguments,
-  type ExpiryUnit,
-  keyAt,
-  keywordAt,
-  textAt,
-} from "../../arguments/command-arguments.ts";
-import { Refusal } from "../../arguments/refusal.ts";
-import type { CommandEntry } from "../base/connection-interface.ts";
-import { type OperationRow, operationRows } from "../base/operation-command.ts";
-import { formatInteger } from "../base/reply-format.ts";
+import type { ExpireConditions } from "../operations/expire.ts";
+import { anyExpiryAt, type CommandArguments, type ExpiryUnit, keyAt, keywordAt, Refusal, textAt } from "./arguments.ts";
+import { formatInteger } from "./reply-format.ts";
+import { type OperationCommand, type OperationRow, operationRows } from "./rows.ts";
 
 function conditionsFrom(args: CommandArguments, from: number): ExpireConditions {
   const given = new Set<string>();
@@ -76,7 +67,7 @@ function timeToLive(name: string, unit: "ms" | "s", absolute: boolean, since: st
   };
 }
 
-export const expiryCommands: readonly CommandEntry[] = operationRows("generic", [
+export const expiryCommands: readonly OperationCommand[] = operationRows("generic", [
   expire("expire", "EX", "1.0.0", "Set a key's time to live in seconds"),
   expire("pexpire", "PX", "2.6.0", "Set a key's time to live in milliseconds"),
   expire("expireat", "EXAT", "1.2.0", "Set the expiration of a key as a UNIX time in seconds"),

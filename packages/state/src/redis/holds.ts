@@ -4,8 +4,10 @@
  *
  *   Q.HOLD cart:17:a 600000 ADD stock:7 -2      Q.SETTLE cart:17:a      Q.RELEASE cart:17:a
  */
-import type { Int64 } from "@quipu/core";
-import { defaultLimits, type OutcomeValue } from "@quipu/state";
+import { stringOfBytes } from "@quipu/core";
+import { defaultLimits } from "../common/limits.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import type { Amount } from "../tables/holds/hold.ts";
 import {
   type CommandArguments,
   int64At,
@@ -13,25 +15,18 @@ import {
   keyAt,
   keysFrom,
   keywordAt,
+  Refusal,
+  syntaxError,
   textAt,
-} from "../../arguments/command-arguments.ts";
-import { Refusal, syntaxError } from "../../arguments/refusal.ts";
-import type { CommandEntry } from "../base/connection-interface.ts";
-import { operationRows } from "../base/operation-command.ts";
-import type { Plan, PlanContext } from "../base/plan.ts";
-import type { Show } from "../base/planned-reply.ts";
-import { formatByContext, formatInteger, writeOutcome } from "../base/reply-format.ts";
+} from "./arguments.ts";
+import { formatByContext, formatInteger, writeReply } from "./reply-format.ts";
+import { type OperationCommand, operationRows, type Plan, type PlanContext, type ShowOutcome } from "./rows.ts";
 
 const {
   holdLifetimeMaxMs: lifetimeMaxMs,
   holdNameBytesMax: nameBytesMax,
   holdCountersMax: countersMax,
 } = defaultLimits;
-
-interface Amount {
-  readonly key: Uint8Array;
-  readonly delta: Int64;
-}
 
 /** Parses repeated `ADD key increment`, from index `from` to the end. */
 function amountsFrom(args: CommandArguments, from: number): readonly Amount[] {
@@ -41,7 +36,7 @@ function amountsFrom(args: CommandArguments, from: number): readonly Amount[] {
     if (keywordAt(args, at) !== "ADD") throw new Refusal(`ERR expected ADD key increment, not ${textAt(args, at)}`);
     if (at + 2 >= args.length) throw new Refusal("ERR ADD needs a key and an increment");
     const key = keyAt(args, at + 1);
-    const name = Buffer.from(key).toString("latin1");
+    const name = stringOfBytes(key);
     if (seen.has(name)) throw new Refusal("ERR a hold names each counter once; add up the amounts");
     seen.add(name);
     amounts.push({ key, delta: int64At(args, at + 2) });
@@ -155,25 +150,25 @@ const infoNames = [
  * Writes the reply to `Q.INFO key`: a map, or null. The value is an integer or a byte string; properties that the key
  * does not have are null.
  */
-const showInfo: Show = (reply, outcome) => {
+const showInfo: ShowOutcome = (reply, outcome) => {
   if (outcome.type !== "array") return reply.null();
   reply.mapHeader(infoNames.length);
   for (const [index, name] of infoNames.entries()) {
     const item = outcome.items[index] as OutcomeValue;
     reply.bulkText(name);
     if (name === "expires-at-ms" && item.type === "integer" && item.value < 0) reply.null();
-    else writeOutcome(reply, item, formatInteger);
+    else writeReply(reply, item, formatInteger);
   }
 };
 
 /** Writes the reply to Q.AVAILABLE: the amount for one key, an array for several. */
-const showAvailable: Show = (reply, outcome) => {
+const showAvailable: ShowOutcome = (reply, outcome) => {
   const [first] = outcome.type === "array" ? outcome.items : [];
   const isOne = outcome.type === "array" && outcome.items.length === 1 && first !== undefined;
-  writeOutcome(reply, isOne ? first : outcome, formatInteger);
+  writeReply(reply, isOne ? first : outcome, formatInteger);
 };
 
-export const holdCommands: readonly CommandEntry[] = operationRows("quipu", [
+export const holdCommands: readonly OperationCommand[] = operationRows("quipu", [
   {
     name: "q.hold",
     syntax: "key milliseconds [OWNER owner] [UPTO] ADD key increment [ADD key increment ...]",

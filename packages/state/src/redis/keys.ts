@@ -1,21 +1,20 @@
 /** Commands on keys with any value: existence, deletion, listing. */
-import { scanCursorEnd } from "@quipu/state";
+import { scanCursorEnd } from "../storage/scan-cursor.ts";
 import {
   type CommandArguments,
   int64At,
   keyAt,
   keysFrom,
   keywordAt,
+  Refusal,
   requireOptionValue,
+  syntaxError,
   textAt,
   valueAt,
-} from "../../arguments/command-arguments.ts";
-import { Refusal, syntaxError } from "../../arguments/refusal.ts";
-import { scanCountMax } from "../../common/limits.ts";
-import type { CommandEntry } from "../base/connection-interface.ts";
-import { operationRows } from "../base/operation-command.ts";
-import type { Plan, PlanContext } from "../base/plan.ts";
-import { formatBulk, formatInteger, formatScanOfNothing, formatType } from "../base/reply-format.ts";
+} from "./arguments.ts";
+import { scanCountMax } from "./limits.ts";
+import { formatBulk, formatInteger, formatScanOfNothing, formatType } from "./reply-format.ts";
+import { type OperationCommand, operationRows, type Plan, type PlanContext } from "./rows.ts";
 
 /** The default COUNT of SCAN, as in Redis. */
 const scanCountDefault = 10;
@@ -49,7 +48,7 @@ function planScan(args: CommandArguments, { database }: PlanContext): Plan {
 
 /** Parses a cursor. Redis accepts unsigned 64-bit decimals; one above Quipu's last cursor means the end. */
 export function cursorAt(args: CommandArguments, index: number): number {
-  const text = new TextDecoder("latin1").decode(args[index]);
+  const text = textAt(args, index);
   if (!/^\d{1,20}$/.test(text) || BigInt(text) > 0xffff_ffff_ffff_ffffn) throw new Refusal("ERR invalid cursor");
   return Math.min(Number(text), scanCursorEnd);
 }
@@ -80,7 +79,7 @@ function planRename(ifAbsent: boolean) {
   });
 }
 
-export const keyCommands: readonly CommandEntry[] = operationRows("generic", [
+export const keyCommands: readonly OperationCommand[] = operationRows("generic", [
   {
     name: "del",
     syntax: "key [key ...]",
@@ -93,6 +92,7 @@ export const keyCommands: readonly CommandEntry[] = operationRows("generic", [
   },
   {
     name: "delex",
+    isUnknownToScripts: true,
     syntax: "key [IFEQ value | IFNE value]",
     flags: ["write", "fast"],
     keyUse: ["RW delete variable_flags"],

@@ -1,5 +1,6 @@
 /** Commands on strings: `GET`, `SET` and similar ones (https://redis.io/docs/latest/commands/?group=string). */
-import type { ExpiryChange, WriteOperation } from "@quipu/state";
+import type { ExpiryChange } from "../common/codec-fields.ts";
+import type { WriteOperation } from "../operations/operations.ts";
 import {
   type CommandArguments,
   expiryAt,
@@ -10,14 +11,14 @@ import {
   keyAt,
   keysFrom,
   keywordAt,
+  Refusal,
   requireOptionValue,
+  syntaxError,
   valueAt,
-} from "../../arguments/command-arguments.ts";
-import { Refusal, syntaxError, wrongArity } from "../../arguments/refusal.ts";
-import type { CommandEntry } from "../base/connection-interface.ts";
-import { operationRows } from "../base/operation-command.ts";
-import type { Plan, PlanContext } from "../base/plan.ts";
-import { formatBulk, formatInteger, formatStatus, formatWhetherSet } from "../base/reply-format.ts";
+  wrongArity,
+} from "./arguments.ts";
+import { formatBulk, formatByContext, formatInteger, formatStatus, formatWhetherSet } from "./reply-format.ts";
+import { type OperationCommand, operationRows, type Plan, type PlanContext, type ShowOutcome } from "./rows.ts";
 
 type SetOperation = Extract<WriteOperation, { readonly type: "set" }>;
 
@@ -124,7 +125,13 @@ function planSetMany(command: "mset" | "msetnx") {
   };
 }
 
-export const stringCommands: readonly CommandEntry[] = operationRows("string", [
+/** Writes the length of a value: the reply to STRLEN and HSTRLEN. */
+export const showLength: ShowOutcome = (reply, outcome) => {
+  if (outcome.type === "bytes") reply.integer(outcome.value.length);
+  else reply.integer(outcome.type === "integer" ? outcome.value.toString().length : 0);
+};
+
+export const stringCommands: readonly OperationCommand[] = operationRows("string", [
   {
     name: "get",
     syntax: "key",
@@ -184,6 +191,19 @@ export const stringCommands: readonly CommandEntry[] = operationRows("string", [
     plan: (args, { database }) => ({
       operation: { type: "append", database, key: keyAt(args, 1), value: valueAt(args, 2) },
       format: formatInteger,
+    }),
+  },
+  {
+    name: "strlen",
+    syntax: "key",
+    flags: ["readonly", "fast"],
+    keyUse: ["RO"],
+    since: "2.2.0",
+    summary: "Get the length of the value of a key",
+    plan: (args, { database }) => ({
+      operation: { type: "get", database, key: keyAt(args, 1) },
+      format: formatByContext,
+      show: showLength,
     }),
   },
   {

@@ -1,0 +1,9 @@
+/** The Redis commands on data: words to operation, and outcome to reply. */
+export * from "./arguments.ts";
+export * from "./command-syntax.ts";
+export * from "./limits.ts";
+export * from "./reply-format.ts";
+export * from "./rows.ts";
+export * from "./table.ts";
+export { refuseTooManyFields, repeatedKeyBytes } from "./hashes.ts";
+export { lockNameAt, tokenAt } from "./locks.ts";

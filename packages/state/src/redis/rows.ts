@@ -1,0 +1,168 @@
+/**
+ * The rows of the command table. A row says how a command is checked and described to clients. A row of a command on
+ * data also has a plan: how its words become one operation, and how the outcome becomes its reply.
+ */
+import type { Random } from "@quipu/core";
+import type { OutcomeValue } from "../common/outcome.ts";
+import type { Operation } from "../operations/operations.ts";
+import type { CommandArguments } from "./arguments.ts";
+import { type CommandArgument, leastWords, readSyntax } from "./command-syntax.ts";
+import type { ReplyFormat, ReplyWriter } from "./reply-format.ts";
+
+/** Flags with the names of COMMAND INFO. `no_multi`: not allowed inside MULTI. `no_auth`: allowed before AUTH. */
+export type CommandFlag =
+  | "readonly"
+  | "write"
+  | "denyoom"
+  | "admin"
+  | "noscript"
+  | "loading"
+  | "stale"
+  | "fast"
+  | "no_auth"
+  | "no_multi"
+  | "movablekeys"
+  | "skip_slowlog"
+  | "blocking"
+  | "allow_busy"
+  | "skip_monitor"
+  | "pubsub"
+  | "no_mandatory_keys";
+
+/** Categories of Redis' access control lists that do not follow from the flags. */
+export type CommandCategory =
+  | "admin"
+  | "keyspace"
+  | "hash"
+  | "string"
+  | "connection"
+  | "transaction"
+  | "dangerous"
+  | "quipu";
+
+export type CommandGroup =
+  | "connection"
+  | "server"
+  | "hash"
+  | "string"
+  | "generic"
+  | "transactions"
+  | "cluster"
+  | "scripting"
+  | "pubsub"
+  | "quipu";
+
+/** Everything about a command but what it does. */
+export interface CommandDescription {
+  /** Lower case; a subcommand is `client|id`. */
+  readonly name: string;
+  /** A shorter name, which only Q.TRANSACTION and Q.BATCH know. */
+  readonly shortName?: string;
+  /** The command's arguments in the format of command-syntax.ts. */
+  readonly syntax?: string;
+  /** The number of words, including the name. A negative number is a minimum. */
+  readonly arity: number;
+  readonly flags: readonly CommandFlag[];
+  /** First key, last key (negative: from the end), step between keys. */
+  readonly keys?: readonly [first: number, last: number, step: number];
+  /**
+   * The command's use of its keys, in the terms of COMMAND INFO, such as `RW access update`. One text for all keys, or
+   * one for each.
+   */
+  readonly keyUse?: readonly string[];
+  /** Index of a number that says how many keys follow it. */
+  readonly keyCountAt?: number;
+  /** Indexes of the keys, if `keys` cannot describe them. */
+  movableKeys?(args: CommandArguments): readonly number[];
+  readonly group: CommandGroup;
+  /** Replaces the categories that follow from the group. */
+  readonly categories?: readonly CommandCategory[];
+  readonly since: string;
+  readonly summary: string;
+  readonly complexity: string;
+}
+
+export function hasArity(entry: Pick<CommandDescription, "arity">, wordCount: number): boolean {
+  return entry.arity >= 0 ? wordCount === entry.arity : wordCount >= -entry.arity;
+}
+
+export function hasFlag(entry: Pick<CommandDescription, "flags">, flag: CommandFlag): boolean {
+  return entry.flags.includes(flag);
+}
+
+/** The indexes of the keys among the words of a command. */
+export function keyIndexes(
+  entry: Pick<CommandDescription, "keys" | "movableKeys">,
+  args: CommandArguments,
+): readonly number[] {
+  if (entry.movableKeys !== undefined) return entry.movableKeys(args);
+  if (entry.keys === undefined) return [];
+  const [first, last, step] = entry.keys;
+  const end = last < 0 ? args.length + last : last;
+  const indexes: number[] = [];
+  for (let index = first; index <= end; index += step) indexes.push(index);
+  return indexes;
+}
+
+/** An operation of the state machine, and the format of the reply. */
+export interface Plan<Writer = ReplyWriter> {
+  readonly operation: Operation;
+  readonly format: ReplyFormat;
+  /** Set with {@link formatByContext}. */
+  readonly show?: ShowOutcome<Writer>;
+}
+
+/** Writes the reply for an outcome that is not an error. */
+export type ShowOutcome<Writer = ReplyWriter> = (reply: Writer, outcome: OutcomeValue) => void;
+
+/** The context that a plan can use in addition to the command's arguments. */
+export interface PlanContext {
+  readonly database: number;
+  /** Only for commands that name no key, because scripts can call the others. */
+  readonly random: Random;
+}
+
+/** A command that is one operation. */
+export interface OperationCommand extends CommandDescription {
+  /** Set if scripts cannot call the command, although it names its keys and is not one of Quipu's own. */
+  readonly isUnknownToScripts?: true;
+  readonly action: { readonly type: "state"; readonly plan: OperationRow["plan"] };
+}
+
+type Derived = "arity" | "keys" | "group" | "complexity" | "action";
+
+export interface OperationRow
+  extends Omit<OperationCommand, Derived>, Partial<Pick<OperationCommand, "group" | "complexity">> {
+  /** Has no side effects, so it may be called again for the same command. Throws a Refusal if the words are invalid. */
+  readonly plan: (args: CommandArguments, context: PlanContext) => Plan;
+}
+
+/** Completes the rows: arity and key positions follow from the syntax. `group` is the default for rows that name none. */
+export function operationRows(group: CommandGroup, rows: readonly OperationRow[]): readonly OperationCommand[] {
+  return rows.map(({ plan, ...row }) => {
+    const all = readSyntax(row.syntax ?? "");
+    /** Index of the first argument: the name of a subcommand has two words. */
+    const first = row.name.includes("|") ? 2 : 1;
+    const words = first + leastWords(all);
+    const isOpen = all.some(({ isOptional, isMultiple }) => isOptional || isMultiple);
+    const keys = keysIn(all, first);
+    return {
+      group,
+      complexity: "O(1)",
+      ...row,
+      arity: isOpen ? -words : words,
+      ...(keys === undefined ? {} : { keys }),
+      action: { type: "state", plan },
+    };
+  });
+}
+
+/**
+ * Derives the key positions. Keys come before all other arguments: one, two, or any number, perhaps each with its
+ * value.
+ */
+function keysIn([argument, next]: readonly CommandArgument[], first: number): CommandDescription["keys"] {
+  if (argument?.type === "block" && argument.parts[0]?.type === "key") return [first, -1, argument.parts.length];
+  if (argument?.type !== "key") return undefined;
+  return argument.isMultiple ? [first, -1, 1] : [first, next?.type === "key" ? first + 1 : first, 1];
+}

@@ -1,0 +1,19 @@
+/** The table of the Redis commands on data. Clients, transactions, batches, HTTP and scripts all use these rows. */
+import { counterCommands } from "./counters.ts";
+import { expiryCommands } from "./expiry.ts";
+import { hashCommands } from "./hashes.ts";
+import { holdCommands } from "./holds.ts";
+import { keyCommands } from "./keys.ts";
+import { lockCommands } from "./locks.ts";
+import type { OperationCommand } from "./rows.ts";
+import { stringCommands } from "./strings.ts";
+
+export const operationCommands: readonly OperationCommand[] = [
+  ...stringCommands,
+  ...counterCommands,
+  ...keyCommands,
+  ...expiryCommands,
+  ...hashCommands,
+  ...holdCommands,
+  ...lockCommands,
+];
