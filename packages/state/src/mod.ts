@@ -58,8 +58,8 @@ export {
   type WriteOperation,
   writeOperation,
 } from "./operations/operations.ts";
-export type { ExpireConditions } from "./operations/expire.ts";
-export { isThrottleRate, type ThrottleRate } from "./operations/throttle.ts";
+export type { ExpireConditions } from "./operations/keys.ts";
+export { isThrottleRate, type ThrottleRate } from "./operations/counters.ts";
 export { type OutcomeValue, RunOutcome } from "./common/outcome.ts";
 export { featureLevelOf, RecordBuilder } from "./record/record.ts";
 export { eachKeyIn } from "./record/record-keys.ts";

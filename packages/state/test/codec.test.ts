@@ -3,7 +3,6 @@
  * other errors.
  */
 import { readFileSync } from "node:fs";
-import fc from "fast-check";
 import { ByteReader, ByteWriter, DecodeError, type Int64, int64Max, int64Min } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import { describe, expect, test } from "vitest";
@@ -16,15 +15,13 @@ import {
 } from "../src/common/codec-outcome.ts";
 import type { OutcomeValue } from "../src/common/outcome.ts";
 import { opcodeRun, runCountOffset, writeRun } from "../src/common/run-layout.ts";
-import { deleteKeys } from "../src/operations/delete.ts";
-import { exists } from "../src/operations/exists.ts";
-import { getMany } from "../src/operations/get-many.ts";
-import { get as getKey } from "../src/operations/get.ts";
+import { deleteKeys, exists } from "../src/operations/keys.ts";
 import { operationOpcodes, readOperation } from "../src/operations/operations.ts";
-import { setMany } from "../src/operations/set-many.ts";
+import { get as getKey, getMany, setMany } from "../src/operations/strings.ts";
 import { readCommand, writeCommand } from "../src/record/codec.ts";
 import { opcodes } from "../src/record/opcodes.ts";
 import { anyCommand, anyInt64, anyOutcome, bytesOf } from "./support/arbitraries.ts";
+import fc from "fast-check";
 
 function written(write: (writer: ByteWriter) => void): Uint8Array {
   const writer = new ByteWriter(1); // Starts at one byte, so that it has to grow often.

@@ -4,7 +4,7 @@ import { lsn } from "@quipu/core";
 import { SlotSet, slotCount } from "@quipu/routing";
 import { expect, test } from "vitest";
 import { CounterMachine } from "../src/machine/machine.ts";
-import { notedKeysMax } from "../src/operations/flush.ts";
+import { notedKeysMax } from "../src/operations/databases.ts";
 import type { Operation } from "../src/operations/operations.ts";
 import type { Command } from "../src/record/command.ts";
 import type { WatchedRecord } from "../src/watch/key-watch.ts";

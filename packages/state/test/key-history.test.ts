@@ -10,7 +10,7 @@ import { versionAt } from "../src/access/version.ts";
 import { type KeyChange } from "../src/history/key-change.ts";
 import { KeyHistory } from "../src/history/key-history.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
-import { notedKeysMax } from "../src/operations/flush.ts";
+import { notedKeysMax } from "../src/operations/databases.ts";
 import type { Command } from "../src/record/command.ts";
 import { modelScripts } from "../src/testing/model-scripts.ts";
 import { bytesOf, keyNames, tameCommand, tameOnce, tameSession, textOf } from "./support/arbitraries.ts";

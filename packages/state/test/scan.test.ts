@@ -8,7 +8,7 @@ import { describe, expect, test } from "vitest";
 import { slotPageKeys } from "../src/access/key-search.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
 import type { ReadOperation } from "../src/operations/operations.ts";
-import { pageBytesMax } from "../src/operations/scan.ts";
+import { pageBytesMax } from "../src/operations/databases.ts";
 import type { Command } from "../src/record/command.ts";
 import { scanCursor, scanCursorEnd, slotOfCursor } from "../src/storage/scan-cursor.ts";
 import { bytes, plain, type Plain } from "./bench.ts";

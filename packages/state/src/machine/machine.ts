@@ -25,7 +25,7 @@ import { failure, isZero, nil } from "../common/outcomes.ts";
 import { readRecordId, RecordHeader } from "../common/record-header.ts";
 import type { CommandPlace, Resumed } from "../common/resumed.ts";
 import { opcodeRun, readRun } from "../common/run-layout.ts";
-import type { AwaitLock } from "../operations/await-lock.ts";
+import type { AwaitLock } from "../operations/locks.ts";
 import { applyOperation } from "../operations/operations.ts";
 import { readCommand, readStep } from "../record/codec.ts";
 import { type Command, operationsOf, type SessionCommand } from "../record/command.ts";

@@ -1,34 +1,443 @@
-/** KEYS: array of keys that match a glob. */
-import { codec } from "@quipu/core";
-import { slotCount } from "@quipu/routing";
-import { Search } from "../access/key-search.ts";
-import { databaseCodec } from "../common/codec-fields.ts";
-import type { Database } from "../common/keys.ts";
-import { array, failure } from "../common/outcomes.ts";
-import { listsTogether } from "../storage/slot-lists.ts";
-import type { ReadKind } from "./kind.ts";
+/** The operations on keys with any value: existence, expiry, deletion, renaming, size. */
+import { codec, type Codec, type Int64, int64Compare, int64Parse } from "@quipu/core";
+import { changeExpiry, clearExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
+import { ownBoundsAt, refusalOfEntry } from "../access/bounds.ts";
+import { refusalOfRemoval } from "../access/hold-refusal.ts";
+import { listSteps, pageEndSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
+import { findForRead } from "../access/overdue.ts";
+import { putEntryIn } from "../access/put-content.ts";
+import { storedForm } from "../access/steps.ts";
+import { versionAt } from "../access/version.ts";
+import { int64OrNull, keyFields, type TimedExpiry, timedExpiryCodec } from "../common/codec-fields.ts";
+import { isUnbounded, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
+import { fieldOf } from "../common/field-name.ts";
+import { type KeyName, positionText } from "../common/keys.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import { array, failure, integer, isZero, nil, ok, one, textOutcome, zero } from "../common/outcomes.ts";
+import { compareBytes } from "../common/store-key.ts";
+import type { CounterStore } from "../tables/counters/counter-store.ts";
+import { expiresAt } from "../tables/rules/window-entry.ts";
+import { exemptionsOfRename } from "../users/shares.ts";
+import { pageBytesMax } from "./databases.ts";
+import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
 
-export interface Keys {
-  readonly type: "keys";
-  readonly database: Database;
-  readonly pattern: Uint8Array;
+export interface Exists extends KeyNames {
+  readonly type: "exists";
 }
 
-export const keys: ReadKind<Keys> = {
-  opcode: 71,
+/** EXISTS, TOUCH: integer; a key named twice counts twice. */
+export const exists: ReadKind<Exists> = {
+  opcode: 66,
   level: 1,
   mode: "read",
-  stepsMax: Infinity,
-  keys: null,
-  encoding: { database: databaseCodec, pattern: codec.bytes },
-  evaluate(state, { database, pattern }, bytesMax) {
-    state.budget.spend(slotCount >> 3);
-    const search = new Search(state, pattern, bytesMax);
-    const lists = state.counters.slotLists(database);
-    for (let slot = 0; lists !== undefined && slot < slotCount; slot++) {
-      if (slot % listsTogether === 0) lists.prefetch(slot);
-      if (lists.sizeOf(slot) > 0 && !search.take(lists.idsOf(slot))) return failure("VALUE_TOO_LARGE");
-    }
-    return array(search.found());
+  on: "anything",
+  keys: allKeys,
+  encoding: keysFields,
+  evaluate: (state, { database, keys }) => integer(keys.filter((key) => findForRead(state, database, key) >= 0).length),
+  hits: (outcome) => (outcome.type === "integer" ? Number(outcome.value) : 0),
+};
+
+export interface TypeOf extends KeyName {
+  readonly type: "typeOf";
+}
+
+/** TYPE: integer 0 if the key does not exist, 1 for a counter or string, 2 for a hash. */
+export const typeOf: ReadKind<TypeOf> = {
+  opcode: 67,
+  level: 1,
+  mode: "read",
+  on: "anything",
+  keys: oneKey,
+  encoding: keyFields,
+  evaluate(state, { database, key }) {
+    const id = findForRead(state, database, key);
+    if (id < 0) return zero;
+    return state.counters.fields.isHash(id) ? integer(2) : one;
   },
+  hits: (outcome) => (isZero(outcome) ? 0 : 1),
+};
+
+export interface VersionOf extends KeyName {
+  readonly type: "versionOf";
+}
+
+/**
+ * Reads the version of a key for WATCH: bytes, `lsn-index`. The version of a missing key is the position of its last
+ * removal (removals.ts).
+ */
+export const versionOf: ReadKind<VersionOf> = {
+  opcode: 74,
+  level: 1,
+  mode: "read",
+  on: "anything",
+  keys: oneKey,
+  encoding: keyFields,
+  evaluate(state, name) {
+    const { lsn, index } = versionAt(state, name);
+    return textOutcome(positionText(lsn, index));
+  },
+};
+
+export interface TimeToLive extends KeyName {
+  readonly type: "timeToLive";
+  readonly unit: "ms" | "s";
+  readonly absolute: boolean;
+}
+
+const noKey = -2;
+const noExpiry = -1;
+
+/**
+ * TTL, PTTL (remaining), EXPIRETIME, PEXPIRETIME (absolute): integer ms or s; -2 no key, -1 no expiry. Seconds round as
+ * Redis rounds them: half up.
+ */
+export const timeToLive: ReadKind<TimeToLive> = {
+  opcode: 68,
+  level: 1,
+  mode: "read",
+  on: "anything",
+  keys: oneKey,
+  encoding: { ...keyFields, unit: codec.oneOf(["ms", "s"]), absolute: codec.flag },
+  evaluate(state, { database, key, unit, absolute }, _, nowMs) {
+    const id = findForRead(state, database, key);
+    if (id < 0) return integer(noKey);
+    const timeMs = expiresAt(state, id);
+    if (timeMs < 0) return integer(noExpiry);
+    // An expired key may still exist until the next record, or while it has an intent. Its remaining time is then 0,
+    // because negative numbers have other meanings.
+    const ms = absolute ? timeMs : Math.max(0, timeMs - nowMs);
+    return integer(unit === "ms" ? ms : Math.floor((ms + 500) / 1000));
+  },
+  hits: (outcome) => (outcome.type === "integer" && outcome.value === noKey ? 0 : 1),
+};
+
+/** Redis' NX, XX, GT and LT. XX can be combined with GT or LT. No expiry counts as infinite. */
+export interface ExpireConditions {
+  readonly ifNone: boolean;
+  readonly ifSome: boolean;
+  readonly ifLater: boolean;
+  readonly ifEarlier: boolean;
+}
+
+export interface Expire extends KeyName {
+  readonly type: "expire";
+  readonly expiry: TimedExpiry;
+  readonly conditions: ExpireConditions;
+}
+
+/**
+ * EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT: integer 1 or 0. If the time has come already, deletes the key and returns 1, as
+ * in Redis.
+ */
+export const expire: WriteKind<Expire> = {
+  opcode: 23,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: oneKey,
+  encoding: {
+    ...keyFields,
+    expiry: timedExpiryCodec,
+    conditions: codec.bits(["ifNone", "ifSome", "ifLater", "ifEarlier"]),
+  },
+  apply(state, { database, key, expiry, conditions }) {
+    const { counters } = state;
+    const id = counters.find(database, key);
+    if (id < 0) return zero;
+    const timeMs = resolveExpiry(state, expiry);
+    if (timeMs === undefined) return failure("INVALID_ARGUMENT");
+    if (!conditionsHold(conditions, counters.expiresAt(id), timeMs)) return zero;
+    const held = refusalOfExpiry(state, id, timeMs);
+    if (held !== undefined) return held;
+    counters.setVersion(id, state.lsn, state.index);
+    changeExpiry(state, id, timeMs);
+    return one;
+  },
+};
+
+/**
+ * True if the conditions allow the new expiry. `present` is -1 if the key does not expire, which counts as later than
+ * any time.
+ */
+function conditionsHold(conditions: ExpireConditions, present: number, timeMs: number): boolean {
+  if (conditions.ifNone && present >= 0) return false;
+  if (conditions.ifSome && present < 0) return false;
+  if (conditions.ifLater && (present < 0 || timeMs <= present)) return false;
+  return !(conditions.ifEarlier && present >= 0 && timeMs >= present);
+}
+
+export interface Persist extends KeyName {
+  readonly type: "persist";
+}
+
+/** PERSIST: integer 1 or 0. */
+export const persist: WriteKind<Persist> = {
+  opcode: 24,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: oneKey,
+  growsOnly: () => true,
+  encoding: keyFields,
+  apply(state, { database, key }) {
+    const { counters } = state;
+    const id = counters.find(database, key);
+    if (id < 0 || counters.expiresAt(id) < 0) return zero;
+    changeExpiry(state, id, clearExpiry);
+    counters.setVersion(id, state.lsn, state.index);
+    return one;
+  },
+};
+
+export interface Delete extends KeyNames {
+  readonly type: "delete";
+}
+
+/** DEL, UNLINK: integer, how many existed | error HELD. */
+export const deleteKeys: WriteKind<Delete> = {
+  opcode: 22,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: allKeys,
+  encoding: keysFields,
+  apply(state, { database, keys }) {
+    for (const key of keys) {
+      const held = refusalOfRemoval(state.counters, state.counters.find(database, key));
+      if (held !== undefined) return held;
+    }
+    let removed = 0;
+    for (const key of keys) {
+      const id = state.counters.find(database, key);
+      if (id < 0) continue;
+      state.counters.remove(id, state.lsn, state.index);
+      removed++;
+    }
+    return integer(removed);
+  },
+};
+
+export interface DeleteIf extends KeyName {
+  readonly type: "deleteIf";
+  readonly value: Uint8Array;
+  /** True if the key must have this value; false if it must have a different one. */
+  readonly isEqual: boolean;
+}
+
+/**
+ * DELEX with a condition: integer 1 if the key was deleted, otherwise 0. A key that does not exist meets no condition.
+ */
+export const deleteIf: WriteKind<DeleteIf> = {
+  opcode: 31,
+  level: 1,
+  mode: "write",
+  keys: oneKey,
+  encoding: { ...keyFields, value: codec.bytes, isEqual: codec.flag },
+  apply({ counters, lsn, index }, { database, key, value, isEqual }) {
+    const found = counters.find(database, key);
+    if (found < 0) return zero;
+    const held = counters.value(found);
+    const isHeld = typeof held === "object" ? compareBytes(held, value) === 0 : held === int64Parse(value);
+    if (isHeld !== isEqual) return zero;
+    const refused = refusalOfRemoval(counters, found);
+    if (refused !== undefined) return refused;
+    counters.remove(found, lsn, index);
+    return one;
+  },
+  isRefusal: (_, outcome) => isZero(outcome),
+};
+
+export interface Rename extends KeyName {
+  readonly type: "rename";
+  readonly target: Uint8Array;
+  readonly ifAbsent: boolean;
+}
+
+/**
+ * RENAME: ok | error NOT_FOUND, HELD. RENAMENX (ifAbsent): integer 1, or 0 if `target` exists. Moves value, own bounds
+ * and expiry, and replaces those of the target. The value must satisfy the rule of the target.
+ */
+export const rename: WriteKind<Rename> = {
+  opcode: 28,
+  level: 1,
+  mode: "write",
+  keys({ key, target }, take) {
+    take(key);
+    take(target);
+  },
+  encoding: { ...keyFields, target: codec.bytes, ifAbsent: codec.flag },
+  apply(state, { database, key, target, ifAbsent }) {
+    const { counters } = state;
+    const tooLarge = state.refusalOfLength(target);
+    if (tooLarge !== null) return failure(tooLarge);
+    const source = counters.find(database, key);
+    if (source < 0) return failure("NOT_FOUND");
+    const replaced = counters.find(database, target);
+    if (ifAbsent && replaced >= 0) return zero;
+    if (compareBytes(key, target) === 0) return ok;
+    const held =
+      refusalOfRemoval(counters, source) ??
+      refusalOfRemoval(counters, counters.lookup(database, target, 0, target.length));
+    if (held !== undefined) return held;
+    const freedBytes = replaced < 0 ? 0 : target.length + counters.textBytes(replaced);
+    const newBytes = target.length - key.length - freedBytes;
+    if (!state.exempt(exemptionsOfRename(state, target), () => state.hasRoomFor(newBytes)))
+      return failure("OVERLOADED");
+    const present = counters.content(source);
+    const content = { ...present, ...ownBoundsAt(counters, { database, key: target }, present) };
+    const refusal = refusalOfEntry(counters, { database, key: target }, content);
+    if (refusal !== null) return failure(refusal);
+    counters.remove(source, state.lsn, state.index);
+    // Ended holds on the replaced counter must not affect the new one.
+    if (replaced >= 0) counters.setHeldMark(replaced, null);
+    putEntryIn(state, database, target, content);
+    return ifAbsent ? one : ok;
+  },
+  isRefusal: ({ ifAbsent }, outcome) => ifAbsent && isZero(outcome),
+};
+
+export interface PutEntry extends KeyName {
+  readonly type: "putEntry";
+  readonly value: Int64 | Uint8Array;
+  /** The entry's own bounds. Null if the rule of the new key applies. */
+  readonly minimum: Int64 | null;
+  readonly maximum: Int64 | null;
+  /** The absolute expiry time, or -1 if the entry does not expire. */
+  readonly expiresAtMs: number;
+}
+
+/** A flag says whether the value is a byte string. */
+const valueCodec: Codec<PutEntry["value"]> = {
+  bytesMin: 2,
+  write(writer, value) {
+    codec.flag.write(writer, typeof value === "object");
+    if (typeof value === "object") writer.bytesWithLength(value);
+    else writer.int64(value);
+  },
+  read: (reader) => (codec.flag.read(reader) ? reader.bytes() : reader.int64()),
+};
+
+/**
+ * Writes a whole entry, as `describe` has returned it for another key: the second half of a RENAME over shards.
+ * Replaces bounds and expiry too. If the expiry has passed, deletes the key. ok.
+ */
+export const putEntry: WriteKind<PutEntry> = {
+  opcode: 29,
+  level: 1,
+  mode: "write",
+  keys: oneKey,
+  encoding: {
+    ...keyFields,
+    value: valueCodec,
+    minimum: int64OrNull,
+    maximum: int64OrNull,
+    expiresAtMs: codec.safeInteger,
+  },
+  apply(state, operation) {
+    const { counters } = state;
+    const { database, key, minimum, maximum, expiresAtMs } = operation;
+    const bytes = typeof operation.value === "object" ? operation.value : undefined;
+    const tooLarge = state.refusalOfLength(key, bytes);
+    if (tooLarge !== null) return failure(tooLarge);
+    const value = bytes === undefined ? operation.value : storedForm(bytes);
+    const isBounded =
+      (minimum !== null && !isUnbounded(minimum, minimumEnd)) ||
+      (maximum !== null && !isUnbounded(maximum, maximumEnd));
+    if (typeof value === "object" && isBounded) return failure("INVALID_ARGUMENT");
+    if (minimum !== null && maximum !== null && int64Compare(minimum, maximum) > 0) return failure("INVALID_ARGUMENT");
+    const present = counters.find(database, key);
+    const held = refusalOfRemoval(counters, counters.lookup(database, key, 0, key.length));
+    if (held !== undefined) return held;
+    const isInWindows = counters.rules.find(database, key).window !== null;
+    if (expiresAtMs >= 0 && expiresAtMs <= state.logTimeMs && !isInWindows) {
+      if (present >= 0) counters.remove(present, state.lsn, state.index);
+      return ok;
+    }
+    const own = ownBoundsAt(counters, operation, operation);
+    const refusal =
+      refusalOfEntry(counters, operation, { value, ...own }) ??
+      state.exempt(exemptionsOfRename(state, key), () => state.refusalOfStoring(present, database, key.length, value));
+    if (refusal !== null) return failure(refusal);
+    // Ended holds on the replaced counter must not affect the new one.
+    if (present >= 0) counters.setHeldMark(present, null);
+    putEntryIn(state, database, key, { value, ...own, expiresAtMs: Math.max(-1, expiresAtMs) });
+    return ok;
+  },
+};
+
+export interface Measure extends KeyName {
+  readonly type: "measure";
+}
+
+/**
+ * Measures the size of a value, for tools that search for large keys: nil, or array [kind, fields, measured fields,
+ * their bytes, the longest]. Kind 0 is an integer, 1 a string (only its bytes are reported), and 2 a hash. Only some
+ * fields of a large hash are measured.
+ */
+export const measure: ReadKind<Measure> = {
+  opcode: 103,
+  level: 1,
+  mode: "read",
+  on: "anything",
+  stepsMax: pageEndSteps + slotPageKeys * listSteps,
+  keys: oneKey,
+  encoding: keyFields,
+  evaluate(state, { database, key }) {
+    const { counters } = state;
+    const id = findForRead(state, database, key);
+    if (id < 0) return nil;
+    if (!counters.fields.isHash(id)) {
+      const bytes = valueBytes(counters, id);
+      return numbers(counters.isInteger(id) ? 0 : 1, 0, 0, bytes, bytes);
+    }
+    const { fields } = counters;
+    const room = { keys: slotPageKeys, bytes: pageBytesMax, isEmpty: true };
+    const { ids } = pageOf(state, fields.lists, fields.listOf(id), 0, room);
+    state.budget.spend(ids.length * listSteps);
+    let [bytes, longest] = [0, 0];
+    for (const each of ids) {
+      const [name, value] = [fieldOf(counters.key(each)).length, valueBytes(counters, each)];
+      bytes += name + value;
+      longest = Math.max(longest, name, value);
+    }
+    return numbers(2, fields.count(id), ids.length, bytes, longest);
+  },
+  hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
+};
+
+/** Integers are stored in the entry itself. */
+function valueBytes(counters: CounterStore, id: number): number {
+  const value = counters.value(id);
+  return typeof value === "object" ? value.length : 0;
+}
+
+function numbers(...values: readonly number[]): OutcomeValue {
+  return array(values.map(integer));
+}
+
+export type KeyKind =
+  | typeof exists
+  | typeof typeOf
+  | typeof versionOf
+  | typeof timeToLive
+  | typeof expire
+  | typeof persist
+  | typeof deleteKeys
+  | typeof deleteIf
+  | typeof rename
+  | typeof putEntry
+  | typeof measure;
+
+export const keyKinds: Kinds<KeyKind> = {
+  exists,
+  typeOf,
+  versionOf,
+  timeToLive,
+  expire,
+  persist,
+  delete: deleteKeys,
+  deleteIf,
+  rename,
+  putEntry,
+  measure,
 };

@@ -1,5 +1,5 @@
 /**
- * The interface that the file of each operation implements. Everything else (encoding, intents, slots and shards, the
+ * The interface that each operation implements. Everything else (encoding, intents, slots and shards, the
  * feature level of a record) is derived from the table in `operations.ts`.
  */
 import { codec } from "@quipu/core";
@@ -88,3 +88,10 @@ export interface KeyNames {
 export const keysFields: codec.Fields<KeyNames> = { database: databaseCodec, keys: bytesList };
 
 export const allKeys = ({ keys }: KeyNames, take: (key: Uint8Array) => void): void => keys.forEach((key) => take(key));
+
+/** The operations of the kinds that write, or of those that read. */
+export type WrittenBy<Each> = Each extends WriteKind<infer Operation> ? Operation : never;
+export type ReadBy<Each> = Each extends ReadKind<infer Operation> ? Operation : never;
+
+/** Some kinds, by the type of their operations. The compiler refuses a table that lacks one. */
+export type Kinds<All> = { readonly [Each in All as (WrittenBy<Each> | ReadBy<Each>)["type"]]: Each };

@@ -1,6 +1,6 @@
 /**
- * The table of all operations on keys. Each has a file in `operations/`. A new one needs its line in one of the two
- * unions and in the table; everything else follows from its file.
+ * The table of all operations, and what follows from it. Each file of this folder has the operations of one subject, and
+ * lists them at its end.
  *
  * Times are log time in milliseconds since the Unix epoch. A relative time is resolved when the record is applied, so a
  * retry has the same bytes.
@@ -15,202 +15,44 @@ import type { OutcomeValue } from "../common/outcome.ts";
 import { failure, isEncodable } from "../common/outcomes.ts";
 import { overUserLimit } from "../common/resources.ts";
 import { compareBytes } from "../common/store-key.ts";
-import type { Hold, Settle } from "../holds/commands.ts";
 import type { IntentMode } from "../storage/intents.ts";
 import type { State } from "../tables/state.ts";
-import { type AddDecimal, addDecimal } from "./add-decimal.ts";
-import { type AddWithin, addWithin } from "./add-within.ts";
-import { type Add, add } from "./add.ts";
-import { type AdoptRules, adoptRules } from "./adopt-rules.ts";
-import { type Append, append } from "./append.ts";
-import { type Available, available } from "./available.ts";
-import { type AwaitLock, awaitLock } from "./await-lock.ts";
-import { type Book, book } from "./book.ts";
-import { type Bound, bound } from "./bound.ts";
-import { type CompareAndSet, compareAndSet } from "./compare-and-set.ts";
-import { type CountFields, countFields } from "./count-fields.ts";
-import { type DatabaseSize, databaseSize } from "./database-size.ts";
-import { type DeleteIf, deleteIf } from "./delete-if.ts";
-import { type Delete, deleteKeys } from "./delete.ts";
-import { type DeliverWarnings, deliverWarnings } from "./deliver-warnings.ts";
-import { type Describe, describe } from "./describe.ts";
-import { type EndSessions, endSessions } from "./end-sessions.ts";
-import { type EnterWindows, enterWindows } from "./enter-windows.ts";
-import { type Exists, exists } from "./exists.ts";
-import { type Expire, expire } from "./expire.ts";
-import { type Extend, extend } from "./extend.ts";
-import { type Fields, fields } from "./fields.ts";
-import { type Flush, flush } from "./flush.ts";
-import { type FollowPrimary, followPrimary } from "./follow-primary.ts";
-import { type GetAndDelete, getAndDelete } from "./get-and-delete.ts";
-import { type GetAndExpire, getAndExpire } from "./get-and-expire.ts";
-import { type GetMany, getMany } from "./get-many.ts";
-import { type Get, get } from "./get.ts";
-import { type HoldHead, holdHead } from "./hold-head.ts";
-import { hold } from "./hold.ts";
-import { type HoldsList, holdsList } from "./holds-list.ts";
-import { type Info, info } from "./info.ts";
-import { type Keys, keys } from "./keys.ts";
-import type { ReadKind, WriteKind } from "./kind.ts";
-import { type KnownScripts, knownScripts } from "./known-scripts.ts";
-import { type ListRules, listRules } from "./list-rules.ts";
-import { type LoadScript, loadScript } from "./load-script.ts";
-import { type TakeLock, takeLock } from "./lock.ts";
-import { type LocksList, locksList } from "./locks-list.ts";
-import { type Measure, measure } from "./measure.ts";
-import { type Persist, persist } from "./persist.ts";
-import { type PutEntry, putEntry } from "./put-entry.ts";
-import { type RandomKey, randomKey } from "./random-key.ts";
-import { type ReadScript, readScript } from "./read-script.ts";
-import { type Release, release } from "./release.ts";
-import { type Rename, rename } from "./rename.ts";
-import { type RenewLock, renewLock } from "./renew-lock.ts";
-import { type RuleOf, ruleOf } from "./rule-of.ts";
-import { type RunScript, runScript } from "./run-script.ts";
-import { type ScanFields, scanFields } from "./scan-fields.ts";
-import { type Scan, scan } from "./scan.ts";
-import { type SetFields, setFields } from "./set-fields.ts";
-import { type SetMany, setMany } from "./set-many.ts";
-import { set, type SetValue } from "./set.ts";
-import { type SettleWindows, settleWindows } from "./settle-windows.ts";
-import { settle } from "./settle.ts";
-import { type Throttle, throttle } from "./throttle.ts";
-import { type TimeToLive, timeToLive } from "./time-to-live.ts";
-import { type TypeOf, typeOf } from "./type-of.ts";
-import { type Unlock, unlock } from "./unlock.ts";
-import { type VersionOf, versionOf } from "./version-of.ts";
+import { type CounterKind, counterKinds } from "./counters.ts";
+import { type DatabaseKind, databaseKinds } from "./databases.ts";
+import { type HashKind, hashKinds } from "./hashes.ts";
+import { type HoldKind, holdKinds } from "./holds.ts";
+import { type KeyKind, keyKinds } from "./keys.ts";
+import type { Kinds, ReadBy, ReadKind, WriteKind, WrittenBy } from "./kind.ts";
+import { type LockKind, lockKinds } from "./locks.ts";
+import { type RuleKind, ruleKinds } from "./rules.ts";
+import { type ScriptKind, scriptKinds } from "./scripts.ts";
+import { type SetMany, type StringKind, stringKinds } from "./strings.ts";
 
-export type WriteOperation =
-  | Add
-  | AddDecimal
-  | AddWithin
-  | AdoptRules
-  | Append
-  | AwaitLock
-  | Book
-  | Bound
-  | CompareAndSet
-  | Delete
-  | DeleteIf
-  | DeliverWarnings
-  | EndSessions
-  | EnterWindows
-  | Expire
-  | Extend
-  | Flush
-  | FollowPrimary
-  | GetAndDelete
-  | GetAndExpire
-  | Hold
-  | LoadScript
-  | Persist
-  | PutEntry
-  | Release
-  | RenewLock
-  | Rename
-  | RunScript
-  | SetFields
-  | Settle
-  | SetValue
-  | SetMany
-  | SettleWindows
-  | TakeLock
-  | Throttle
-  | Unlock;
+type EveryKind =
+  | CounterKind
+  | StringKind
+  | KeyKind
+  | DatabaseKind
+  | HashKind
+  | HoldKind
+  | LockKind
+  | RuleKind
+  | ScriptKind;
 
-export type ReadOperation =
-  | Available
-  | CountFields
-  | DatabaseSize
-  | Describe
-  | Exists
-  | Fields
-  | Get
-  | GetMany
-  | HoldHead
-  | HoldsList
-  | Info
-  | Keys
-  | KnownScripts
-  | ListRules
-  | LocksList
-  | Measure
-  | RandomKey
-  | ReadScript
-  | RuleOf
-  | Scan
-  | ScanFields
-  | TimeToLive
-  | TypeOf
-  | VersionOf;
-
+export type WriteOperation = WrittenBy<EveryKind>;
+export type ReadOperation = ReadBy<EveryKind>;
 export type Operation = WriteOperation | ReadOperation;
 
-type Table = { readonly [Each in WriteOperation as Each["type"]]: WriteKind<Each> } & {
-  readonly [Each in ReadOperation as Each["type"]]: ReadKind<Each>;
-};
-
-const table: Table = {
-  add,
-  addDecimal,
-  addWithin,
-  adoptRules,
-  append,
-  available,
-  awaitLock,
-  book,
-  bound,
-  compareAndSet,
-  countFields,
-  databaseSize,
-  delete: deleteKeys,
-  deleteIf,
-  deliverWarnings,
-  describe,
-  endSessions,
-  enterWindows,
-  exists,
-  expire,
-  extend,
-  fields,
-  flush,
-  followPrimary,
-  get,
-  getAndDelete,
-  getAndExpire,
-  getMany,
-  hold,
-  holdHead,
-  holdsList,
-  info,
-  keys,
-  knownScripts,
-  listRules,
-  lock: takeLock,
-  locksList,
-  measure,
-  loadScript,
-  persist,
-  putEntry,
-  randomKey,
-  readScript,
-  release,
-  renewLock,
-  rename,
-  ruleOf,
-  runScript,
-  scan,
-  scanFields,
-  set,
-  setFields,
-  setMany,
-  settle,
-  settleWindows,
-  throttle,
-  timeToLive,
-  typeOf,
-  unlock,
-  versionOf,
+const table: Kinds<EveryKind> = {
+  ...counterKinds,
+  ...stringKinds,
+  ...keyKinds,
+  ...databaseKinds,
+  ...hashKinds,
+  ...holdKinds,
+  ...lockKinds,
+  ...ruleKinds,
+  ...scriptKinds,
 };
 
 type AnyKind = WriteKind<Operation> | ReadKind<Operation>;

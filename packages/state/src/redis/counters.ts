@@ -4,10 +4,8 @@
  */
 import { type Int64, int64Compare, int64Negate } from "@quipu/core";
 import type { ExpiryChange } from "../common/codec-fields.ts";
-import type { AddWithin } from "../operations/add-within.ts";
-import type { CompareAndSet } from "../operations/compare-and-set.ts";
+import { type AddWithin, type CompareAndSet, isThrottleRate } from "../operations/counters.ts";
 import type { WriteOperation } from "../operations/operations.ts";
-import { isThrottleRate } from "../operations/throttle.ts";
 import {
   type CommandArguments,
   expiryAt,

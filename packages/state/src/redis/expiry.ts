@@ -1,5 +1,5 @@
 /** Commands on the expiry of keys: EXPIRE, TTL, PERSIST and similar ones. */
-import type { ExpireConditions } from "../operations/expire.ts";
+import type { ExpireConditions } from "../operations/keys.ts";
 import { anyExpiryAt, type CommandArguments, type ExpiryUnit, keyAt, keywordAt, Refusal, textAt } from "./arguments.ts";
 import { formatInteger } from "./reply-format.ts";
 import { type OperationCommand, type OperationRow, operationRows } from "./rows.ts";

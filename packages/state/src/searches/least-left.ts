@@ -6,7 +6,7 @@ import { type Int64, int64Compare } from "@quipu/core";
 import { type BoundEnd, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
 import { firstFieldDatabase } from "../common/field-name.ts";
 import type { KeyName } from "../common/keys.ts";
-import { availableOf, roomOf } from "../operations/available.ts";
+import { availableOf, roomOf } from "../operations/counters.ts";
 import type { CounterStore } from "../tables/counters/counter-store.ts";
 import type { State } from "../tables/state.ts";
 

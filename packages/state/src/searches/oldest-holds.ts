@@ -4,7 +4,7 @@
  */
 import type { Database } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
-import { describeHold } from "../operations/holds-list.ts";
+import { describeHold } from "../operations/holds.ts";
 import type { State } from "../tables/state.ts";
 
 export interface OldHold {

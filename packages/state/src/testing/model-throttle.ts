@@ -1,7 +1,7 @@
 /** CL.THROTTLE as a debt of time that the clock pays back. */
 import type { ErrorCode } from "@quipu/core";
 import type { ExpiryChange } from "../common/codec-fields.ts";
-import type { Throttle } from "../operations/throttle.ts";
+import type { Throttle } from "../operations/counters.ts";
 import { type Counter, fits, type ModelState } from "./model-state.ts";
 import { array, error, type Expected, integer } from "./replies.ts";
 import { textOf } from "./text.ts";

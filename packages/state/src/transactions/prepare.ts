@@ -15,7 +15,7 @@ import {
 } from "../apply/apply-transaction.ts";
 import { keyText } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
-import type { Add } from "../operations/add.ts";
+import type { Add } from "../operations/counters.ts";
 import { eachImpliedKey, eachKey, type Operation } from "../operations/operations.ts";
 import type { BranchWork, PrepareCommand } from "../record/step-commands.ts";
 import type { Need } from "../storage/intents.ts";

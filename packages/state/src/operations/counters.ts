@@ -1,0 +1,698 @@
+/** The operations on counters: additions, bounds, token buckets, and what a counter has available. */
+import {
+  codec,
+  type Codec,
+  DecodeError,
+  type Int64,
+  int64Compare,
+  int64FromBigInt,
+  int64Max,
+  int64Min,
+  int64Saturate,
+  unreachable,
+} from "@quipu/core";
+import { changeExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
+import { applyRun } from "../access/apply-run.ts";
+import { effectiveBound, goesPast, refusalOfWrite } from "../access/bounds.ts";
+import { refusalOfValue } from "../access/hold-refusal.ts";
+import { findForRead } from "../access/overdue.ts";
+import { decimalOf, failureOf, spendOnDecimals, stay, type Step, storedForm, takeStep } from "../access/steps.ts";
+import { versionAt } from "../access/version.ts";
+import { ensureCounter } from "../access/windows.ts";
+import {
+  bytesOrNull,
+  type ExpiryChange,
+  expiryCodec,
+  int64OrNull,
+  keyFields,
+  positionCodec,
+} from "../common/codec-fields.ts";
+import { type BoundEnd, maximumEnd, minimumEnd, unbounded } from "../common/counter-entry.ts";
+import {
+  addDecimals,
+  compareDecimals,
+  type Decimal,
+  decimalStepsMax,
+  formatDecimal,
+  parseDecimal,
+  roundDecimal,
+  subtractDecimals,
+  zeroDecimal,
+} from "../common/decimal.ts";
+import { type KeyName, type Position, positionText, samePosition } from "../common/keys.ts";
+import { type OutcomeValue, RunOutcome } from "../common/outcome.ts";
+import {
+  array,
+  bytes,
+  failure,
+  integer,
+  isZero,
+  itemBytes,
+  nil,
+  one,
+  textOutcome,
+  valueOutcome,
+  zero,
+} from "../common/outcomes.ts";
+import { opcodeRun, readRun, writeRun } from "../common/run-layout.ts";
+import type { CounterStore } from "../tables/counters/counter-store.ts";
+import { amountHeld } from "../tables/counters/held-counters.ts";
+import type { EffectiveRule } from "../tables/rules/rule-set.ts";
+import { expiresAt } from "../tables/rules/window-entry.ts";
+import type { State } from "../tables/state.ts";
+import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
+
+export interface Add extends KeyName {
+  readonly type: "add";
+  readonly delta: Int64;
+}
+
+const outcome = new RunOutcome();
+
+/**
+ * INCR, DECR, INCRBY, DECRBY: exact, within bounds. integer | error.
+ *
+ * A single addition in a record is a run, which apply-run.ts applies directly from the record's bytes, without this
+ * object.
+ */
+export const add: WriteKind<Add> = {
+  opcode: opcodeRun,
+  level: 1,
+  mode: "add",
+  keys: oneKey,
+  growsOnly: () => true,
+  // Written by hand, because the SDK's batches have thousands of additions.
+  encoding: {
+    bytesMin: 8,
+    write: (writer, { database, key, delta }) => writeRun(writer, database, 1, delta, key, 0, key.length),
+    read(reader) {
+      const { database, count, delta, start, end } = readRun(reader);
+      if (count !== 1) throw new DecodeError(`a run of ${count} where one operation belongs`);
+      return { type: "add", database, key: reader.source.subarray(start, end), delta };
+    },
+  },
+  apply(state, { database, key, delta }) {
+    state.index--; // A run counts its own index.
+    applyRun(state, database, key, 0, key.length, delta, 1, outcome);
+    return outcome.admitted === 1 ? integer(outcome.first) : failure(outcome.rejection, outcome.detail);
+  },
+};
+
+export interface AddDecimal extends KeyName {
+  readonly type: "addDecimal";
+  readonly increment: Uint8Array;
+}
+
+/** INCRBYFLOAT: exact decimal addition, 17 digits after the point kept. bytes | error. Keeps the expiry. */
+export const addDecimal: WriteKind<AddDecimal> = {
+  opcode: 16,
+  level: 1,
+  mode: "write",
+  stepsMax: 2 * decimalStepsMax,
+  keys: oneKey,
+  growsOnly: () => true,
+  encoding: { ...keyFields, increment: codec.bytes },
+  apply: (state, operation) => takeStep(state, operation, (current) => sum(state, current, operation.increment)),
+};
+
+function sum(state: State, current: Int64 | Uint8Array, increment: Uint8Array): Step {
+  spendOnDecimals(state, current, increment);
+  const before = decimalOf(current);
+  const by = parseDecimal(increment);
+  const refusal = failureOf([before, by]);
+  if (refusal !== null) return stay(failure(refusal));
+  const target = addDecimals(before as Decimal, by as Decimal);
+  if (target === "NOT_FINITE") return stay(failure(target));
+  const text = formatDecimal(target);
+  return { next: storedForm(text), outcome: bytes(text) };
+}
+
+interface ByInteger {
+  readonly type: "integer";
+  readonly delta: Int64;
+  readonly lower: Int64 | null;
+  readonly upper: Int64 | null;
+}
+
+interface ByDecimal {
+  readonly type: "decimal";
+  readonly increment: Uint8Array;
+  readonly lower: Uint8Array | null;
+  readonly upper: Uint8Array | null;
+}
+
+export interface AddWithin extends KeyName {
+  readonly type: "addWithin";
+  readonly by: ByInteger | ByDecimal;
+  readonly saturate: boolean;
+  readonly expiry: ExpiryChange;
+  /** ENX: sets the expiry only if the key has none. */
+  readonly expiryOnlyIfNone: boolean;
+}
+
+const byCodec = codec.union<AddWithin["by"]>("type", {
+  integer: [0, { delta: codec.int64, lower: int64OrNull, upper: int64OrNull }],
+  decimal: [1, { increment: codec.bytes, lower: bytesOrNull, upper: bytesOrNull }],
+});
+
+/**
+ * INCREX (Redis 8.8): array [new value, applied increment] | error. If the result is outside the given range or 64
+ * bits, the outcome is [current, 0] and nothing changes; with SATURATE, the value moves to the end of the range.
+ * Leaving the counter's own bounds is an error.
+ */
+export const addWithin: WriteKind<AddWithin> = {
+  opcode: 17,
+  level: 1,
+  mode: "write",
+  stepsMax: 4 * decimalStepsMax,
+  keys: oneKey,
+  growsOnly: ({ expiry }) => expiry.type === "keep",
+  encoding: { ...keyFields, by: byCodec, saturate: codec.flag, expiry: expiryCodec, expiryOnlyIfNone: codec.flag },
+  apply(state, operation) {
+    const { by, saturate } = operation;
+    const resolved = resolveExpiry(state, operation.expiry);
+    if (resolved === undefined) return failure("INVALID_ARGUMENT");
+    const setsExpiry = (id: number): boolean => !operation.expiryOnlyIfNone || state.counters.expiresAt(id) < 0;
+    return takeStep(
+      state,
+      operation,
+      (current) =>
+        by.type === "integer" ? integerStep(current, by, saturate) : decimalStep(state, current, by, saturate),
+      (id) => {
+        if (setsExpiry(id)) changeExpiry(state, id, resolved);
+      },
+      (id) => (setsExpiry(id) ? refusalOfExpiry(state, id, resolved) : undefined),
+    );
+  },
+  // [value, 0]: out of range. Adding 0 gives the same outcome, but may have changed the expiry.
+  isRefusal: ({ by, saturate }, outcome) =>
+    by.type === "integer" && by.delta !== 0 && !saturate && outcome.type === "array" && isZero(outcome.items[1]),
+};
+
+function integerStep(current: Int64 | Uint8Array, by: ByInteger, saturate: boolean): Step {
+  if (typeof current === "object") return stay(failure("NOT_AN_INTEGER"));
+  const lower = by.lower === null ? int64Min : BigInt(by.lower);
+  const upper = by.upper === null ? int64Max : BigInt(by.upper);
+  if (lower > upper) return stay(failure("INVALID_ARGUMENT"));
+  let target = BigInt(current) + BigInt(by.delta);
+  if (target < lower || target > upper) {
+    if (!saturate) return stay(array([integer(current), zero]));
+    target = target < lower ? lower : upper;
+  }
+  const next = int64FromBigInt(target) as Int64; // It is between lower and upper, which fit.
+  const applied = int64FromBigInt(target - BigInt(current));
+  if (applied === undefined) return stay(failure("OVERFLOW"));
+  return { next, outcome: array([integer(next), integer(applied)]) };
+}
+
+function decimalStep(state: State, current: Int64 | Uint8Array, by: ByDecimal, saturate: boolean): Step {
+  spendOnDecimals(state, current, by.increment, by.lower, by.upper);
+  const parsed = [
+    decimalOf(current),
+    parseDecimal(by.increment),
+    by.lower === null ? null : parseDecimal(by.lower),
+    by.upper === null ? null : parseDecimal(by.upper),
+  ];
+  const refusal = failureOf(parsed);
+  if (refusal !== null) return stay(failure(refusal));
+  const [before, increment, lower, upper] = parsed as [Decimal, Decimal, Decimal | null, Decimal | null];
+  if (lower !== null && upper !== null && compareDecimals(lower, upper) > 0) return stay(failure("INVALID_ARGUMENT"));
+  let target = addDecimals(before, increment);
+  if (target === "NOT_FINITE") return stay(failure(target));
+  const below = lower !== null && compareDecimals(target, lower) < 0;
+  const above = upper !== null && compareDecimals(target, upper) > 0;
+  if (below || above) {
+    if (!saturate) return stay(array([bytes(formatDecimal(before)), bytes(formatDecimal(zeroDecimal))]));
+    target = roundDecimal((below ? lower : upper) as Decimal);
+  }
+  const applied = subtractDecimals(target, before);
+  if (applied === "NOT_FINITE") return stay(failure(applied));
+  const text = formatDecimal(target);
+  return { next: storedForm(text), outcome: array([bytes(text), bytes(formatDecimal(applied))]) };
+}
+
+type Expectation =
+  | { readonly type: "absent" }
+  | { readonly type: "value"; readonly value: Int64 }
+  | { readonly type: "version"; readonly version: Position };
+
+export interface CompareAndSet extends KeyName {
+  readonly type: "compareAndSet";
+  readonly expected: Expectation;
+  readonly value: Int64;
+}
+
+const expectationCodec = codec.union<Expectation>("type", {
+  absent: [0, {}],
+  value: [1, { value: codec.int64 }],
+  version: [2, { version: positionCodec }],
+});
+
+/**
+ * Q.CAS, the SDK's compareAndSet, and HTTP's If-Match: array [1, new value] or [0, present value | nil] | error
+ * (bounds). Keeps bounds and expiry.
+ */
+export const compareAndSet: WriteKind<CompareAndSet> = {
+  opcode: 26,
+  level: 1,
+  mode: "write",
+  keys: oneKey,
+  encoding: { ...keyFields, expected: expectationCodec, value: codec.int64 },
+  apply(state, operation) {
+    const { counters } = state;
+    const { database, key, value } = operation;
+    const tooLarge = state.refusalOfLength(key);
+    if (tooLarge !== null) return failure(tooLarge);
+    const found = counters.find(database, key);
+    if (!isExpected(state, operation, found)) {
+      return array([zero, found < 0 ? nil : valueOutcome(counters.value(found))]);
+    }
+    const refusal = refusalOfWrite(state, operation, found, value);
+    if (refusal !== null) return refusalOfValue(counters, operation, value, refusal);
+    counters.write(found >= 0 ? found : ensureCounter(state, database, key), value, state.lsn, state.index);
+    return array([one, integer(value)]);
+  },
+  isRefusal: (_, outcome) => outcome.type === "array" && isZero(outcome.items[0]),
+};
+
+function isExpected(state: State, { expected, ...name }: CompareAndSet, id: number): boolean {
+  switch (expected.type) {
+    case "absent":
+      return id < 0;
+    case "value":
+      return id >= 0 && state.counters.value(id) === expected.value;
+    case "version":
+      return samePosition(versionAt(state, name), expected.version);
+    default:
+      return unreachable(expected);
+  }
+}
+
+/** `count` tokens come back in each period, and the bucket holds one more than `maxBurst`. */
+export interface ThrottleRate {
+  readonly maxBurst: Int64;
+  readonly count: Int64;
+  readonly periodSeconds: Int64;
+}
+
+export interface Throttle extends KeyName, ThrottleRate {
+  readonly type: "throttle";
+  /** The number of tokens to take. 0 only reads the bucket, and a negative number gives tokens back. */
+  readonly quantity: Int64;
+}
+
+const secondNs = 1_000_000_000n;
+const millisecondNs = 1_000_000n;
+/**
+ * The longest time that an empty bucket may need to fill: a hundred years. Added to any date up to the year 2160, it
+ * fits into 64 bits.
+ */
+const fillTimeMaxNs = 100n * 366n * 86_400n * secondNs;
+
+interface Bucket {
+  /** The time in which one token comes back. */
+  readonly intervalNs: bigint;
+  /** The time in which an empty bucket fills. */
+  readonly fillTimeNs: bigint;
+}
+
+/** Returns the bucket for a rate, or undefined if the rate is invalid. */
+function bucketOf({ maxBurst, count, periodSeconds }: ThrottleRate): Bucket | undefined {
+  if (count <= 0 || periodSeconds <= 0 || maxBurst < -1) return undefined;
+  const intervalNs = (BigInt(periodSeconds) * secondNs) / BigInt(count);
+  const fillTimeNs = intervalNs * (BigInt(maxBurst) + 1n);
+  return intervalNs === 0n || fillTimeNs > fillTimeMaxNs ? undefined : { intervalNs, fillTimeNs };
+}
+
+export function isThrottleRate(rate: ThrottleRate): boolean {
+  return bucketOf(rate) !== undefined;
+}
+
+/**
+ * CL.THROTTLE of redis-cell, a token bucket: array [1 if it was limited, limit, remaining, retry after, reset after],
+ * in seconds.
+ *
+ * The generic cell rate algorithm stores one time: when the bucket will be full again. It is an integer value in
+ * nanoseconds, as in redis-cell, and the key expires then, because a full bucket and no bucket are the same.
+ */
+export const throttle: WriteKind<Throttle> = {
+  opcode: 110,
+  level: 1,
+  mode: "write",
+  keys: oneKey,
+  encoding: {
+    ...keyFields,
+    maxBurst: codec.int64,
+    count: codec.int64,
+    periodSeconds: codec.int64,
+    quantity: codec.int64,
+  },
+  apply(state, operation) {
+    const bucket = bucketOf(operation);
+    if (bucket === undefined) return failure("INVALID_ARGUMENT");
+    const nowNs = BigInt(state.logTimeMs) * millisecondNs;
+    const extraNs = state.failpoint === "throttle-admits-one-more" ? bucket.intervalNs : 0n;
+    let expiresAtMs = 0;
+    return takeStep(
+      state,
+      operation,
+      (current) => {
+        const step = throttleStep(current, bucket, BigInt(operation.quantity), nowNs, extraNs);
+        if (step.next !== undefined) expiresAtMs = Number(roundedUp(BigInt(step.next as Int64), millisecondNs));
+        return step;
+      },
+      (id) => changeExpiry(state, id, expiresAtMs),
+      (id) => refusalOfExpiry(state, id, expiresAtMs),
+    );
+  },
+  isRefusal: (_, outcome) => outcome.type === "array" && !isZero(outcome.items[0]),
+};
+
+/** Takes tokens from a bucket. `extraNs` is 0 unless a failpoint is on. */
+function throttleStep(
+  current: Int64 | Uint8Array,
+  bucket: Bucket,
+  quantity: bigint,
+  nowNs: bigint,
+  extraNs: bigint,
+): Step {
+  if (typeof current === "object") return stay(failure("NOT_AN_INTEGER"));
+  const { intervalNs, fillTimeNs } = bucket;
+  const fullAtNs = later(BigInt(current), nowNs);
+  const takenNs = intervalNs * quantity;
+  const nextNs = later(fullAtNs + takenNs, nowNs);
+  const waitNs = nextNs - fillTimeNs - nowNs;
+  // Tokens can always be given back, also after the bucket was made smaller.
+  if (quantity >= 0n && waitNs > extraNs) {
+    const retryNs = takenNs <= fillTimeNs ? waitNs : undefined;
+    return stay(replyOf(bucket, fullAtNs - nowNs, retryNs, true));
+  }
+  const outcome = replyOf(bucket, nextNs - nowNs, undefined, false);
+  if (nextNs === fullAtNs) return stay(outcome);
+  const next = int64FromBigInt(nextNs);
+  return next === undefined ? stay(failure("OVERFLOW")) : { next, outcome };
+}
+
+/** Builds the reply. `retryNs` is undefined if there is nothing to wait for, or if the request can never succeed. */
+function replyOf(
+  { intervalNs, fillTimeNs }: Bucket,
+  resetNs: bigint,
+  retryNs: bigint | undefined,
+  isLimited: boolean,
+): OutcomeValue {
+  const remaining = later(fillTimeNs - resetNs, 0n) / intervalNs;
+  const retrySeconds = retryNs === undefined ? -1n : secondsOf(retryNs);
+  const numbers = [isLimited ? 1n : 0n, fillTimeNs / intervalNs, remaining, retrySeconds, secondsOf(resetNs)];
+  return array(numbers.map((number) => integer(int64FromBigInt(number) as Int64)));
+}
+
+/** Rounded up as in redis-cell, which ignores parts of a millisecond. */
+function secondsOf(ns: bigint): bigint {
+  return roundedUp(ns / millisecondNs, 1_000n);
+}
+
+function roundedUp(amount: bigint, unit: bigint): bigint {
+  return (amount + unit - 1n) / unit;
+}
+
+function later(left: bigint, right: bigint): bigint {
+  return left > right ? left : right;
+}
+
+/** The change to one bound. "clear": no bound, even if the rule has one. "rule": use the rule's bound. */
+type Change = Int64 | "keep" | "clear" | "rule";
+
+export interface Bound extends KeyName {
+  readonly type: "bound";
+  readonly minimum: Change;
+  readonly maximum: Change;
+  readonly force: boolean;
+  /** Set if the user is not an admin, and so may only set bounds within those of the rule. */
+  readonly withinRule?: true;
+}
+
+/** Undefined means that a number follows. */
+const changeTag = codec.oneOf(["keep", "clear", undefined, "rule"]);
+
+const changeCodec: Codec<Change> = {
+  bytesMin: 1,
+  write(writer, change) {
+    changeTag.write(writer, typeof change === "string" ? change : undefined);
+    if (typeof change !== "string") writer.int64(change);
+  },
+  read: (reader) => changeTag.read(reader) ?? reader.int64(),
+};
+
+/** The two flags share a byte. */
+const boundCodec = codec.mapped(
+  codec.struct<
+    Omit<Bound, "type" | "force" | "withinRule"> & { readonly flags: Record<"force" | "withinRule", boolean> }
+  >({
+    ...keyFields,
+    minimum: changeCodec,
+    maximum: changeCodec,
+    flags: codec.bits(["force", "withinRule"]),
+  }),
+  (operation: Bound) => ({
+    ...operation,
+    flags: { force: operation.force, withinRule: operation.withinRule === true },
+  }),
+  ({ flags: { force, withinRule }, ...fields }): Bound => ({
+    type: "bound",
+    ...fields,
+    force,
+    ...(withinRule && { withinRule }),
+  }),
+);
+
+/**
+ * Q.BOUND: sets, keeps or clears each end. array [min | nil, max | nil], the bounds in force afterwards | error
+ * BOUND_EXCLUDES_VALUE unless `force`, NOT_PERMITTED past the rule with `withinRule`. A counter's own bound overrides
+ * the rule until the counter is deleted. Creates the key with value 0 if it gets a bound of its own.
+ */
+export const bound: WriteKind<Bound> = {
+  opcode: 25,
+  level: 1,
+  mode: "write",
+  keys: oneKey,
+  growsOnly: () => true,
+  encoding: boundCodec,
+  apply(state, operation) {
+    const { counters } = state;
+    const { database, key } = operation;
+    const tooLarge = state.refusalOfLength(key);
+    if (tooLarge !== null) return failure(tooLarge);
+    const found = counters.find(database, key);
+    const value = found < 0 ? 0 : counters.value(found);
+    if (typeof value === "object") return failure("NOT_AN_INTEGER");
+    const rule = counters.rules.find(database, key);
+    const { withinRule } = operation;
+    if (
+      withinRule === true &&
+      (isPast(operation.minimum, rule, minimumEnd) || isPast(operation.maximum, rule, maximumEnd))
+    )
+      return failure("NOT_PERMITTED", { type: "ruledBound", key: key.slice() });
+    const ownMinimum = ownAfter(
+      operation.minimum,
+      found < 0 ? null : counters.ownBound(found, minimumEnd),
+      rule,
+      minimumEnd,
+    );
+    const ownMaximum = ownAfter(
+      operation.maximum,
+      found < 0 ? null : counters.ownBound(found, maximumEnd),
+      rule,
+      maximumEnd,
+    );
+    const minimum = effectiveBound(rule, minimumEnd, ownMinimum);
+    const maximum = effectiveBound(rule, maximumEnd, ownMaximum);
+    const bounds = array(boundsOutcome(minimum, maximum));
+    if (operation.minimum === "keep" && operation.maximum === "keep") return bounds;
+    if (minimum !== null && maximum !== null && int64Compare(minimum, maximum) > 0) return failure("INVALID_ARGUMENT");
+    // The held amounts must fit too.
+    const place = counters.lookup(database, key, 0, key.length);
+    const lowest = place < 0 ? value : withHeld(value, counters.held.sum(place, minimumEnd));
+    const highest = place < 0 ? value : withHeld(value, counters.held.sum(place, maximumEnd));
+    const isExcluded = (minimum !== null && lowest < minimum) || (maximum !== null && highest > maximum);
+    if (!operation.force && isExcluded) return failure("BOUND_EXCLUDES_VALUE");
+    if (found < 0 && ownMinimum === null && ownMaximum === null) return bounds;
+    if (found < 0 && state.refusalOfStoring(-1, database, key.length, 0) !== null) return failure("OVERLOADED");
+    const id = found >= 0 ? found : ensureCounter(state, database, key);
+    counters.setBound(id, minimumEnd, ownMinimum);
+    counters.setBound(id, maximumEnd, ownMaximum);
+    counters.setVersion(id, state.lsn, state.index);
+    return bounds;
+  },
+};
+
+function withHeld(value: Int64, held: Int64): number | bigint {
+  return held === 0 ? value : BigInt(value) + BigInt(held);
+}
+
+/** True if the counter could leave the bounds of its rule at this end. */
+function isPast(change: Change, rule: EffectiveRule, end: BoundEnd): boolean {
+  if (change === "keep" || change === "rule") return false;
+  return goesPast(change === "clear" ? (unbounded[end] as Int64) : change, rule, end);
+}
+
+/** Returns the counter's own bound after the change. Null if it has none, so that the rule applies. */
+function ownAfter(change: Change, present: Int64 | null, rule: EffectiveRule, end: BoundEnd): Int64 | null {
+  if (change === "keep") return present;
+  if (change === "rule") return null;
+  if (change !== "clear") return change;
+  // "No bound" is stored only to override a rule. Otherwise nothing is stored, so that a later rule applies to this
+  // counter too.
+  return effectiveBound(rule, end, null) === null ? null : (unbounded[end] as Int64);
+}
+
+export interface Describe extends KeyName {
+  readonly type: "describe";
+}
+
+/**
+ * Reads value, version, bounds and expiry at once: nil, or array [value, position text, min | nil, max | nil, expiry ms
+ * or -1, own min | nil, own max | nil]. The own bounds are those that override the rule, in the form that `putEntry`
+ * takes.
+ */
+export const describe: ReadKind<Describe> = {
+  opcode: 73,
+  level: 1,
+  mode: "read",
+  keys: oneKey,
+  encoding: keyFields,
+  evaluate(state, { database, key }) {
+    const { counters } = state;
+    const id = findForRead(state, database, key);
+    if (id < 0) return nil;
+    return array([
+      valueOutcome(counters.value(id)),
+      textOutcome(positionText(counters.versionLsn(id), counters.versionIndex(id))),
+      ...boundsOutcome(counters.bound(id, minimumEnd), counters.bound(id, maximumEnd)),
+      integer(expiresAt(state, id)),
+      ...boundsOutcome(counters.ownBound(id, minimumEnd), counters.ownBound(id, maximumEnd)),
+    ]);
+  },
+  hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
+};
+
+/** Returns the two items of a reply for a pair of bounds: min | nil, max | nil. */
+export function boundsOutcome(minimum: Int64 | null, maximum: Int64 | null): readonly OutcomeValue[] {
+  return [minimum, maximum].map((bound) => (bound === null ? nil : integer(bound)));
+}
+
+export interface Available extends KeyNames {
+  readonly type: "available";
+}
+
+/**
+ * Q.AVAILABLE: how much can be taken of each counter: its value, less what is held, less its minimum. array; nil for a
+ * counter that is not an integer.
+ */
+export const available: ReadKind<Available> = {
+  opcode: 90,
+  level: 1,
+  mode: "read",
+  keys: allKeys,
+  encoding: keysFields,
+  evaluate(state, { database, keys }, bytesMax) {
+    if (keys.length * itemBytes > bytesMax) return failure("VALUE_TOO_LARGE");
+    return array(
+      keys.map((key) => {
+        const id = findForRead(state, database, key);
+        const amount = id < 0 ? availableOfNone(state.counters, { database, key }) : availableOf(state.counters, id);
+        return amount === null ? nil : integer(amount);
+      }),
+    );
+  },
+};
+
+/**
+ * Returns the available amount of a missing counter. The rule may have a minimum below 0, and holds may have reserved
+ * under the name.
+ */
+function availableOfNone(counters: CounterStore, { database, key }: KeyName): Int64 {
+  const id = counters.lookup(database, key, 0, key.length);
+  const held = id < 0 ? 0 : counters.heldNames.amounts.sum(id, minimumEnd);
+  return int64Saturate(BigInt(held) - BigInt(counters.rules.find(database, key).minimum ?? 0));
+}
+
+/** Returns the available amount of a live counter, or null if its value is not an integer. */
+export function availableOf(counters: CounterStore, id: number): Int64 | null {
+  const value = counters.value(id);
+  if (typeof value === "object") return null;
+  // The sum held towards the minimum is negative.
+  const left = BigInt(value) + BigInt(counters.held.sum(id, minimumEnd));
+  return int64Saturate(left - BigInt(counters.bound(id, minimumEnd) ?? 0));
+}
+
+/** Returns how much can be added to a live counter, or null if it has no maximum. */
+export function roomOf(counters: CounterStore, id: number): Int64 | null {
+  const maximum = counters.bound(id, maximumEnd);
+  if (maximum === null) return null;
+  return int64Saturate(
+    BigInt(maximum) - BigInt(counters.value(id) as Int64) - BigInt(counters.held.sum(id, maximumEnd)),
+  );
+}
+
+export interface Info extends KeyName {
+  readonly type: "info";
+}
+
+/**
+ * Q.INFO: nil if the counter does not exist, or array [value, version text, min | nil, max | nil, expiry ms or -1,
+ * held, available, amount that open holds will add, room below the maximum | nil, open holds]. The amounts are nil for
+ * a byte string.
+ */
+export const info: ReadKind<Info> = {
+  opcode: 91,
+  level: 1,
+  mode: "read",
+  keys: oneKey,
+  encoding: keyFields,
+  evaluate(state, { database, key }) {
+    const { counters } = state;
+    const id = findForRead(state, database, key);
+    if (id < 0) return nil;
+    const { held } = counters;
+    const amounts = counters.isInteger(id)
+      ? [
+          amountHeld(held, id, minimumEnd),
+          availableOf(counters, id),
+          amountHeld(held, id, maximumEnd),
+          roomOf(counters, id),
+        ]
+      : [null, null, null, null];
+    return array([
+      valueOutcome(counters.value(id)),
+      textOutcome(positionText(counters.versionLsn(id), counters.versionIndex(id))),
+      ...boundsOutcome(counters.bound(id, minimumEnd), counters.bound(id, maximumEnd)),
+      integer(expiresAt(state, id)),
+      ...amounts.map((amount) => (amount === null ? nil : integer(amount))),
+      integer(held.holds(id)),
+    ]);
+  },
+  hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
+};
+
+export type CounterKind =
+  | typeof add
+  | typeof addDecimal
+  | typeof addWithin
+  | typeof compareAndSet
+  | typeof throttle
+  | typeof bound
+  | typeof describe
+  | typeof available
+  | typeof info;
+
+export const counterKinds: Kinds<CounterKind> = {
+  add,
+  addDecimal,
+  addWithin,
+  compareAndSet,
+  throttle,
+  bound,
+  describe,
+  available,
+  info,
+};

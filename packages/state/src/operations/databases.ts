@@ -1,0 +1,296 @@
+/** The operations on whole databases: counting, listing and flushing keys, and ending sessions. */
+import { codec, DecodeError, tableWalkSteps } from "@quipu/core";
+import { slotCount } from "@quipu/routing";
+import { listSteps, pageOf, type Room, Search, slotPageKeys } from "../access/key-search.ts";
+import { isOverdue } from "../access/overdue.ts";
+import { allDatabases, databaseCodec, databaseOrAll, systemDatabase, userNameCodec } from "../common/codec-fields.ts";
+import type { Database } from "../common/keys.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import { array, bytes, failure, integer, nil, ok } from "../common/outcomes.ts";
+import { sortBytes } from "../common/sort-bytes.ts";
+import { positionOfCursor, scanCursor, slotOfCursor } from "../storage/scan-cursor.ts";
+import { listsTogether, positionEnd, type SlotLists } from "../storage/slot-lists.ts";
+import type { CounterStore } from "../tables/counters/counter-store.ts";
+import type { State } from "../tables/state.ts";
+import type { Kinds, ReadKind, WriteKind } from "./kind.ts";
+
+export interface DatabaseSize {
+  readonly type: "databaseSize";
+  readonly database: Database;
+}
+
+/** DBSIZE: integer. */
+export const databaseSize: ReadKind<DatabaseSize> = {
+  opcode: 69,
+  level: 1,
+  mode: "read",
+  keys: null,
+  encoding: { database: databaseCodec },
+  evaluate: (state, { database }) => integer(state.counters.databaseSize(database)),
+};
+
+export interface Keys {
+  readonly type: "keys";
+  readonly database: Database;
+  readonly pattern: Uint8Array;
+}
+
+/** KEYS: array of keys that match a glob. */
+export const keys: ReadKind<Keys> = {
+  opcode: 71,
+  level: 1,
+  mode: "read",
+  stepsMax: Infinity,
+  keys: null,
+  encoding: { database: databaseCodec, pattern: codec.bytes },
+  evaluate(state, { database, pattern }, bytesMax) {
+    state.budget.spend(slotCount >> 3);
+    const search = new Search(state, pattern, bytesMax);
+    const lists = state.counters.slotLists(database);
+    for (let slot = 0; lists !== undefined && slot < slotCount; slot++) {
+      if (slot % listsTogether === 0) lists.prefetch(slot);
+      if (lists.sizeOf(slot) > 0 && !search.take(lists.idsOf(slot))) return failure("VALUE_TOO_LARGE");
+    }
+    return array(search.found());
+  },
+};
+
+export interface Scan {
+  readonly type: "scan";
+  readonly database: Database;
+  readonly cursor: number;
+  readonly count: number;
+  readonly pattern: Uint8Array | null;
+  /** If set, lists only hashes, or only counters and strings. */
+  readonly of?: "hash" | "string";
+}
+
+/** The values of `of`, by their tag in the encoding. 0 means all types. */
+const types: readonly Scan["of"][] = [undefined, "hash", "string"];
+
+/**
+ * Total size of keys after which a SCAN stops, whatever its COUNT, so that long keys do not make its reply too long.
+ */
+export const pageBytesMax: number = 1024 * 1024;
+
+/** Steps to look into a slot, which may be empty. */
+const slotSteps = 2;
+/**
+ * Steps to find a key of a page. Unlike KEYS, SCAN follows one list at a time, and waits for the memory of each key.
+ */
+const pageKeySteps = 12;
+
+/**
+ * SCAN: array [next cursor (integer, 0 = done), array of keys]. Walks slots, in each by position: see scan-cursor.ts.
+ */
+export const scan: ReadKind<Scan> = {
+  opcode: 70,
+  level: 1,
+  mode: "read",
+  stepsMax: Infinity,
+  keys: null,
+  encoding: {
+    bytesMin: 4,
+    write(writer, { database, cursor, count, pattern, of }) {
+      databaseCodec.write(writer, database);
+      writer.varint(cursor);
+      writer.varint(count);
+      // The first bit says whether there is a pattern.
+      writer.u8((types.indexOf(of) << 1) | (pattern === null ? 0 : 1));
+      if (pattern !== null) writer.bytesWithLength(pattern);
+    },
+    read(reader) {
+      const database = databaseCodec.read(reader);
+      const [cursor, count, flags] = [reader.varint(), reader.varint(), reader.u8()];
+      if (flags >> 1 >= types.length) throw new DecodeError(`unknown flags ${flags} of a scan`);
+      const of = types[flags >> 1];
+      const pattern = (flags & 1) === 0 ? null : reader.bytes();
+      return { type: "scan", database, cursor, count, pattern, ...(of === undefined ? {} : { of }) };
+    },
+  },
+  evaluate: scanFrom,
+};
+
+function scanFrom(state: State, operation: Scan, bytesMax: number): OutcomeValue {
+  const { database, cursor, pattern } = operation;
+  const lists = state.counters.slotLists(database);
+  if (lists === undefined) return array([integer(0), array([])]);
+  const count = Math.max(1, operation.count);
+  const pageBytes = Math.min(bytesMax, pageBytesMax);
+  const search = new Search(state, pattern, bytesMax, operation.of);
+  let slot = slotOfCursor(cursor);
+  let position = positionOfCursor(cursor);
+  while (slot < slotCount && search.keys < count) {
+    const room: Room = {
+      keys: Math.max(slotPageKeys, count - search.keys),
+      bytes: pageBytes - search.bytes,
+      isEmpty: search.keys === 0,
+    };
+    state.budget.spend(slotSteps);
+    const page = pageOf(state, lists, slot, position, room);
+    state.budget.spend(page.ids.length * pageKeySteps);
+    if (!search.take(page.ids)) return failure("VALUE_TOO_LARGE");
+    position = page.end;
+    if (position < positionEnd) break;
+    slot++;
+    position = 0;
+  }
+  const next = scanCursor(slot, position);
+  return array([integer(slot === slotCount ? 0 : next), array(search.found())]);
+}
+
+export interface RandomKey {
+  readonly type: "randomKey";
+  readonly database: Database;
+  readonly choice: number;
+}
+
+/** The most slots that are tried while all their keys have expired. Redis tries as often. */
+const randomKeyTriesMax = 100;
+
+/** RANDOMKEY: bytes | nil; `choice` is a random unsigned 32-bit integer drawn by the caller. */
+export const randomKey: ReadKind<RandomKey> = {
+  opcode: 72,
+  level: 1,
+  mode: "read",
+  stepsMax: Infinity,
+  keys: null,
+  encoding: { database: databaseCodec, choice: codec.u32 },
+  evaluate: anyKey,
+};
+
+/** The low bits choose a slot, the others a key of the first slot from there that has one. */
+function anyKey(state: State, { database, choice }: RandomKey): OutcomeValue {
+  const lists = state.counters.slotLists(database);
+  if (lists === undefined || state.counters.databaseSize(database) === 0) return nil;
+  const rest = Math.floor(choice / slotCount);
+  let slot = choice % slotCount;
+  for (let tries = 0; tries < randomKeyTriesMax; tries++) {
+    let passed = 0;
+    for (; lists.sizeOf(slot) === 0; passed++) slot = (slot + 1) % slotCount;
+    state.budget.spend((passed >> 3) + Math.min(lists.sizeOf(slot), slotPageKeys) * listSteps);
+    const isLarge = lists.sizeOf(slot) > slotPageKeys;
+    const ids = isLarge ? firstFrom(state, lists, slot, rest * slotCount) : lists.idsOf(slot);
+    const present = state.hasOverdue ? ids.filter((id) => !isOverdue(state, id)) : ids;
+    state.budget.spend(present.reduce((sum, id) => sum + (state.counters.keyLength(id) >> 5), 0));
+    const keys = sortBytes(present.map((id) => state.counters.key(id)));
+    if (keys.length > 0) return bytes(keys[rest % keys.length] as Uint8Array);
+    slot = (slot + 1) % slotCount;
+  }
+  return nil;
+}
+
+/**
+ * The keys at the first position from `start` on that has any. Sorting all keys of a large slot would take too long.
+ */
+function firstFrom(state: State, lists: SlotLists, slot: number, start: number): readonly number[] {
+  const { ids } = pageOf(state, lists, slot, start, { keys: 1, bytes: Infinity, isEmpty: true });
+  return ids.length > 0 ? ids : firstFrom(state, lists, slot, 0);
+}
+
+export interface Flush {
+  readonly type: "flush";
+  readonly database: Database | null;
+}
+
+/**
+ * The most keys, and bytes, that a flush records as removed one by one, which takes a few milliseconds. After a larger
+ * flush, every missing key looks as if it was just removed.
+ */
+export const notedKeysMax = 10_000;
+const notedBytesMax = 16 * 1024 * 1024;
+
+/**
+ * FLUSHDB, FLUSHALL (database null): ok. Data of the cluster itself stays.
+ *
+ * The keys are hidden at once, however many there are, and each replica removes them later
+ * (docs/design/state-machine.md#flush).
+ */
+export const flush: WriteKind<Flush> = {
+  opcode: 27,
+  level: 1,
+  mode: "write",
+  stepsMax: Infinity,
+  keys: null,
+  encoding: { database: databaseOrAll },
+  apply(state, operation) {
+    const { counters, holds } = state;
+    const all = Array.from({ length: systemDatabase }, (_, database) => database);
+    const databases = all.filter((database) => database === (operation.database ?? database));
+    const keys = databases.reduce((sum, database) => sum + counters.databaseSize(database), 0);
+    const bytes = databases.reduce((sum, database) => sum + counters.databaseBytes(database), 0);
+    const areFew = keys <= notedKeysMax && bytes <= notedBytesMax;
+    state.budget.spend(tableWalkSteps + (areFew ? 20 * keys + (bytes >> 6) : 0));
+    const noted = areFew ? databases.flatMap((database) => noteRemovals(state, database)) : [];
+    if (!areFew) counters.removals.addAll(state.lsn, state.index);
+    for (const database of databases) {
+      counters.flush(database);
+      holds.lostNames.flush(database);
+    }
+    removeSome(counters, noted, state.limits.flushedAtOnceMax);
+    return ok;
+  },
+};
+
+/** Records the removal of every key of the database, for watchers. Returns the ids of the keys. */
+function noteRemovals({ counters, lsn, index }: State, database: number): readonly number[] {
+  const lists = counters.slotLists(database);
+  const ids: number[] = [];
+  for (let slot = 0; lists !== undefined && slot < slotCount; slot++) {
+    if (lists.sizeOf(slot) > 0) for (const id of lists.idsOf(slot)) ids.push(id);
+  }
+  for (const id of ids) {
+    counters.tracker.beforeChange(id);
+    counters.removals.add({ database, key: counters.key(id) }, lsn, index);
+  }
+  return ids;
+}
+
+/**
+ * Removes hidden keys with their fields, up to `count` entries, so that a small flush leaves nothing to sweep. A sweep
+ * visits the whole table, and checkpoints wait for it.
+ */
+function removeSome(counters: CounterStore, ids: readonly number[], count: number): void {
+  const { fields } = counters;
+  let left = count;
+  for (const id of ids) {
+    const isHash = fields.isHash(id);
+    left -= 1 + (isHash ? fields.count(id) : 0);
+    if (left < 0) return;
+    if (isHash) for (const field of fields.lists.idsOf(fields.listOf(id))) counters.departed?.remove(field);
+    counters.departed?.remove(id);
+  }
+}
+
+export interface EndSessions {
+  readonly type: "endSessions";
+  readonly database: null;
+  readonly owner: string;
+}
+
+/**
+ * Ends all sessions of a user: ok. Their stored replies are dropped, and they no longer count. Each stays refused until
+ * its own expiry, so a late copy of a batch is not applied again. Nodes send it to every shard when an admin asks for
+ * it.
+ */
+export const endSessions: WriteKind<EndSessions> = {
+  opcode: 36,
+  level: 1,
+  mode: "write",
+  keys: null,
+  encoding: { database: allDatabases, owner: userNameCodec },
+  apply({ sessions }, { owner }) {
+    sessions.revokeAll(owner);
+    return ok;
+  },
+};
+
+export type DatabaseKind =
+  | typeof databaseSize
+  | typeof keys
+  | typeof scan
+  | typeof randomKey
+  | typeof flush
+  | typeof endSessions;
+
+export const databaseKinds: Kinds<DatabaseKind> = { databaseSize, keys, scan, randomKey, flush, endSessions };

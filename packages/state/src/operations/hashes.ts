@@ -1,0 +1,183 @@
+/** The operations on whole hashes. A single field uses those of counters and strings, under its own name. */
+import { codec } from "@quipu/core";
+import { listSteps, lookSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
+import { findForRead } from "../access/overdue.ts";
+import { SortedFields } from "../access/sorted-fields.ts";
+import { bytesOrNull, keyFields } from "../common/codec-fields.ts";
+import { fieldStartOf, hashNameOf } from "../common/field-name.ts";
+import { globMatches } from "../common/glob.ts";
+import type { KeyName } from "../common/keys.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import { array, bytes, failure, integer, isZero, itemBytes, valueOutcome, zero } from "../common/outcomes.ts";
+import { positionEnd } from "../storage/slot-lists.ts";
+import type { CounterStore } from "../tables/counters/counter-store.ts";
+import type { State } from "../tables/state.ts";
+import { pageBytesMax } from "./databases.ts";
+import { type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
+import { type SetMany, setMany } from "./strings.ts";
+
+export interface CountFields extends KeyName {
+  readonly type: "countFields";
+}
+
+/** HLEN: integer, the number of fields; 0 if there is no such hash. */
+export const countFields: ReadKind<CountFields> = {
+  opcode: 100,
+  level: 1,
+  mode: "read",
+  on: "hashes",
+  keys: oneKey,
+  encoding: keyFields,
+  evaluate(state, { database, key }) {
+    const id = findForRead(state, database, key);
+    return id < 0 ? zero : integer(state.counters.fields.count(id));
+  },
+  hits: (outcome) => (isZero(outcome) ? 0 : 1),
+};
+
+export interface Fields extends KeyName {
+  readonly type: "fields";
+  readonly what: "all" | "names" | "values";
+}
+
+/**
+ * Returns the size of the items in the outcome, and the steps for long names. `start` is the offset at which each field
+ * begins in its name.
+ */
+function measure(
+  counters: CounterStore,
+  ids: Int32Array,
+  start: number,
+  what: Fields["what"],
+): { readonly size: number; readonly steps: number } {
+  let [size, steps] = [0, 0];
+  for (let at = 0; at < ids.length; at++) {
+    const id = ids[at] as number;
+    const length = counters.keyLength(id) - start;
+    // Also for HVALS, which sorts by the names.
+    steps += length >> 6;
+    if (what !== "values") size += itemBytes + length;
+    if (what !== "names") size += itemBytes + counters.textBytes(id);
+  }
+  return { size, steps };
+}
+
+/** HGETALL, HKEYS, HVALS: array of fields, values, or both in turn, in the order of the fields. */
+export const fields: ReadKind<Fields> = {
+  opcode: 101,
+  level: 1,
+  mode: "read",
+  stepsMax: Infinity,
+  on: "hashes",
+  keys: oneKey,
+  encoding: { ...keyFields, what: codec.oneOf(["all", "names", "values"]) },
+  evaluate(state, { database, key, what }, bytesMax) {
+    const { counters } = state;
+    const hash = findForRead(state, database, key);
+    if (hash < 0) return array([]);
+    const count = counters.fields.count(hash);
+    if (count > state.limits.hashFieldsReadMax) {
+      return failure("VALUE_TOO_LARGE", { type: "largeHash", key: key.slice(), max: state.limits.hashFieldsReadMax });
+    }
+    // This check needs no access to the fields.
+    if (count * itemBytes > bytesMax) return failure("VALUE_TOO_LARGE");
+    state.budget.spend(count * (lookSteps + listSteps));
+    // Sort the ids into memory order, because the entries are read several times.
+    const ids = new Int32Array(counters.fields.lists.idsOf(counters.fields.listOf(hash))).sort();
+    const { size, steps } = measure(counters, ids, fieldStartOf(key.length), what);
+    state.budget.spend(steps);
+    if (size > bytesMax) return failure("VALUE_TOO_LARGE");
+    const sorted = new SortedFields(counters, ids, key.length);
+    const items: OutcomeValue[] = [];
+    for (let index = 0; index < sorted.length; index++) {
+      if (what !== "values") items.push(bytes(sorted.name(index)));
+      if (what !== "names") items.push(valueOutcome(counters.value(sorted.id(index))));
+    }
+    return array(items);
+  },
+  hits: (outcome) => (outcome.type === "array" && outcome.items.length > 0 ? 1 : 0),
+};
+
+export interface ScanFields extends KeyName {
+  readonly type: "scanFields";
+  /** The position of the next field: see {@link SlotLists}. */
+  readonly cursor: number;
+  readonly count: number;
+  readonly pattern: Uint8Array | null;
+  readonly withValues: boolean;
+}
+
+/** HSCAN: array [next cursor (integer, 0 = done), array of fields, or of fields and values in turn]. */
+export const scanFields: ReadKind<ScanFields> = {
+  opcode: 102,
+  level: 1,
+  mode: "read",
+  stepsMax: Infinity,
+  on: "hashes",
+  keys: oneKey,
+  encoding: { ...keyFields, cursor: codec.varint, count: codec.varint, pattern: bytesOrNull, withValues: codec.flag },
+  evaluate(state, { database, key, cursor, count, pattern, withValues }, bytesMax) {
+    const { counters, budget } = state;
+    const id = findForRead(state, database, key);
+    if (id < 0 || cursor >= positionEnd) return array([zero, array([])]);
+    const { fields } = counters;
+    // A small hash comes as a whole, as in Redis.
+    const room = { keys: Math.max(slotPageKeys, count), bytes: Math.min(bytesMax, pageBytesMax), isEmpty: true };
+    budget.spend(Math.min(room.keys, fields.count(id)) * (lookSteps + listSteps));
+    const { ids, end } = pageOf(state, fields.lists, fields.listOf(id), cursor, room);
+    const sorted = new SortedFields(counters, Int32Array.from(ids), key.length);
+    const items: OutcomeValue[] = [];
+    let bytesLeft = bytesMax;
+    for (let index = 0; index < sorted.length; index++) {
+      const field = sorted.name(index);
+      budget.spend(field.length >> 5);
+      if (pattern !== null && !globMatches(pattern, field, budget)) continue;
+      const each = sorted.id(index);
+      bytesLeft -= itemBytes + field.length + (withValues ? itemBytes + counters.textBytes(each) : 0);
+      if (bytesLeft < 0) return failure("VALUE_TOO_LARGE");
+      items.push(bytes(field));
+      if (withValues) items.push(valueOutcome(counters.value(each)));
+    }
+    return array([integer(end >= positionEnd ? 0 : end), array(items)]);
+  },
+};
+
+export interface SetFields extends Pick<SetMany, "database" | "pairs"> {
+  readonly type: "setFields";
+}
+
+/**
+ * HSET: integer, how many fields are new | error. All or nothing, as MSET. Its keys are those of fields
+ * (common/field-name.ts), all of one hash.
+ */
+export const setFields: WriteKind<SetFields> = {
+  opcode: 62,
+  level: 1,
+  mode: "write",
+  keys: ({ pairs }, take) => pairs.forEach(({ key }) => take(key)),
+  encoding: codec.mapped(codec.variant("type", "setMany", setMany.encoding), asSetMany, ({ database, pairs }) => ({
+    type: "setFields",
+    database,
+    pairs,
+  })),
+  apply(state, operation) {
+    const before = countOf(state, operation);
+    const outcome = setMany.apply(state, asSetMany(operation));
+    return outcome.type === "error" ? outcome : integer(countOf(state, operation) - before);
+  },
+};
+
+function asSetMany({ database, pairs }: SetFields): SetMany {
+  return { type: "setMany", database, pairs, ifNoneExists: false };
+}
+
+function countOf({ counters }: State, { database, pairs: [first] }: SetFields): number {
+  if (first === undefined) return 0;
+  const name = hashNameOf({ database, key: first.key });
+  const id = counters.find(name.database, name.key);
+  return id < 0 ? 0 : counters.fields.count(id);
+}
+
+export type HashKind = typeof countFields | typeof fields | typeof scanFields | typeof setFields;
+
+export const hashKinds: Kinds<HashKind> = { countFields, fields, scanFields, setFields };

@@ -1,0 +1,410 @@
+/** The operations on holds. `holds/` has the work of opening and settling one. */
+import { type Codec, codec, type Int64, tableWalkSteps } from "@quipu/core";
+import { bytesList, bytesOrNull, databaseCodec, fingerprintCodec, keyFields, listOf } from "../common/codec-fields.ts";
+import { FirstOf } from "../common/first-of.ts";
+import type { Database, KeyName } from "../common/keys.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import { array, bytes, failure, integer, nil, ok, one, outcomeBytes, zero } from "../common/outcomes.ts";
+import { compareBytes } from "../common/store-key.ts";
+import type { Hold, Settle } from "../holds/commands.ts";
+import {
+  endedHold,
+  findHold,
+  forbiddenHold,
+  isTooWideForBatch,
+  type MayBeInBatch,
+  spendOnHold,
+  spreadHold,
+  unknownHold,
+} from "../holds/known-hold.ts";
+import { openHold } from "../holds/open-hold.ts";
+import { bookAmount, settleHold } from "../holds/settle-hold.ts";
+import { type LimitedToWritable, mayChangeAll, writableFields } from "../holds/writable.ts";
+import { endAt, endIn } from "../tables/holds/hold-ends.ts";
+import type { HoldStore } from "../tables/holds/hold-store.ts";
+import {
+  type Amount,
+  amountFields,
+  type HoldContent,
+  holdExpired,
+  holdOpen,
+  holdReleased,
+  idOfPart,
+  indexesCodec,
+  partsOf,
+  spreadCodec,
+} from "../tables/holds/hold.ts";
+import type { State } from "../tables/state.ts";
+import { type Kinds, oneKey, type ReadKind, type TakeKey, type WriteKind } from "./kind.ts";
+
+export const amountsCodec: Codec<readonly Amount[]> = listOf(codec.struct(amountFields));
+
+/**
+ * Q.HOLD: reserves amounts of counters for a limited time. array of the held amounts | error. While the hold is open,
+ * the same request gets the same reply.
+ */
+export const hold: WriteKind<Hold> = {
+  opcode: 40,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys({ key, amounts }, take) {
+    take(key);
+    takeAmounts(amounts, take);
+  },
+  growsOnly: () => true,
+  encoding: {
+    ...keyFields,
+    lifetimeMs: codec.safeInteger,
+    owner: bytesOrNull,
+    upTo: codec.flag,
+    amounts: amountsCodec,
+    spread: spreadCodec({ request: fingerprintCodec }),
+  },
+  apply: openHold,
+};
+
+/** Holds only add to their counters, so they wait for no other additions. */
+export function takeAmounts(amounts: readonly Amount[], take: TakeKey): void {
+  for (const { key } of amounts) take(key, "add");
+}
+
+/**
+ * Q.SETTLE: settles a hold. array [SETTLED | LATE | GONE, new value of each counter or nil if it is gone] | error,
+ * which leaves the hold unchanged.
+ */
+export const settle: WriteKind<Settle> = {
+  opcode: 41,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys({ key, amounts, counters }, take) {
+    take(key);
+    takeAmounts(amounts ?? [], take);
+    for (const counter of counters) take(counter, "add");
+  },
+  impliedKeys({ holds }, { database, key, amounts }, take) {
+    const id = amounts === null ? holds.find(database, key) : -1;
+    if (id >= 0 && holds.hasContent(id)) for (const amount of holds.content(id).amounts) take(amount.key);
+  },
+  growsOnly: () => true,
+  encoding: {
+    ...keyFields,
+    amounts: codec.nullable(amountsCodec),
+    counters: bytesList,
+    places: indexesCodec,
+    parts: codec.varint,
+    ...writableFields,
+  },
+  apply: settleHold,
+};
+
+export interface Book extends KeyName {
+  readonly type: "book";
+  readonly delta: Int64;
+}
+
+/**
+ * The share of a Q.SETTLE over shards for a counter that the hold did not name: integer, the new value | error. Unlike
+ * an addition, it may overdraw where the rule says so, and an amount of 0 creates no counter.
+ */
+export const book: WriteKind<Book> = {
+  opcode: 45,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: oneKey,
+  growsOnly: () => true,
+  encoding: { ...keyFields, delta: codec.int64 },
+  apply: (state, operation) => bookAmount(state, operation.database, operation),
+};
+
+/** Releases a hold. `key` is the id of the hold. */
+export interface Release extends KeyName, LimitedToWritable, MayBeInBatch {
+  readonly type: "release";
+  /** The number of parts of the hold that get the same command in the same transaction. */
+  readonly parts: number;
+}
+
+/**
+ * Q.RELEASE: gives back the amounts of a hold and ends it for good, so that an expired hold can no longer be settled
+ * late. integer, the number of counters that got something back | error.
+ */
+export const release: WriteKind<Release> = {
+  opcode: 42,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: oneKey,
+  growsOnly: () => true,
+  encoding: { ...keyFields, parts: codec.varint, ...writableFields },
+  apply(state, operation) {
+    const { database, key, parts } = operation;
+    const { holds } = state;
+    const id = findHold(state, database, key);
+    if (id < 0) return unknownHold(key);
+    const isOpen = holds.isOpen(id);
+    if (!isOpen && holds.state(id) !== holdExpired) return endedHold(state, id);
+    spendOnHold(state, id);
+    if (!mayChangeAll(state, id, operation)) return forbiddenHold(key);
+    const { amounts, spread } = holds.content(id);
+    if (isTooWideForBatch(state, id, operation)) return failure("CROSS_SLOT");
+    if (partsOf(spread) !== parts) return spreadHold(key);
+    // A counter that was removed meanwhile gets nothing back.
+    const count = isOpen ? holds.giveBack(id, amounts) : 0;
+    holds.close(id, holdReleased, state.clockMs);
+    return integer(count);
+  },
+};
+
+/** Extends a hold. `key` is the id of the hold. */
+export interface Extend extends KeyName, LimitedToWritable, MayBeInBatch {
+  readonly type: "extend";
+  /** The new lifetime, counted from the time at which the command is applied. */
+  readonly lifetimeMs: number;
+}
+
+/**
+ * Q.EXTEND: integer, the new end of the hold (Unix time in ms) | error. Never shortens the hold, so a retry is
+ * harmless.
+ */
+export const extend: WriteKind<Extend> = {
+  opcode: 43,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: oneKey,
+  growsOnly: () => true,
+  encoding: { ...keyFields, lifetimeMs: codec.safeInteger, ...writableFields },
+  apply(state, operation) {
+    const { database, key, lifetimeMs } = operation;
+    const { holds, limits } = state;
+    const wanted = endIn(lifetimeMs, state);
+    const isValid = lifetimeMs > 0 && lifetimeMs <= limits.holdLifetimeMaxMs && Number.isSafeInteger(wanted.clockMs);
+    if (!isValid) return failure("INVALID_ARGUMENT");
+    const id = findHold(state, database, key);
+    if (id < 0) return unknownHold(key);
+    if (holds.state(id) !== holdOpen) return endedHold(state, id);
+    spendOnHold(state, id);
+    if (!mayChangeAll(state, id, operation)) return forbiddenHold(key);
+    if (isTooWideForBatch(state, id, operation)) return failure("CROSS_SLOT");
+    holds.extend(id, wanted);
+    return integer(holds.endsAtMs(id));
+  },
+};
+
+/** `key` is the name of the part. */
+export interface FollowPrimary extends KeyName {
+  readonly type: "followPrimary";
+  readonly isOpen: boolean;
+  /**
+   * If the hold is open, the time to ask again. Otherwise the time at which it ended, so that the part is forgotten
+   * together with its primary; 0 if the primary is forgotten already.
+   */
+  readonly endsAtMs: number;
+}
+
+/**
+ * Applies to a part of a hold the answer of its primary shard: the hold has ended, or will end later. ok, even if the
+ * part has ended meanwhile.
+ */
+export const followPrimary: WriteKind<FollowPrimary> = {
+  opcode: 44,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: oneKey,
+  growsOnly: () => true,
+  encoding: { ...keyFields, isOpen: codec.flag, endsAtMs: codec.varint },
+  apply(state, { database, key, isOpen, endsAtMs }) {
+    const { holds } = state;
+    const id = holds.find(database, key);
+    if (id < 0 || holds.state(id) !== holdOpen) return ok;
+    if (!holds.isPart(id)) return failure("INVALID_ARGUMENT");
+    if (isOpen) holds.extend(id, endAt(endsAtMs));
+    else {
+      holds.giveBack(id, holds.content(id).amounts);
+      holds.close(id, holdExpired, Math.min(endsAtMs, state.clockMs));
+    }
+    return ok;
+  },
+};
+
+function keysOutcome(keys: readonly Uint8Array[]): OutcomeValue {
+  return array(keys.map((key) => bytes(key.slice())));
+}
+
+/** `key` is the id of the hold. */
+export interface HoldHead extends KeyName {
+  readonly type: "holdHead";
+}
+
+/**
+ * Reads the state of a hold on its primary shard, for other shards: nil if it is forgotten, or array [1 if it is open,
+ * else 0; the log time before which it does not end; its counters; their places in the request, if it has parts; array
+ * of its parts, each [name, counters, places]].
+ */
+export const holdHead: ReadKind<HoldHead> = {
+  opcode: 93,
+  level: 1,
+  mode: "read",
+  on: "anything",
+  keys: oneKey,
+  encoding: keyFields,
+  evaluate({ holds }, { database, key }) {
+    const id = holds.find(database, key);
+    if (id < 0) return nil;
+    const { amounts, spread } = holds.hasContent(id) ? holds.content(id) : { amounts: [], spread: null };
+    const { places, parts } = spread?.type === "primary" ? spread : { places: [], parts: [] };
+    return array([
+      holds.state(id) === holdOpen ? one : zero,
+      integer(holds.dueAtMs(id)),
+      keysOutcome(amounts.map((amount) => amount.key)),
+      array(places.map(integer)),
+      array(
+        parts.map((part) =>
+          array([bytes(part.key.slice()), keysOutcome(part.counters), array(part.places.map(integer))]),
+        ),
+      ),
+    ]);
+  },
+};
+
+export interface HoldsList {
+  readonly type: "holdsList";
+  readonly database: Database;
+  /**
+   * If set, lists only holds on this counter, and only their amount of it, because the part of a hold on one shard does
+   * not know the other counters.
+   */
+  readonly counter: Uint8Array | null;
+  readonly owner: Uint8Array | null;
+  /** Lists only holds that have been open for at least this many ms. */
+  readonly olderMs: number;
+  /** The most holds in the reply. */
+  readonly count: number;
+}
+
+/**
+ * Q.HOLDS: open holds of a database, the oldest first, then by id. array of arrays [id, owner | nil, opened at, ends
+ * at, counter, amount, counter, amount, …], with the counters in the order of their keys. Each part of a hold over
+ * shards has an array of its own. It looks at every hold.
+ */
+export const holdsList: ReadKind<HoldsList> = {
+  opcode: 92,
+  level: 1,
+  mode: "read",
+  stepsMax: Infinity,
+  keys: null,
+  encoding: {
+    database: databaseCodec,
+    counter: bytesOrNull,
+    owner: bytesOrNull,
+    olderMs: codec.varint,
+    count: codec.varint,
+  },
+  evaluate(state, operation, bytesMax, nowMs) {
+    const items: OutcomeValue[] = [];
+    let bytesLeft = bytesMax;
+    for (const id of oldest(state, operation, nowMs)) {
+      const item = describeHold(state, id, operation.counter);
+      const size = outcomeBytes(item);
+      state.budget.spend(size >> 2);
+      bytesLeft -= size;
+      if (bytesLeft < 0) return failure("VALUE_TOO_LARGE");
+      items.push(item);
+    }
+    return array(items);
+  },
+};
+
+/** Steps to sort a hold among the oldest, and to decode it. */
+const candidateSteps = 20;
+
+/**
+ * Returns the `count` oldest holds that match. Decodes only the oldest candidates, and more if too few of them match.
+ */
+function oldest(state: State, operation: HoldsList, nowMs: number): readonly number[] {
+  const { holds, budget } = state;
+  const { count, counter, owner } = operation;
+  const isAny = counter === null && owner === null;
+  for (let most = count + (isAny ? 1 : 1_000); ; most *= 8) {
+    budget.spend(tableWalkSteps + (holds.size >> 2) + Math.min(most, holds.openCount) * candidateSteps);
+    const candidates = oldestCandidates(state, operation, nowMs, most);
+    const found = candidates.filter((id) => {
+      budget.spend(holds.contentBytes(id) >> 3);
+      return isAny || isWanted(holds.content(id), operation);
+    });
+    // The parts of one hold come one after another, and count as one.
+    let seen = 0;
+    const end = found.findIndex(
+      (id, at) => (at === 0 || compareIds(holds, found[at - 1] as number, id) !== 0) && ++seen > count,
+    );
+    if (end >= 0) return found.slice(0, end);
+    const [last, lastCandidate] = [found.at(-1), candidates.at(-1) as number];
+    const isComplete = seen === count && (last === undefined || compareIds(holds, last, lastCandidate) !== 0);
+    if (candidates.length < most || isComplete) return found;
+  }
+}
+
+function oldestCandidates(state: State, operation: HoldsList, nowMs: number, most: number): readonly number[] {
+  const { holds } = state;
+  const { database, olderMs } = operation;
+  const mayBeWanted = holds.summaries.filter(operation.counter, operation.owner);
+  const first = new FirstOf<number>(
+    most,
+    (left, right) =>
+      holds.openedAtMs(left) - holds.openedAtMs(right) ||
+      compareIds(holds, left, right) ||
+      compareBytes(holds.name(left), holds.name(right)),
+  );
+  // Most holds are younger than all candidates, and cost only this comparison.
+  let latestMs = nowMs - olderMs;
+  for (let id = 0, { idLimit } = holds; id < idLimit; id++) {
+    if (holds.openedAtMs(id) > latestMs || !holds.isOpen(id) || !mayBeWanted(id)) continue;
+    if (holds.database(id) !== database || holds.endsAtMs(id) <= state.logTimeMs) continue;
+    first.add(id);
+    if (first.last !== undefined) latestMs = holds.openedAtMs(first.last);
+  }
+  return first.sorted();
+}
+
+/** Compares the ids that clients gave. */
+function compareIds(holds: HoldStore, left: number, right: number): number {
+  const [one, other] = [holds.name(left), holds.name(right)];
+  return compareBytes(idOfPart(one) ?? one, idOfPart(other) ?? other);
+}
+
+function isWanted({ owner, amounts }: HoldContent, operation: HoldsList): boolean {
+  const { counter } = operation;
+  if (operation.owner !== null && (owner === null || compareBytes(owner, operation.owner) !== 0)) return false;
+  return counter === null || amounts.some(({ key }) => compareBytes(key, counter) === 0);
+}
+
+/** Returns the item of the reply for one hold. If `counter` is set, only its amount is shown. */
+export function describeHold({ holds }: State, id: number, counter: Uint8Array | null = null): OutcomeValue {
+  const { owner, amounts: all, spread } = holds.content(id);
+  const amounts = all
+    .filter(({ key }) => counter === null || compareBytes(key, counter) === 0)
+    .sort((left, right) => compareBytes(left.key, right.key));
+  const items = [
+    bytes(spread?.type === "part" ? spread.primary.slice() : holds.name(id)),
+    owner === null ? nil : bytes(owner.slice()),
+    integer(holds.openedAtMs(id)),
+    integer(holds.endsAtMs(id)),
+  ];
+  for (const { key, delta } of amounts) items.push(bytes(key.slice()), integer(delta));
+  return array(items);
+}
+
+export type HoldKind =
+  | typeof hold
+  | typeof settle
+  | typeof book
+  | typeof release
+  | typeof extend
+  | typeof followPrimary
+  | typeof holdHead
+  | typeof holdsList;
+
+export const holdKinds: Kinds<HoldKind> = { hold, settle, book, release, extend, followPrimary, holdHead, holdsList };

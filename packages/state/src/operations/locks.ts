@@ -1,0 +1,260 @@
+/** The operations on locks. */
+import { codec, tableWalkSteps } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { fenced, holderOf, lockOfCommand } from "../access/present-lock.ts";
+import { bytesOrNull, databaseCodec, keyFields } from "../common/codec-fields.ts";
+import { deadlineIn, isReached } from "../common/deadline.ts";
+import { FirstOf } from "../common/first-of.ts";
+import { globMatches } from "../common/glob.ts";
+import type { Database, KeyName } from "../common/keys.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import { array, bytes, failure, integer, nil, one, outcomeBytes, textOutcome, zero } from "../common/outcomes.ts";
+import { compareBytes } from "../common/store-key.ts";
+import { hasPlace, type Holder, type Lock, type Waiter } from "../tables/locks/lock.ts";
+import type { State } from "../tables/state.ts";
+import { type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
+
+/** `key` is the name of the lock. A lock is not a counter, and a counter may have the same name. */
+export interface TakeLock extends KeyName {
+  readonly type: "lock";
+  /** The lock is lost after this time, unless it is renewed. */
+  readonly leaseMs: number;
+  /** The longest time to wait for the lock; 0 means not to wait. */
+  readonly waitMs: number;
+  /**
+   * The number of clients that may hold the lock at once: 1 for an exclusive lock, 0 for a shared lock with any number.
+   */
+  readonly permits: number;
+  /** The time for which nobody gets the lock after its lease was lost. */
+  readonly delayMs: number;
+  readonly owner: Uint8Array | null;
+}
+
+/**
+ * Q.LOCK: asks for a lock. integer: the fencing token, and the lock is held | array [token]: the request waits, see
+ * {@link awaitLock} | nil: the lock is taken, and the client does not want to wait | error.
+ */
+export const takeLock: WriteKind<TakeLock> = {
+  opcode: 50,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  stepsMax: 10_000,
+  keys: oneKey,
+  growsOnly: () => true,
+  isFinal: true,
+  encoding: {
+    ...keyFields,
+    leaseMs: codec.varint,
+    waitMs: codec.varint,
+    permits: codec.varint,
+    delayMs: codec.varint,
+    owner: bytesOrNull,
+  },
+  apply(state, operation) {
+    const { locks, limits } = state;
+    const { database, key, leaseMs, waitMs, delayMs } = operation;
+    if (!isValid(state, operation)) return failure("INVALID_ARGUMENT");
+    const permits = operation.permits === 0 ? limits.lockHoldersMax : operation.permits;
+    const lock = lockOfCommand(state, operation);
+    const isFree = lock === undefined || (lock.waiters.length === 0 && hasPlace(lock, permits));
+    if (!isFree && waitMs === 0) return nil;
+    const isFull =
+      locks.places >= limits.lockPlacesMax ||
+      state.isExhausted("locks") ||
+      (lock?.waiters.length ?? 0) >= limits.lockWaitersMax ||
+      !state.hasRoomFor(key.length + (operation.owner?.length ?? 0));
+    if (isFull) return failure("OVERLOADED");
+    const token = state.failpoint === "token-given-twice" && !isFree ? lockToken(state, key) : nextToken(state, key);
+    const owner = operation.owner?.slice() ?? null;
+    const times = { leaseMs, untilMs: state.clockMs + waitMs, due: deadlineIn(limits.lockAbsenceMs, state) };
+    locks.enter({ database, key }, { token, permits, owner, delayMs, ...times, answerTo: null }, state);
+    return isFree ? integer(token) : array([integer(token)]);
+  },
+  isRefusal: (_, outcome) => outcome.type === "nil",
+};
+
+function nextToken({ fencingTokens }: State, key: Uint8Array): number {
+  return fencingTokens.next(keySlot(key));
+}
+
+function lockToken({ fencingTokens }: State, key: Uint8Array): number {
+  return fencingTokens.highest(keySlot(key));
+}
+
+function isValid({ limits }: State, { key, leaseMs, waitMs, permits, delayMs, owner }: TakeLock): boolean {
+  return (
+    key.length > 0 &&
+    key.length <= limits.lockNameBytesMax &&
+    (owner?.length ?? 0) <= limits.lockNameBytesMax &&
+    leaseMs > 0 &&
+    Math.max(leaseMs, waitMs, delayMs) <= limits.lockTimeMaxMs &&
+    permits <= limits.lockHoldersMax
+  );
+}
+
+export interface AwaitLock extends KeyName {
+  readonly type: "awaitLock";
+  readonly token: number;
+}
+
+/**
+ * Asks if a waiting request has got its lock. integer 1: it holds the lock | integer 0: it waits | nil: neither,
+ * because its wait or its lease has ended.
+ *
+ * As a standalone command it is answered when the lock is granted, or after a short time with 0 (see
+ * {@link MachineLimits.lockAnswerMs}). The client's node then asks again. So a node that fails leaves no waiters
+ * behind.
+ */
+export const awaitLock: WriteKind<AwaitLock> = {
+  opcode: 53,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: oneKey,
+  growsOnly: () => true,
+  isFinal: true,
+  encoding: { ...keyFields, token: codec.varint },
+  apply(state, operation) {
+    const lock = lockOfCommand(state, operation);
+    if (holderOf(lock, operation.token) !== undefined) return one;
+    return lock?.waiters.some(({ token }) => token === operation.token) === true ? zero : nil;
+  },
+};
+
+export interface RenewLock extends KeyName {
+  readonly type: "renewLock";
+  readonly token: number;
+  readonly leaseMs: number;
+}
+
+/**
+ * Q.RENEW: extends the lease of a lock, counted from now; never shortens it. integer, the new end of the lease | error
+ * FENCED if the lock is lost.
+ */
+export const renewLock: WriteKind<RenewLock> = {
+  opcode: 52,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: oneKey,
+  growsOnly: () => true,
+  isFinal: true,
+  encoding: { ...keyFields, token: codec.varint, leaseMs: codec.varint },
+  apply(state, operation) {
+    const { token, leaseMs } = operation;
+    if (leaseMs === 0 || leaseMs > state.limits.lockTimeMaxMs) return failure("INVALID_ARGUMENT");
+    const lock = lockOfCommand(state, operation);
+    const holder = holderOf(lock, token);
+    if (lock === undefined || holder === undefined) return fenced(operation, token);
+    return integer(state.locks.renew(lock, holder, leaseMs, state));
+  },
+};
+
+export interface Unlock extends KeyName {
+  readonly type: "unlock";
+  readonly token: number;
+}
+
+/**
+ * Q.UNLOCK: releases a lock, or leaves its wait queue. integer 1; 0 if the token neither holds the lock nor waits for
+ * it.
+ */
+export const unlock: WriteKind<Unlock> = {
+  opcode: 51,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: oneKey,
+  growsOnly: () => true,
+  isFinal: true,
+  encoding: { ...keyFields, token: codec.varint },
+  apply(state, operation) {
+    const lock = lockOfCommand(state, operation);
+    if (lock === undefined) return zero;
+    return state.locks.leave(lock, operation.token, state) === "nothing" ? zero : one;
+  },
+};
+
+export interface LocksList {
+  readonly type: "locksList";
+  readonly database: Database;
+  /** If set, lists only locks whose names match this glob. */
+  readonly pattern: Uint8Array | null;
+  readonly owner: Uint8Array | null;
+  /** The most holders and waiters in the reply. */
+  readonly count: number;
+}
+
+/**
+ * Q.LOCKS: lists the holders and waiters of the locks of a database. array of arrays [name, token, "held" | "waiting" |
+ * "lost", permits or 0 for a shared lock, owner | nil, since | nil, ends at], by name and token. It looks at every
+ * lock.
+ */
+export const locksList: ReadKind<LocksList> = {
+  opcode: 95,
+  level: 1,
+  mode: "read",
+  stepsMax: Infinity,
+  keys: null,
+  encoding: { database: databaseCodec, pattern: bytesOrNull, owner: bytesOrNull, count: codec.varint },
+  evaluate(state, operation, bytesMax) {
+    const items: OutcomeValue[] = [];
+    let bytesLeft = bytesMax;
+    for (const lock of wanted(state, operation)) {
+      for (const item of placesOf(state, lock, operation.owner)) {
+        if (items.length === operation.count) return array(items);
+        state.budget.spend(placeSteps);
+        bytesLeft -= outcomeBytes(item);
+        if (bytesLeft < 0) return failure("VALUE_TOO_LARGE");
+        items.push(item);
+      }
+    }
+    return array(items);
+  },
+};
+
+/** Steps to sort a holder or waiter into the reply. */
+const placeSteps = 40;
+
+/** Returns the first `count` locks with a matching holder or waiter. */
+function wanted({ locks, budget }: State, { database, pattern, owner, count }: LocksList): readonly Lock[] {
+  budget.spend(tableWalkSteps);
+  const first = new FirstOf<Lock>(count, (left, right) => compareBytes(left.name.key, right.name.key));
+  const isWanted = (place: Holder | Waiter): boolean => isOf(place, owner);
+  for (const lock of locks.entries.items()) {
+    const { name, holders, waiters } = lock;
+    budget.spend(2 + (name.key.length >> 5) + (owner === null ? 0 : holders.length + waiters.length));
+    if (name.database !== database || (pattern !== null && !globMatches(pattern, name.key, budget))) continue;
+    if (holders.some(isWanted) || waiters.some(isWanted)) first.add(lock);
+  }
+  return first.sorted();
+}
+
+/** True if the holder or waiter has this owner. A null `owner` matches all. */
+function isOf(place: Holder | Waiter, owner: Uint8Array | null): boolean {
+  return owner === null || (place.owner !== null && compareBytes(place.owner, owner) === 0);
+}
+
+function* placesOf(
+  state: State,
+  { name, holders, waiters }: Lock,
+  owner: Uint8Array | null,
+): Generator<OutcomeValue, void> {
+  const isWanted = (place: Holder | Waiter): boolean => isOf(place, owner);
+  const shown = (place: Holder | Waiter, word: string, times: readonly OutcomeValue[]): OutcomeValue => {
+    const permits = place.permits === state.limits.lockHoldersMax ? 0 : place.permits;
+    const shownOwner = place.owner === null ? nil : bytes(place.owner);
+    const head = [bytes(name.key), integer(place.token), textOutcome(word), integer(permits)];
+    return array([...head, shownOwner, ...times]);
+  };
+  for (const holder of holders.filter(isWanted)) {
+    const isHeld = !holder.isLost && !isReached(holder.ends, state);
+    yield shown(holder, isHeld ? "held" : "lost", [integer(holder.sinceMs), integer(holder.ends.clockMs)]);
+  }
+  for (const waiter of waiters.filter(isWanted)) yield shown(waiter, "waiting", [nil, integer(waiter.untilMs)]);
+}
+
+export type LockKind = typeof takeLock | typeof awaitLock | typeof renewLock | typeof unlock | typeof locksList;
+
+export const lockKinds: Kinds<LockKind> = { lock: takeLock, awaitLock, renewLock, unlock, locksList };

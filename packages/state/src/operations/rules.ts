@@ -1,0 +1,215 @@
+/** The operations on rules, and on the windows and warnings that follow from them. */
+import { codec, int64Format } from "@quipu/core";
+import { effectiveBound } from "../access/bounds.ts";
+import { findForRead } from "../access/overdue.ts";
+import { databaseCodec, databaseOrAll, keyFields, positionCodec, systemDatabase } from "../common/codec-fields.ts";
+import { type BoundEnd, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
+import type { Database, KeyName, Position } from "../common/keys.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import { array, bytes, failure, integer, nil, ok, one, textOutcome, zero } from "../common/outcomes.ts";
+import { compareBytes } from "../common/store-key.ts";
+import { encodeRules, type RuleList, rulesCodec } from "../tables/rules/rule.ts";
+import { encodeWindow } from "../tables/rules/window.ts";
+import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
+
+export interface AdoptRules {
+  readonly type: "adoptRules";
+  readonly database: Database | null;
+  readonly list: RuleList;
+}
+
+/**
+ * Replaces the list of rules if this one is newer: integer 1, otherwise 0 | error INVALID_ARGUMENT, or
+ * OVERLOADED until the windows of the last change are settled. Nodes send it, not
+ * clients. On `systemDatabase` it goes to the first shard, which decides which of two changes comes first; on all
+ * databases (null) it goes to every shard.
+ */
+export const adoptRules: WriteKind<AdoptRules> = {
+  opcode: 32,
+  level: 1,
+  // It covers a whole database, so it waits for all transactions that were prepared under the old rules.
+  mode: "write",
+  keys: null,
+  encoding: { database: databaseOrAll, list: rulesCodec },
+  apply(state, { list }) {
+    const { counters, lsn, index, logTimeMs, clockMs, limits } = state;
+    const result = counters.rules.adopt(list, { lsn, index }, logTimeMs, clockMs + limits.idempotencyBornAheadMaxMs);
+    state.noteOverdue();
+    if (result === "invalid") return failure("INVALID_ARGUMENT");
+    if (result === "unsettled") return failure("OVERLOADED");
+    return result === "adopted" ? one : zero;
+  },
+};
+
+export interface ListRules {
+  readonly type: "listRules";
+  readonly database: Database;
+  readonly prefix: Uint8Array;
+}
+
+/**
+ * The rules of a database whose prefix begins with `prefix`, as bytes that `decodeRules` reads. On `systemDatabase`:
+ * those of all databases.
+ */
+export const listRules: ReadKind<ListRules> = {
+  opcode: 75,
+  level: 1,
+  mode: "read",
+  stepsMax: Infinity,
+  keys: null,
+  encoding: { database: databaseCodec, prefix: codec.bytes },
+  evaluate({ counters, budget }, { database, prefix }, bytesMax) {
+    const { version, rules } = counters.rules.list;
+    budget.spend(rules.length * (4 + (prefix.length >> 5)));
+    const isWanted = (rule: (typeof rules)[number]): boolean =>
+      (database === systemDatabase || rule.database === database) &&
+      compareBytes(rule.prefix.subarray(0, prefix.length), prefix) === 0;
+    const encoded = encodeRules({ version, rules: rules.filter(isWanted) });
+    budget.spend(encoded.length >> 2);
+    return encoded.length > bytesMax ? failure("VALUE_TOO_LARGE") : bytes(encoded);
+  },
+};
+
+export interface RuleOf extends KeyName {
+  readonly type: "ruleOf";
+}
+
+const others = [
+  ["onlyUp", "ONLYUP"],
+  ["overdraft", "OVERDRAFT"],
+  ["retentionMs", "RETENTION"],
+  ["refusalRetentionMs", "REFUSALS"],
+] as const;
+
+const warningsOfRules = [
+  ["warnBelow", "WARN BELOW"],
+  ["warnAbove", "WARN ABOVE"],
+] as const;
+
+/**
+ * Q.RULE SHOW: the settings that apply to a key, and their sources. array of [property, value, prefix of the rule | nil
+ * for the counter's own bound]. The value of EVERY is a window that `decodeWindow` reads.
+ */
+export const ruleOf: ReadKind<RuleOf> = {
+  opcode: 76,
+  level: 1,
+  mode: "read",
+  on: "anything",
+  keys: oneKey,
+  encoding: keyFields,
+  evaluate(state, { database, key }) {
+    const { counters } = state;
+    const rule = counters.rules.find(database, key);
+    const id = findForRead(state, database, key);
+    const lines: OutcomeValue[] = [];
+    const addBound = (name: "minimum" | "maximum", end: BoundEnd, word: string): void => {
+      const own = id < 0 ? null : counters.ownBound(id, end);
+      const source = own === null ? rule.sources[name] : undefined;
+      if (own === null && source === undefined) return;
+      const bound = effectiveBound(rule, end, own);
+      const from = source === undefined ? nil : bytes(source.prefix);
+      lines.push(array([textOutcome(word), bound === null ? textOutcome("NONE") : integer(bound), from]));
+    };
+    addBound("minimum", minimumEnd, "MIN");
+    addBound("maximum", maximumEnd, "MAX");
+    for (const [name, word] of others) {
+      const source = rule.sources[name];
+      const value = rule[name];
+      if (source === undefined) continue;
+      const shown = typeof value === "number" ? integer(value) : textOutcome(value === true ? "YES" : "NONE");
+      lines.push(array([textOutcome(word), shown, bytes(source.prefix)]));
+    }
+    for (const [name, word] of warningsOfRules) {
+      const source = rule.sources[name];
+      const level = rule[name];
+      if (source === undefined) continue;
+      const shown = level === null ? "NONE" : `${int64Format(level.amount)}${level.isPercent ? "%" : ""}`;
+      lines.push(array([textOutcome(word), textOutcome(shown), bytes(source.prefix)]));
+    }
+    const { window, sources } = rule;
+    if (sources.window !== undefined) {
+      const what = window === null ? textOutcome("NONE") : bytes(encodeWindow(window));
+      lines.push(array([textOutcome("EVERY"), what, bytes(sources.window.prefix)]));
+    }
+    return array(lines);
+  },
+};
+
+export interface EnterWindows extends KeyNames {
+  readonly type: "enterWindows";
+}
+
+/**
+ * Gives their windows to counters that are older than their rules (`access/windows.ts`): integer, the number of them
+ * that are live. Nodes send it, not clients.
+ */
+export const enterWindows: WriteKind<EnterWindows> = {
+  opcode: 33,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: allKeys,
+  growsOnly: () => true,
+  encoding: keysFields,
+  // Nothing is left to do: like the keys of every command, these got their windows before `apply`.
+  apply: ({ counters }, { database, keys }) => integer(keys.filter((key) => counters.find(database, key) >= 0).length),
+};
+
+export interface SettleWindows {
+  readonly type: "settleWindows";
+  readonly database: Database | null;
+  readonly version: number;
+}
+
+/** Records that all counters have the windows of the rules in `version`: ok. Nodes send it, not clients. */
+export const settleWindows: WriteKind<SettleWindows> = {
+  opcode: 34,
+  level: 1,
+  mode: "write",
+  keys: null,
+  encoding: { database: databaseOrAll, version: codec.varint },
+  apply(state, { version }) {
+    state.counters.rules.settleWindows(version);
+    state.noteOverdue();
+    return ok;
+  },
+};
+
+/** `key` is any key of the shard; it only routes the command. */
+export interface DeliverWarnings extends KeyName {
+  readonly type: "deliverWarnings";
+  readonly upTo: Position;
+}
+
+/** Records that the webhook has received all warnings of the shard up to a position: ok. Nodes send it, not clients. */
+export const deliverWarnings: WriteKind<DeliverWarnings> = {
+  opcode: 35,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: oneKey,
+  growsOnly: () => true,
+  isFinal: true,
+  encoding: { ...keyFields, upTo: positionCodec },
+  apply(state, { upTo }) {
+    state.warnings.delivered(upTo);
+    return ok;
+  },
+};
+
+export type RuleKind =
+  | typeof adoptRules
+  | typeof listRules
+  | typeof ruleOf
+  | typeof enterWindows
+  | typeof settleWindows
+  | typeof deliverWarnings;
+
+export const ruleKinds: Kinds<RuleKind> = {
+  adoptRules,
+  listRules,
+  ruleOf,
+  enterWindows,
+  settleWindows,
+  deliverWarnings,
+};

@@ -1,0 +1,152 @@
+/** The operations that load and run scripts. `scripts/` has the runner. */
+import { codec, DecodeError, invariant } from "@quipu/core";
+import {
+  allDatabases,
+  bytesList,
+  bytesOrNull,
+  databaseCodec,
+  readUserName,
+  userNameCodec,
+} from "../common/codec-fields.ts";
+import type { Database } from "../common/keys.ts";
+import { array, failure, ok, one, zero } from "../common/outcomes.ts";
+import { hashBytes, type ScriptCall, type ScriptRunner } from "../tables/scripts/script-store.ts";
+import type { State } from "../tables/state.ts";
+import { allKeys, keysFields, type Kinds, type ReadKind, type WriteKind } from "./kind.ts";
+
+export interface RunScript extends ScriptCall {
+  readonly type: "runScript";
+}
+
+export const callFields: codec.Fields<ScriptCall> = {
+  ...keysFields,
+  hash: codec.checked(codec.bytes, ({ length }) => length !== hashBytes && "not the hash of a script"),
+  source: bytesOrNull,
+  args: bytesList,
+};
+
+/** EVAL, EVALSHA: bytes, the reply of the script in the notation of RESP2 | error. */
+export const runScript: WriteKind<RunScript> = {
+  opcode: 60,
+  level: 1,
+  mode: "write",
+  stepsMax: Infinity,
+  on: "anything",
+  keys: allKeys,
+  // Each command of the script is checked.
+  growsOnly: () => true,
+  encoding: callFields,
+  apply: (state, operation) => runnerOf(state).run(operation),
+  /** The script replied with an error, or failed and changed nothing. */
+  isRefusal: (_, outcome) => outcome.type === "bytes" && outcome.value[0] === minus,
+};
+
+const minus = 0x2d;
+
+export function runnerOf({ scripts: { runner } }: State): ScriptRunner {
+  invariant(runner !== undefined, "no machine has set how scripts run");
+  return runner;
+}
+
+export interface ReadScript extends ScriptCall {
+  readonly type: "readScript";
+}
+
+/** EVAL_RO, EVALSHA_RO: as EVAL, but the script only reads, so nothing is written to the log. */
+export const readScript: ReadKind<ReadScript> = {
+  opcode: 85,
+  level: 1,
+  mode: "read",
+  stepsMax: Infinity,
+  on: "anything",
+  keys: allKeys,
+  encoding: callFields,
+  evaluate: (state, operation, bytesMax, nowMs) => runnerOf(state).read(operation, bytesMax, nowMs),
+};
+
+export interface LoadScript {
+  readonly type: "loadScript";
+  readonly database: null;
+  /**
+   * The script to load, or null for SCRIPT FLUSH. `isFromEval` is set if a client sent it with EVAL; the cache has less
+   * room for such scripts.
+   */
+  readonly script: { readonly hash: Uint8Array; readonly source: Uint8Array; readonly isFromEval?: true } | null;
+  /** The user against whose share of the cache the script counts. */
+  readonly owner?: string;
+}
+
+const fromEval = 1;
+const owned = 2;
+
+/**
+ * SCRIPT LOAD: ok | bytes, an error in the notation of RESP2 | error OVERLOADED. SCRIPT FLUSH (`script` null): ok. It
+ * goes to every shard, because a script can be called for any key.
+ */
+export const loadScript: WriteKind<LoadScript> = {
+  opcode: 61,
+  level: 1,
+  mode: "write",
+  stepsMax: Infinity,
+  keys: null,
+  encoding: {
+    bytesMin: 2,
+    write(writer, { script, owner }) {
+      allDatabases.write(writer, null);
+      codec.flag.write(writer, script !== null);
+      if (script === null) return;
+      writer.bytesWithLength(script.hash);
+      writer.bytesWithLength(script.source);
+      writer.u8((script.isFromEval === true ? fromEval : 0) | (owner === undefined ? 0 : owned));
+      if (owner !== undefined) userNameCodec.write(writer, owner);
+    },
+    read(reader) {
+      allDatabases.read(reader);
+      if (!codec.flag.read(reader)) return { type: "loadScript", database: null, script: null };
+      const script = { hash: reader.bytes(), source: reader.bytes() };
+      const flags = reader.u8();
+      if (flags > (fromEval | owned)) throw new DecodeError(`flags of a script: ${flags}`);
+      return {
+        type: "loadScript",
+        database: null,
+        script: (flags & fromEval) === 0 ? script : { ...script, isFromEval: true },
+        ...((flags & owned) === 0 ? {} : { owner: readUserName(reader) }),
+      };
+    },
+  },
+  apply(state, { script, owner }) {
+    const { scripts } = state;
+    if (script === null) {
+      scripts.forgetAll();
+      return ok;
+    }
+    const isAtLimit = state.isExhausted("scripts") || (owner !== undefined && !scripts.hasRoomOf(owner));
+    if (isAtLimit || (script.isFromEval === true && !scripts.hasRoomForEval)) {
+      return scripts.get(script.hash) === undefined ? failure("OVERLOADED") : ok;
+    }
+    const problem = runnerOf(state).check(script.hash, script.source);
+    if (problem !== undefined) return problem;
+    return scripts.keep(script.hash, script.source, owner) ? ok : failure("OVERLOADED");
+  },
+};
+
+export interface KnownScripts {
+  readonly type: "knownScripts";
+  readonly database: Database;
+  /** SHA-1 hashes. */
+  readonly hashes: readonly Uint8Array[];
+}
+
+/** SCRIPT EXISTS: array with 1 for each script that the shard knows, otherwise 0. */
+export const knownScripts: ReadKind<KnownScripts> = {
+  opcode: 86,
+  level: 1,
+  mode: "read",
+  keys: null,
+  encoding: { database: databaseCodec, hashes: bytesList },
+  evaluate: ({ scripts }, { hashes }) => array(hashes.map((hash) => (scripts.get(hash) === undefined ? zero : one))),
+};
+
+export type ScriptKind = typeof runScript | typeof readScript | typeof loadScript | typeof knownScripts;
+
+export const scriptKinds: Kinds<ScriptKind> = { runScript, readScript, loadScript, knownScripts };

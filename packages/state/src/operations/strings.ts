@@ -1,0 +1,275 @@
+/** The operations that read and write whole values. */
+import { codec } from "@quipu/core";
+import { changeExpiry, clearExpiry, keepExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
+import { refusalOfStep, refusalOfWrite } from "../access/bounds.ts";
+import { refusalOfRemoval, refusalOfValue } from "../access/hold-refusal.ts";
+import { findForRead } from "../access/overdue.ts";
+import { storedForm } from "../access/steps.ts";
+import { ensureCounter } from "../access/windows.ts";
+import { databaseCodec, type ExpiryChange, expiryCodec, keyFields, listOf } from "../common/codec-fields.ts";
+import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
+import { formatDecimal } from "../common/decimal.ts";
+import { hashValue } from "../common/hash-value.ts";
+import type { Database, KeyName } from "../common/keys.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import { array, failure, integer, isZero, nil, ok, one, outcomeBytes, valueOutcome, zero } from "../common/outcomes.ts";
+import { entriesOfNew, type State } from "../tables/state.ts";
+import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
+
+export interface Get extends KeyName {
+  readonly type: "get";
+}
+
+/** GET: bytes | integer | nil. */
+export const get: ReadKind<Get> = {
+  opcode: 64,
+  level: 1,
+  mode: "read",
+  keys: oneKey,
+  encoding: keyFields,
+  evaluate(state, { database, key }) {
+    const id = findForRead(state, database, key);
+    return id < 0 ? nil : valueOutcome(state.counters.value(id));
+  },
+  hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
+};
+
+export interface GetMany extends KeyNames {
+  readonly type: "getMany";
+}
+
+/** MGET: array of bytes | integer | nil. */
+export const getMany: ReadKind<GetMany> = {
+  opcode: 65,
+  level: 1,
+  mode: "read",
+  on: "anything",
+  keys: allKeys,
+  encoding: keysFields,
+  evaluate(state, { database, keys }, bytesMax, nowMs) {
+    const items: OutcomeValue[] = [];
+    let bytesLeft = bytesMax;
+    for (const key of keys) {
+      const found = get.evaluate(state, { type: "get", database, key }, bytesLeft, nowMs);
+      // As in Redis, MGET returns nil for a hash.
+      const item = found.type === "bytes" && found.value === hashValue ? nil : found;
+      bytesLeft -= outcomeBytes(item);
+      if (bytesLeft < 0) return failure("VALUE_TOO_LARGE");
+      items.push(item);
+    }
+    return array(items);
+  },
+  hits: (outcome) => (outcome.type === "array" ? outcome.items.filter(({ type }) => type !== "nil").length : 0),
+};
+
+export interface GetAndDelete extends KeyName {
+  readonly type: "getAndDelete";
+}
+
+/** GETDEL: value | nil | error HELD. */
+export const getAndDelete: WriteKind<GetAndDelete> = {
+  opcode: 20,
+  level: 1,
+  mode: "write",
+  keys: oneKey,
+  encoding: keyFields,
+  apply(state, { database, key }) {
+    const id = state.counters.find(database, key);
+    if (id < 0) return nil;
+    const held = refusalOfRemoval(state.counters, id);
+    if (held !== undefined) return held;
+    const value = valueOutcome(state.counters.value(id));
+    if (!state.takesOutcome(value)) return failure("VALUE_TOO_LARGE");
+    state.counters.remove(id, state.lsn, state.index);
+    return value;
+  },
+};
+
+export interface GetAndExpire extends KeyName {
+  readonly type: "getAndExpire";
+  readonly expiry: ExpiryChange;
+}
+
+/** GETEX: value | nil. */
+export const getAndExpire: WriteKind<GetAndExpire> = {
+  opcode: 21,
+  level: 1,
+  mode: "write",
+  keys: oneKey,
+  encoding: { ...keyFields, expiry: expiryCodec },
+  apply(state, { database, key, expiry }) {
+    const { counters } = state;
+    const id = counters.find(database, key);
+    if (id < 0) return nil;
+    const resolved = resolveExpiry(state, expiry);
+    if (resolved === undefined) return failure("INVALID_ARGUMENT");
+    const held = refusalOfExpiry(state, id, resolved);
+    if (held !== undefined) return held;
+    const value = valueOutcome(counters.value(id));
+    if (!state.takesOutcome(value)) return failure("VALUE_TOO_LARGE");
+    if (resolved === clearExpiry ? counters.expiresAt(id) >= 0 : resolved !== keepExpiry) {
+      counters.setVersion(id, state.lsn, state.index);
+      changeExpiry(state, id, resolved);
+    }
+    return value;
+  },
+};
+
+export interface SetValue extends KeyName {
+  readonly type: "set";
+  readonly value: Uint8Array;
+  readonly condition: "always" | "ifAbsent" | "ifPresent";
+  readonly returnPrevious: boolean;
+  readonly expiry: ExpiryChange;
+}
+
+/**
+ * SET with all options, SETNX, SETEX, GETSET. returnPrevious: bytes/integer | nil; else ok | nil (condition failed).
+ */
+export const set: WriteKind<SetValue> = {
+  opcode: 18,
+  level: 1,
+  mode: "write",
+  keys: oneKey,
+  encoding: {
+    ...keyFields,
+    value: codec.bytes,
+    condition: codec.oneOf(["always", "ifAbsent", "ifPresent"]),
+    returnPrevious: codec.flag,
+    expiry: expiryCodec,
+  },
+  apply(state, { database, key, value: text, condition, returnPrevious, expiry }) {
+    const { counters } = state;
+    const tooLarge = state.refusalOfLength(key, text);
+    if (tooLarge !== null) return failure(tooLarge);
+    const found = counters.find(database, key);
+    const previous = returnPrevious && found >= 0 ? valueOutcome(counters.value(found)) : nil;
+    if (returnPrevious && !state.takesOutcome(previous)) return failure("VALUE_TOO_LARGE");
+    if (condition === (found >= 0 ? "ifAbsent" : "ifPresent")) return previous;
+    const value = storedForm(text);
+    const expiresAtMs = resolveExpiry(state, expiry);
+    if (expiresAtMs === undefined) return failure("INVALID_ARGUMENT");
+    const refusal = refusalOfWrite(state, { database, key }, found, value);
+    if (refusal !== null) return refusalOfValue(counters, { database, key }, value, refusal);
+    const held = refusalOfExpiry(state, found, expiresAtMs);
+    if (held !== undefined) return held;
+    const id = found >= 0 ? found : ensureCounter(state, database, key);
+    counters.write(id, value, state.lsn, state.index);
+    if (state.failpoint === "bounds-lost-on-set") {
+      counters.setBound(id, minimumEnd, null);
+      counters.setBound(id, maximumEnd, null);
+    }
+    changeExpiry(state, id, expiresAtMs);
+    return returnPrevious ? previous : ok;
+  },
+  // When the condition fails, SET NX GET returns the existing value, and SET XX GET returns nil.
+  isRefusal: ({ condition, returnPrevious }, { type }) =>
+    returnPrevious && condition === "ifAbsent" ? type !== "nil" : condition !== "always" && type === "nil",
+};
+
+export interface SetMany {
+  readonly type: "setMany";
+  readonly database: Database;
+  readonly pairs: readonly { readonly key: Uint8Array; readonly value: Uint8Array }[];
+  readonly ifNoneExists: boolean;
+}
+
+/** MSET: ok. MSETNX (ifNoneExists): integer 1 or 0. All or nothing: if a bound refuses one value, none is set. */
+export const setMany: WriteKind<SetMany> = {
+  opcode: 19,
+  level: 1,
+  mode: "write",
+  keys: ({ pairs }, take) => pairs.forEach(({ key }) => take(key)),
+  // MSETNX checks ONLYUP itself, after it has checked that the keys are missing, because that is the order on several
+  // shards.
+  growsOnly: ({ ifNoneExists }) => ifNoneExists,
+  encoding: {
+    database: databaseCodec,
+    ifNoneExists: codec.flag,
+    pairs: listOf(codec.struct({ key: codec.bytes, value: codec.bytes })),
+  },
+  apply(state, operation) {
+    const { counters } = state;
+    const { database, pairs, ifNoneExists } = operation;
+    if (ifNoneExists && pairs.some(({ key }) => counters.find(database, key) >= 0)) return zero;
+    if (ifNoneExists && pairs.some(({ key }) => counters.rules.find(database, key).onlyUp)) return failure("ONLY_UP");
+    const refusal = refusalOf(state, operation);
+    if (refusal !== null) return refusal;
+    // Each pair was checked against the key's old value. If a key appears twice, the last value counts.
+    for (const { key, value } of pairs) {
+      const id = ensureCounter(state, database, key);
+      counters.write(id, storedForm(value), state.lsn, state.index);
+      changeExpiry(state, id, clearExpiry);
+    }
+    return ifNoneExists ? one : ok;
+  },
+  isRefusal: ({ ifNoneExists }, outcome) => ifNoneExists && isZero(outcome),
+};
+
+/** Checks each pair separately. Memory that other pairs free is not counted. */
+function refusalOf(state: State, { database, pairs }: SetMany): OutcomeValue | null {
+  const { counters } = state;
+  let created = 0;
+  let grownBytes = 0;
+  for (const { key, value } of pairs) {
+    const id = counters.find(database, key);
+    const next = storedForm(value);
+    const refusal = state.refusalOfLength(key, value) ?? refusalOfStep(counters, { database, key }, id, next);
+    if (refusal !== null) return refusalOfValue(counters, { database, key }, next, refusal);
+    const valueBytes = typeof next === "object" ? next.length : 0;
+    const entries = id < 0 ? entriesOfNew(database) : 0;
+    created += entries;
+    grownBytes += id < 0 ? entries * key.length + valueBytes : Math.max(0, valueBytes - counters.textBytes(id));
+  }
+  return state.hasRoomForKeys(created) && state.hasRoomFor(grownBytes) ? null : failure("OVERLOADED");
+}
+
+export interface Append extends KeyName {
+  readonly type: "append";
+  readonly value: Uint8Array;
+}
+
+/**
+ * The length in bytes up to which copying the current value costs no steps, so that no transaction is refused for a
+ * short value.
+ */
+const shortBytesMax = 4_096;
+
+/**
+ * APPEND: integer, the new length. A key that does not exist counts as empty. Keeps the expiry. Text that is an integer
+ * is stored as one, as by SET.
+ */
+export const append: WriteKind<Append> = {
+  opcode: 30,
+  level: 1,
+  mode: "write",
+  stepsMax: 8_192,
+  keys: oneKey,
+  encoding: { ...keyFields, value: codec.bytes },
+  apply(state, { database, key, value }) {
+    const { counters } = state;
+    const found = counters.find(database, key);
+    const present = found < 0 ? new Uint8Array(0) : counters.value(found);
+    const before = typeof present === "object" ? present : formatDecimal({ digits: BigInt(present), scale: 0 });
+    if (before.length > shortBytesMax) state.budget.spend(before.length >> 7);
+    const text = new Uint8Array(before.length + value.length);
+    text.set(before);
+    text.set(value, before.length);
+    const next = storedForm(text);
+    const refusal = state.refusalOfLength(key, text) ?? refusalOfWrite(state, { database, key }, found, next);
+    if (refusal !== null) return failure(refusal);
+    counters.write(found >= 0 ? found : ensureCounter(state, database, key), next, state.lsn, state.index);
+    return integer(text.length);
+  },
+};
+
+export type StringKind =
+  | typeof get
+  | typeof getMany
+  | typeof getAndDelete
+  | typeof getAndExpire
+  | typeof set
+  | typeof setMany
+  | typeof append;
+
+export const stringKinds: Kinds<StringKind> = { get, getMany, getAndDelete, getAndExpire, set, setMany, append };
