@@ -2,7 +2,7 @@
  * Tests the codec: every command and outcome survives encoding and decoding, and malformed input is rejected without
  * other errors.
  */
-import fc from "fast-check";
+import { readFileSync } from "node:fs";
 import { ByteReader, ByteWriter, DecodeError, type Int64, int64Max, int64Min } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import { describe, expect, test } from "vitest";
@@ -15,15 +15,13 @@ import {
 } from "../src/common/codec-outcome.ts";
 import type { OutcomeValue } from "../src/common/outcome.ts";
 import { opcodeRun, runCountOffset, writeRun } from "../src/common/run-layout.ts";
-import { deleteKeys } from "../src/operations/delete.ts";
-import { exists } from "../src/operations/exists.ts";
-import { getMany } from "../src/operations/get-many.ts";
-import { get as getKey } from "../src/operations/get.ts";
+import { deleteKeys, exists } from "../src/operations/keys.ts";
 import { operationOpcodes, readOperation } from "../src/operations/operations.ts";
-import { setMany } from "../src/operations/set-many.ts";
+import { get as getKey, getMany, setMany } from "../src/operations/strings.ts";
 import { readCommand, writeCommand } from "../src/record/codec.ts";
 import { opcodes } from "../src/record/opcodes.ts";
 import { anyCommand, anyInt64, anyOutcome, bytesOf } from "./support/arbitraries.ts";
+import fc from "fast-check";
 
 function written(write: (writer: ByteWriter) => void): Uint8Array {
   const writer = new ByteWriter(1); // Starts at one byte, so that it has to grow often.
@@ -162,6 +160,24 @@ describe("commands", () => {
       }),
       { numRuns: effort(1000) },
     );
+  });
+
+  test("the bytes of every kind of command stay as they are, because new code replays old logs", () => {
+    const lines = readFileSync(new URL("../testdata/command-bytes.txt", import.meta.url), "utf8")
+      .trimEnd()
+      .split("\n");
+    const shown = (_: string, item: unknown): unknown =>
+      item instanceof Uint8Array ? Buffer.from(item).toString("hex") : typeof item === "bigint" ? `${item}n` : item;
+    const pinned = lines.map((line) => {
+      const [hex = "", json = ""] = line.split(/ (.*)/);
+      const bytes = Uint8Array.from(Buffer.from(hex, "hex"));
+      const command = readAll(bytes, readCommand);
+      expect(JSON.parse(JSON.stringify(command, shown))).toEqual(JSON.parse(json));
+      expect(written((writer) => writeCommand(writer, command))).toEqual(bytes);
+      return bytes[0];
+    });
+    const unpinned = [...Object.values(opcodes), ...operationOpcodes].filter((opcode) => !pinned.includes(opcode));
+    expect(unpinned, "opcodes that need a line in testdata/command-bytes.txt").toEqual([]);
   });
 
   test("what is read can be written again, byte for byte: one encoding per command", () => {
