@@ -4,6 +4,14 @@ export { Budget, OutOfSteps, tableWalkSteps } from "./budget.ts";
 export { ByteReader, ByteWriter, DecodeError, int64Narrow, stringOfBytes } from "./bytes.ts";
 export { DurationHistogram } from "./duration-histogram.ts";
 export {
+  engineDescriptions,
+  type EngineName,
+  engineNames,
+  isServiceEngine,
+  type ServiceEngineName,
+  serviceEngineNames,
+} from "./engine-names.ts";
+export {
   errorCatalogue,
   type ErrorCode,
   type ErrorDescription,
@@ -28,8 +36,20 @@ export {
 export { invariant, InvariantViolation, unreachable } from "./invariant.ts";
 export { type Lsn, lsn } from "./lsn.ts";
 export { nodeVersionMin, nodeVersionProblem } from "./node-version.ts";
+export {
+  clusterNodesMax,
+  formatAddress,
+  isJoiningName,
+  isLoopback,
+  isSameAddress,
+  labelsMax,
+  namePattern,
+  newJoiningName,
+  type PeerAddress,
+} from "./nodes.ts";
 export { NumberMap } from "./number-map.ts";
 export { NumberQueue } from "./number-queue.ts";
+export type { PeerSelf, PeerStatus, Traffic } from "./peer-links.ts";
 export {
   type Clock,
   type Disk,

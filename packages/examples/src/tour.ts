@@ -3,12 +3,11 @@
  * engines while the count continues: local, raft, multi-paxos, etcd, zookeeper, raft. Engines whose servers are not
  * installed are skipped, with a message.
  */
-import { QuipuError } from "@quipu/core";
+import { type EngineName, QuipuError } from "@quipu/core";
 import { delay } from "@quipu/testkit/delay";
 import type { Services } from "@quipu/testkit/services";
 import type { ClusterRequest } from "quipudb/api/cluster-requests";
 import { askCluster } from "quipudb/api/endpoint";
-import type { EngineName } from "quipudb/config/engine-names";
 import type { Act, Stage } from "./acts.ts";
 
 /** The time for which the cluster runs on the new engine before the next event. */

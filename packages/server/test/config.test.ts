@@ -1,13 +1,12 @@
 /** Configuration: precedence, errors with reasons, tokens, public binds. */
 import path from "node:path";
 import { chmodSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { QuipuError } from "@quipu/core";
+import { isLoopback, QuipuError } from "@quipu/core";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { describe, expect, test } from "vitest";
 import { type ConfigurationFile, readConfigurationFile } from "../src/config/configuration-file.ts";
 import { loadConfiguration } from "../src/config/load.ts";
-import { isLoopback } from "../src/config/loopback.ts";
 import { type Configuration, reservedNames, settingNames } from "../src/config/settings.ts";
 
 const root = temporaryDirectory();

@@ -1,6 +1,5 @@
 /** Tests requests between nodes when the receiver may die before it answers. */
-import type { QuipuError } from "@quipu/core";
-import type { PeerStatus } from "@quipu/platform/peers/peer-status";
+import type { PeerStatus, QuipuError } from "@quipu/core";
 import { expect, test } from "vitest";
 import type { NodeReport } from "../src/api/node-report.ts";
 import { ControlChannel } from "../src/cluster/control-channel.ts";

@@ -1,10 +1,10 @@
 /** POST /v1/transactions with several shards: an idempotency key is valid for the whole cluster. */
 import { QuipuError } from "@quipu/core";
 import { silentLog } from "@quipu/platform/process/log";
+import { submit } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import { type ShardedReplica, shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { submit } from "../src/common/promise-caller.ts";
 import type { HttpApplication } from "../src/http/application.ts";
 import { createHttpApplication } from "../src/http/http-server.ts";
 import { Metrics } from "../src/metrics/metrics.ts";

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { connect as connectSocket } from "node:net";
 import { QuipuError } from "@quipu/core";
 import { silentLog } from "@quipu/platform/process/log";
-import type { ListedTransaction, Replica } from "@quipu/shard";
+import { type ListedTransaction, type Replica, submit } from "@quipu/shard";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { knownUsers } from "@quipu/testkit/fixtures/resp-server";
 import type { LightMyRequestResponse } from "fastify";
@@ -198,7 +198,6 @@ describe("counters", () => {
 
   test("a byte string is not a counter", async () => {
     const keyBytes = new TextEncoder().encode(key);
-    const { submit } = await import("../src/common/promise-caller.ts");
     await submit(replica, {
       type: "set",
       database: 0,
@@ -213,7 +212,6 @@ describe("counters", () => {
   });
 
   test("bounds and expiry are shown, preserved and enforced", async () => {
-    const { submit } = await import("../src/common/promise-caller.ts");
     const target = { database: 0, key: new TextEncoder().encode(key) };
     await submit(replica, { type: "bound", ...target, minimum: 0, maximum: 10, force: false });
     const inAnHour = replica.stampNowMs() + 3_600_000;

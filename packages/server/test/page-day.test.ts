@@ -1,8 +1,7 @@
 /** Tests the data that a node records for its web page: curves in bounded memory, and events. */
-import { type Replica, type WatchedShards, WriteTimes } from "@quipu/shard";
+import { type Replica, submit, type WatchedShards, WriteTimes } from "@quipu/shard";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { expect, test } from "vitest";
-import { submit } from "../src/common/promise-caller.ts";
 import type { HistoryDocument } from "../src/history/history-document.ts";
 import type { HistoryQuestion } from "../src/history/history-reader.ts";
 import { eventsBetween } from "../src/page/cluster-events.ts";

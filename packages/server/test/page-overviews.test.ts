@@ -1,12 +1,11 @@
 /** Tests that the web page costs the node little, and shows nothing stale. */
+import { engineNames } from "@quipu/core";
 import { clusterEngines, type Overview } from "@quipu/page";
-import { WriteTimes } from "@quipu/shard";
+import { submit, WriteTimes } from "@quipu/shard";
 import type { CounterMachine, Operation } from "@quipu/state";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { expect, test, vi } from "vitest";
 import type { OpenTransactions } from "../src/api/transaction-requests.ts";
-import { submit } from "../src/common/promise-caller.ts";
-import { engineNames } from "../src/config/engine-names.ts";
 import { type OverviewReader, Overviews } from "../src/page/overviews.ts";
 import type { NodeStatus } from "../src/status/node-status.ts";
 import { everyone, User } from "../src/users/rights.ts";

@@ -2,7 +2,7 @@
 import { SeededRandom } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { silentLog } from "@quipu/platform/process/log";
-import type { RequestHandler } from "@quipu/shard";
+import { type RequestHandler, submit } from "@quipu/shard";
 import { systemDatabase } from "@quipu/state";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
@@ -10,7 +10,6 @@ import { afterTest, knownUsers, openTestServer } from "@quipu/testkit/fixtures/r
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { turns, until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
-import { submit } from "../src/common/promise-caller.ts";
 import { startRespServer } from "../src/resp/resp-server.ts";
 import { keepRules } from "../src/rules/keep-rules.ts";
 

@@ -2,11 +2,10 @@
 import { SeededRandom } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { ShardMap, SlotSet } from "@quipu/routing";
-import { Coordinator, type HandlerRequest, Router, type ShardSet } from "@quipu/shard";
+import { Coordinator, type HandlerRequest, readNow, Router, type ShardSet, submit } from "@quipu/shard";
 import { featureLevelMax, type Rule, type RuleList } from "@quipu/state";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { expect, onTestFinished, test } from "vitest";
-import { readNow, submit } from "../src/common/promise-caller.ts";
 import { changeRules } from "../src/rules/change-rules.ts";
 import { finishRules } from "../src/rules/finish-rules.ts";
 

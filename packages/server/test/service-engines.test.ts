@@ -3,13 +3,12 @@
  */
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import type { Clock } from "@quipu/core";
+import type { Clock, EngineName } from "@quipu/core";
 import { externalEngineSettings } from "@quipu/log";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { silentLog } from "@quipu/platform/process/log";
 import { defaultReplicaLimits } from "@quipu/shard";
 import { describe, expect, onTestFinished, test } from "vitest";
-import type { EngineName } from "../src/config/engine-names.ts";
 import type { ServiceSettings } from "../src/config/service-settings.ts";
 import { ServiceEngines } from "../src/engines/service-engines.ts";
 

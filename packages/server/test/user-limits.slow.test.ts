@@ -6,13 +6,14 @@ import { encodeUtf8 } from "@quipu/protocol";
 import { ShardMap } from "@quipu/routing";
 import {
   Coordinator,
-  type RequestHandler,
-  type ShardHandler,
   type Replica,
+  type RequestHandler,
   Router,
   searchShard,
-  StableHandler,
+  type ShardHandler,
   type ShardSearch,
+  StableHandler,
+  submit,
 } from "@quipu/shard";
 import { defaultLimits, featureLevelMax, type Operation, resourceBits, systemDatabase } from "@quipu/state";
 import { heldReplica } from "@quipu/testkit/fixtures/held-replica";
@@ -21,7 +22,6 @@ import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { afterTest, knownUsers } from "@quipu/testkit/fixtures/resp-server";
 import { turns, until } from "@quipu/testkit/fixtures/until";
 import { expect, test } from "vitest";
-import { submit } from "../src/common/promise-caller.ts";
 import { releaseHoldsOf } from "../src/users/end-user-work.ts";
 import { LimitController } from "../src/users/limit-controller.ts";
 import type { User } from "../src/users/rights.ts";

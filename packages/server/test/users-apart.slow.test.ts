@@ -3,6 +3,7 @@
  * (docs/design/security.md#user-isolation).
  */
 import { silentLog } from "@quipu/platform/process/log";
+import { submit } from "@quipu/shard";
 import { defaultLimits } from "@quipu/state";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
@@ -11,7 +12,6 @@ import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { until } from "@quipu/testkit/fixtures/until";
 import { connect } from "quipudb-client";
 import { describe, expect, test } from "vitest";
-import { submit } from "../src/common/promise-caller.ts";
 import type { UserUsage } from "../src/http/users.ts";
 import { LimitController } from "../src/users/limit-controller.ts";
 import { Users } from "../src/users/users.ts";

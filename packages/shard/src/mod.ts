@@ -69,6 +69,7 @@ export {
   type ShardSummary,
   summariesOf,
 } from "./requests/caller.ts";
+export { type Answer, readNow, submit } from "./requests/promise-caller.ts";
 export { StableHandler } from "./requests/stable-handler.ts";
 export { searchElsewhere, type SearchResult, searchShard, type ShardSearch } from "./requests/shard-search.ts";
 export type { ShardSet } from "./requests/shard-set.ts";

@@ -1,6 +1,6 @@
 /** etcd and ZooKeeper for demo, tests and chaos: three members of each that is installed on this machine. */
+import type { EngineName } from "@quipu/core";
 import { etcdMissing, type LocalService, startEtcd, startZooKeeper, zooKeeperMissing } from "@quipu/processes";
-import type { EngineName } from "quipudb/config/engine-names";
 
 export class Services {
   readonly endpoints: Partial<Record<EngineName, readonly string[]>> = {};

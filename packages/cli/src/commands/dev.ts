@@ -1,7 +1,7 @@
 /** `quipu dev`: runs a cluster on this machine, for development. */
+import { engineNames } from "@quipu/core";
 import { shardsMax } from "@quipu/routing";
 import { Command, InvalidArgumentError, Option } from "commander";
-import { engineNames } from "quipudb/config/engine-names";
 import type { DevOptions } from "./run-dev.ts";
 
 /** More than seven voters hardly improve availability, and they slow down each write. */

@@ -1,7 +1,7 @@
 /** `quipu engine …`: shows which engine stores the log, and moves the log to another one while clients write. */
+import { engineDescriptions, type EngineName, engineNames } from "@quipu/core";
 import { Command, Option } from "commander";
 import { askCluster, fetchStatus } from "quipudb/api/endpoint";
-import { engineDescriptions, type EngineName, engineNames } from "quipudb/config/engine-names";
 import type { NodeStatus } from "quipudb/status/node-status";
 import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
 

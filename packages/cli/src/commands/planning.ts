@@ -3,10 +3,9 @@
  * `quipu cluster autoscale` shows how many nodes the cluster wants, sets the limits, or runs a provider that adds and
  * removes nodes.
  */
-import { QuipuError } from "@quipu/core";
+import { clusterNodesMax, QuipuError } from "@quipu/core";
 import { Argument, Command, InvalidArgumentError } from "commander";
 import { askCluster } from "quipudb/api/endpoint";
-import { clusterNodesMax } from "quipudb/config/cluster-settings";
 import type { PlanningStatus } from "quipudb/status/node-status";
 import { ClusterLink, clusterOf } from "./cluster-link.ts";
 import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";

@@ -1,10 +1,9 @@
 /** Runs `quipu dev`: starts the nodes, shows their state, restarts nodes that die, and stops all nodes at the end. */
 import type { Provisioner } from "@quipu/connectors/provisioner/provisioner";
-import { QuipuError } from "@quipu/core";
+import { type EngineName, QuipuError } from "@quipu/core";
 import { type LineOutput, standardLines } from "@quipu/platform/process/line-output";
 import { Screen } from "@quipu/platform/terminal/screen";
 import { TemporaryDirectory } from "@quipu/processes";
-import type { EngineName } from "quipudb/config/engine-names";
 import { LocalCluster, type LocalNode } from "quipudb/local-cluster/local-cluster";
 import type { ClusterStatus } from "quipudb/status/node-status";
 import { localProvisioner } from "./dev-autoscale.ts";

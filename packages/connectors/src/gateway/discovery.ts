@@ -1,5 +1,5 @@
 /** Finds the nodes of a cluster from the status of one of them. */
-import { isLoopback } from "quipudb/config/loopback";
+import { isLoopback } from "@quipu/core";
 import type { ListenAddress, NodeStatus } from "quipudb/status/node-status";
 
 export interface NodeAddresses {

@@ -3,14 +3,13 @@
  * run several.
  */
 import type { Server } from "node:net";
-import type { Clock, Random } from "@quipu/core";
+import { type Clock, isLoopback, type Random } from "@quipu/core";
 import { descriptorLimit } from "@quipu/platform/connections/client-slots";
 import { Closers } from "@quipu/platform/process/closers";
 import { listenFailure } from "@quipu/platform/process/listen-failure";
 import type { Log } from "@quipu/platform/process/log";
 import { clientsWithoutTls, type ClientTls } from "@quipu/platform/tls/tls-listener";
 import type { PolicyName } from "@quipu/routing";
-import { isLoopback } from "quipudb/config/loopback";
 import { GatewayNodes } from "./gateway-nodes.ts";
 import { HttpProxy } from "./http-proxy.ts";
 import { connectionsMaxWithin } from "./limits.ts";

@@ -1,8 +1,8 @@
 /** The services that a node provides to each of its links. */
+import type { Traffic } from "@quipu/core";
 import type { LinkHello } from "@quipu/protocol";
 import type { ConnectionServices } from "./peer-connection.ts";
 import type { RefusalLog } from "./refusal-log.ts";
-import type { Traffic } from "./peer-status.ts";
 import type { PeerTlsSettings } from "./tls.ts";
 
 export interface LinkContext extends ConnectionServices {

@@ -3,11 +3,11 @@
  * failure. Each node sends only over the connection that it opened, so two nodes never have to agree which of two
  * connections to keep.
  */
+import type { PeerAddress } from "@quipu/core";
 import { decodeHello, encodeHello, type LinkHello, linkKind } from "@quipu/protocol";
 import { agreeVersion, isProof, printable, proofOf, type Transcript } from "./handshake.ts";
 import type { LinkContext } from "./link-context.ts";
 import { PeerConnection } from "./peer-connection.ts";
-import type { PeerAddress } from "./peer-status.ts";
 import { bindingOf, dialPeer } from "./tls.ts";
 
 export interface OutgoingOwner extends LinkContext {

@@ -3,7 +3,7 @@
  * reason why it ended.
  */
 import type { Socket } from "node:net";
-import type { Clock } from "@quipu/core";
+import type { Clock, Traffic } from "@quipu/core";
 import {
   encodeUtf8,
   hasCheckedHeaders,
@@ -15,7 +15,6 @@ import {
 import type { Flusher } from "./flusher.ts";
 import { FrameBatch } from "./frame-batch.ts";
 import { goodbyeMs, type PeerSettings } from "./limits.ts";
-import { newTraffic, type Traffic } from "./peer-status.ts";
 import { beginsTls, describeFailure, onlyOtherUsesTls } from "./tls.ts";
 
 export interface ConnectionOwner {
@@ -210,4 +209,8 @@ export class PeerConnection {
     this.#isClosed = true;
     this.#owner.onClosed(reason);
   }
+}
+
+export function newTraffic(): Traffic {
+  return { bytesSent: 0, bytesReceived: 0, framesSent: 0, framesReceived: 0, framesDropped: 0 };
 }

@@ -3,7 +3,17 @@
  * control messages to nodes by name. docs/design/consensus.md#peer-transport explains the design.
  */
 import type { AddressInfo, Server, Socket } from "node:net";
-import { type Clock, invariant, type Network, QuipuError, type Random } from "@quipu/core";
+import {
+  type Clock,
+  invariant,
+  type Network,
+  type PeerAddress,
+  type PeerSelf,
+  type PeerStatus,
+  QuipuError,
+  type Random,
+  type Traffic,
+} from "@quipu/core";
 import { startTicks } from "@quipu/log";
 import {
   decodeControl,
@@ -33,22 +43,11 @@ import {
 } from "./limits.ts";
 import type { LinkContext } from "./link-context.ts";
 import { OutgoingLink, type OutgoingOwner } from "./outgoing-link.ts";
-import { newTraffic, type PeerAddress, type PeerStatus, type Traffic } from "./peer-status.ts";
+import { newTraffic } from "./peer-connection.ts";
 import { RefusalLog } from "./refusal-log.ts";
 import { createPeerServer, describeFailure, type PeerTlsSettings } from "./tls.ts";
 
-export type { PeerAddress, PeerStatus } from "./peer-status.ts";
 export type { PeerTlsSettings } from "./tls.ts";
-
-/** This node's current identity, which it sends at the start of every link. */
-export interface PeerSelf {
-  /** `[A-Za-z0-9][A-Za-z0-9._-]{0,62}` */
-  readonly name: string;
-  /** The id of the cluster, or 0 if the node is not in one yet. */
-  readonly cluster: number;
-  /** The number of the node, or 0 if it has none yet. */
-  readonly node: number;
-}
 
 export interface PeerTransportOptions {
   readonly self: PeerSelf;

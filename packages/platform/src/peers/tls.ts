@@ -4,8 +4,8 @@
  */
 import net, { type Server, type Socket } from "node:net";
 import tls, { TLSSocket } from "node:tls";
+import type { PeerAddress } from "@quipu/core";
 import { tellApart } from "../tls/tls-listener.ts";
-import type { PeerAddress } from "./peer-status.ts";
 
 /** PEM texts. They are read for each connection, because they can be renewed. */
 export interface PeerTlsSettings {

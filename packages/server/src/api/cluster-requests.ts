@@ -5,11 +5,9 @@
 import { BlockList, isIP } from "node:net";
 import { type KnownNode, nodesToldMax, replicasMax } from "@quipu/cluster";
 import { nodeNumberMax } from "@quipu/consensus";
-import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
+import { clusterNodesMax, type EngineName, engineNames, labelsMax, namePattern, type PeerAddress } from "@quipu/core";
 import { shardsMax, slotCount } from "@quipu/routing";
 import { z } from "zod";
-import { clusterNodesMax, labelsMax, namePattern } from "../config/cluster-settings.ts";
-import { type EngineName, engineNames } from "../config/engine-names.ts";
 import type { StoppedReplica } from "../status/node-status.ts";
 import { stoppedReplicaSchema } from "./node-report.ts";
 import { leftMachineSchema } from "./planning-entry.ts";

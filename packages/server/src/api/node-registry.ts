@@ -7,7 +7,7 @@
  * which number and at which address. A node number is never reused.
  */
 import { nodeNumberMax } from "@quipu/consensus";
-import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
+import type { PeerAddress } from "@quipu/core";
 import type { ReplicaHandler } from "@quipu/shard";
 import type { CounterMachine, KeyName } from "@quipu/state";
 import { z } from "zod";

@@ -2,9 +2,9 @@
  * The report about itself that a node sends to the other nodes a few times per second. `quipu status` shows one row for
  * each report.
  */
+import { clusterNodesMax, labelsMax } from "@quipu/core";
 import { shardsMax } from "@quipu/routing";
 import { z } from "zod";
-import { clusterNodesMax, labelsMax } from "../config/cluster-settings.ts";
 import type { ListenAddress, StoppedReplica } from "../status/node-status.ts";
 import { type WorkReport, workReportSchema } from "./work-report.ts";
 

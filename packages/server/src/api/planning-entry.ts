@@ -4,11 +4,11 @@
  */
 import { slotsPerDay, type Wish } from "@quipu/cluster";
 import { nodeNumberMax } from "@quipu/consensus";
+import { clusterNodesMax, namePattern } from "@quipu/core";
 import type { RequestHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import { z } from "zod";
 import { SystemEntry } from "../common/system-entry.ts";
-import { clusterNodesMax, namePattern } from "../config/cluster-settings.ts";
 import type { LeftMachine } from "./planning-requests.ts";
 
 export interface AutoscaleOrder {

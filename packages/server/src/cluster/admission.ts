@@ -3,13 +3,10 @@
  * request, or returns with an empty disk, it gets its former name and number.
  */
 import { nodeNumberMax } from "@quipu/consensus";
-import { QuipuError } from "@quipu/core";
+import { clusterNodesMax, formatAddress, isLoopback, isSameAddress, QuipuError } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import type { AdmitRequest } from "../api/cluster-requests.ts";
 import { nodeNamed, type NodeRegistry, type RegisteredNode } from "../api/node-registry.ts";
-import { clusterNodesMax, formatAddress } from "../config/cluster-settings.ts";
-import { isLoopback } from "../config/loopback.ts";
-import { isSameAddress } from "./peer-addresses.ts";
 
 function refuse(message: string): QuipuError {
   return new QuipuError("INVALID_ARGUMENT", message);

@@ -4,11 +4,9 @@
  * node to the node registry.
  */
 import type { JoinReply, JoinRequest } from "@quipu/cluster";
-import { type Clock, QuipuError } from "@quipu/core";
-import type { PeerAddress, PeerTransport } from "@quipu/platform/peers/peer-transport";
+import { type Clock, formatAddress, isLoopback, type PeerAddress, QuipuError } from "@quipu/core";
+import type { PeerTransport } from "@quipu/platform/peers/peer-transport";
 import type { AdmitRequest, ClusterAnswer } from "../api/cluster-requests.ts";
-import { formatAddress } from "../config/cluster-settings.ts";
-import { isLoopback } from "../config/loopback.ts";
 import type { RuntimeSettings } from "../core/runtime-start.ts";
 import type { NodeRegistryController } from "./node-registry-controller.ts";
 

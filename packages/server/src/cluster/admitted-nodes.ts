@@ -1,8 +1,8 @@
 /** Tells the leader of a cluster which nodes it may accept as members: those in the current node registry. */
 import { AdmittedNodes, type ClusterNode } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
+import { readNow } from "@quipu/shard";
 import { registryName, registryOf } from "../api/node-registry.ts";
-import { readNow } from "../common/promise-caller.ts";
 
 /** Connects {@link AdmittedNodes} to the node registry. `node` returns undefined until the node has been created. */
 export function admittedNodes(node: () => ClusterNode | undefined): AdmittedNodes {

@@ -4,8 +4,16 @@
  */
 import { type ClusterNode, Departures, MemberChanges, nodesToldMax, ShardMoves } from "@quipu/cluster";
 import { type Configuration, isVoter, type MemberId, nodeNumberMax, nodeOf } from "@quipu/consensus";
-import { type Clock, type ErrorCode, QuipuError, unreachable } from "@quipu/core";
-import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
+import {
+  type Clock,
+  clusterNodesMax,
+  type ErrorCode,
+  formatAddress,
+  isSameAddress,
+  type PeerAddress,
+  QuipuError,
+  unreachable,
+} from "@quipu/core";
 import type {
   AdmitRequest,
   ClusterAnswer,
@@ -15,11 +23,9 @@ import type {
 } from "../api/cluster-requests.ts";
 import type { NodeReport } from "../api/node-report.ts";
 import { changeRegistry, nodeNamed, type NodeRegistry, type RegisteredNode, registryOf } from "../api/node-registry.ts";
-import { clusterNodesMax, formatAddress } from "../config/cluster-settings.ts";
 import { switchEngine, switchShards } from "../engines/switch-engine.ts";
 import { unknownNodeText } from "../status/node-status.ts";
 import { type Admission, admit, requireSameShards } from "./admission.ts";
-import { isSameAddress } from "./peer-addresses.ts";
 import { type DrainRequest, PlacementOperations } from "./placement-operations.ts";
 import { operatePlanning } from "./planning/planning-operations.ts";
 import { type Members, replicaProgress, voidCommand } from "./stopped-replicas.ts";

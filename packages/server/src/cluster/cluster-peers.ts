@@ -4,8 +4,8 @@
  */
 import { type ClusterMembership, type ClusterNode, type BootstrapLink, BootstrapResponder } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
-import { type Clock, type Network, QuipuError } from "@quipu/core";
-import { type PeerAddress, PeerTransport } from "@quipu/platform/peers/peer-transport";
+import { type Clock, isLoopback, type Network, type PeerAddress, QuipuError } from "@quipu/core";
+import { PeerTransport } from "@quipu/platform/peers/peer-transport";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import type { Log } from "@quipu/platform/process/log";
 import {
@@ -17,7 +17,6 @@ import {
 import type { NodeReport } from "../api/node-report.ts";
 import type { WorkReport } from "../api/work-report.ts";
 import type { OwnClusterSettings } from "../config/cluster-settings.ts";
-import { isLoopback } from "../config/loopback.ts";
 import type { RuntimeSettings } from "../core/runtime-start.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import { AbandonedJoins } from "./abandoned-joins.ts";

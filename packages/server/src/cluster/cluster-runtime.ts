@@ -15,8 +15,7 @@ import {
   type ServiceMember,
 } from "@quipu/cluster";
 import { membersOf } from "@quipu/consensus";
-import { type Disk, DiskError, QuipuError } from "@quipu/core";
-import type { PeerStatus } from "@quipu/platform/peers/peer-status";
+import { type Disk, DiskError, type PeerStatus, QuipuError } from "@quipu/core";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { slotCount } from "@quipu/routing";
 import type { RequestHandler } from "@quipu/shard";

@@ -4,11 +4,10 @@
  */
 import type { ClusterNode } from "@quipu/cluster";
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { formatAddress, type PeerAddress } from "@quipu/core";
 import { clusterText } from "@quipu/platform/peers/handshake";
-import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
 import type { NodeReport } from "../api/node-report.ts";
 import { type RegisteredNode, registryOf } from "../api/node-registry.ts";
-import { formatAddress } from "../config/cluster-settings.ts";
 import type { ClusterNodeStatus, ClusterStatus } from "../status/node-status.ts";
 import { standingOf } from "./cluster-operations.ts";
 import { clusterShards } from "./cluster-shards.ts";

@@ -4,8 +4,7 @@
  * transport without a delivery guarantee. If there is no link to a node, they are relayed by a node that has one, as
  * frames are (docs/design/consensus.md#relays).
  */
-import { type Clock, type ErrorCode, errorCatalogue, QuipuError, type Random } from "@quipu/core";
-import type { PeerStatus } from "@quipu/platform/peers/peer-status";
+import { type Clock, errorCatalogue, type ErrorCode, type PeerStatus, QuipuError, type Random } from "@quipu/core";
 import type { PeerTransport } from "@quipu/platform/peers/peer-transport";
 import { encodeControl } from "@quipu/protocol";
 import { z } from "zod";

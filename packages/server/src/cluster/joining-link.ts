@@ -3,11 +3,10 @@
  * seeds back to it.
  */
 import type { JoiningLink } from "@quipu/cluster";
-import type { Clock, Random } from "@quipu/core";
-import type { PeerAddress } from "@quipu/platform/peers/peer-status";
+import { type Clock, formatAddress, newJoiningName, type PeerAddress, type Random } from "@quipu/core";
 import { PeerTransport } from "@quipu/platform/peers/peer-transport";
 import type { Log } from "@quipu/platform/process/log";
-import { formatAddress, type LinkSettings, newJoiningName } from "../config/cluster-settings.ts";
+import type { LinkSettings } from "../config/cluster-settings.ts";
 import { ControlChannel } from "./control-channel.ts";
 
 export interface JoiningLinkOptions {

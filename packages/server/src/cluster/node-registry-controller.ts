@@ -10,8 +10,17 @@
  */
 import type { ClusterNode, KnownCluster } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
-import type { Clock } from "@quipu/core";
-import type { PeerAddress, PeerSelf, PeerStatus, PeerTransport } from "@quipu/platform/peers/peer-transport";
+import {
+  type Clock,
+  clusterNodesMax,
+  formatAddress,
+  isJoiningName,
+  isSameAddress,
+  type PeerAddress,
+  type PeerSelf,
+  type PeerStatus,
+} from "@quipu/core";
+import type { PeerTransport } from "@quipu/platform/peers/peer-transport";
 import type { Log } from "@quipu/platform/process/log";
 import type { NodeReport } from "../api/node-report.ts";
 import {
@@ -22,9 +31,9 @@ import {
   type RegisteredNode,
   registryOf,
 } from "../api/node-registry.ts";
-import { clusterNodesMax, formatAddress, isJoiningName, type OwnClusterSettings } from "../config/cluster-settings.ts";
+import type { OwnClusterSettings } from "../config/cluster-settings.ts";
 import { isOwnHost } from "./own-address.ts";
-import { isSameAddress, PeerAddresses, type Whereabouts } from "./peer-addresses.ts";
+import { PeerAddresses, type Whereabouts } from "./peer-addresses.ts";
 
 export interface NodeRegistryControllerOptions {
   readonly cluster: OwnClusterSettings;

@@ -1,6 +1,6 @@
 /** Guesses the address at which other nodes can reach this one. */
 import { networkInterfaces } from "node:os";
-import { isLoopback } from "../config/loopback.ts";
+import { isLoopback } from "@quipu/core";
 
 /** Returns this machine's addresses, except loopback and IPv6 link-local ones. IPv4 addresses come first. */
 function ownHosts(): readonly string[] {

@@ -4,10 +4,8 @@
  * data directory); and the peer's own report. Machines may get new addresses while they are down, and only a running
  * cluster can change its node registry. So if a peer does not answer at one address, the next one is tried.
  */
-import type { Clock } from "@quipu/core";
-import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
+import { type Clock, formatAddress, isSameAddress, type PeerAddress } from "@quipu/core";
 import type { RegisteredNode } from "../api/node-registry.ts";
-import { formatAddress } from "../config/cluster-settings.ts";
 
 /** The time after which the next address is tried. It allows for several connection attempts. */
 const timeoutMs = 2_000;
@@ -75,10 +73,6 @@ export class PeerAddresses {
     }
     return candidates[choice.at] as PeerAddress;
   }
-}
-
-export function isSameAddress(left: PeerAddress, right: PeerAddress): boolean {
-  return left.host === right.host && left.port === right.port;
 }
 
 function isSameList(left: readonly PeerAddress[], right: readonly PeerAddress[]): boolean {

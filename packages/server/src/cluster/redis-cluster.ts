@@ -3,9 +3,8 @@
  * Redis Cluster port.
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
-import type { PeerStatus } from "@quipu/platform/peers/peer-transport";
+import { isLoopback, type PeerStatus } from "@quipu/core";
 import type { NodeReport } from "../api/node-report.ts";
-import { isLoopback } from "../config/loopback.ts";
 import type { RedisClusterNode, RedisClusterView, SlotInterval } from "../resp/base/cluster-view.ts";
 
 /** The slots and the leader of a shard, as far as this node knows. */

@@ -18,13 +18,12 @@ import {
   readKnownDirectory,
   requireSameCluster,
 } from "@quipu/cluster";
-import { type Disk, type KeyValueStore, QuipuError } from "@quipu/core";
-import type { PeerAddress } from "@quipu/platform/peers/peer-status";
+import { type Disk, formatAddress, type KeyValueStore, type PeerAddress, QuipuError } from "@quipu/core";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import type { NodePorts } from "@quipu/platform/ports/node-ports";
 import type { Log } from "@quipu/platform/process/log";
 import { featureLevelMax } from "@quipu/state";
-import { type ClusterSettings, formatAddress, type OwnClusterSettings } from "../config/cluster-settings.ts";
+import type { ClusterSettings, OwnClusterSettings } from "../config/cluster-settings.ts";
 import { openJoiningLink } from "./joining-link.ts";
 import { ClusterPeers, type ClusterPeersOptions } from "./cluster-peers.ts";
 import { guessHost } from "./own-address.ts";

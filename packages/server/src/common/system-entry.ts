@@ -4,7 +4,7 @@
  * checkpoints, and on every node.
  */
 import { type ErrorCode, QuipuError } from "@quipu/core";
-import type { RequestHandler } from "@quipu/shard";
+import { readNow, type RequestHandler, submit } from "@quipu/shard";
 import {
   type CounterMachine,
   type KeyName,
@@ -14,7 +14,6 @@ import {
   systemDatabase,
 } from "@quipu/state";
 import type { z } from "zod";
-import { readNow, submit } from "./promise-caller.ts";
 
 /** The number of attempts at a change while others change the document concurrently. */
 const attemptsMax = 16;

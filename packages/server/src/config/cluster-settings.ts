@@ -3,22 +3,17 @@
  * finds them.
  */
 import { readFileSync, statSync } from "node:fs";
-import { QuipuError, type Random } from "@quipu/core";
-import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
+import {
+  clusterNodesMax,
+  formatAddress,
+  isJoiningName,
+  labelsMax,
+  namePattern,
+  type PeerAddress,
+  QuipuError,
+} from "@quipu/core";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
-
-/**
- * The valid node names: letters, digits, dots, dashes and underscores. Names appear in flags, file names, logs and
- * metrics.
- */
-export const namePattern: RegExp = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
-
-/** The prefix of the temporary names of joining nodes. */
-const joiningPrefix = "joining-";
-
-/** The maximum number of nodes in a cluster, which is as many as a group's configuration can hold. */
-export const clusterNodesMax = 128;
 
 /** The minimum size of the cluster secret. A shorter one could be guessed by brute force. */
 const secretBytesMin = 16;
@@ -55,14 +50,6 @@ export interface OwnClusterSettings extends LinkSettings {
   readonly labels: readonly string[];
 }
 
-export function newJoiningName(random: Pick<Random, "uint32">): string {
-  return `${joiningPrefix}${random.uint32().toString(16)}`;
-}
-
-export function isJoiningName(name: string): boolean {
-  return name.startsWith(joiningPrefix);
-}
-
 function refuse(message: string, cause?: unknown): QuipuError {
   return new QuipuError("INVALID_CONFIGURATION", message, { cause });
 }
@@ -91,7 +78,6 @@ export function parseAdvertised(text: string, where: string): { readonly host: s
 }
 
 const labelPattern = /^[A-Za-z0-9][A-Za-z0-9._/-]{0,62}=[A-Za-z0-9._/-]{1,63}$/;
-export const labelsMax = 16;
 
 /** Parses `key=value,key=value`, with each key at most once. Returns the labels sorted. */
 export function parseLabels(list: string | undefined, where: string): readonly string[] {
@@ -130,10 +116,6 @@ export function parsePeers(text: string, where: string): ReadonlyMap<string, Pee
   if (peers.size === 0) throw refuse(`${where}: no node is named: expected n1=host:port,n2=host:port,...`);
   if (peers.size > clusterNodesMax) throw refuse(`${where}: ${peers.size} nodes, at most ${clusterNodesMax}`);
   return peers;
-}
-
-export function formatAddress({ host, port }: PeerAddress): string {
-  return `${host.includes(":") ? `[${host}]` : host}:${port}`;
 }
 
 /**

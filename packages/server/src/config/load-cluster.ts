@@ -1,6 +1,5 @@
 /** Reads the cluster settings. A server without any is a single node, which no other node can join. */
-import { QuipuError } from "@quipu/core";
-import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
+import { isLoopback, type PeerAddress, QuipuError } from "@quipu/core";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
 import {
@@ -12,7 +11,6 @@ import {
   parsePeers,
   readSecret,
 } from "./cluster-settings.ts";
-import { isLoopback } from "./loopback.ts";
 import { peerPortStep, portBeside } from "./ports-beside.ts";
 import type { SettingName } from "./settings.ts";
 

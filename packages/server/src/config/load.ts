@@ -2,16 +2,14 @@
  * Reads the configuration from flags, environment and file. Flags override the environment, which overrides the file.
  * Unknown names and invalid values are refused; the error names their source and the expected value.
  */
-import { QuipuError } from "@quipu/core";
+import { isLoopback, isServiceEngine, QuipuError } from "@quipu/core";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
 import type { z } from "zod";
 import { parseWebhookSecrets } from "../webhook/webhook-secrets.ts";
 import { readSecretFile } from "./cluster-settings.ts";
 import type { ConfigurationFile } from "./configuration-file.ts";
-import { isServiceEngine } from "./engine-names.ts";
 import { readCluster } from "./load-cluster.ts";
-import { isLoopback } from "./loopback.ts";
 import { clusterPortStep, httpPortStep, portBeside } from "./ports-beside.ts";
 import { endpointExamples, endpointsOf, readServiceSettings } from "./service-settings.ts";
 import { isServiceVariable } from "./service-variables.ts";

@@ -1,7 +1,6 @@
 /** A node's settings for the etcd, ZooKeeper or PostgreSQL that stores a log. */
-import { QuipuError } from "@quipu/core";
+import { type EngineName, isServiceEngine, QuipuError, type ServiceEngineName, serviceEngineNames } from "@quipu/core";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
-import { type EngineName, isServiceEngine, type ServiceEngineName, serviceEngineNames } from "./engine-names.ts";
 
 export interface ServiceSettings {
   /**

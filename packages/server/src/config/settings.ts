@@ -2,6 +2,7 @@
  * The settings of a server: one table for flags, environment and file, so that the three always agree. A setting
  * `resp-port` is the flag `--resp-port`, the variable `QUIPU_RESP_PORT` and the YAML key `resp-port`.
  */
+import { type EngineName, engineNames } from "@quipu/core";
 import { clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { type LogLevel, logLevels } from "@quipu/platform/process/log";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
@@ -10,7 +11,6 @@ import type { CommitProtocol } from "@quipu/state";
 import { z } from "zod";
 import type { WebhookSettings } from "../webhook/webhook.ts";
 import type { ClusterSettings } from "./cluster-settings.ts";
-import { type EngineName, engineNames } from "./engine-names.ts";
 import type { ServiceSettings } from "./service-settings.ts";
 import { type SharedName, sharedNames } from "./shared-names.ts";
 

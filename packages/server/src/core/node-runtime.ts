@@ -3,7 +3,7 @@
  * implementation.
  */
 import type { NodeBackupSource } from "@quipu/backup";
-import type { PeerStatus } from "@quipu/platform/peers/peer-status";
+import type { PeerStatus } from "@quipu/core";
 import type { RequestHandler, WatchedShards } from "@quipu/shard";
 import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
 import type { OpenTransactions } from "../api/transaction-requests.ts";

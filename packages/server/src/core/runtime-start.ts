@@ -2,7 +2,7 @@
  * The start of a node's runtime: its options, a handler that refuses requests until the node is ready, and a promise
  * that resolves at that point.
  */
-import { lsn, QuipuError } from "@quipu/core";
+import { type EngineName, lsn, QuipuError } from "@quipu/core";
 import type { TornTail } from "@quipu/log";
 import type { NodePorts } from "@quipu/platform/ports/node-ports";
 import type { Closers } from "@quipu/platform/process/closers";
@@ -17,7 +17,6 @@ import {
   type WriteTimes,
 } from "@quipu/shard";
 import { CounterMachine } from "@quipu/state";
-import type { EngineName } from "../config/engine-names.ts";
 import type { Configuration } from "../config/settings.ts";
 import type { DirectoryWatch } from "../data-directory/directory-watch.ts";
 

@@ -3,10 +3,16 @@
  * directory, connects to the service, and executes operators' requests.
  */
 import { type ClusterNode, requireExternalLog, requireSameService, type ServiceMember } from "@quipu/cluster";
-import { type Clock, type Disk, type KeyValueStore, QuipuError } from "@quipu/core";
+import {
+  type Clock,
+  type Disk,
+  isServiceEngine,
+  type KeyValueStore,
+  QuipuError,
+  type ServiceEngineName,
+} from "@quipu/core";
 import { fileMetadataStore, type MetadataStore } from "@quipu/log";
 import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
-import { isServiceEngine, type ServiceEngineName } from "../config/engine-names.ts";
 import type { Configuration } from "../config/settings.ts";
 import { metadataDirectory } from "../data-directory/data-directory.ts";
 import { servicePrefix, type ServiceEngines } from "./service-engines.ts";

@@ -8,11 +8,17 @@
  * server: the log moves only to services in the node's own settings, and the node sends user and password only to
  * those.
  */
-import { type Clock, QuipuError, type Random } from "@quipu/core";
+import {
+  type Clock,
+  type EngineName,
+  isServiceEngine,
+  QuipuError,
+  type Random,
+  type ServiceEngineName,
+} from "@quipu/core";
 import { externalEngine, type ExternalService, type Loglet, type LogletEngine, type LogletName } from "@quipu/log";
 import type { Log } from "@quipu/platform/process/log";
 import { z } from "zod";
-import { type EngineName, isServiceEngine, type ServiceEngineName } from "../config/engine-names.ts";
 import { amongOwn, endpointExamples, endpointsOf, type ServiceSettings } from "../config/service-settings.ts";
 import type { NodeStatus } from "../status/node-status.ts";
 import { LogMarks } from "./log-marks.ts";

@@ -2,13 +2,11 @@
  * Implements `quipu engine switch` on the server: moves the log to another engine while clients keep writing. A probe
  * writes continuously, and measures the longest time without a successful write.
  */
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, isServiceEngine, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
-import type { RequestHandler } from "@quipu/shard";
+import { type RequestHandler, submit } from "@quipu/shard";
 import { systemDatabase } from "@quipu/state";
 import type { ClusterAnswer } from "../api/cluster-requests.ts";
-import { submit } from "../common/promise-caller.ts";
-import { isServiceEngine } from "../config/engine-names.ts";
 import type { EngineRequest } from "./service-engines.ts";
 
 export interface SwitchParts {

@@ -3,8 +3,7 @@
  * the node must have an archive.
  */
 import { errorCatalogue, QuipuError } from "@quipu/core";
-import type { RequestHandler } from "@quipu/shard";
-import { readNow } from "../common/promise-caller.ts";
+import { readNow, type RequestHandler } from "@quipu/shard";
 import type { HistoryDocument } from "./history-document.ts";
 import { archivedName, wrongName } from "./history-name.ts";
 import { type HistoryQuestion, type HistoryReader, noArchive } from "./history-reader.ts";

@@ -3,11 +3,10 @@
  * apply.
  */
 import { QuipuError } from "@quipu/core";
-import type { RequestHandler } from "@quipu/shard";
+import { readNow, type RequestHandler } from "@quipu/shard";
 import { z } from "zod";
 import { problems } from "../clients/http-problem.ts";
 import { integerText, itemsOf, textOf } from "../common/outcome-values.ts";
-import { readNow } from "../common/promise-caller.ts";
 import { ruleLines } from "../resp/commands/rules.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, describeCounter } from "./counter-commands.ts";

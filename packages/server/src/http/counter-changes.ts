@@ -3,14 +3,13 @@
  * maps to a Redis command, so a retry may use either protocol.
  */
 import { invariant } from "@quipu/core";
-import type { RequestHandler } from "@quipu/shard";
+import { type Answer, type RequestHandler, submit } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply } from "fastify";
 import { problems } from "../clients/http-problem.ts";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
 import { errorOf } from "../common/outcome-error.ts";
 import { integerText } from "../common/outcome-values.ts";
-import { type Answer, submit } from "../common/promise-caller.ts";
 import type { HttpApplication } from "./application.ts";
 import { type Changed, counterName, expiryWords, makeChange, planCommand } from "./counter-commands.ts";
 import { type IntegerOutcome, markReplay, sendChanged } from "./counters.ts";

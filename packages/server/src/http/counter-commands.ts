@@ -5,7 +5,7 @@
  * Preconditions are checked where the change is applied.
  */
 import { QuipuError } from "@quipu/core";
-import type { RequestHandler } from "@quipu/shard";
+import { type Answer, type RequestHandler, submit } from "@quipu/shard";
 import {
   type Condition,
   fieldName,
@@ -19,7 +19,6 @@ import { Refusal } from "../arguments/refusal.ts";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
 import { errorOf, unexpected } from "../common/outcome-error.ts";
 import { integerText } from "../common/outcome-values.ts";
-import { type Answer, submit } from "../common/promise-caller.ts";
 import type { Plan } from "../resp/base/plan.ts";
 import { planOperation } from "../resp/commands/operation-words.ts";
 import { encodeText, parseInteger } from "./encoding.ts";

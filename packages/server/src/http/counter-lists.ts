@@ -3,13 +3,12 @@
  */
 import { QuipuError } from "@quipu/core";
 import { prefixPattern } from "@quipu/protocol";
-import type { RequestHandler } from "@quipu/shard";
+import { readNow, type RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import { problems } from "../clients/http-problem.ts";
 import { scanCountMax } from "../common/limits.ts";
 import { errorOf, unexpected } from "../common/outcome-error.ts";
 import { integerText } from "../common/outcome-values.ts";
-import { readNow } from "../common/promise-caller.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, describeCounter } from "./counter-commands.ts";
 import { encodeText } from "./encoding.ts";

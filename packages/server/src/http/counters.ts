@@ -1,11 +1,10 @@
 /** /v1/counters: the routes that read, add to, set and delete a counter. */
 import { int64Format } from "@quipu/core";
-import type { RequestHandler } from "@quipu/shard";
+import { readNow, type RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply } from "fastify";
 import { z } from "zod";
 import { problems } from "../clients/http-problem.ts";
-import { readNow } from "../common/promise-caller.ts";
 import type { HttpApplication } from "./application.ts";
 import { registerCounterAmounts } from "./counter-amounts.ts";
 import {

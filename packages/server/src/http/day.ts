@@ -1,8 +1,7 @@
 /** `GET /v1/overview/day` and `GET /v1/counters/{key}/curve`: the node's data of the last day, for charts. */
-import type { RequestHandler } from "@quipu/shard";
+import { readNow, type RequestHandler } from "@quipu/shard";
 import { z } from "zod";
 import { problems } from "../clients/http-problem.ts";
-import { readNow } from "../common/promise-caller.ts";
 import type { Point } from "../page/curve.ts";
 import type { Day } from "../page/day.ts";
 import type { HttpApplication } from "./application.ts";

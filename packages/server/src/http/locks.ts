@@ -1,12 +1,11 @@
 /** /v1/locks: takes, renews, releases and lists locks. Each request maps to one Redis command. */
 import type { Clock } from "@quipu/core";
-import type { RequestHandler } from "@quipu/shard";
+import { readNow, type RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply } from "fastify";
 import { problems } from "../clients/http-problem.ts";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
 import { integerText, itemsOf, numberOf, textOf } from "../common/outcome-values.ts";
-import { readNow } from "../common/promise-caller.ts";
 import { type TakeLock, takeWaitedLock } from "../locks/take-lock.ts";
 import type { Users } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";

@@ -4,12 +4,11 @@
  */
 import type { Clock } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
-import type { RequestHandler } from "@quipu/shard";
+import { readNow, type RequestHandler } from "@quipu/shard";
 import { decodeRules } from "@quipu/state";
 import { z } from "zod";
 import { problems } from "../clients/http-problem.ts";
 import { errorOf, unexpected } from "../common/outcome-error.ts";
-import { readNow } from "../common/promise-caller.ts";
 import { applyRules, type RuleDifference } from "../rules/apply-rules.ts";
 import { documentOf, type RuleDocument, ruleSchema } from "../rules/rule-document.ts";
 import type { HttpApplication } from "./application.ts";

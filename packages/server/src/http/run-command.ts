@@ -1,10 +1,9 @@
 /** Runs HTTP requests that map to one Redis command, such as those on holds and locks. */
-import type { RequestHandler } from "@quipu/shard";
+import { type RequestHandler, submit } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyRequest } from "fastify";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
 import { errorOf } from "../common/outcome-error.ts";
-import { submit } from "../common/promise-caller.ts";
 import { planCommand } from "./counter-commands.ts";
 import { fencesOf, onlyOutcome, withFences } from "./fence.ts";
 import { handlerOf } from "./request-user.ts";

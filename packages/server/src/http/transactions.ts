@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import { invariant } from "@quipu/core";
 import { type ReplyValue, replyText, RespReplyParser, RespWriter } from "@quipu/protocol";
-import type { RequestHandler } from "@quipu/shard";
+import { type RequestHandler, submit } from "@quipu/shard";
 import {
   type Condition,
   fingerprintOf,
@@ -15,7 +15,6 @@ import {
 import { problems } from "../clients/http-problem.ts";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
 import { errorOf, unexpected } from "../common/outcome-error.ts";
-import { submit } from "../common/promise-caller.ts";
 import type { Plan } from "../resp/base/plan.ts";
 import { type PlannedReply, plannedReplyOf, writeReplies } from "../resp/base/planned-reply.ts";
 import { namingHandler } from "../users/naming-handler.ts";

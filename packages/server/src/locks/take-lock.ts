@@ -7,10 +7,9 @@
  * place in the queue.
  */
 import { type Clock, QuipuError } from "@quipu/core";
-import type { RequestHandler } from "@quipu/shard";
+import { type RequestHandler, submit } from "@quipu/shard";
 import { defaultLimits, type Operation, type OnceCommand, type OutcomeValue } from "@quipu/state";
 import { errorOf } from "../common/outcome-error.ts";
-import { submit } from "../common/promise-caller.ts";
 
 export type TakeLock = Extract<Operation, { readonly type: "lock" }>;
 

@@ -1,6 +1,6 @@
 /** Metrics of clients: connections, errors, logins, memory, and the certificates that clients and nodes see. */
+import type { PeerStatus } from "@quipu/core";
 import type { ClientSlots } from "@quipu/platform/connections/client-slots";
-import type { PeerStatus } from "@quipu/platform/peers/peer-status";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import type { ClientMemory } from "../clients/client-memory.ts";
 import type { ServerStatistics } from "../resp/base/statistics.ts";

@@ -1,6 +1,6 @@
 /** Connects the webhook to a node: gives it the shards that the node leads, and a way to record deliveries. */
 import { type Clock, QuipuError } from "@quipu/core";
-import { submit } from "../common/promise-caller.ts";
+import { submit } from "@quipu/shard";
 import type { Configuration } from "../config/settings.ts";
 import type { NodeRuntime } from "../core/node-runtime.ts";
 import { externalLogBackendOf } from "../engines/external-log-backend.ts";

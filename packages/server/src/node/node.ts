@@ -2,7 +2,7 @@
  * Opens and closes a node: its runtime, and its RESP and HTTP servers. The lower layers are opened first and closed
  * last.
  */
-import { DiskError, QuipuError } from "@quipu/core";
+import { DiskError, isLoopback, QuipuError } from "@quipu/core";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { type NodePorts, nodePorts } from "@quipu/platform/ports/node-ports";
 import { Closers } from "@quipu/platform/process/closers";
@@ -14,7 +14,6 @@ import { defaultLimits } from "@quipu/state";
 import { loggingMonitor } from "../cluster/node-warnings.ts";
 import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { possibleClients, shareClients, type SharedClients } from "../clients/shared-clients.ts";
-import { isLoopback } from "../config/loopback.ts";
 import type { Configuration } from "../config/settings.ts";
 import { type RuntimeOptions, gatherMsMax } from "../core/runtime-start.ts";
 import type { NodeRuntime } from "../core/node-runtime.ts";

@@ -6,15 +6,16 @@
 import { QuipuError } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
 import {
-  type RequestHandler,
   machinesOf,
+  readNow,
+  type RequestHandler,
   searchElsewhere,
   type SearchResult,
   type ShardSearch,
+  submit,
   summariesOf,
 } from "@quipu/shard";
 import { firstBreaches, decodeRules, type Rule, type RuleList, RuleSet, rulesMax, systemDatabase } from "@quipu/state";
-import { readNow, submit } from "../common/promise-caller.ts";
 import { finishRules, pause, type RulesPort, searchHere } from "./finish-rules.ts";
 
 export interface RuleChange {

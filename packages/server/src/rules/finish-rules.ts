@@ -4,16 +4,17 @@
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import {
-  type RequestHandler,
   machinesOf,
+  readNow,
+  type RequestHandler,
   searchElsewhere,
   type SearchResult,
   searchShard,
   type ShardSearch,
+  submit,
   summariesOf,
 } from "@quipu/shard";
 import { type CounterMachine, type Operation, type RuleList } from "@quipu/state";
-import { readNow, submit } from "../common/promise-caller.ts";
 
 /** The parts of a node that changes of rules need. */
 export interface RulesPort {

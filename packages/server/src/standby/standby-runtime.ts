@@ -4,8 +4,7 @@
  * Clients stay connected.
  */
 import { StandbyFollower, mayAnswerLater, type StoredBackup } from "@quipu/backup";
-import { QuipuError } from "@quipu/core";
-import type { PeerStatus } from "@quipu/platform/peers/peer-status";
+import { type PeerStatus, QuipuError } from "@quipu/core";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { Closers } from "@quipu/platform/process/closers";
 import { type RequestHandler, Controller } from "@quipu/shard";

@@ -4,7 +4,7 @@
  */
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
-import { machinesOf, searchElsewhere, type SearchResult, type ShardSearch, summariesOf } from "@quipu/shard";
+import { machinesOf, readNow, searchElsewhere, type SearchResult, type ShardSearch, summariesOf } from "@quipu/shard";
 import {
   type CountedUser,
   isWithinShare,
@@ -14,7 +14,6 @@ import {
   type StateResource,
   type Usage,
 } from "@quipu/state";
-import { readNow } from "../common/promise-caller.ts";
 import { type RulesPort, searchHere } from "../rules/finish-rules.ts";
 import type { ListedUser } from "./users.ts";
 

@@ -4,9 +4,8 @@
  * asks for the lock only while it has something to send, so an idle node writes nothing.
  */
 import type { Clock } from "@quipu/core";
-import type { RequestHandler } from "@quipu/shard";
+import { type RequestHandler, submit } from "@quipu/shard";
 import { type Operation, type OutcomeValue, systemDatabase } from "@quipu/state";
-import { submit } from "../common/promise-caller.ts";
 
 /** The lease of the lock. If the sender fails, another node continues after this time. */
 const leaseMs = 30_000;

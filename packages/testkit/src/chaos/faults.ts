@@ -2,8 +2,7 @@
  * Faults for a cluster of real processes. Each fault affects a minority, or all nodes for a short time, and ends by
  * itself. Afterwards everything is running again, but nodes may still be catching up.
  */
-import type { SeededRandom } from "@quipu/core";
-import type { EngineName } from "quipudb/config/engine-names";
+import type { EngineName, SeededRandom } from "@quipu/core";
 import type { LocalNode } from "quipudb/local-cluster/local-cluster";
 import { delay } from "../delay.ts";
 import type { Services } from "../services.ts";

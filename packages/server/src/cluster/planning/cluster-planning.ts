@@ -7,7 +7,7 @@
  */
 import { type ClusterNode, PlannerDriver, requestSplit, usefulNodes } from "@quipu/cluster";
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import type { Clock } from "@quipu/core";
+import { type Clock, clusterNodesMax } from "@quipu/core";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import type { Log } from "@quipu/platform/process/log";
 import { SlotSet } from "@quipu/routing";
@@ -15,7 +15,6 @@ import type { NodeReport } from "../../api/node-report.ts";
 import { planningOf } from "../../api/planning-entry.ts";
 import { registryOf } from "../../api/node-registry.ts";
 import type { WorkReport } from "../../api/work-report.ts";
-import { clusterNodesMax } from "../../config/cluster-settings.ts";
 import { AutoscaleController } from "./autoscale-controller.ts";
 import { type ClusterSight, ClusterWatch } from "./cluster-watch.ts";
 import { WorkMeter } from "./work-meter.ts";

@@ -1,11 +1,10 @@
 /** Executes operators' requests to the planner and the autoscaler, on the node that leads the cluster. */
 import type { ClusterNode } from "@quipu/cluster";
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, clusterNodesMax, QuipuError } from "@quipu/core";
 import type { ClusterAnswer } from "../../api/cluster-requests.ts";
 import { changePlanning, type Planning, planningOf } from "../../api/planning-entry.ts";
 import type { LeftMachine, MachineOrder, PlanningRequest } from "../../api/planning-requests.ts";
 import { registryOf } from "../../api/node-registry.ts";
-import { clusterNodesMax } from "../../config/cluster-settings.ts";
 
 export async function operatePlanning(
   node: ClusterNode,

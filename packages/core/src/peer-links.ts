@@ -1,8 +1,14 @@
-/** The state of the link to another node. */
+/** The links between the nodes of a cluster. */
+import type { PeerAddress } from "./nodes.ts";
 
-export interface PeerAddress {
-  readonly host: string;
-  readonly port: number;
+/** This node's current identity, which it sends at the start of every link. */
+export interface PeerSelf {
+  /** `[A-Za-z0-9][A-Za-z0-9._-]{0,62}` */
+  readonly name: string;
+  /** The id of the cluster, or 0 if the node is not in one yet. */
+  readonly cluster: number;
+  /** The number of the node, or 0 if it has none yet. */
+  readonly node: number;
 }
 
 /** Traffic with one node since this process started, including handshakes and heartbeats. */
@@ -13,10 +19,6 @@ export interface Traffic {
   framesReceived: number;
   /** Frames dropped because too many bytes were waiting. */
   framesDropped: number;
-}
-
-export function newTraffic(): Traffic {
-  return { bytesSent: 0, bytesReceived: 0, framesSent: 0, framesReceived: 0, framesDropped: 0 };
 }
 
 export interface PeerStatus extends Readonly<Traffic> {

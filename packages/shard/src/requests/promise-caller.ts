@@ -1,7 +1,7 @@
 /** Submits a request and returns a promise of its outcome and log position. */
 import { type Int64, type Lsn, QuipuError } from "@quipu/core";
-import type { Caller, RequestHandler } from "@quipu/shard";
 import type { Command, OutcomeValue, ReadOperation } from "@quipu/state";
+import type { Caller, RequestHandler } from "./caller.ts";
 
 export interface Answer {
   readonly outcome: OutcomeValue;
