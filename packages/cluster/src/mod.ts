@@ -3,10 +3,14 @@
  * wires them together.
  */
 export { Departures, type DeparturesOptions } from "./admin/departures.ts";
+export { type ClusterRequest, clusterRequestSchema } from "./admin/execute.ts";
 export type { FollowedLogsOptions } from "./admin/followed-logs.ts";
 export { MemberChanges, type MemberChangesOptions } from "./admin/member-changes.ts";
+export type { ClusterAnswer } from "./admin/answer.ts";
+export { withOrder } from "./admin/planning.ts";
 export { moveText, ShardMoves, type ShardMovesOptions } from "./admin/shard-moves.ts";
-export { requestSplit, untilSplit } from "./admin/shard-splits.ts";
+export { requestSplit, untilSplit } from "./admin/split-shard.ts";
+export { keyTextOf } from "./admin/void-command.ts";
 export {
   type AutoscaleLimits,
   defaultAutoscaleSettings,
@@ -35,7 +39,10 @@ export type { ClusterMembership } from "./bootstrap/membership.ts";
 export { prepareCluster, type PrepareClusterOptions } from "./bootstrap/prepare.ts";
 export { drawCluster } from "./bootstrap/protocol.ts";
 export { BootstrapResponder, type BootstrapResponderOptions } from "./bootstrap/responder.ts";
-export { AdmittedNodes, type AdmittedNodesOptions } from "./controllers/admitted-nodes.ts";
+export type { ReachedPeer } from "./peers/control-channel.ts";
+export type { ClusterOptions, MachinePort, SharedSettingsPort } from "./peers/node-context.ts";
+export { type NodeReport, type ProcessUsage, type StoppedReplica, stoppedReplicas } from "./peers/node-report.ts";
+export { AdmittedNodes, type AdmittedNodesOptions } from "./registry/admitted-nodes.ts";
 export {
   PlannerDriver,
   type PlannerDriverOptions,
@@ -79,4 +86,9 @@ export { upperHalf } from "./planner/splits.ts";
 export type { PlannerStep } from "./planner/steps.ts";
 export type { SurvivingShard } from "./recovery/surviving-logs.ts";
 export { recoverCluster, type RecoverClusterOptions, type RecoveryReport } from "./recovery/recovery.ts";
+export { type RegisteredNode, registryName, registryOf, unknownNodeText } from "./registry/node-registry.ts";
+export { type LeftMachine, noPlanning, type Planning, planningOf } from "./registry/planning-entry.ts";
+export { SystemEntry } from "./registry/system-entry.ts";
+export { ClusterPeers } from "./runtime/cluster-peers.ts";
+export { ControlPlane } from "./runtime/control-plane.ts";
 export { NodeShards, watchedShards } from "./shards/node-shards.ts";

@@ -5,7 +5,7 @@ import { SlotSet } from "@quipu/routing";
 import { type EventReader, KeyEvents, parsePositions, type WatchedShards } from "@quipu/shard";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { requestSplit } from "../src/admin/shard-splits.ts";
+import { requestSplit } from "../src/admin/split-shard.ts";
 import { type ClusterNode, watchedShards } from "../src/mod.ts";
 
 const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);

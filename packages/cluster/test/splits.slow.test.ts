@@ -7,7 +7,7 @@ import { RecordingCaller } from "@quipu/shard/testing";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import type { CounterMachine } from "@quipu/state";
 import { describe, expect, test } from "vitest";
-import { requestSplit } from "../src/admin/shard-splits.ts";
+import { requestSplit } from "../src/admin/split-shard.ts";
 import { ClusterHandler, recoverCluster, type RecoveryReport } from "../src/mod.ts";
 import type { NodeShards } from "../src/shards/node-shards.ts";
 

@@ -1,9 +1,6 @@
 /** The provisioner gives a cluster as many nodes as it wants, with providers that work, fail, hang or lie. */
+import { type ClusterRequest, type LeftMachine, noPlanning, type Planning, withOrder } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
-import type { ClusterRequest } from "quipudb/api/cluster-requests";
-import { noPlanning, type Planning } from "quipudb/api/planning-entry";
-import type { LeftMachine } from "quipudb/api/planning-requests";
-import { withOrder } from "quipudb/cluster/planning/planning-operations";
 import type { ClusterNodeStatus, ClusterStatus } from "quipudb/status/node-status";
 import { describe, expect, test } from "vitest";
 import { type NodeProvider, ProviderFailure } from "../src/provisioner/node-provider.ts";

@@ -49,7 +49,7 @@ export {
 } from "./nodes.ts";
 export { NumberMap } from "./number-map.ts";
 export { NumberQueue } from "./number-queue.ts";
-export type { PeerSelf, PeerStatus, Traffic } from "./peer-links.ts";
+export type { PeerLinks, PeerLinksOptions, PeerSelf, PeerStatus, Traffic } from "./peer-links.ts";
 export {
   type Clock,
   type Disk,
@@ -58,6 +58,7 @@ export {
   type KeyValueBatch,
   type KeyValueStore,
   type KeyValueView,
+  type Logger,
   type Network,
 } from "./ports.ts";
 export { type Random, SeededRandom } from "./random.ts";

@@ -1,5 +1,6 @@
 /** The links between the nodes of a cluster. */
 import type { PeerAddress } from "./nodes.ts";
+import type { Network } from "./ports.ts";
 
 /** This node's current identity, which it sends at the start of every link. */
 export interface PeerSelf {
@@ -37,4 +38,42 @@ export interface PeerStatus extends Readonly<Traffic> {
   readonly lastHeardMsAgo: number | undefined;
   /** The reason why the node is unreachable: the last refusal or failure. Cleared when a link is up again. */
   readonly problem: string | undefined;
+}
+
+export interface PeerLinksOptions {
+  readonly self: PeerSelf;
+  /** Port 0 chooses a free port. */
+  readonly listen: PeerAddress;
+  /** The other nodes, by name. */
+  readonly peers: ReadonlyMap<string, PeerAddress>;
+  /** Called with a JSON value of at most 16 KiB from a connected node. Must not throw. */
+  readonly onControl: (from: string, message: unknown) => void;
+  /** Called when this node's link to another node goes up or down. */
+  readonly onReachable?: (name: string, isReachable: boolean) => void;
+  /**
+   * Returns why a node with this identity is refused, or undefined. Without this function, only nodes in `peers` are
+   * accepted.
+   */
+  readonly admit?: (hello: PeerSelf) => string | undefined;
+  /**
+   * True if the names in `peers` only stand for addresses, at which any node may answer. Used by a node that joins a
+   * cluster.
+   */
+  readonly acceptsAnyName?: boolean;
+}
+
+/** The port through which a node reaches the other nodes: with frames by member id, and with control messages by name. */
+export interface PeerLinks {
+  readonly network: Network;
+  /** Returns the state of the link to each peer. */
+  peers(): readonly PeerStatus[];
+  /** Changes this node's identity, and tells the other nodes. */
+  setSelf(self: PeerSelf): void;
+  /** Connects to exactly these nodes, by name. */
+  setPeers(peers: ReadonlyMap<string, PeerAddress>): void;
+  /** Sends a JSON value of at most 16 KiB, which may be lost. A link in either direction suffices. */
+  sendControl(name: string, message: unknown): void;
+  /** Returns the host from which a node has connected to this one, or undefined if it is not connected. */
+  hostOf(name: string): string | undefined;
+  close(): Promise<void>;
 }

@@ -133,3 +133,8 @@ export interface Network {
   /** Other members that can currently be addressed, ascending, whether they are in a configuration or not. */
   peers(): readonly number[];
 }
+
+/** The output for messages to operators. Each method takes structured fields and a sentence. */
+export type Logger = Readonly<
+  Record<"info" | "warn" | "error", (fields: Readonly<Record<string, unknown>>, message: string) => void>
+>;

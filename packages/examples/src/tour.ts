@@ -3,10 +3,10 @@
  * engines while the count continues: local, raft, multi-paxos, etcd, zookeeper, raft. Engines whose servers are not
  * installed are skipped, with a message.
  */
+import type { ClusterRequest } from "@quipu/cluster";
 import { type EngineName, QuipuError } from "@quipu/core";
 import { delay } from "@quipu/testkit/delay";
 import type { Services } from "@quipu/testkit/services";
-import type { ClusterRequest } from "quipudb/api/cluster-requests";
 import { askCluster } from "quipudb/api/endpoint";
 import type { Act, Stage } from "./acts.ts";
 

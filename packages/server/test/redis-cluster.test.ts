@@ -1,8 +1,8 @@
 /** Tests the view of a cluster that Redis Cluster clients get from the reports of its nodes. */
+import type { NodeReport } from "@quipu/cluster";
 import { memberOf } from "@quipu/consensus";
 import type { PeerStatus } from "@quipu/core";
 import { expect, test } from "vitest";
-import type { NodeReport } from "../src/api/node-report.ts";
 import { redisClusterOf, type RedisClusterParts } from "../src/cluster/redis-cluster.ts";
 import { RedisClusterRoles, type RedisClusterView } from "../src/resp/base/cluster-view.ts";
 

@@ -2,9 +2,9 @@
  * Reaches a cluster through any of its nodes. Long-running commands need this, because the node that they were given
  * may be removed.
  */
+import type { ClusterAnswer, ClusterRequest } from "@quipu/cluster";
 import { nodesIn, urlOf } from "@quipu/connectors/gateway/discovery";
 import { QuipuError } from "@quipu/core";
-import type { ClusterAnswer, ClusterRequest } from "quipudb/api/cluster-requests";
 import { askCluster, type ClientEnvironment, fetchStatus } from "quipudb/api/endpoint";
 import type { ClusterStatus, NodeStatus } from "quipudb/status/node-status";
 

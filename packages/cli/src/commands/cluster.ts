@@ -1,7 +1,7 @@
 /** `quipu cluster …`: changes the members and the leader of a cluster. Any node accepts the request. */
+import type { ClusterRequest } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { Command } from "commander";
-import type { ClusterRequest } from "quipudb/api/cluster-requests";
 import { askCluster } from "quipudb/api/endpoint";
 import { parseNamedPeer, parseNodeName } from "quipudb/config/cluster-settings";
 import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";

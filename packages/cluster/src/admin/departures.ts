@@ -10,6 +10,7 @@ import type { ConsensusGroup } from "@quipu/log";
 import { drainingKey } from "../metadata/register-names.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { MemberChanges } from "./member-changes.ts";
+import { refuse } from "./refusal.ts";
 import type { ShardMoves } from "./shard-moves.ts";
 
 export interface DeparturesOptions {
@@ -149,8 +150,4 @@ export class Departures {
 
 function isActive({ member: self, progress }: CoreView, member: MemberId): boolean {
   return member === self || progress.some((each) => each.member === member && each.active);
-}
-
-function refuse(message: string): QuipuError {
-  return new QuipuError("INVALID_ARGUMENT", message);
 }

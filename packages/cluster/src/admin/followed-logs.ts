@@ -8,7 +8,6 @@
 import { type CoreView, isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { groupSettings, learnersToPromote } from "@quipu/log";
 import type { ClusterNode } from "../node/cluster-node.ts";
-import { splitText } from "./shard-splits.ts";
 
 export interface FollowedLogsOptions {
   readonly node: Pick<ClusterNode, "shards" | "logOf" | "chainVersions" | "chainVersionsReached" | "placements">;
@@ -174,6 +173,15 @@ export class FollowedLogs {
   #logName(shard: number): string {
     return this.#options.node.shards.map.shards.length === 1 ? "the log" : `the log of shard ${shard}`;
   }
+}
+
+/**
+ * Describes a split in progress, or returns undefined if there is none. No node may be shut down during a split: the
+ * new shard is not in the map yet, so no check notices if its log needs that node.
+ */
+export function splitText({ shards }: Pick<ClusterNode, "shards">): string | undefined {
+  const [split] = shards.map.splits;
+  return split && `shard ${split.shard} is being split`;
 }
 
 function isAmong(node: number, members: readonly MemberId[]): boolean {

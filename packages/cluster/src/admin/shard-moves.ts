@@ -9,7 +9,7 @@ import type { ClusterNode } from "../node/cluster-node.ts";
 import { drainPlan } from "../placement/drain-plan.ts";
 import { isMoving, place, type Placement, replicaNodes } from "../placement/placement.ts";
 import { onEveryNode, type Placements } from "../placement/placements.ts";
-import { splitText } from "./shard-splits.ts";
+import { splitText } from "./followed-logs.ts";
 
 export interface ShardMovesOptions {
   readonly node: ClusterNode;

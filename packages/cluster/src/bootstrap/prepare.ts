@@ -30,7 +30,7 @@ export interface PrepareClusterOptions {
   /** A stop flag, checked several times a second. When it is set, the promise rejects with SHUTTING_DOWN. */
   readonly signal?: { readonly isStopped: boolean };
   /** Tests only. */
-  readonly failpoint?: BootstrapFailpoint;
+  readonly failpoint?: BootstrapFailpoint | undefined;
 }
 
 /**

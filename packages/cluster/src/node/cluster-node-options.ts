@@ -13,6 +13,7 @@ import type {
   WriteAheadLogLimits,
 } from "@quipu/log";
 import type {
+  BootstrapFailpoint,
   CheckpointerFailpoint,
   CheckpointSettings,
   ClusterFailpoint,
@@ -39,6 +40,7 @@ export interface ClusterFailpoints {
   readonly replica?: ReplicaFailpoint;
   readonly checkpointer?: CheckpointerFailpoint;
   readonly cluster?: ClusterFailpoint;
+  readonly bootstrap?: BootstrapFailpoint;
   readonly multiPaxos?: MultiPaxosFailpoint;
   readonly chain?: VirtualLogFailpoint;
 }

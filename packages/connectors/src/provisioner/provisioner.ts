@@ -7,15 +7,9 @@
  * meanwhile.
  */
 import { randomUUID } from "node:crypto";
+import { type ClusterAnswer, type ClusterRequest, type LeftMachine, unknownNodeText } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
-import type { ClusterAnswer, ClusterRequest } from "quipudb/api/cluster-requests";
-import type { LeftMachine } from "quipudb/api/planning-requests";
-import {
-  type ClusterNodeStatus,
-  type ClusterStatus,
-  type PlanningStatus,
-  unknownNodeText,
-} from "quipudb/status/node-status";
+import type { ClusterNodeStatus, ClusterStatus, PlanningStatus } from "quipudb/status/node-status";
 import { type NodeProvider, ProviderFailure } from "./node-provider.ts";
 
 export interface ProvisionerOptions {

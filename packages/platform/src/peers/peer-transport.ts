@@ -8,6 +8,8 @@ import {
   invariant,
   type Network,
   type PeerAddress,
+  type PeerLinks,
+  type PeerLinksOptions,
   type PeerSelf,
   type PeerStatus,
   QuipuError,
@@ -49,38 +51,19 @@ import { createPeerServer, describeFailure, type PeerTlsSettings } from "./tls.t
 
 export type { PeerTlsSettings } from "./tls.ts";
 
-export interface PeerTransportOptions {
-  readonly self: PeerSelf;
+export interface PeerTransportOptions extends PeerLinksOptions {
   /** Content of the cluster's secret file, trimmed; at least 16 bytes. */
   readonly secret: Uint8Array;
-  /** Port 0 chooses a free port. */
-  readonly listen: PeerAddress;
-  /** The other nodes, by name. */
-  readonly peers: ReadonlyMap<string, PeerAddress>;
-  readonly tls?: PeerTlsSettings;
+  readonly tls?: PeerTlsSettings | undefined;
   readonly clock: Clock;
   readonly random: Random;
   readonly log: Log;
   /** For tests: other protocol versions. */
   readonly protocol?: { readonly min: number; readonly max: number };
   readonly settings?: Partial<PeerSettings>;
-  /** Called with a JSON value of at most 16 KiB from a connected node. Must not throw. */
-  readonly onControl: (from: string, message: unknown) => void;
-  /** Called when this node's link to another node goes up or down. */
-  readonly onReachable?: (name: string, isReachable: boolean) => void;
-  /**
-   * Returns why a node with this identity is refused, or undefined. Without this function, only nodes in `peers` are
-   * accepted.
-   */
-  readonly admit?: (hello: PeerSelf) => string | undefined;
-  /**
-   * True if the names in `peers` only stand for addresses, at which any node may answer. Used by a node that joins a
-   * cluster.
-   */
-  readonly acceptsAnyName?: boolean;
 }
 
-export class PeerTransport {
+export class PeerTransport implements PeerLinks {
   readonly network: Network;
   readonly #options: PeerTransportOptions;
   readonly #settings: PeerSettings;

@@ -1,19 +1,15 @@
 /** The server's log: JSON lines on standard error (pino). Standard output is for results. */
+import type { Logger } from "@quipu/core";
 import { pino } from "pino";
 import { type LineOutput, standardLines } from "./line-output.ts";
 
 export const logLevels = ["fatal", "error", "warn", "info", "debug", "trace", "silent"] as const;
 export type LogLevel = (typeof logLevels)[number];
 
-type Write = (fields: Readonly<Record<string, unknown>>, message: string) => void;
-
 /** The logger that all parts of the server use: structured fields first, then a message. */
-export interface Log {
-  readonly debug: Write;
-  readonly info: Write;
-  readonly warn: Write;
-  readonly error: Write;
-  readonly fatal: Write;
+export interface Log extends Logger {
+  readonly debug: Logger["info"];
+  readonly fatal: Logger["info"];
   /** Number of lines lost since the start because the reader was too slow. Absent if lines are never lost. */
   readonly linesLost?: () => number;
 }

@@ -2,10 +2,10 @@
  * The HTTP client of the `quipu` commands. They reach a server through its HTTP address, which also reports the RESP
  * port, or through a quipu:// address.
  */
+import type { ClusterAnswer, ClusterRequest } from "@quipu/cluster";
 import { type ErrorCode, errorCatalogue, QuipuError } from "@quipu/core";
 import { connect, type Client } from "quipudb-client";
 import type { NodeStatus } from "../status/node-status.ts";
-import type { ClusterAnswer, ClusterRequest } from "./cluster-requests.ts";
 import type { ResolveAnswer, TransactionList } from "./transaction-requests.ts";
 
 export const defaultEndpoint = "http://127.0.0.1:7380";

@@ -1,9 +1,9 @@
 /** Restores a backup into an empty data directory. */
 import { type LaterBackup, restoreBackup, type RestoreReport, type StoredBackup } from "@quipu/backup";
+import { registryName } from "@quipu/cluster";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
 import type { CounterMachine } from "@quipu/state";
-import { registryName } from "../api/node-registry.ts";
 import { holdDataDirectory, restoreBegun, restoreEnded } from "../data-directory/data-directory.ts";
 
 export interface RestoreIntoOptions {

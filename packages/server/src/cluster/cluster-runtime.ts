@@ -1,26 +1,25 @@
 /**
  * The runtime of an ordinary node (not a standby). It gives `ClusterNode` its disk, network and settings, and reports
- * the node's status to operators. A node starts in one of three ways:
- *
- *     data directory ─┬→ in a cluster: peers → prepareCluster (bootstrap, join or restart) ─┬→ ClusterNode → handler
- *                     ├→ single node: prepareAlone ─────────────────────────────────────────┤
- *                     └→ external-log node: ExternalLogBackend ─────────────────────────────┘
+ * the node's status to operators. `ControlPlane` does everything that involves the other nodes.
  */
 import {
+  type ClusterAnswer,
   ClusterHandler,
   type ClusterMember,
   type ClusterMembership,
   ClusterNode,
+  type ClusterPeers,
+  type ClusterRequest,
+  ControlPlane,
   type NodeOptions,
   type ServiceMember,
+  stoppedReplicas,
 } from "@quipu/cluster";
-import { membersOf } from "@quipu/consensus";
-import { type Disk, DiskError, type PeerStatus, QuipuError } from "@quipu/core";
+import { type Disk, DiskError, isLoopback, type PeerStatus, QuipuError } from "@quipu/core";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { slotCount } from "@quipu/routing";
 import type { RequestHandler } from "@quipu/shard";
-import type { ClusterAnswer, ClusterRequest, LeaderRequest } from "../api/cluster-requests.ts";
-import type { NodeReport } from "../api/node-report.ts";
+import type { RuntimeStatus, NodeRuntime } from "../core/node-runtime.ts";
 import {
   clockLimitsOf,
   type RuntimeOptions,
@@ -28,7 +27,6 @@ import {
   loadingText,
   sharedLimitsOf,
 } from "../core/runtime-start.ts";
-import type { RuntimeStatus, NodeRuntime } from "../core/node-runtime.ts";
 import {
   type DataDirectory,
   isStoreReplaceable,
@@ -43,27 +41,14 @@ import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import type { ClusterStatus, NodeEndpoints } from "../status/node-status.ts";
 import { awayText, chainOf, presentEngine, shardStatus } from "../status/shard-status.ts";
-import { failingControllers } from "../status/node-health.ts";
-import { admittedNodes } from "./admitted-nodes.ts";
+import { version } from "../version.ts";
 import { backupSourceOf, isLedBy, watchedOf } from "./backup-source.ts";
-import { redisClusterOf } from "./redis-cluster.ts";
-import { ClusterOperations, operateAlone } from "./cluster-operations.ts";
 import { leadershipOf } from "./cluster-shards.ts";
-import { clusterStatus } from "./cluster-status.ts";
-import { redisClusterHandler } from "./redis-cluster-handler.ts";
-import { leaderlessText } from "./log-texts.ts";
-import type { ClusterPeers } from "./cluster-peers.ts";
+import { clusterStatus, leaderlessText } from "./cluster-status.ts";
+import { nodeMachine } from "./node-machine.ts";
 import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
-import { ownReport } from "./own-report.ts";
-import { RemovalWatch } from "./removal-watch.ts";
-import { ShardLoads } from "./shard-loads.ts";
-import { stoppedReplicas, voidCommandInService } from "./stopped-replicas.ts";
-import { StartMode } from "./start-mode.ts";
-
-/** The interval between reports to other nodes. It determines how fresh a status is. */
-const reportMs = 500;
-/** A node that has known no leader for this long stops counting as serving. It is longer than an election takes. */
-const leaderlessMsMax = 3_000;
+import { redisClusterOf } from "./redis-cluster.ts";
+import { redisClusterHandler } from "./redis-cluster-handler.ts";
 
 export async function openClusterRuntime(options: RuntimeOptions): Promise<NodeRuntime> {
   const runtime = new ClusterRuntime(options);
@@ -75,51 +60,44 @@ class ClusterRuntime implements NodeRuntime {
   dataDirectory = "";
   readonly #options: RuntimeOptions;
   readonly #start: RuntimeStart;
-  readonly #startMode: StartMode;
+  readonly #control: ControlPlane;
   /** Undefined unless this is an external-log node. */
   readonly #externalLog: ExternalLogBackend | undefined;
   #membership: ClusterMembership | undefined;
   #node: ClusterNode | undefined;
   #services: ServiceEngines | undefined;
-  /** Created at the first request of an operator. */
-  #operations: ClusterOperations | undefined;
   #opened: ClusterHandler | undefined;
-  #endpoints: NodeEndpoints | undefined;
-  #isReady = false;
   readonly leads = (shard: number): boolean => isLedBy(this.#node, this.#membership?.cluster, shard);
-  readonly #loads = new ShardLoads();
-  readonly #admitted = admittedNodes(() => this.#node);
-  readonly #removal: RemovalWatch;
-  /** The monotonic time at which a leader was last known. */
-  #leaderKnownMs = Number.NEGATIVE_INFINITY;
   /** The start-up step in progress. It reads the data directory, which must stay open until the step ends. */
   #preparing: Promise<unknown> = Promise.resolve();
   #isClosed = false;
 
   constructor(options: RuntimeOptions) {
     this.#options = options;
-    const { configuration, ports, log } = options;
+    const { configuration, ports, log, onFatal, settings, monitor, gate } = options;
     const { cluster } = configuration;
-    this.#removal = new RemovalWatch(options.gate, ports.clock);
     this.#externalLog = externalLogBackendOf(configuration);
     this.#start = new RuntimeStart(this.#externalLog?.place ?? (cluster === undefined ? "its log" : "the start"));
-    this.#startMode = new StartMode({
-      ...{ cluster, ports, log, onFatal: options.onFatal, signal: this.#stopSignal, settings: options.settings },
+    this.#control = new ControlPlane({
+      ...{ cluster, log, onFatal, settings, monitor, gate, version },
+      clock: ports.clock,
+      random: new CryptoRandom(),
+      machine: nodeMachine(options),
       shards: configuration.shards,
+      isExternalLog: this.#externalLog !== undefined,
+      node: () => this.#node,
+      hasLostFiles: () => options.watch.lost !== undefined,
       onWaiting: (text) => this.#wait(text),
-      ownReport: () => this.#ownReport(),
-      operate: (request) => this.#operateHere(request),
-      askLeader: (request) => this.#askLeader(request),
     });
   }
 
   /** Undefined if this is a single node, or has not joined its cluster yet. */
   get #clusterPeers(): ClusterPeers | undefined {
-    return this.#startMode.clusterPeers;
+    return this.#control.peers;
   }
 
   get #name(): string {
-    return this.#startMode.name;
+    return this.#control.startMode.name;
   }
 
   /**
@@ -160,26 +138,16 @@ class ClusterRuntime implements NodeRuntime {
     this.dataDirectory = taken.path;
     closers.add("the data directory", () => taken.release());
     closers.add("the watch over the data directory", () => watch.stop());
-    if (this.#externalLog === undefined) await this.#startMode.begin(ports.openDisk(taken.path));
-    closers.add("the links to other nodes", () => this.#clusterPeers?.closeLinks());
+    if (this.#externalLog === undefined) await this.#control.startMode.begin(ports.openDisk(taken.path));
+    closers.add("the links to other nodes", () => this.#control.closeLinks());
     closers.add("the node", () => this.#close());
     // This handles only failures of the start. Once the node serves, it reports failures as fatal itself.
     this.#run(taken.open(damaged)).catch((error: unknown) => this.#start.fail(this.#withAdvice(error)));
-    this.#report();
+    this.#control.start();
   }
 
-  /**
-   * True if the node can take requests. False if it has had no leader for a while or is not a member, so that load
-   * balancers avoid it.
-   */
   get isServing(): boolean {
-    if (this.#node?.isServing !== true || this.#node.logProblem !== undefined) return false;
-    if (this.#options.watch.lost !== undefined) return false;
-    const { view } = this.#node;
-    if (view === undefined) return this.#externalLog !== undefined;
-    const nowMs = this.#options.ports.clock.monotonicMs();
-    if (this.#node.knowsLeaders) this.#leaderKnownMs = nowMs;
-    return nowMs - this.#leaderKnownMs < leaderlessMsMax && membersOf(view.configuration).includes(view.member);
+    return this.#control.isServing;
   }
 
   /** A readable description of what keeps the node from serving. Undefined if it serves. */
@@ -190,7 +158,7 @@ class ClusterRuntime implements NodeRuntime {
     const view = this.#node?.view;
     const away = this.#node?.isServing === true ? this.#node.logProblem : undefined;
     if (view === undefined) return away === undefined ? this.#loadingOrWaiting : awayText(away);
-    const removal = this.#removal.text;
+    const removal = this.#control.removal;
     if (removal !== undefined)
       return `nothing any more: ${removal}. To join again start it with an empty data directory`;
     const problem = this.#node?.logProblem;
@@ -207,9 +175,7 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   announce(endpoints: NodeEndpoints, isReady: boolean): void {
-    this.#endpoints = endpoints;
-    this.#isReady = isReady;
-    this.#clusterPeers?.tell(true);
+    this.#control.announce(endpoints, isReady);
   }
 
   status(isHashed: boolean = false): RuntimeStatus {
@@ -248,21 +214,29 @@ class ClusterRuntime implements NodeRuntime {
     return clusterStatus({
       name: this.#name,
       cluster: this.#membership?.cluster ?? 0,
-      listed: this.#startMode.listed,
+      listed: this.#control.startMode.listed,
       peers: this.#clusterPeers?.peers ?? [],
       node: node?.openShard === undefined ? undefined : node,
       view: node?.view,
-      own: this.#ownReport(),
+      own: this.#control.report,
       reports: this.#clusterPeers?.reports ?? new Map(),
       waitingFor: this.#obstacle,
-      removal: this.#removal.text,
+      removal: this.#control.removal,
     });
   }
 
   nodeAddresses(): readonly NodeAddress[] | undefined {
     if (this.#clusterPeers === undefined) return undefined;
-    const own = this.isServing ? this.#ownReport() : undefined;
-    return [...(own === undefined ? [] : [{ name: this.#name, ...own.resp }]), ...this.#clusterPeers.nodeAddresses];
+    const { peers, reports } = this.#clusterPeers;
+    const own = this.isServing ? this.#control.report : undefined;
+    const others = peers.flatMap((peer) => {
+      const report = reports.get(peer.name);
+      if (report?.ready !== true || !peer.reachable) return [];
+      // Omit the loopback address of another machine: a client would connect to its own machine instead.
+      const isElsewhere = isLoopback(report.resp.host) && !isLoopback(peer.address.host);
+      return isElsewhere ? [] : [{ name: peer.name, ...report.resp }];
+    });
+    return own === undefined ? others : [{ name: this.#name, ...own.resp }, ...others];
   }
 
   redisCluster(): RedisClusterView | undefined {
@@ -272,7 +246,7 @@ class ClusterRuntime implements NodeRuntime {
     return redisClusterOf({
       name: this.#name,
       cluster: this.#membership?.cluster ?? 0,
-      own: this.#ownReport(),
+      own: this.#control.report,
       peers: this.#clusterPeers.peers,
       reports: this.#clusterPeers.reports,
       shards:
@@ -305,41 +279,8 @@ class ClusterRuntime implements NodeRuntime {
     return watchedOf(this.isServing ? this.#node : undefined, this.#membership?.cluster);
   }
 
-  async operate(request: ClusterRequest): Promise<ClusterAnswer> {
-    if (this.#externalLog !== undefined) {
-      this.#options.log.info({ request }, "an operator asks");
-      if (request.type === "voidCommand") return await voidCommandInService(this.#node, request);
-      if (this.#node?.isServing !== true) throw this.#start.refusal();
-      return await this.#externalLog.operate(this.#node, this.#options.ports.clock, request);
-    }
-    return await this.#askLeader(request);
-  }
-
-  async #askLeader(request: LeaderRequest): Promise<ClusterAnswer> {
-    const view = this.#node?.view;
-    if (view === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
-    const removal = this.#removal.text;
-    if (removal !== undefined) throw new QuipuError("INVALID_ARGUMENT", `${removal}. Ask another node of the cluster`);
-    if (view.clusterLeader === undefined)
-      throw new QuipuError("NOQUORUM", "the cluster has no leader at present; retry");
-    if (this.#clusterPeers === undefined || view.clusterLeader === view.member) return this.#operateHere(request);
-    return await this.#clusterPeers.ask(view.clusterLeader, request);
-  }
-
-  #operateHere(request: LeaderRequest): Promise<ClusterAnswer> {
-    if (this.#node === undefined) return Promise.reject(new QuipuError("OVERLOADED", "the node is starting"));
-    this.#options.log.info({ request }, "an operator asks");
-    this.#operations ??= new ClusterOperations({
-      node: this.#node,
-      clock: this.#options.ports.clock,
-      reports: () => this.#clusterPeers?.reports.values() ?? [],
-      askLeader: (each) => this.#askLeader(each),
-      members: {
-        nameOf: (member) => (member === this.#node?.member ? this.#name : this.#clusterPeers?.nameOf(member)),
-        ask: (member, each) => this.#clusterPeers?.ask(member, each),
-      },
-    });
-    return this.#clusterPeers === undefined ? operateAlone(this.#operations, request) : this.#operations.run(request);
+  operate(request: ClusterRequest): Promise<ClusterAnswer> {
+    return this.#control.operate(request);
   }
 
   // Start-up: from a data directory to a serving node
@@ -396,7 +337,7 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   async #joinCluster(data: DataDirectory, disk: Disk): Promise<ClusterMember | undefined> {
-    const preparing = this.#startMode.enter(disk, data.store);
+    const preparing = this.#control.startMode.enter(disk, data.store);
     this.#preparing = preparing;
     const membership = await preparing;
     if (this.#isClosed) return undefined;
@@ -418,7 +359,7 @@ class ClusterRuntime implements NodeRuntime {
   #nodeOptions({ store }: DataDirectory): NodeOptions {
     const { configuration, ports, log, watch, writeTimes, gate } = this.#options;
     const { engine, shards, replicas, checkpointSeconds } = configuration;
-    const isAlone = this.#externalLog === undefined && !this.#startMode.bootstrapsWithOthers;
+    const isAlone = this.#externalLog === undefined && !this.#control.startMode.bootstrapsWithOthers;
     const services = this.#services;
     const initialEngine = engine ?? (isAlone ? "local" : undefined);
     return {
@@ -435,7 +376,7 @@ class ClusterRuntime implements NodeRuntime {
         ...(ports.beforeApply === undefined ? {} : { machine: { beforeApply: ports.beforeApply } }),
         checkpoints: { intervalMs: checkpointSeconds * 1000 },
         replica: this.#isPrivate ? clockLimitsOf(configuration) : sharedLimitsOf(configuration),
-        raft: { admits: (number) => this.#admitted.admits(number) },
+        raft: { admits: (number) => this.#control.admits(number) },
       },
       isStoreMissing: () => watch.lost !== undefined,
       onWaiting: ({ message }) =>
@@ -493,10 +434,6 @@ class ClusterRuntime implements NodeRuntime {
     node?.suspend(lost);
   }
 
-  readonly #stopSignal: { readonly isStopped: boolean } = Object.defineProperty({ isStopped: false }, "isStopped", {
-    get: () => this.#isClosed,
-  });
-
   #wait(text: string): void {
     if (text === this.#start.waitingFor) return;
     this.#start.waitingFor = text;
@@ -505,47 +442,14 @@ class ClusterRuntime implements NodeRuntime {
 
   async #close(): Promise<void> {
     this.#isClosed = true;
-    this.#clusterPeers?.close();
+    this.#control.close();
     this.#start.fail(new QuipuError("SHUTTING_DOWN", "the node is stopping"));
     await this.#preparing.catch(() => undefined);
     this.#opened?.transactions?.close();
     await this.#options.watch.look();
-    this.#removal.close();
     await this.#node?.stop();
     await this.#services?.close();
     await this.#externalLog?.close();
-  }
-
-  // Reports between nodes
-
-  /** Runs a few times per second: sends this node's report to its peers, and applies changes of the node registry. */
-  #report(): void {
-    if (this.#isClosed) return;
-    const { clock } = this.#options.ports;
-    clock.setTimer(reportMs, () => this.#report());
-    this.#loads.measure(clock.monotonicMs(), this.#node?.openShards?.commandsAnswered ?? new Map());
-    this.#admitted.follow();
-    const reports = this.#clusterPeers?.reports.values() ?? [];
-    this.#removal.look(this.#name, this.#node, this.isServing, reports);
-    this.#clusterPeers?.tell();
-    this.#clusterPeers?.follow(this.#node?.openShard === undefined ? undefined : this.#node);
-  }
-
-  #ownReport(): NodeReport | undefined {
-    if (this.#node === undefined || this.#endpoints === undefined) return undefined;
-    return ownReport({
-      node: this.#node,
-      isReady: this.#isReady,
-      isServing: this.isServing,
-      endpoints: this.#endpoints,
-      peer: this.#clusterPeers?.address,
-      loads: this.#loads.perSecond,
-      links: this.#clusterPeers?.linked ?? [],
-      differing: this.#options.settings?.differing ?? [],
-      failing: failingControllers(this.#options.monitor?.status).map(({ name }) => name),
-      labels: this.#options.configuration.cluster?.labels ?? [],
-      work: this.#clusterPeers?.work,
-    });
   }
 
   /** Reports a damaged log. This happens before the wait for a quorum, so that an operator who is waiting knows why. */

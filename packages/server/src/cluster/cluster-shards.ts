@@ -1,8 +1,7 @@
 /** Builds the status of the cluster's shards as one node sees them: their slots, leaders, replicas and load. */
-import { type ClusterNode, isMoving, moveText, type Placement, replicaNodes } from "@quipu/cluster";
+import { type ClusterNode, isMoving, moveText, type NodeReport, type Placement, replicaNodes } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import type { ShardMap } from "@quipu/routing";
-import type { NodeReport } from "../api/node-report.ts";
 import type { ClusterNodeStatus, ClusterShardStatus, ShardMoveStatus } from "../status/node-status.ts";
 
 export interface ClusterShardsParts {

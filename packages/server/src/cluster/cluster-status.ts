@@ -2,17 +2,20 @@
  * Builds the status of the cluster as one node sees it, from its own log and configuration, its links, and the other
  * nodes' reports.
  */
-import type { ClusterNode } from "@quipu/cluster";
-import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import {
+  type ClusterNode,
+  type NodeReport,
+  noPlanning,
+  planningOf,
+  type ReachedPeer,
+  type RegisteredNode,
+  registryOf,
+} from "@quipu/cluster";
+import { type Configuration, isVoter, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { formatAddress, type PeerAddress } from "@quipu/core";
 import { clusterText } from "@quipu/platform/peers/handshake";
-import type { NodeReport } from "../api/node-report.ts";
-import { type RegisteredNode, registryOf } from "../api/node-registry.ts";
-import type { ClusterNodeStatus, ClusterStatus } from "../status/node-status.ts";
-import { standingOf } from "./cluster-operations.ts";
+import type { ClusterNodeStatus, ClusterStatus, PlanningStatus } from "../status/node-status.ts";
 import { clusterShards } from "./cluster-shards.ts";
-import type { ReachedPeer } from "./control-channel.ts";
-import { planningStatus } from "./planning/planning-status.ts";
 
 type View = NonNullable<ClusterNode["view"]>;
 
@@ -122,4 +125,48 @@ function memberOfNode(view: View | undefined, node: number): MemberId | undefine
   const { configuration } = view;
   const own = (member: MemberId): boolean => nodeOf(member) === node;
   return configuration.voters.find(own) ?? membersOf(configuration).findLast(own);
+}
+
+/** Returns the planning status. `node` is undefined until its logs are open. */
+function planningStatus(
+  node: ClusterNode | undefined,
+  nodes: readonly ClusterNodeStatus[],
+  reports: readonly NodeReport[],
+): PlanningStatus {
+  const { isPaused, autoscale, machines = [] } = node === undefined ? noPlanning : planningOf(node.machine);
+  // Prefer the leader's report, because the stored result may date from its last change.
+  const wish = reports.find(({ work }) => work?.wish !== undefined)?.work?.wish ?? autoscale?.wish;
+  const draining = node?.placements?.draining ?? [];
+  return {
+    isPaused,
+    // Only the leader of the cluster has remarks.
+    remarks: reports.flatMap(({ work }) => work?.remarks ?? []),
+    draining: nodes.filter((each) => each.node !== null && draining.includes(each.node)).map(({ name }) => name),
+    machines,
+    autoscale:
+      autoscale === null
+        ? null
+        : { min: autoscale.min, max: autoscale.max, wanted: wish?.wanted ?? null, reason: wish?.reason ?? null },
+  };
+}
+
+/** Returns the role of a member in a configuration, as `quipu status` prints it. */
+function standingOf(configuration: Configuration, member: MemberId | undefined): "voter" | "learner" | "none" {
+  if (member === undefined) return "none";
+  if (isVoter(configuration, member)) return "voter";
+  return configuration.learners.includes(member) ? "learner" : "none";
+}
+
+/** The maximum number of slot ranges that one message lists. */
+const slotRangesNamedMax = 8;
+
+/** Describes the wait for a leader. If only some shards lack one, it lists their hash slots. */
+export function leaderlessText(node: ClusterNode): string {
+  const { map } = node.shards;
+  const isHere = (shard: number): boolean => node.openShards?.hasReplica(shard) === true;
+  const leaderless = map.shards.filter((shard) => isHere(shard) && node.leadershipOf(shard).leader === undefined);
+  if (leaderless.length === map.shards.length) return "a leader: no majority can be reached";
+  const slots = leaderless.flatMap((shard) => map.rangesOf(shard).map(({ first, last }) => `${first}-${last}`));
+  const named = slots.length > slotRangesNamedMax ? [...slots.slice(0, slotRangesNamedMax), "..."] : slots;
+  return `a leader of ${leaderless.length} of ${map.shards.length} shards; out of reach are hash slots ${named.join(", ")}`;
 }

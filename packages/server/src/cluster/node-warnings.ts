@@ -2,14 +2,12 @@
  * The warnings that a node writes to its log: about problems with its storage and replicas, and about settings that
  * have no effect.
  */
+import { type ClusterNode, keyTextOf, type NodeOptions } from "@quipu/cluster";
 import type { Clock } from "@quipu/core";
-import { ControllerMonitor } from "@quipu/shard";
-import type { ClusterNode, NodeOptions } from "@quipu/cluster";
 import type { Log } from "@quipu/platform/process/log";
+import { ControllerMonitor, type DivergenceReport } from "@quipu/shard";
 import type { Configuration } from "../config/settings.ts";
 import { warnOfTornTail } from "../core/runtime-start.ts";
-import { divergenceText } from "./log-texts.ts";
-import { keyTextOf } from "./stopped-replicas.ts";
 
 type Warnings = Required<
   Pick<NodeOptions, "onPublishFailure" | "onGivenUp" | "onTornTail" | "onDivergence" | "onApplyFailure">
@@ -58,3 +56,10 @@ export function loggingMonitor(clock: Pick<Clock, "monotonicMs">, log: Log): Con
     else log.warn({ controller, error }, "background work has been failing for a minute; it is tried again");
   });
 }
+
+/** Describes which side has the wrong state when replicas have diverged. */
+const divergenceText: Readonly<Record<DivergenceReport["whose"], string>> = {
+  ours: "a majority has another one than this node, which fetches theirs",
+  "another's": "a majority has that of this node",
+  undecided: "no majority has reported its hash yet",
+};

@@ -2,14 +2,13 @@
  * Implements `quipu cluster recover`: locks the data directory, recovers it as a new single-node cluster, and explains
  * the result to the operator.
  */
-import path from "node:path";
 import { existsSync } from "node:fs";
-import { recoverCluster, type RecoveryReport } from "@quipu/cluster";
+import path from "node:path";
+import { recoverCluster, type RecoveryReport, registryOf } from "@quipu/cluster";
 import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
-import { registryOf } from "../api/node-registry.ts";
 import { holdDataDirectory, metadataDirectory } from "../data-directory/data-directory.ts";
 
 export interface ShardAnswer {

@@ -2,9 +2,9 @@
  * Builds the view of the cluster for Redis Cluster clients: the leader of each shard, and the address of each node's
  * Redis Cluster port.
  */
+import type { NodeReport } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { isLoopback, type PeerStatus } from "@quipu/core";
-import type { NodeReport } from "../api/node-report.ts";
 import type { RedisClusterNode, RedisClusterView, SlotInterval } from "../resp/base/cluster-view.ts";
 
 /** The slots and the leader of a shard, as far as this node knows. */

@@ -3,6 +3,7 @@
  * finds them.
  */
 import { readFileSync, statSync } from "node:fs";
+import type { ClusterOptions } from "@quipu/cluster";
 import {
   clusterNodesMax,
   formatAddress,
@@ -18,36 +19,11 @@ import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 /** The minimum size of the cluster secret. A shorter one could be guessed by brute force. */
 const secretBytesMin = 16;
 
-/** The settings of the connections between nodes. */
-export interface LinkSettings {
-  readonly listen: PeerAddress;
+/** The cluster settings that a process was started with. */
+export interface ClusterSettings extends ClusterOptions {
   readonly secret: Uint8Array;
   /** Undefined if the nodes connect without TLS. */
   readonly tls: CertificateFiles | undefined;
-}
-
-/** The cluster settings that a process was started with. */
-export interface ClusterSettings extends LinkSettings {
-  /** The node's name. If undefined, it comes from the data directory, or the cluster chooses one. */
-  readonly name: string | undefined;
-  /** The peer addresses of the initial members, by name. Empty without --cluster-peers. */
-  readonly peers: ReadonlyMap<string, PeerAddress>;
-  /** The addresses of the nodes through which a node with an empty data directory joins. */
-  readonly join: readonly PeerAddress[];
-  /** The address at which other nodes reach this one. If undefined, the node works it out. */
-  readonly advertise: PeerAddress | undefined;
-  /** The node's labels as `key=value`, sorted. */
-  readonly labels: readonly string[];
-}
-
-/** The cluster settings of a node whose name and address have been determined. */
-export interface OwnClusterSettings extends LinkSettings {
-  readonly name: string;
-  /** The peer addresses of all nodes known at the start, including this one, by name. */
-  readonly peers: ReadonlyMap<string, PeerAddress>;
-  /** The sorted names of the nodes that bootstrap the cluster together. Without --cluster-peers, only this node. */
-  readonly initialMembers: readonly string[];
-  readonly labels: readonly string[];
 }
 
 function refuse(message: string, cause?: unknown): QuipuError {

@@ -3,9 +3,9 @@
  * implementation.
  */
 import type { NodeBackupSource } from "@quipu/backup";
+import type { ClusterAnswer, ClusterRequest } from "@quipu/cluster";
 import type { PeerStatus } from "@quipu/core";
 import type { RequestHandler, WatchedShards } from "@quipu/shard";
-import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
 import type { OpenTransactions } from "../api/transaction-requests.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";

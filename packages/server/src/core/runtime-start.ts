@@ -2,6 +2,7 @@
  * The start of a node's runtime: its options, a handler that refuses requests until the node is ready, and a promise
  * that resolves at that point.
  */
+import type { SharedSettingsPort } from "@quipu/cluster";
 import { type EngineName, lsn, QuipuError } from "@quipu/core";
 import type { TornTail } from "@quipu/log";
 import type { NodePorts } from "@quipu/platform/ports/node-ports";
@@ -21,19 +22,10 @@ import type { Configuration } from "../config/settings.ts";
 import type { DirectoryWatch } from "../data-directory/directory-watch.ts";
 
 /** The runtime's access to the settings that all nodes of a cluster share. */
-export interface RuntimeSettings {
-  /** The names of the settings in which this node differs from its cluster. */
-  readonly differing: readonly string[];
+export interface RuntimeSettings extends SharedSettingsPort {
   /** True if the cluster has an archive, or if that is still unknown because the node's state is not loaded yet. */
   readonly mayArchive: boolean;
   readonly etcd: { readonly quotaBytes: number; readonly compactAfterMs: number };
-  /** This node's settings, encoded for its join request. */
-  readonly forJoining: string;
-  /**
-   * Checks the settings of a joining node. Throws INVALID_ARGUMENT if it lacks a secret, and OVERLOADED if this node
-   * does not know the cluster's settings yet.
-   */
-  requireFitting(joining: string): void;
 }
 
 export interface RuntimeOptions {

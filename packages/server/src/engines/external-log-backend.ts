@@ -1,22 +1,13 @@
 /**
  * The log backend of an external-log node, which stores its log in etcd, ZooKeeper or PostgreSQL. It prepares the data
- * directory, connects to the service, and executes operators' requests.
+ * directory, and connects to the service.
  */
-import { type ClusterNode, requireExternalLog, requireSameService, type ServiceMember } from "@quipu/cluster";
-import {
-  type Clock,
-  type Disk,
-  isServiceEngine,
-  type KeyValueStore,
-  QuipuError,
-  type ServiceEngineName,
-} from "@quipu/core";
+import { requireExternalLog, requireSameService, type ServiceMember } from "@quipu/cluster";
+import { type Disk, isServiceEngine, type KeyValueStore, type ServiceEngineName } from "@quipu/core";
 import { fileMetadataStore, type MetadataStore } from "@quipu/log";
-import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
 import type { Configuration } from "../config/settings.ts";
 import { metadataDirectory } from "../data-directory/data-directory.ts";
 import { servicePrefix, type ServiceEngines } from "./service-engines.ts";
-import { switchEngine } from "./switch-engine.ts";
 
 /** Returns the backend of an external-log node, or undefined if this is a single node or a node of a cluster. */
 export function externalLogBackendOf(configuration: Configuration): ExternalLogBackend | undefined {
@@ -60,24 +51,6 @@ export class ExternalLogBackend {
     await requireExternalLog(metadata);
     await requireSameService(metadata, store, backend);
     return { backend: { ...backend, metadata, service: await services.service(this.#engine) } };
-  }
-
-  /**
-   * Executes an operator's request. These nodes form no cluster, so only a switch to another external service is
-   * accepted.
-   */
-  async operate(node: ClusterNode, clock: Clock, request: ClusterRequest): Promise<ClusterAnswer> {
-    if (request.type !== "switchEngine") {
-      const what = "these nodes do not form a cluster: you can start and stop them at any time";
-      throw new QuipuError("INVALID_ARGUMENT", what);
-    }
-    if (!isServiceEngine(request.engine)) {
-      const what = `these nodes share one log in ${this.#engine}`;
-      const how =
-        "it can move to etcd, zookeeper or postgresql; for other engines, start a cluster (--cluster-secret-file)";
-      throw new QuipuError("INVALID_ARGUMENT", `${what}: ${how}`);
-    }
-    return await switchEngine({ log: node.log, handler: node.handler, clock }, request);
   }
 
   async close(): Promise<void> {

@@ -1,12 +1,10 @@
 /** /v1/cluster/requests: requests of operators to a cluster. Any node accepts them and forwards them to the leader. */
-import {
-  type ClusterAnswer,
-  clusterAnswerSchema,
-  type ClusterRequest,
-  clusterRequestSchema,
-} from "../api/cluster-requests.ts";
+import { type ClusterAnswer, type ClusterRequest, clusterRequestSchema } from "@quipu/cluster";
+import { z } from "zod";
 import { problems } from "../clients/http-problem.ts";
 import type { HttpApplication } from "./application.ts";
+
+const clusterAnswerSchema: z.ZodType<ClusterAnswer> = z.object({ text: z.string() }).meta({ id: "ClusterAnswer" });
 
 export function registerCluster(
   application: HttpApplication,

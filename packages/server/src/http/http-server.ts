@@ -1,12 +1,12 @@
 /** The HTTP server: counters, status and metrics on one port. */
 import type { AddressInfo } from "node:net";
 import type { NodeBackupSource } from "@quipu/backup";
+import type { ClusterAnswer, ClusterRequest } from "@quipu/cluster";
 import { clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { listenFailure } from "@quipu/platform/process/listen-failure";
 import type { RequestHandler, KeyEvents, WatchedShards } from "@quipu/shard";
 import type { FastifyRequest } from "fastify";
-import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
 import type { OpenTransactions } from "../api/transaction-requests.ts";
 import { codeOf } from "../clients/http-problem.ts";
 import type { HistoryReader } from "../history/history-reader.ts";

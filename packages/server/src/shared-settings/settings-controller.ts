@@ -3,10 +3,10 @@
  * the node stores the changes that its flags ask for, or refuses to start. From then on it follows the changes that
  * other nodes make.
  */
+import { SystemEntry } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { Controller, type ControllerMonitor, machinesOf } from "@quipu/shard";
-import { SystemEntry } from "../common/system-entry.ts";
 import type { Configuration } from "../config/settings.ts";
 import { type SharedName, sharedNames } from "../config/shared-names.ts";
 import type { RuntimeSettings } from "../core/runtime-start.ts";

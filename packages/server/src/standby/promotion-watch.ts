@@ -2,12 +2,11 @@
  * Makes a primary cluster refuse changes after its standby was promoted (docs/design/backup.md#standby). The standby
  * sends a notice, which is stored in the replicated state, so that every node knows of it, even after a restart.
  */
+import { type ClusterAnswer, type ClusterRequest, SystemEntry } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
 import type { Closers } from "@quipu/platform/process/closers";
 import { machinesOf, type WriteGate } from "@quipu/shard";
 import { z } from "zod";
-import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
-import { SystemEntry } from "../common/system-entry.ts";
 import type { NodeRuntime } from "../core/node-runtime.ts";
 
 interface Successor {

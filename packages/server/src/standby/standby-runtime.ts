@@ -4,11 +4,11 @@
  * Clients stay connected.
  */
 import { StandbyFollower, mayAnswerLater, type StoredBackup } from "@quipu/backup";
+import type { ClusterAnswer, ClusterRequest } from "@quipu/cluster";
 import { type PeerStatus, QuipuError } from "@quipu/core";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { Closers } from "@quipu/platform/process/closers";
 import { type RequestHandler, Controller } from "@quipu/shard";
-import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
 import type { ClientEnvironment } from "../api/endpoint.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
 import { restoreInto } from "../backup/restore-into.ts";

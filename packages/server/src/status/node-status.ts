@@ -1,4 +1,5 @@
 /** The status of a node, as used by /v1/cluster, /metrics and `quipu status`. */
+import type { StoppedReplica } from "@quipu/cluster";
 import type { ControllerStatus } from "@quipu/shard";
 
 export interface ListenAddress {
@@ -155,17 +156,6 @@ export interface StandbyStatus {
   readonly isTakingOver: boolean;
 }
 
-/** A replica that a bug has stopped while it applied a record. */
-export interface StoppedReplica {
-  readonly shard: number;
-  /** The position of the record. */
-  readonly position: string;
-  /** The command as `quipu shards void` takes it, such as "12/3". Null if it cannot be voided. */
-  readonly command: string | null;
-  /** A readable description of what the replica was applying. */
-  readonly what: string;
-}
-
 /** The settings that all nodes of the cluster share. */
 export interface SettingsStatus {
   /** The values as text, by name. Settings that are off or have their default are omitted. */
@@ -283,9 +273,4 @@ export interface ShardStatus {
   readonly isStopped: boolean;
   /** The number of exceptions while applying records since the start. */
   readonly applyFailures: number;
-}
-
-/** Returns the start of the error message for an unknown node name. The provisioner matches on it. */
-export function unknownNodeText(name: string): string {
-  return `no node of the cluster is named ${name}`;
 }

@@ -6,11 +6,11 @@
  * Tokens have 256 random bits, so their unsalted SHA-256 is safe to store: no dictionary contains them.
  */
 import { createHash, randomBytes, timingSafeEqual } from "node:crypto";
+import { SystemEntry } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
 import { type RequestHandler, machinesOf, presentMsOf } from "@quipu/shard";
 import { type CounterMachine, type StateResource, stateResources } from "@quipu/state";
 import { z } from "zod";
-import { SystemEntry } from "../common/system-entry.ts";
 import { type UserLimits, userLimitsSchema } from "../common/user-limits.ts";
 import { adminName, allRights, everyone, type Limited, type Rights, User } from "./rights.ts";
 import { UserConnections } from "./user-connections.ts";

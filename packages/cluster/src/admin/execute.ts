@@ -1,0 +1,74 @@
+/** Validates admin requests, and executes them with the operation of their type. */
+import { type ErrorCode, invariant, QuipuError } from "@quipu/core";
+import { z } from "zod";
+import type { AdminContext } from "./admin-context.ts";
+import { admitNode, type AdmitRequest } from "./admit-node.ts";
+import type { ClusterAnswer } from "./answer.ts";
+import type { AdminOperation } from "./operation.ts";
+import * as operations from "./operations.ts";
+import { howToFormCluster, refuse } from "./refusal.ts";
+import { type ProgressRequest, replicaProgress } from "./void-command.ts";
+
+/** A request that operators may send. */
+export type ClusterRequest = Parameters<(typeof operations)[keyof typeof operations]["run"]>[0];
+
+/** A request of an operator, or one that only nodes send to each other. */
+export type LeaderRequest = ClusterRequest | AdmitRequest | ProgressRequest;
+
+type AnyOperation = AdminOperation<{ readonly type: string }>;
+
+const ofOperators: readonly AnyOperation[] = Object.values(operations);
+const all: readonly AnyOperation[] = [...ofOperators, admitNode, replicaProgress];
+
+function schemaOf<Request>(list: readonly AnyOperation[]): z.ZodType<Request, Request> {
+  const options = list.map(({ type, fields }) => z.object({ type: z.literal(type), ...fields }));
+  // `AdminOperation` has checked each schema against its request, but a list loses that connection.
+  return z.discriminatedUnion("type", options as [(typeof options)[number]]) as unknown as z.ZodType<Request, Request>;
+}
+
+export const clusterRequestSchema: z.ZodType<ClusterRequest, ClusterRequest> = schemaOf<ClusterRequest>(
+  ofOperators,
+).meta({ id: "ClusterRequest" });
+export const leaderRequestSchema: z.ZodType<LeaderRequest> = schemaOf<LeaderRequest>(all);
+
+/** The longest wait for a new leader. An election takes less time if there is a majority. */
+const electionMsMax = 2_000;
+const lostLeadershipCodes: ReadonlySet<ErrorCode> = new Set(["OVERLOADED", "NOQUORUM"]);
+
+/**
+ * Executes a request on this node. Rejects with OVERLOADED (definite) if it needs the leader and this node does not lead,
+ * and with INVALID_ARGUMENT if it is not for this kind of node.
+ */
+export async function execute(request: LeaderRequest, admin: AdminContext): Promise<ClusterAnswer> {
+  const operation = all.find(({ type }) => type === request.type);
+  invariant(operation !== undefined, `there is no admin operation ${request.type}`);
+  if (!operation.runsOn.includes(admin.kind)) {
+    throw refuse(
+      admin.kind === "single"
+        ? `this server was started alone, without others to belong to its cluster: ${howToFormCluster}`
+        : "these nodes do not form a cluster: you can start and stop them at any time",
+    );
+  }
+  try {
+    return await operation.run(request, admin);
+  } catch (error) {
+    // The cluster may change its leader by itself, for example after an engine switch. Forward the request, so that
+    // the operator need not repeat it.
+    const mayGoOn =
+      operation.isResumable === true && error instanceof QuipuError && lostLeadershipCodes.has(error.code);
+    if (!mayGoOn || !(await hasSuccessor(admin))) throw error;
+    return await admin.askLeader(request);
+  }
+}
+
+/** Waits for a leader to be known, and returns true if it is another node. */
+async function hasSuccessor(admin: AdminContext): Promise<boolean> {
+  const startMs = admin.clock.monotonicMs();
+  do {
+    // Pause before the first check too: for a moment, two nodes may each believe that the other one leads.
+    await admin.pause();
+    const { role, leader } = admin.node.metadataGroup?.leadership ?? {};
+    if (leader !== undefined) return role !== "leader";
+  } while (admin.clock.monotonicMs() - startMs < electionMsMax);
+  return false;
+}

@@ -1,0 +1,194 @@
+/** The operations on the planner and the autoscaler: `quipu cluster planner`, `replicas` and `autoscale`. */
+import { nodeNumberMax } from "@quipu/consensus";
+import { clusterNodesMax, QuipuError } from "@quipu/core";
+import { z } from "zod";
+import { replicasMax } from "../placement/placement.ts";
+import { registryOf } from "../registry/node-registry.ts";
+import {
+  changePlanning,
+  type LeftMachine,
+  leftMachineSchema,
+  type Planning,
+  planningOf,
+} from "../registry/planning-entry.ts";
+import type { AdminOperation } from "./operation.ts";
+import { refuse } from "./refusal.ts";
+
+const nodeCount = z.number().int().min(1).max(clusterNodesMax);
+const seconds = z.number().int().min(1).max(86_400);
+
+/** Pauses or resumes the planner. A paused planner starts no moves of its own. */
+export interface PlannerRequest {
+  readonly type: "planner";
+  readonly isPaused: boolean;
+}
+
+export const pausePlanner: AdminOperation<PlannerRequest> = {
+  type: "planner",
+  fields: { isPaused: z.boolean() },
+  runsOn: ["cluster"],
+  async run({ isPaused }, { node, members }) {
+    members.leading();
+    await changePlanning(node.handler, (present) => ({ ...present, isPaused }));
+    return { text: isPaused ? "the planner moves and splits nothing from now on" : "the planner is at work" };
+  },
+};
+
+/** Sets the number of replicas of each shard. */
+export interface ReplicasRequest {
+  readonly type: "replicas";
+  readonly count: number;
+}
+
+export const setReplicas: AdminOperation<ReplicasRequest> = {
+  type: "replicas",
+  fields: { count: z.number().int().min(1).max(replicasMax) },
+  runsOn: ["cluster"],
+  async run({ count }, { node: { placements, machine }, members }) {
+    members.leading();
+    if (placements === undefined) throw refuse("these are external-log nodes, and each has all data");
+    const { autoscale, isPaused } = planningOf(machine);
+    if (autoscale !== null && autoscale.min < count) {
+      const advice = `quipu cluster autoscale --min ${count} --max ${Math.max(count, autoscale.max)}`;
+      throw refuse(`the cluster may shrink to ${autoscale.min} nodes, too few for ${count} replicas. First: ${advice}`);
+    }
+    await placements.setReplicas(count);
+    const what = `each shard gets ${count} ${count === 1 ? "replica" : "replicas"}, or as many as there are nodes`;
+    return {
+      text: `${what}; ${isPaused ? "first: quipu cluster planner on" : "quipu shards shows what is in progress"}`,
+    };
+  },
+};
+
+export interface WantedLimits {
+  readonly min: number;
+  readonly max: number;
+  /** The time for which fewer nodes must suffice before the autoscaler gives one up. */
+  readonly calmSeconds: number;
+}
+
+/** Makes the autoscaler recommend a number of nodes within these limits. Null turns it off. */
+export interface AutoscaleRequest {
+  readonly type: "autoscale";
+  readonly limits: WantedLimits | null;
+}
+
+export const autoscale: AdminOperation<AutoscaleRequest> = {
+  type: "autoscale",
+  fields: { limits: z.object({ min: nodeCount, max: nodeCount, calmSeconds: seconds }).nullable() },
+  runsOn: ["cluster"],
+  async run({ limits }, { node, members }) {
+    members.leading();
+    if (limits === null) {
+      await changePlanning(node.handler, (present) => ({ ...present, autoscale: null }));
+      return { text: "the cluster does not say any more how many nodes it wants" };
+    }
+    const { min, max, calmSeconds } = limits;
+    if (min > max) throw refuse(`--min ${min} is above --max ${max}`);
+    const replicas = node.placements?.replicas ?? 1;
+    if (min < replicas) throw refuse(`a shard has ${replicas} replicas, so --min has to be ${replicas} at least`);
+    await changePlanning(node.handler, (present) => withLimits(present, { min, max, calmMs: calmSeconds * 1_000 }));
+    return {
+      text: `the cluster says how many nodes it wants, from ${min} to ${max}: quipu cluster autoscale, quipu_nodes_wanted`,
+    };
+  },
+};
+
+/** Sent by the provisioner: records whether a provider still has to take back the machine of a node that leaves. */
+export interface MachineRequest {
+  readonly type: "machine";
+  readonly machine: LeftMachine;
+  readonly isOwed: boolean;
+}
+
+export const recordMachine: AdminOperation<MachineRequest> = {
+  type: "machine",
+  fields: { machine: leftMachineSchema, isOwed: z.boolean() },
+  runsOn: ["cluster"],
+  async run({ machine, isOwed }, { node, members }) {
+    members.leading();
+    await changePlanning(node.handler, (present) => withMachine(present, machine, isOwed));
+    return { text: `the machine of ${machine.name} ${isOwed ? "is to be given back" : "was given back"}` };
+  },
+};
+
+/**
+ * Sent by the provisioner before it asks its provider for a machine. Until a node has joined, no other run of the
+ * provisioner may order one. Refused with PRECONDITION_FAILED if another run has done so.
+ */
+export interface MachineOrder {
+  readonly type: "order";
+  /** Identifies the run of the provisioner. The same run may repeat its order. */
+  readonly id: string;
+  /**
+   * The highest node number that the provisioner knows. If there is a newer node, the provisioner has to count the
+   * nodes again.
+   */
+  readonly newest: number;
+  /** The time after which the order expires, and the node is no longer expected. */
+  readonly waitSeconds: number;
+  /** True to cancel the order, because the provider has started no machine. */
+  readonly isOver: boolean;
+}
+
+export const orderMachine: AdminOperation<MachineOrder> = {
+  type: "order",
+  fields: {
+    id: z.string().min(1).max(64),
+    newest: z.number().int().min(0).max(nodeNumberMax),
+    waitSeconds: seconds,
+    isOver: z.boolean(),
+  },
+  runsOn: ["cluster"],
+  async run(request, { node, members, clock }) {
+    members.leading();
+    const nodeRegistry = registryOf(node.machine) ?? { nodes: [], nextNode: 0 };
+    await changePlanning(node.handler, (present) => withOrder(present, request, nodeRegistry, clock.wallMs()));
+    return { text: request.isOver ? "no machine is expected" : "a machine may be asked for" };
+  },
+};
+
+function withLimits(present: Planning, order: Omit<NonNullable<Planning["autoscale"]>, "wish">): Planning {
+  return { ...present, autoscale: { ...order, wish: present.autoscale?.wish ?? null } };
+}
+
+function withMachine(present: Planning, machine: LeftMachine, isOwed: boolean): Planning {
+  const others = (present.machines ?? []).filter(({ name }) => name !== machine.name);
+  if (isOwed && others.length >= clusterNodesMax) {
+    throw refuse(`the provider has not taken back ${others.length} machines, and the cluster remembers no more`);
+  }
+  return { ...present, machines: isOwed ? [...others, machine] : others };
+}
+
+/** The part of the node registry that machine orders depend on. */
+export interface OrderRegistry {
+  readonly nodes: readonly { readonly node: number }[];
+  readonly nextNode: number;
+}
+
+/**
+ * Records or cancels a provisioner's order for a machine. Throws PRECONDITION_FAILED if a node has just joined, or if
+ * another provisioner's order is still open.
+ */
+export function withOrder(
+  present: Planning,
+  { id, newest, waitSeconds, isOver }: MachineOrder,
+  { nodes, nextNode }: OrderRegistry,
+  nowMs: number,
+): Planning {
+  const { order } = present;
+  if (isOver) return order?.id === id ? { ...present, order: undefined } : present;
+  if (nodes.some(({ node }) => node > newest)) {
+    throw new QuipuError("PRECONDITION_FAILED", "a node has just joined the cluster, which may need no other one");
+  }
+  const waitMs = waitSeconds * 1_000;
+  // An expiry far in the future is ignored: it means that an earlier leader's clock was wrong.
+  const isAwaited = order !== undefined && order.untilMs > nowMs && order.untilMs < nowMs + 2 * waitMs;
+  if (isAwaited && order.id !== id && order.nextNode === nextNode) {
+    // oxlint-disable-next-line no-restricted-globals -- It formats a time, and reads no clock.
+    const until = new Date(order.untilMs).toISOString();
+    const text = `another run of quipu cluster autoscale has asked for a machine, whose node has not joined yet. If none joins, the next one is asked for at ${until}`;
+    throw new QuipuError("PRECONDITION_FAILED", text);
+  }
+  return { ...present, order: { id, nextNode, untilMs: nowMs + waitMs } };
+}

@@ -1,0 +1,68 @@
+/**
+ * The operations that drain a node and remove it. If that node leads the cluster, another voter becomes leader and
+ * resumes the request.
+ */
+import { z } from "zod";
+import { nodeNamed, registryOf } from "../registry/node-registry.ts";
+import type { AdminContext } from "./admin-context.ts";
+import { type AdminOperation, nameField } from "./operation.ts";
+
+/** Moves all replicas off a node, so that it can be removed. With `isCancelled`, the node may get replicas again. */
+export interface DrainRequest {
+  readonly type: "drain";
+  readonly name: string;
+  readonly isCancelled: boolean;
+}
+
+export const drainNode: AdminOperation<DrainRequest> = {
+  type: "drain",
+  fields: { name: nameField, isCancelled: z.boolean() },
+  runsOn: ["cluster"],
+  isResumable: true,
+  async run(request, admin) {
+    const { name } = request;
+    if (request.isCancelled) {
+      await admin.moves.endDrain(admin.registered(name).node);
+      return { text: `${name} may have replicas and leaders again; what was moved away stays where it is` };
+    }
+    const node = leavingNode(name, admin);
+    const isDone = await admin.inTurn((untilMs) => admin.departures.drain(node, untilMs));
+    if (!isDone) return await admin.askLeader(request);
+    const isNeeded = admin.members.votes(node);
+    const how = `quipu cluster remove ${name}`;
+    const text = isNeeded
+      ? `${name} has no shard of its own any more, but it still votes, since no other node can take its place. Before you switch it off: ${how}`
+      : `${name} is empty: the cluster does not need it any more. You can switch it off. To remove it for good: ${how}`;
+    return { text };
+  },
+};
+
+/** Removes a node permanently. */
+export interface RemoveRequest {
+  readonly type: "remove";
+  readonly name: string;
+}
+
+export const removeNode: AdminOperation<RemoveRequest> = {
+  type: "remove",
+  fields: { name: nameField },
+  runsOn: ["cluster"],
+  isResumable: true,
+  async run(request, admin) {
+    const { name } = request;
+    const node = leavingNode(name, admin);
+    admin.leaving.set(name, node);
+    const isDone = await admin.inTurn((untilMs) => admin.departures.remove(node, untilMs));
+    if (!isDone) return await admin.askLeader(request);
+    return { text: `${name} is out of the cluster; its process can be stopped and its data directory removed` };
+  },
+};
+
+/**
+ * Returns the number of a node. A repeated request may name a node that is no longer registered: the name is removed
+ * before the last steps, and the answer may have been lost.
+ */
+function leavingNode(name: string, admin: AdminContext): number {
+  const isRegistered = nodeNamed(registryOf(admin.node.machine), name) !== undefined;
+  return (isRegistered ? undefined : admin.leaving.get(name)) ?? admin.registered(name).node;
+}

@@ -1,0 +1,100 @@
+/** Implements `quipu shards split`: announces the split, and waits while {@link SplitController} carries it out. */
+import { type Clock, QuipuError } from "@quipu/core";
+import { type ShardSplit, slotCount, SlotSet } from "@quipu/routing";
+import { z } from "zod";
+import { changeMap } from "../metadata/shard-map-register.ts";
+import type { ClusterNode } from "../node/cluster-node.ts";
+import { isMoving } from "../placement/placement.ts";
+import type { SlotSpan } from "../planner/cluster-picture.ts";
+import { upperHalf } from "../planner/splits.ts";
+import { type AdminOperation, shardField } from "./operation.ts";
+
+const slot = z
+  .number()
+  .int()
+  .min(0)
+  .max(slotCount - 1);
+
+/** Moves these slots to a new shard on the same nodes. If `slots` is null, half of the shard's slots move. */
+export interface SplitShardRequest {
+  readonly type: "splitShard";
+  readonly shard: number;
+  readonly slots: readonly SlotSpan[] | null;
+}
+
+export const splitShard: AdminOperation<SplitShardRequest> = {
+  type: "splitShard",
+  fields: {
+    shard: shardField,
+    slots: z
+      .array(
+        z
+          .object({ first: slot, last: slot })
+          .refine(({ first, last }) => first <= last, "a range begins with its lower slot"),
+      )
+      .min(1)
+      .max(slotCount / 2)
+      .nullable(),
+  },
+  runsOn: ["cluster", "single"],
+  async run({ shard, slots }, admin) {
+    const untilMs = admin.deadlineMs();
+    const own = admin.node.shards.map.rangesOf(shard);
+    const half = (): readonly SlotSpan[] =>
+      own.length === 0 ? [] : upperHalf({ slots: own, busiestSlots: [], commandsPerSecond: 0 }, "keys");
+    const leaving = SlotSet.of((slots ?? half()).map(({ first, last }) => [first, last]));
+    const split = await requestSplit(admin.node, shard, leaving);
+    await untilSplit(admin.node, split, admin.clock, untilMs);
+    const names = leaving.ranges.map(([first, last]) => (first === last ? `${first}` : `${first}-${last}`)).join(", ");
+    return { text: `shard ${split.child} is new: it has the slots ${names} of shard ${shard}` };
+  },
+};
+
+/**
+ * Requests a split that gives the slots `leaving` a new shard on the same nodes. Resolves when the split is announced,
+ * after which it is certain to happen. Rejects with INVALID_ARGUMENT if these slots cannot leave the shard, with
+ * OVERLOADED while the shard is moving, and with the metadata store's error if there is no quorum.
+ */
+export async function requestSplit(node: ClusterNode, shard: number, leaving: SlotSet): Promise<ShardSplit> {
+  const { metadata, placements } = node;
+  if (metadata === undefined) {
+    throw new QuipuError("INVALID_ARGUMENT", "external-log nodes have one shard, which cannot be split");
+  }
+  const placement = placements?.of(shard);
+  if (placement !== undefined && isMoving(placement)) {
+    throw new QuipuError("OVERLOADED", `shard ${shard} is being moved; it can be split afterwards`);
+  }
+  const map = await changeMap(metadata, (present) => {
+    const refusal = present.refusalOfSplit(shard, leaving);
+    if (refusal !== undefined) throw new QuipuError("INVALID_ARGUMENT", refusal);
+    return present.announce(shard, leaving);
+  });
+  return map.splitOf(shard) as ShardSplit;
+}
+
+const pollMs = 20;
+
+/**
+ * Resolves when the new shard has its slots. At `untilMs`, rejects with INDOUBT and the reason for the delay; the split
+ * continues.
+ */
+export async function untilSplit(
+  node: ClusterNode,
+  { shard, child }: ShardSplit,
+  clock: Pick<Clock, "setTimer" | "monotonicMs">,
+  untilMs: number,
+): Promise<void> {
+  while (!node.shards.map.shards.includes(child)) {
+    if (clock.monotonicMs() >= untilMs) {
+      const why = isLeaderless(node, shard)
+        ? "it has no leader at present"
+        : "its replicas do not have the new shard yet";
+      throw new QuipuError("INDOUBT", `shard ${shard} is being split: ${why}; quipu shards shows when it is done`);
+    }
+    await new Promise<void>((resolve) => void clock.setTimer(pollMs, resolve));
+  }
+}
+
+function isLeaderless(node: ClusterNode, shard: number): boolean {
+  return node.shards.isLeaderless?.(shard) === true;
+}

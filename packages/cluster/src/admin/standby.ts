@@ -1,0 +1,41 @@
+/**
+ * The operations of a standby cluster and its primary. The runtime of a standby and the primary's watch for a promotion
+ * answer them first, so they get here only if they do not apply.
+ */
+import { z } from "zod";
+import type { AdminOperation } from "./operation.ts";
+import { refuse } from "./refusal.ts";
+
+function refuseAsPrimary(): never {
+  throw refuse("this cluster follows no other one: it accepts changes already");
+}
+
+/** Promotes a standby. With `force`, it is promoted even if the primary cluster still answers. */
+export interface PromoteStandbyRequest {
+  readonly type: "promoteStandby";
+  readonly force: boolean;
+}
+
+export const promoteStandby: AdminOperation<PromoteStandbyRequest> = {
+  type: "promoteStandby",
+  fields: { force: z.boolean() },
+  runsOn: ["cluster", "single"],
+  run: refuseAsPrimary,
+};
+
+/**
+ * Tells the cluster with the id `cluster` that its standby, with the id `by`, was promoted. The node answers once it
+ * has stopped acknowledging changes.
+ */
+export interface RetireRequest {
+  readonly type: "retire";
+  readonly cluster: string;
+  readonly by?: string | undefined;
+}
+
+export const retire: AdminOperation<RetireRequest> = {
+  type: "retire",
+  fields: { cluster: z.string().max(32), by: z.string().max(32).optional() },
+  runsOn: ["cluster"],
+  run: refuseAsPrimary,
+};

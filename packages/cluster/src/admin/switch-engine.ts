@@ -1,0 +1,251 @@
+/**
+ * Implements `quipu engine switch`: moves the log to another engine while clients keep writing. A probe
+ * writes continuously, and measures the longest time without a successful write.
+ */
+import { type Clock, type EngineName, engineNames, isServiceEngine, QuipuError } from "@quipu/core";
+import type { VirtualLog } from "@quipu/log";
+import { type RequestHandler, submit } from "@quipu/shard";
+import { systemDatabase } from "@quipu/state";
+import { z } from "zod";
+import type { AdminContext } from "./admin-context.ts";
+import type { ClusterAnswer } from "./answer.ts";
+import type { AdminOperation } from "./operation.ts";
+import { howToFormCluster, refuse } from "./refusal.ts";
+
+/**
+ * An endpoint of an external log service. It must not contain credentials, because it is shown to anyone who asks about
+ * the log's engine.
+ */
+const endpoint = z
+  .string()
+  .max(512)
+  .regex(/^[^@]*$/, "an endpoint is host:port; user and password are settings of the nodes");
+
+/** Continues the log on another engine, or in a new segment of the same engine, while clients keep writing. */
+export interface SwitchRequest {
+  readonly type: "switchEngine";
+  readonly engine: EngineName;
+  /** The endpoints of the external service, chosen from those that the node was started with. If absent, all are used. */
+  readonly endpoints?: readonly string[] | undefined;
+  readonly prefix?: string | undefined;
+}
+
+export const switchEngine: AdminOperation<SwitchRequest> = {
+  type: "switchEngine",
+  fields: {
+    engine: z.enum(engineNames),
+    endpoints: z.array(endpoint).min(1).max(16).optional(),
+    prefix: z.string().max(128).optional(),
+  },
+  runsOn: ["cluster", "single", "external-log"],
+  run(request, admin) {
+    const { node, kind, clock } = admin;
+    const { engine } = request;
+    if (kind === "single" && (engine === "raft" || engine === "multi-paxos")) {
+      throw refuse(
+        `${engine} is of several nodes, and this one is alone: ${howToFormCluster}; its log follows by itself`,
+      );
+    }
+    if (kind !== "external-log") return admin.inTurn(() => switchCluster(request, admin));
+    if (!node.isServing)
+      throw new QuipuError("NOT_READY", "this node is not ready; quipu status shows what it waits for");
+    if (!isServiceEngine(engine)) {
+      const how =
+        "it can move to etcd, zookeeper or postgresql; for other engines, start a cluster (--cluster-secret-file)";
+      throw refuse(`these nodes share one log in ${node.log.chain().segments.at(-1)?.engine}: ${how}`);
+    }
+    return switchOnlyLog({ log: node.log, handler: node.handler, clock }, request);
+  },
+};
+
+interface SwitchParts {
+  readonly log: VirtualLog;
+  readonly handler: RequestHandler;
+  readonly clock: Clock;
+}
+
+/** The pause between two writes of the probe, and so the accuracy of the measured time. */
+const probeMs = 2;
+/** After the switch, the probe continues until a write succeeds, at most for this long. */
+const probeMsMax = 10_000;
+
+/** The longest wait for a switch to complete. It usually takes only until the nodes next check their logs. */
+const completeMsMax = 10_000;
+
+/** The number of shards that switch at the same time. Each creates a group, elects a leader and runs a probe. */
+const switchesAtOnce = 8;
+/**
+ * No further shard starts its switch after this time, because a request that was forwarded by another node times out
+ * after 25 s.
+ */
+const allMsMax = 15_000;
+
+const probeKey: Uint8Array = new TextEncoder().encode("engine-switch-probe");
+
+interface Switched {
+  readonly from: string | undefined;
+  /** The new engine. It differs from the requested one if another client switched at the same time. */
+  readonly to: string | undefined;
+  readonly base: number | undefined;
+  readonly longestGapMs: number;
+}
+
+async function switchCluster(request: SwitchRequest, admin: AdminContext): Promise<ClusterAnswer> {
+  admin.members.leading();
+  const { shards } = admin.node;
+  const [split] = shards.map.splits;
+  if (split !== undefined) {
+    throw new QuipuError("OVERLOADED", `shard ${split.shard} is being split; switch the engine when that is done`);
+  }
+  const logs = shards.map.shards.map((shard) => ({
+    log: admin.node.logOf(shard).log,
+    handler: shards.handler(shard),
+  }));
+  const [first] = logs;
+  return logs.length === 1 && first !== undefined
+    ? await switchOnlyLog({ ...first, clock: admin.clock }, request)
+    : await switchShards(logs, admin.clock, request);
+}
+
+async function switchOnlyLog(parts: SwitchParts, request: SwitchRequest): Promise<ClusterAnswer> {
+  const { from, to, base, longestGapMs } = await switchLog(parts, request);
+  const gap = `longest time without a successful write: ${Math.round(longestGapMs)} ms`;
+  if (to !== request.engine) return { text: `another client switched to ${to} at the same time; ${gap}` };
+  return { text: `from ${from} to ${to} at position ${base}; ${gap}` };
+}
+
+/**
+ * Switches the logs of all shards, a few at a time. Shards that already use the engine are skipped, unless all do. So
+ * after an interruption, the same request continues with the rest. Rejects with INDOUBT if it did not finish.
+ */
+async function switchShards(
+  shards: readonly Omit<SwitchParts, "clock">[],
+  clock: Clock,
+  request: SwitchRequest,
+): Promise<ClusterAnswer> {
+  const { engine } = request;
+  const isThere = ({ log }: Pick<SwitchParts, "log">): boolean => log.chain().segments.at(-1)?.engine === engine;
+  const elsewhere = shards.filter((shard) => !isThere(shard));
+  const waiting = elsewhere.length === 0 ? [...shards] : elsewhere;
+  const count = waiting.length;
+  const startMs = clock.monotonicMs();
+  let longestGapMs = 0;
+  const switchNext = async (): Promise<void> => {
+    for (let next = waiting.shift(); next !== undefined; next = waiting.shift()) {
+      longestGapMs = Math.max(longestGapMs, (await switchLog({ ...next, clock }, request)).longestGapMs);
+      if (clock.monotonicMs() - startMs > allMsMax) return;
+    }
+  };
+  const outcomes = await Promise.allSettled(Array.from({ length: switchesAtOnce }, switchNext));
+  const failed = outcomes.find((outcome) => outcome.status === "rejected");
+  const switched = shards.filter(isThere).length;
+  if (failed !== undefined && switched === 0) throw failed.reason;
+  if (failed !== undefined || waiting.length > 0) {
+    const why = failed === undefined ? "" : ` (${String(failed.reason)})`;
+    throw new QuipuError(
+      "INDOUBT",
+      `${switched} of ${shards.length} shards use ${engine} now${why}; repeat the command to switch the rest`,
+    );
+  }
+  const gap = `longest time without a successful write in any: ${Math.round(longestGapMs)} ms`;
+  return { text: `${count} ${count === 1 ? "shard" : "shards"} of ${shards.length} switched to ${engine}; ${gap}` };
+}
+
+async function switchLog({ log, handler, clock }: SwitchParts, request: SwitchRequest): Promise<Switched> {
+  const from = log.chain().segments.at(-1)?.engine;
+  const probe = new WriteProbe(handler, clock);
+  try {
+    const { engine, endpoints, prefix } = request;
+    const words = isServiceEngine(engine) ? JSON.stringify({ endpoints, prefix }) : undefined;
+    await untilComplete(log, clock);
+    await log.reconfigure(engine, words);
+    await untilComplete(log, clock);
+    const after = log.chain().segments.at(-1);
+    if (after?.engine !== engine && after?.engine === from) {
+      throw new QuipuError("OVERLOADED", "the replicas of a shard have just changed; retry");
+    }
+    await probe.untilWritten();
+    return { from, to: after?.engine, base: after?.base, longestGapMs: probe.longestGapMs };
+  } finally {
+    await probe.stop();
+  }
+}
+
+/**
+ * Waits until no switch of the log is in progress. A node without a replica of the shard only begins a switch; a node
+ * with one completes it within a second or two.
+ */
+async function untilComplete(log: VirtualLog, clock: Clock): Promise<void> {
+  const endMs = clock.monotonicMs() + completeMsMax;
+  while (log.chain().next !== undefined) {
+    if (clock.monotonicMs() > endMs) {
+      throw new QuipuError(
+        "INDOUBT",
+        "the switch was begun, and the nodes that keep the log have not completed it yet",
+      );
+    }
+    await new Promise<void>((resolve) => void clock.setTimer(probeMs, resolve));
+  }
+}
+
+/** Writes to its own key, one write at a time, and records the longest time between two successes. */
+class WriteProbe {
+  readonly #clock: Clock;
+  readonly #handler: RequestHandler;
+  readonly #running: Promise<void>;
+  #lastMs: number;
+  #longestGapMs = 0;
+  #writes = 0;
+  #isStopped = false;
+
+  constructor(handler: RequestHandler, clock: Clock) {
+    this.#handler = handler;
+    this.#clock = clock;
+    this.#lastMs = clock.monotonicMs();
+    this.#running = this.#run();
+  }
+
+  /** The longest time without a successful write, including the time since the last one. */
+  get longestGapMs(): number {
+    return Math.max(this.#longestGapMs, this.#clock.monotonicMs() - this.#lastMs);
+  }
+
+  /** Resolves after the next successful write, or after `probeMsMax`. */
+  async untilWritten(): Promise<void> {
+    const writes = this.#writes;
+    const startMs = this.#clock.monotonicMs();
+    while (this.#writes === writes && this.#clock.monotonicMs() - startMs < probeMsMax) await this.#pause();
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    await this.#running;
+    await submit(this.#handler, { type: "delete", database: systemDatabase, keys: [probeKey] }).catch(() => undefined);
+  }
+
+  async #run(): Promise<void> {
+    while (!this.#isStopped) {
+      const isWritten = await submit(this.#handler, {
+        type: "add",
+        database: systemDatabase,
+        key: probeKey,
+        delta: 1,
+      }).then(
+        () => true,
+        // A failed write just extends the time without a success.
+        () => false,
+      );
+      if (isWritten) {
+        const nowMs = this.#clock.monotonicMs();
+        this.#longestGapMs = Math.max(this.#longestGapMs, nowMs - this.#lastMs);
+        this.#lastMs = nowMs;
+        this.#writes++;
+      }
+      await this.#pause();
+    }
+  }
+
+  #pause(): Promise<void> {
+    return new Promise((resolve) => void this.#clock.setTimer(probeMs, resolve));
+  }
+}

@@ -1,0 +1,210 @@
+/** Voids a command at which replicas have stopped, if none can apply it (docs/design/state-machine.md#failed-commands). */
+import { membersOf, nodeOf } from "@quipu/consensus";
+import { lsn, QuipuError } from "@quipu/core";
+import type { MetadataStore } from "@quipu/log";
+import { storeVoided } from "@quipu/shard";
+import { z } from "zod";
+import type { ClusterNode } from "../node/cluster-node.ts";
+import { type StoppedReplica, stoppedReplicas } from "../peers/node-report.ts";
+import type { AdminPeers } from "./admin-context.ts";
+import type { ClusterAnswer, ReplicaProgress } from "./answer.ts";
+import { type AdminOperation, shardField } from "./operation.ts";
+import { refuse } from "./refusal.ts";
+
+/**
+ * Makes all replicas skip a command ("12/3") that none of them can apply. Without `acceptLoss`, the request is only
+ * checked.
+ */
+export interface VoidRequest {
+  readonly type: "voidCommand";
+  readonly shard: number;
+  readonly command: string;
+  readonly acceptLoss: boolean;
+  /**
+   * For external-log nodes: the operator confirms that the nodes that have not stopped at the command are gone and will
+   * never start again.
+   */
+  readonly othersAreLost?: boolean | undefined;
+}
+
+export const voidCommand: AdminOperation<VoidRequest> = {
+  type: "voidCommand",
+  fields: {
+    shard: shardField,
+    command: z.string().regex(/^\d{1,16}\/\d{1,10}$/, "a command is named as quipu status does it, such as 1204/3"),
+    acceptLoss: z.boolean(),
+    othersAreLost: z.boolean().optional(),
+  },
+  runsOn: ["cluster", "single", "external-log"],
+  run(request, admin) {
+    if (admin.kind === "external-log") return voidCommandInService(admin.node, request);
+    return admin.inTurn(() => voidCommandInCluster(admin.node, request, admin.peers));
+  },
+};
+
+/** Asks for the progress of a replica. The leader sends it to each member before it voids a command. */
+export interface ProgressRequest {
+  readonly type: "replicaProgress";
+  readonly shard: number;
+}
+
+export const replicaProgress: AdminOperation<ProgressRequest> = {
+  type: "replicaProgress",
+  fields: { shard: shardField },
+  runsOn: ["cluster"],
+  run: ({ shard }, { node }) => ({ text: "", progress: progressOf(node, shard) }),
+};
+
+/**
+ * Returns the progress of this node's replica of the shard. Throws OVERLOADED while the node does not know its shards.
+ */
+function progressOf(node: ClusterNode, shard: number): ReplicaProgress {
+  const shards = node.openShards;
+  if (shards === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+  const replica = shards.find(shard);
+  if (replica === undefined) return { phase: "none", position: 0 };
+  const { phase, appliedLsn: position } = replica.status;
+  const stopped = stoppedReplicas(node).find((each) => each.shard === shard);
+  // A replica that is installing a snapshot still has the phase "failed". But then the snapshot's sender has applied
+  // the command, and reports that.
+  if (phase !== "failed" || stopped === undefined) return { phase, position };
+  return { phase, position, stopped, key: keyTextOf(replica.failure?.key) };
+}
+
+/** Decodes a key as UTF-8, for logs and admins. */
+export function keyTextOf(key: Uint8Array | undefined): string | undefined {
+  return key && new TextDecoder().decode(key);
+}
+
+interface Answer extends ReplicaProgress {
+  readonly name: string;
+}
+
+/**
+ * Voids a command, if every member of the cluster answers that it has not applied the command and is not about to.
+ * Otherwise it rejects with INVALID_ARGUMENT or CONFLICT, and changes nothing.
+ */
+export async function voidCommandInCluster(
+  node: ClusterNode,
+  request: VoidRequest,
+  members: AdminPeers,
+): Promise<ClusterAnswer> {
+  const { shard, command, othersAreLost } = request;
+  const question: ProgressRequest = { type: "replicaProgress", shard };
+  if (othersAreLost === true)
+    throw refuse("--others-are-lost is for nodes without a cluster; use quipu cluster replace");
+  const { metadata, view } = node;
+  if (metadata === undefined || view === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+  const answers = await answersOf(
+    membersOf(view.configuration).map((member) => ({
+      name: members.nameOf(member) ?? `node ${nodeOf(member)}`,
+      progress:
+        member === view.member
+          ? progressOf(node, shard)
+          : members.ask(member, question)?.then(({ progress }) => progress),
+    })),
+  );
+  const failed = answers.find(({ stopped }) => stopped?.command === command);
+  if (failed?.stopped === undefined) throw notStoppedAt(shard, command, answers);
+  for (const answer of answers) requireNotApplied(answer, failed);
+  return await decide(metadata, request, { ...failed, stopped: failed.stopped });
+}
+
+/**
+ * Voids a command on external-log nodes. This node must have stopped at the command. Every other node must have
+ * reported the same or, with `othersAreLost`, is retired.
+ */
+export async function voidCommandInService(node: ClusterNode, request: VoidRequest): Promise<ClusterAnswer> {
+  const { shard, command, acceptLoss, othersAreLost } = request;
+  const reports = node.stopReports;
+  if (reports === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+  const progress = progressOf(node, shard);
+  const failure = node.openShards?.find(shard)?.failure;
+  const { stopped } = progress;
+  if (stopped?.command !== command || failure === undefined) throw notStoppedAt(shard, command, [progress]);
+  const silent = await reports.notStoppedAt(failure);
+  if (silent.length > 0 && othersAreLost !== true) {
+    const who = silent.length === 1 ? "1 other data directory" : `${silent.length} other data directories`;
+    const problem = `${who} of this log (node ${silent.slice(0, nodesShownMax).join(", ")}) may have applied the command`;
+    const todo =
+      "Start each node with this version, and repeat when it has stopped too. If one of them serves, it has applied the command: do not void it. If they are lost for good, add --others-are-lost";
+    throw new QuipuError("CONFLICT", `${problem}. ${todo}. Nothing was changed`);
+  }
+  if (!acceptLoss || silent.length === 0) return await decide(reports.registers, request, { ...progress, stopped });
+  try {
+    // Retire first: after the decision, a node that has applied the command must never serve again, even if this node
+    // crashes now.
+    await reports.retire(silent);
+    return await decide(reports.registers, request, { ...progress, stopped });
+  } catch (cause) {
+    if (!(cause instanceof QuipuError)) throw cause;
+    const retired = `node ${silent.slice(0, nodesShownMax).join(", ")} may be given up already, and can then start only with an empty data directory`;
+    const text = `${cause.message}. The command may not be voided yet, but ${retired}. Repeat this request`;
+    throw new QuipuError(cause.code, text, { cause });
+  }
+}
+
+/**
+ * The maximum number of nodes that a message lists. Nodes that always start with an empty directory leave many numbers
+ * behind.
+ */
+const nodesShownMax = 20;
+
+/** Stores the decision to void the command, if the operator has accepted the risk. */
+async function decide(
+  metadata: MetadataStore,
+  { shard, command, acceptLoss }: VoidRequest,
+  { position, stopped, key }: ReplicaProgress & { readonly stopped: StoppedReplica },
+): Promise<ClusterAnswer> {
+  const what = `${stopped.what} of shard ${shard}${key === undefined ? "" : `, on the key ${JSON.stringify(key)}`}`;
+  if (!acceptLoss) {
+    const risk = "A replica may have acknowledged it before a crash, and then its change is lost";
+    throw refuse(`no replica can apply ${what}. ${risk}. Nothing was changed; to void it, repeat with --accept-loss`);
+  }
+  const [record = 0, index = 0] = command.split("/").map(Number);
+  await storeVoided(metadata, { shard, position, place: { lsn: lsn(record), command: index } });
+  return { text: `${what} is voided. The replicas go on without it; quipu status shows when they serve again` };
+}
+
+interface Asked {
+  readonly name: string;
+  readonly progress: ReplicaProgress | Promise<ReplicaProgress | undefined> | undefined;
+}
+
+/** Collects the progress of all members. Rejects with CONFLICT unless all of them answer. */
+async function answersOf(asked: readonly Asked[]): Promise<readonly Answer[]> {
+  const results = await Promise.allSettled(asked.map(({ progress }) => Promise.resolve(progress)));
+  const answers: Answer[] = [];
+  const silent: string[] = [];
+  for (const [at, { name }] of asked.entries()) {
+    const result = results[at];
+    if (result?.status === "fulfilled" && result.value !== undefined) answers.push({ ...result.value, name });
+    else silent.push(name);
+  }
+  if (silent.length === 0) return answers;
+  const todo = "Start it, or, if it is lost for good, take it out (quipu cluster replace); nothing was changed";
+  throw new QuipuError("CONFLICT", `no answer from ${silent.join(", ")}, which may have applied the command. ${todo}`);
+}
+
+function notStoppedAt(shard: number, command: string, answers: readonly ReplicaProgress[]): QuipuError {
+  const other = answers.find(({ stopped }) => stopped !== undefined)?.stopped;
+  if (other === undefined) return refuse(`no replica of shard ${shard} is stopped`);
+  if (other.command !== null) return refuse(`shard ${shard} has stopped at ${other.what}, not at command ${command}`);
+  const why = "Steps of transactions, splits and expiries cannot be voided, because other data relies on them";
+  return refuse(`shard ${shard} has stopped at ${other.what}. ${why}: install a version of Quipu that fixes the bug`);
+}
+
+/**
+ * Throws CONFLICT if this replica may have applied the command, or still may. A replica that has stopped earlier, or
+ * waits for a snapshot, will not apply the command before it learns of the decision.
+ */
+function requireNotApplied({ name, phase, position, stopped }: Answer, failed: Answer): void {
+  const isSame = position === failed.position && stopped?.command === failed.stopped?.command;
+  if (phase === "none" || isSame) return;
+  if (position >= failed.position) {
+    const next = stopped === undefined ? "the other replicas copy its state" : `it has stopped at ${stopped.what}`;
+    throw new QuipuError("CONFLICT", `${name} may have applied the command, so it cannot be voided: ${next}`);
+  }
+  if (phase === "failed" || phase === "fetching") return;
+  throw new QuipuError("CONFLICT", `${name} has not come to the command yet, and may be able to apply it; retry`);
+}

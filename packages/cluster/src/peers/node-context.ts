@@ -1,0 +1,99 @@
+/** The ports and settings that the parts of the control plane share. */
+import type { Clock, Logger, PeerAddress, PeerLinks, PeerLinksOptions, Random } from "@quipu/core";
+import { Controller, type ControllerContext, type ControllerMonitor } from "@quipu/shard";
+import type { PlannerDriverOptions } from "../controllers/planner-driver.ts";
+import type { ClusterNode } from "../node/cluster-node.ts";
+import type { ClusterFailpoints } from "../node/cluster-node-options.ts";
+import type { ProcessUsage } from "./node-report.ts";
+
+/** The cluster settings that a process was started with. */
+export interface ClusterOptions {
+  /** The address of the peer port. */
+  readonly listen: PeerAddress;
+  /** The node's name. If undefined, it comes from the data directory, or the cluster chooses one. */
+  readonly name: string | undefined;
+  /** The peer addresses of the initial members, by name. Empty without --cluster-peers. */
+  readonly peers: ReadonlyMap<string, PeerAddress>;
+  /** The addresses of the nodes through which a node with an empty data directory joins. */
+  readonly join: readonly PeerAddress[];
+  /** The address at which other nodes reach this one. If undefined, the node works it out. */
+  readonly advertise: PeerAddress | undefined;
+  /** The node's labels as `key=value`, sorted. */
+  readonly labels: readonly string[];
+}
+
+/** The cluster settings of a node whose name and address have been determined. */
+export interface OwnClusterSettings {
+  readonly name: string;
+  /** The peer addresses of all nodes known at the start, including this one, by name. */
+  readonly peers: ReadonlyMap<string, PeerAddress>;
+  /** The sorted names of the nodes that bootstrap the cluster together. Without --cluster-peers, only this node. */
+  readonly initialMembers: readonly string[];
+  readonly labels: readonly string[];
+}
+
+/** The operating system, as far as the control plane needs it. */
+export interface MachinePort {
+  /** Opens a peer port. Rejects with PORT_IN_USE or INVALID_CONFIGURATION. */
+  openLinks(options: PeerLinksOptions): Promise<PeerLinks>;
+  /** Returns the addresses of this machine that other machines may reach, the preferred one first. */
+  ownHosts(): readonly string[];
+  /** Samples the load of this process. It is called a few times per second, once the node serves. */
+  measure(): ProcessUsage;
+}
+
+/** The control plane's access to the settings that all nodes of a cluster share. */
+export interface SharedSettingsPort {
+  /** The names of the settings in which this node differs from its cluster. */
+  readonly differing: readonly string[];
+  /** This node's settings, encoded for its join request. */
+  readonly forJoining: string;
+  /**
+   * Checks the settings of a joining node. Throws INVALID_ARGUMENT if it lacks a secret, and OVERLOADED if this node
+   * does not know the cluster's settings yet.
+   */
+  requireFitting(joining: string): void;
+}
+
+/** Tests only: shorter waits, so that the control plane acts within a short simulated run. */
+export interface ControlPaces {
+  readonly reportMs: number;
+  readonly planner: Pick<PlannerDriverOptions, "settings" | "listenMs" | "checkIntervalMs">;
+}
+
+/** The interval between two reports of a node, and between its checks of the node registry. It determines how fresh a status is. */
+const reportMs = 500;
+
+/** The ports and callbacks of a node. It is also the context of the node's controllers. */
+export interface NodeContext {
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly log: Logger;
+  readonly machine: MachinePort;
+  /** Returns the node, or undefined until it has been created. */
+  readonly node: () => ClusterNode | undefined;
+  /** Absent if the node is embedded in an application. */
+  readonly settings?: SharedSettingsPort | undefined;
+  readonly monitor?: ControllerMonitor | undefined;
+  /** Called with a readable description of what the node is waiting for. */
+  readonly onWaiting: (text: string) => void;
+  /** Called when an invariant is broken or the disk has failed. */
+  readonly onFatal: (error: unknown) => void;
+  readonly paces?: ControlPaces;
+  /** Tests only. */
+  readonly failpoints?: ClusterFailpoints;
+}
+
+/** Starts a controller that runs exactly as often as the node reports. */
+export function everyReport(
+  {
+    clock,
+    monitor,
+    onFatal,
+    paces,
+  }: Pick<NodeContext, "monitor" | "onFatal" | "paces"> & Pick<ControllerContext, "clock">,
+  name: string,
+  reconcile: () => Promise<void> | void,
+): Controller {
+  return new Controller({ clock, monitor, onFatal }, { name, intervalMs: paces?.reportMs ?? reportMs, reconcile });
+}

@@ -1,0 +1,97 @@
+/**
+ * Periodically asks the autoscaler how many nodes the cluster should have. It is active on the node that leads the
+ * cluster, if an operator has turned autoscaling on. The result and the learned daily load pattern are stored in the
+ * replicated state whenever the result changes, and at regular intervals.
+ */
+import type { Clock, Logger, Random } from "@quipu/core";
+import { Controller, type ControllerMonitor, type RequestHandler } from "@quipu/shard";
+import type { CounterMachine } from "@quipu/state";
+import { defaultAutoscaleSettings, type Wish, wish } from "../autoscaler/autoscaler.ts";
+import type { NodeReport } from "../peers/node-report.ts";
+import { type AutoscaleOrder, changePlanning, planningOf } from "../registry/planning-entry.ts";
+
+export interface AutoscaleControllerOptions {
+  readonly handler: () => RequestHandler;
+  readonly machine: () => CounterMachine;
+  readonly isInCharge: () => boolean;
+  readonly reports: () => ReadonlyMap<string, NodeReport>;
+  /** Returns the number of nodes beyond which more would have nothing to do. */
+  readonly usefulNodes: () => number;
+  readonly clock: Pick<Clock, "setTimer" | "wallMs">;
+  readonly random: Random;
+  readonly log: Logger;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
+}
+
+const checkIntervalMs = 2_000;
+/** The interval at which the autoscaler's state is stored. If the leader dies, anything learned since then is lost. */
+const storeMs = 600_000;
+/** The number of passes that a new leader waits before it decides, so that it has reports from all nodes. */
+const listenPasses = 5;
+
+export class AutoscaleController {
+  readonly #options: AutoscaleControllerOptions;
+  readonly #loop: Controller;
+  /** The latest result of the autoscaler. While it is undefined, the stored result applies. */
+  #wish: Wish | undefined;
+  #order = "";
+  #storedMs = 0;
+  #passesInCharge = 0;
+
+  constructor(options: AutoscaleControllerOptions) {
+    this.#options = options;
+    this.#loop = new Controller(options, {
+      name: "autoscaler",
+      intervalMs: checkIntervalMs,
+      reconcile: () => this.#reconcile(),
+    });
+  }
+
+  /** The wanted number of nodes as of the last pass. Undefined on nodes that do not lead the cluster. */
+  get wish(): Pick<Wish, "wanted" | "reason"> | undefined {
+    return this.#wish && { wanted: this.#wish.wanted, reason: this.#wish.reason };
+  }
+
+  close(): Promise<void> {
+    return this.#loop.close();
+  }
+
+  async #reconcile(): Promise<void> {
+    const { machine, isInCharge, reports, clock, log } = this.#options;
+    const order = isInCharge() ? planningOf(machine()).autoscale : null;
+    this.#passesInCharge = order === null ? 0 : this.#passesInCharge + 1;
+    if (order === null) this.#wish = undefined;
+    if (order === null || this.#passesInCharge < listenPasses) return;
+    const nodes = [...reports().values()].flatMap(({ work }) => {
+      if (work === undefined) return [];
+      const { busyPercent, memoryMebibytes, memoryMebibytesMax } = work;
+      return [{ busyShare: busyPercent / 100, memoryShare: memoryMebibytes / memoryMebibytesMax }];
+    });
+    const nowMs = clock.wallMs();
+    const before = this.#wish ?? order.wish ?? undefined;
+    const limits = { min: order.min, max: order.max, useful: this.#options.usefulNodes() };
+    const next = wish(before, nowMs, nodes, limits, { ...defaultAutoscaleSettings, calmMs: order.calmMs });
+    this.#wish = next;
+    const text = orderText(order);
+    const isNew = next.wanted !== order.wish?.wanted || text !== this.#order;
+    if (!isNew && Math.abs(nowMs - this.#storedMs) < storeMs) return;
+    if (isNew) log.info({ wanted: next.wanted, reason: next.reason }, "the autoscaler");
+    await this.#store(next, text, nowMs).catch((error: unknown) => this.#loop.failed(error));
+  }
+
+  async #store(next: Wish, order: string, nowMs: number): Promise<void> {
+    await changePlanning(this.#options.handler(), (present) => {
+      const { autoscale } = present;
+      // An operator may have changed the autoscaler's limits meanwhile.
+      if (autoscale === null || orderText(autoscale) !== order) return present;
+      return { ...present, autoscale: { ...autoscale, wish: next } };
+    });
+    this.#order = order;
+    this.#storedMs = nowMs;
+  }
+}
+
+function orderText({ min, max, calmMs }: AutoscaleOrder): string {
+  return `${min} ${max} ${calmMs}`;
+}

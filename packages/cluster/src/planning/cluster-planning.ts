@@ -1,0 +1,130 @@
+/**
+ * Runs the planner and the autoscaler. Every node measures and watches, but only the leader of the metadata group
+ * decides.
+ *
+ *     reports of all nodes ─┬→ ClusterWatch ─→ PlannerDriver ─→ placements, in the metadata
+ *                           └→ AutoscaleController ─→ wanted number of nodes, in the system database
+ */
+import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { clusterNodesMax } from "@quipu/core";
+import { SlotSet } from "@quipu/routing";
+import { requestSplit } from "../admin/split-shard.ts";
+import { usefulNodes } from "../autoscaler/autoscaler.ts";
+import { PlannerDriver } from "../controllers/planner-driver.ts";
+import type { ClusterNode } from "../node/cluster-node.ts";
+import type { NodeContext } from "../peers/node-context.ts";
+import { cutRemarks, type NodeReport, type ProcessUsage, type WorkReport } from "../peers/node-report.ts";
+import { registryOf } from "../registry/node-registry.ts";
+import { planningOf } from "../registry/planning-entry.ts";
+import { AutoscaleController } from "./autoscale-controller.ts";
+import { type ClusterSight, ClusterWatch } from "./cluster-watch.ts";
+
+export interface ClusterPlanningOptions extends Omit<NodeContext, "node"> {
+  /** This node, which must already be serving. */
+  readonly node: ClusterNode;
+  /** Returns the reports of this node and of all reachable nodes, by name. */
+  readonly reports: () => ReadonlyMap<string, NodeReport>;
+}
+
+/** The memory that a counter needs in addition to its key and value (docs/benchmarks.md). */
+const bytesPerCounter = 73;
+
+const kibibyte = 1024;
+
+export class ClusterPlanning {
+  readonly #options: ClusterPlanningOptions;
+  #usage: ProcessUsage;
+  readonly #watch = new ClusterWatch();
+  readonly #driver: PlannerDriver | undefined;
+  readonly #autoscaler: AutoscaleController;
+
+  constructor(options: ClusterPlanningOptions) {
+    this.#options = options;
+    const { node, clock, random, log, onFatal } = options;
+    this.#usage = options.machine.measure();
+    const { placements } = node;
+    this.#autoscaler = new AutoscaleController({
+      handler: () => node.handler,
+      machine: () => node.machine,
+      isInCharge: () => this.#leads,
+      reports: options.reports,
+      usefulNodes: () => this.#usefulNodes,
+      ...{ clock, random, log, monitor: node.monitor },
+    });
+    if (placements === undefined) return;
+    this.#driver = new PlannerDriver({
+      placements,
+      map: () => node.shards.map,
+      split: async (shard, slots) => {
+        await requestSplit(node, shard, SlotSet.of(slots.map(({ first, last }) => [first, last])));
+      },
+      isInCharge: () => this.#leads && !planningOf(node.machine).isPaused,
+      isMember: (number) => membersOfCluster(node).some((member) => nodeOf(member) === number),
+      look: () => this.#watch.see(clock.monotonicMs(), this.#sight),
+      onStep: ({ shard, reason }) => log.info({ shard }, `the planner: ${reason}`),
+      onFailure: ({ shard, reason }, error) =>
+        log.warn({ shard, error: error.message }, `the planner tries this later: ${reason}`),
+      ...{ clock, random, onFatal, monitor: node.monitor },
+      ...options.paces?.planner,
+    });
+  }
+
+  get #leads(): boolean {
+    const { node } = this.#options;
+    return node.isServing && node.metadataGroup?.inspect().role === "leader";
+  }
+
+  get #usefulNodes(): number {
+    const { placements, shards, machine } = this.#options.node;
+    // Without placements these are external-log nodes, and each of them has the only shard.
+    if (placements === undefined) return 1;
+    // Unless it is paused, the planner splits shards as long as there are nodes to take the new ones.
+    return planningOf(machine).isPaused ? usefulNodes(shards.map.shards.length, placements.replicas) : clusterNodesMax;
+  }
+
+  /** Samples the load of this node and of the cluster. Call it a few times per second. */
+  measure(): void {
+    this.#usage = this.#options.machine.measure();
+    this.#watch.look(this.#options.clock.monotonicMs(), this.#sight);
+  }
+
+  get report(): WorkReport {
+    const { node } = this.#options;
+    const led = [...(node.openShards?.entries() ?? [])].flatMap(([shard, { machine }]) => {
+      if (node.leadershipOf(shard).role !== "leader") return [];
+      const { keys, storedBytes } = machine.statistics;
+      return [[shard, Math.ceil((storedBytes + keys * bytesPerCounter) / kibibyte)] as const];
+    });
+    return {
+      ...this.#usage,
+      led,
+      busiest: (node.openShards?.busiestSlots ?? []).map(
+        ({ shard, slot, share }) => [shard, slot, Math.round(100 * share)] as const,
+      ),
+      remarks: cutRemarks(this.#driver?.remarks ?? []),
+      wish: this.#autoscaler.wish,
+    };
+  }
+
+  /** Stops planning. It does not wait for a step in progress, which fails when the node stops. */
+  close(): void {
+    void this.#driver?.close();
+    void this.#autoscaler.close();
+  }
+
+  get #sight(): ClusterSight {
+    const { node, reports } = this.#options;
+    return {
+      nodeRegistry: registryOf(node.machine)?.nodes ?? [],
+      reports: reports(),
+      draining: node.placements?.draining ?? [],
+      shards: node.shards.map.shards,
+      epochOf: (shard) => node.shards.map.epochOf(shard),
+      isSwitching: (shard) => node.logOf(shard).log.chain().next !== undefined,
+    };
+  }
+}
+
+function membersOfCluster({ metadataGroup }: ClusterNode): readonly MemberId[] {
+  return metadataGroup === undefined ? [] : membersOf(metadataGroup.configuration);
+}

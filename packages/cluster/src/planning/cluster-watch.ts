@@ -1,0 +1,151 @@
+/**
+ * Builds the planner's view of the cluster: which nodes are alive and since when, and the load of each shard. Every
+ * node watches all the time, so that a new leader knows at once how long each node has been down.
+ */
+import { type MemberId, nodeOf } from "@quipu/consensus";
+import type { SeenCluster, SeenShard } from "../controllers/planner-driver.ts";
+import type { NodeReport } from "../peers/node-report.ts";
+import type { RegisteredNode } from "../registry/node-registry.ts";
+
+export interface ClusterSight {
+  readonly nodeRegistry: readonly RegisteredNode[];
+  /** The reports of this node and of all reachable nodes, by name. */
+  readonly reports: ReadonlyMap<string, NodeReport>;
+  /** The numbers of the nodes that are being drained. */
+  readonly draining: readonly number[];
+  readonly shards: readonly number[];
+  /** Returns the epoch of a shard, which grows with each split. */
+  readonly epochOf: (shard: number) => number;
+  readonly isSwitching: (shard: number) => boolean;
+}
+
+/** The half-life of the moving average of a shard's load, which varies from second to second. */
+const halfLifeMs = 20_000;
+/**
+ * The time after a split until the nodes' load figures reflect the two halves. Those figures have a half-life of three
+ * seconds.
+ */
+const settlingMs = 10_000;
+const mebibyte = 1024 * 1024;
+
+interface Watched {
+  isAlive: boolean;
+  sinceMs: number;
+}
+
+interface Load {
+  readonly commandsPerSecond: number;
+  readonly epoch: number;
+  /** The time at which this node saw the shard being split or created. */
+  readonly splitMs: number;
+}
+
+/** The data about one shard that is collected while the reports are read. */
+interface FoundShard {
+  readonly commandsPerSecond: number;
+  readonly isBusy: boolean;
+  readonly isJustSplit: boolean;
+  readonly serving: number[];
+  /** Commands per second, by slot. */
+  readonly busiestSlots: Map<number, number>;
+  leader: number | undefined;
+  bytes: number;
+}
+
+export class ClusterWatch {
+  readonly #nodes: Map<string, Watched> = new Map();
+  /** The average load of each shard. */
+  #loads: ReadonlyMap<number, Load> = new Map();
+  #lastMs: number | undefined;
+
+  /** Updates the liveness of nodes and the average loads. Call it a few times per second. */
+  look(nowMs: number, { nodeRegistry, reports, shards, epochOf }: ClusterSight): void {
+    for (const { name } of nodeRegistry) {
+      const isAlive = reports.has(name);
+      const watched = this.#nodes.get(name);
+      // Nothing is known from before the first pass, so a node that is down counts as down from now on.
+      if (watched?.isAlive !== isAlive) this.#nodes.set(name, { isAlive, sinceMs: nowMs });
+    }
+    for (const name of this.#nodes.keys())
+      if (!nodeRegistry.some((node) => node.name === name)) this.#nodes.delete(name);
+    const kept = this.#lastMs === undefined ? 0 : 0.5 ** ((nowMs - this.#lastMs) / halfLifeMs);
+    const now = new Map<number, number>();
+    for (const { loads = [] } of reports.values()) {
+      for (const [shard, perSecond] of loads) now.set(shard, (now.get(shard) ?? 0) + perSecond);
+    }
+    const loadOf = (shard: number): Load => {
+      const [last, epoch] = [this.#loads.get(shard), epochOf(shard)];
+      const changedMs = this.#lastMs === undefined ? Number.NEGATIVE_INFINITY : nowMs;
+      const splitMs = last?.epoch === epoch ? last.splitMs : changedMs;
+      // Discard the average from before a split, which covers both halves. With it, the planner would split the same
+      // shard again and again.
+      const share = nowMs - splitMs < settlingMs ? 0 : kept;
+      const commandsPerSecond = share * (last?.commandsPerSecond ?? 0) + (1 - share) * (now.get(shard) ?? 0);
+      return { commandsPerSecond, epoch, splitMs };
+    };
+    this.#loads = new Map(shards.map((shard) => [shard, loadOf(shard)]));
+    this.#lastMs = nowMs;
+  }
+
+  /**
+   * Returns the planner's view. Undefined if the node registry is unknown, or if a reachable node has not reported its
+   * load yet.
+   */
+  see(nowMs: number, sight: ClusterSight): SeenCluster | undefined {
+    const { nodeRegistry, reports, draining } = sight;
+    if (nodeRegistry.length === 0) return undefined;
+    if ([...reports.values()].some(({ work }) => work === undefined)) return undefined;
+    const nodes = nodeRegistry.map(({ name, node, labels = [] }) => {
+      const { isAlive, sinceMs } = this.#nodes.get(name) ?? { isAlive: false, sinceMs: nowMs };
+      const work = reports.get(name)?.work;
+      return {
+        node,
+        name,
+        labels: Object.fromEntries(labels.map((label) => label.split("=", 2) as [string, string])),
+        isAlive,
+        sinceMs: nowMs - sinceMs,
+        isDraining: draining.includes(node),
+        cpuShare: (work?.busyPercent ?? 0) / 100,
+        bytesMax: work === undefined ? undefined : work.memoryMebibytesMax * mebibyte,
+      };
+    });
+    return { nodes, shards: this.#shards(nowMs, sight) };
+  }
+
+  /**
+   * Collects the data of all shards. It reads each report only once, since a hundred nodes may report on a thousand
+   * shards every second.
+   */
+  #shards(nowMs: number, { reports, shards, epochOf, isSwitching }: ClusterSight): ReadonlyMap<number, SeenShard> {
+    const found = new Map<number, FoundShard>(
+      shards.map((shard) => {
+        const known = this.#loads.get(shard);
+        const isJustSplit = known?.epoch !== epochOf(shard) || nowMs - known.splitMs < settlingMs;
+        const load = { commandsPerSecond: known?.commandsPerSecond ?? 0, isBusy: isSwitching(shard), isJustSplit };
+        return [shard, { ...load, serving: [], busiestSlots: new Map(), leader: undefined, bytes: 0 }] as const;
+      }),
+    );
+    for (const { member, ready, unserved, work } of reports.values()) {
+      const node = nodeOf(member as MemberId);
+      const without = new Set(unserved);
+      if (ready) for (const [shard, { serving }] of found) if (!without.has(shard)) serving.push(node);
+      for (const [shard, kibibytes] of work?.led ?? []) {
+        const led = found.get(shard);
+        if (led === undefined) continue;
+        led.leader = node;
+        led.bytes = Math.max(led.bytes, kibibytes * 1024);
+      }
+      for (const [shard, slot, percent] of work?.busiest ?? []) {
+        const busy = found.get(shard);
+        if (busy === undefined) continue;
+        const perSecond = (percent / 100) * busy.commandsPerSecond;
+        busy.busiestSlots.set(slot, Math.max(perSecond, busy.busiestSlots.get(slot) ?? 0));
+      }
+    }
+    return new Map([...found].map(([shard, each]) => [shard, { ...each, busiestSlots: slotsOf(each) }]));
+  }
+}
+
+function slotsOf({ busiestSlots }: FoundShard): SeenShard["busiestSlots"] {
+  return [...busiestSlots].map(([slot, commandsPerSecond]) => ({ slot, commandsPerSecond }));
+}

@@ -1,0 +1,253 @@
+/**
+ * Keeps this node in step with the node registry. Every node uses the registry to decide which nodes to connect to and
+ * which to accept, and stores a copy for its next start. The leader also writes the registry: first the initial
+ * members, and later the changed addresses and labels of nodes.
+ *
+ * The registry arrives through the log, and the log comes from the leader. That leader may have joined while this node
+ * was down, or before this node had a registry at all. So this node also accepts nodes with numbers newer than its copy
+ * of the registry, and connects to them when their reports arrive. Numbers are never reused, so this does not readmit a
+ * removed node.
+ */
+import { type MemberId, nodeOf } from "@quipu/consensus";
+import {
+  clusterNodesMax,
+  formatAddress,
+  isJoiningName,
+  isSameAddress,
+  type PeerAddress,
+  type PeerLinks,
+  type PeerSelf,
+  type PeerStatus,
+} from "@quipu/core";
+import type { Controller } from "@quipu/shard";
+import type { KnownCluster } from "../metadata/known-cluster.ts";
+import type { ClusterNode } from "../node/cluster-node.ts";
+import { everyReport, type NodeContext, type OwnClusterSettings } from "../peers/node-context.ts";
+import type { NodeReport } from "../peers/node-report.ts";
+import { type NamedAddress, PeerAddresses } from "../peers/peer-addresses.ts";
+import {
+  changeRegistry,
+  createRegistry,
+  nodeNamed,
+  type NodeRegistry,
+  type RegisteredNode,
+  registryOf,
+} from "./node-registry.ts";
+
+export class NodeRegistryController {
+  readonly #context: NodeContext;
+  readonly #own: OwnClusterSettings;
+  /** Undefined until {@link start}. */
+  #loop: Controller | undefined;
+  readonly #addresses: PeerAddresses;
+  /** The names of the initial members, in the order of their node numbers. Undefined on a node that joined later. */
+  bootstrappedWith: readonly string[] | undefined;
+  /** The id of this node's cluster. Undefined until it is known. */
+  cluster: number | undefined;
+  #nodeRegistry: NodeRegistry | undefined;
+  /** The nodes that are newer than the local copy of the node registry, by name. */
+  readonly #newer: Map<string, RegisteredNode> = new Map();
+  /** The joining nodes to which this node connects as a test of their address, by name. */
+  readonly #triedOut: Map<string, PeerAddress> = new Map();
+  /** The labels in each node's latest report, by name. */
+  readonly #labels: Map<string, readonly string[]> = new Map();
+  /** The names of the nodes that serve or have served. */
+  readonly #served: Set<string> = new Set();
+  /** The address at which other nodes reach this one. */
+  #address: PeerAddress;
+  #isBeingWritten = false;
+  /** The JSON that was last stored for the next start, to detect changes. */
+  #remembered = "";
+  /** The JSON of the peers that were last given to the transport, to detect changes. */
+  #chosen = "";
+
+  constructor(context: NodeContext, cluster: OwnClusterSettings) {
+    this.#context = context;
+    this.#own = cluster;
+    this.#addresses = new PeerAddresses(cluster.name, cluster.peers, context.clock);
+    this.#address = cluster.peers.get(cluster.name) as PeerAddress;
+    this.#labels.set(cluster.name, cluster.labels);
+  }
+
+  /** The name of this node. */
+  get name(): string {
+    return this.#own.name;
+  }
+
+  get address(): PeerAddress {
+    return this.#address;
+  }
+
+  /**
+   * Records that another node has reached this one at `address`. If the machine has several addresses, this shows which
+   * one others can use.
+   */
+  wasReachedAt(address: string): void {
+    const { host } = this.#address;
+    const dialled = address.replace(/:\d+$/, "").replace(/^\[(.*)\]$/, "$1");
+    const own = this.#context.machine.ownHosts();
+    if (dialled !== host && own.includes(host) && own.includes(dialled))
+      this.#address = { ...this.#address, host: dialled };
+  }
+
+  /** Connects to a node that is not in the node registry. Call it with an undefined `address` to disconnect. */
+  tryOut(name: string, address: PeerAddress | undefined, transport: PeerLinks): void {
+    if (address === undefined) this.#triedOut.delete(name);
+    else this.#triedOut.set(name, address);
+    this.#connect(transport);
+  }
+
+  /** The last node registry that this node has seen. Undefined until there is one. */
+  get nodeRegistry(): NodeRegistry | undefined {
+    return this.#nodeRegistry;
+  }
+
+  /** Starts to follow the node registry. It needs the links, which are opened with {@link refusalOf}. */
+  start(transport: PeerLinks): void {
+    this.#loop = everyReport(this.#context, "node registry", () => this.#reconcile(transport));
+  }
+
+  close(): void {
+    void this.#loop?.close();
+  }
+
+  /** Updates the connections from the node registry and, on the leader, writes changes to it. */
+  #reconcile(transport: PeerLinks): void {
+    const created = this.#context.node();
+    const node = created?.openShard === undefined ? undefined : created;
+    this.#nodeRegistry = (node === undefined ? undefined : registryOf(node.machine)) ?? this.#nodeRegistry;
+    if (this.#nodeRegistry === undefined && node !== undefined) this.#create(node);
+    const peers = this.#connect(transport);
+    if (this.#nodeRegistry === undefined || node === undefined) return;
+    this.#writeChanges(node, this.#nodeRegistry, peers);
+    this.#remember(node, this.#nodeRegistry);
+  }
+
+  #connect(transport: PeerLinks): readonly PeerStatus[] {
+    const peers = transport.peers();
+    const reachable = new Set(peers.filter((peer) => peer.reachable).map((peer) => peer.name));
+    const chosen = this.#addresses.choose(this.#known(), (name) => reachable.has(name));
+    const all = new Map([...chosen, ...this.#triedOut]);
+    const shown = JSON.stringify([...all]);
+    if (shown !== this.#chosen) transport.setPeers(all);
+    this.#chosen = shown;
+    return peers;
+  }
+
+  /** Stores the nodes' addresses, so that this node's next start needs no address of another node. */
+  #remember(node: ClusterNode, { nodes }: NodeRegistry): void {
+    const known = nodes.map(({ name, node: number, address }) => ({ name, node: number, ...address }));
+    const own = known.map((each) => (each.name === this.name ? { ...each, ...this.#address } : each));
+    const cluster: KnownCluster = { name: this.name, nodes: own };
+    const text = JSON.stringify(cluster);
+    if (text === this.#remembered) return;
+    this.#remembered = text;
+    // If this fails, for example on a full disk, the next pass tries again.
+    node.remember(cluster).catch(() => (this.#remembered = ""));
+  }
+
+  /**
+   * Returns the number of the node with this name, undefined if it is not registered, or "unknown" if there is no
+   * registry yet.
+   */
+  numberOf(name: string): number | "unknown" | undefined {
+    return this.#nodeRegistry === undefined ? "unknown" : nodeNamed(this.#nodeRegistry, name)?.node;
+  }
+
+  /** Records the address, labels and readiness from another node's report. */
+  takeReport(name: string, { member, peer, ready, labels = [] }: NodeReport): void {
+    if (ready) this.#served.add(name);
+    const node = nodeOf(member as MemberId);
+    if (peer !== undefined && nodeNamed(this.#nodeRegistry, name) !== undefined) {
+      this.#addresses.tell(name, peer);
+      this.#labels.set(name, labels);
+    }
+    if (peer === undefined || !this.#isNewer(node) || this.#newer.size >= clusterNodesMax) return;
+    this.#newer.set(name, { name, node, address: peer });
+  }
+
+  /** Returns the nodes to connect to. */
+  #known(): readonly NamedAddress[] {
+    for (const [name, { node }] of this.#newer) if (!this.#isNewer(node)) this.#newer.delete(name);
+    const known = this.#nodeRegistry?.nodes ?? this.#addresses.listed;
+    return [...known, ...[...this.#newer.values()].filter(({ name }) => known.every((each) => each.name !== name))];
+  }
+
+  /** True if this node number was assigned after the local copy of the node registry was written. */
+  #isNewer(node: number): boolean {
+    return node >= (this.#nodeRegistry?.nextNode ?? 1);
+  }
+
+  /** Returns the reason to refuse a connection from another node, or undefined if it is accepted. */
+  refusalOf({ name, cluster, node }: PeerSelf): string | undefined {
+    if (cluster === 0 && node === 0 && isJoiningName(name)) return undefined;
+    if (cluster !== 0 && cluster === this.cluster && this.#isNewer(node)) return undefined;
+    if (this.#nodeRegistry === undefined) {
+      return this.#own.peers.has(name) ? undefined : `${name} is not among --cluster-peers`;
+    }
+    const known = nodeNamed(this.#nodeRegistry, name);
+    if (known === undefined) return notInCluster(name);
+    return node === 0 || node === known.node ? undefined : `${name} is node ${known.node}, not ${node}`;
+  }
+
+  /** On the leader of a newly bootstrapped cluster, creates the node registry with the initial members. */
+  #create(node: ClusterNode): void {
+    const { peers } = this.#own;
+    if (this.bootstrappedWith === undefined || !this.#mayWrite(node)) return;
+    const nodes: RegisteredNode[] = [];
+    for (const [index, name] of this.bootstrappedWith.entries()) {
+      const address = peers.get(name);
+      if (address === undefined) {
+        return this.#context.onWaiting(`${name} in --cluster-peers: the cluster was bootstrapped with it`);
+      }
+      const labels = this.#labels.get(name) ?? [];
+      nodes.push({ name, address: name === this.name ? this.#address : address, node: index + 1, labels });
+    }
+    this.#write(createRegistry(node.handler, nodes));
+  }
+
+  /**
+   * On the leader, writes to the node registry that a node has a new address or new labels, or has served for the first
+   * time.
+   */
+  #writeChanges(node: ClusterNode, nodeRegistry: NodeRegistry, peers: readonly PeerStatus[]): void {
+    if (!this.#mayWrite(node)) return;
+    for (const known of nodeRegistry.nodes) {
+      const peer = peers.find(({ name, reachable }) => name === known.name && reachable);
+      const found = peer?.node === known.node ? peer.address : undefined;
+      const address = (known.name === this.name ? this.#address : found) ?? known.address;
+      // A node that is started without labels keeps its previous ones, just as it keeps its name.
+      const said = this.#labels.get(known.name) ?? [];
+      const labels = said.length > 0 ? said : (known.labels ?? []);
+      const hasServed = known.isNew === true && this.#served.has(known.name);
+      const isSame = isSameAddress(address, known.address) && labels.join() === (known.labels ?? []).join();
+      if (isSame && !hasServed) continue;
+      const changed = { ...known, address, labels, isNew: known.isNew === true && !hasServed ? true : undefined };
+      const what = isSame ? "a new node serves" : "a node has another address or other labels";
+      this.#context.log.info({ peer: known.name, address: formatAddress(address), labels }, what);
+      this.#write(changeRegistry(node.handler, (present) => withChange(present, known, changed)));
+      return;
+    }
+  }
+
+  #mayWrite(node: ClusterNode): boolean {
+    return node.isServing && node.metadataGroup?.inspect().role === "leader" && !this.#isBeingWritten;
+  }
+
+  /** The pass does not wait for the write: without a majority, it is the connections that have to change. */
+  #write(writing: Promise<unknown>): void {
+    this.#isBeingWritten = true;
+    void this.#loop?.attempt(() => writing).finally(() => (this.#isBeingWritten = false));
+  }
+}
+
+/** Replaces a node's entry, unless its address was changed in the meantime. */
+function withChange(present: NodeRegistry, known: RegisteredNode, changed: RegisteredNode): NodeRegistry {
+  const isIt = (each: RegisteredNode): boolean =>
+    each.name === known.name && isSameAddress(each.address, known.address);
+  return { ...present, nodes: present.nodes.map((each) => (isIt(each) ? changed : each)) };
+}
+
+function notInCluster(name: string): string {
+  return `${name} is not in this cluster. If it was removed, start it with an empty data directory and --join`;
+}

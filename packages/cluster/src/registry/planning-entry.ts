@@ -1,0 +1,86 @@
+/**
+ * The entry of the replicated state that holds the operators' settings for the planner and the autoscaler, and the
+ * autoscaler's own state.
+ */
+import { nodeNumberMax } from "@quipu/consensus";
+import { clusterNodesMax, namePattern } from "@quipu/core";
+import type { RequestHandler } from "@quipu/shard";
+import type { CounterMachine } from "@quipu/state";
+import { z } from "zod";
+import type { Wish } from "../autoscaler/autoscaler.ts";
+import { slotsPerDay } from "../autoscaler/day-shape.ts";
+import { SystemEntry } from "./system-entry.ts";
+
+export interface AutoscaleOrder {
+  readonly min: number;
+  readonly max: number;
+  /** The time for which fewer nodes must suffice before the autoscaler gives one up. */
+  readonly calmMs: number;
+}
+
+export interface Planning {
+  readonly isPaused: boolean;
+  /** The limits and the state of the autoscaler, or null if autoscaling is off. */
+  readonly autoscale: (AutoscaleOrder & { readonly wish: Wish | null }) | null;
+  /** The machines that a provider still has to take back. Absent if there are none. */
+  readonly machines?: readonly LeftMachine[] | undefined;
+  /** The order for a machine whose node may not have joined yet. Absent if no machine was ordered. */
+  readonly order?: OpenOrder | undefined;
+}
+
+/** The machine of a node that has left the cluster, or is about to. */
+export interface LeftMachine {
+  readonly name: string;
+  /** The number of the node. A later node of the same name has another one. */
+  readonly node: number;
+}
+
+export interface OpenOrder {
+  readonly id: string;
+  /**
+   * The next unused node number at the time of the order. The order is fulfilled once that number has been assigned.
+   */
+  readonly nextNode: number;
+  /** The Unix time at which the order expires, by the clock of the node that led the cluster. */
+  readonly untilMs: number;
+}
+
+export const noPlanning: Planning = { isPaused: false, autoscale: null };
+
+const nodes = z.number().int().min(1).max(clusterNodesMax);
+const wishSchema: z.ZodType<Wish> = z.object({
+  wanted: nodes,
+  reason: z.string(),
+  demand: z.number(),
+  fewer: z.object({ sinceMs: z.number(), nodes }).nullable(),
+  shape: z.object({
+    averages: z.array(z.number().nullable()).length(slotsPerDay),
+    present: z.object({ slot: z.number(), sum: z.number(), count: z.number() }),
+    level: z.number(),
+    atMs: z.number(),
+  }),
+});
+
+export const leftMachineSchema: z.ZodType<LeftMachine, LeftMachine> = z.object({
+  name: z.string().regex(namePattern),
+  node: z.number().int().min(1).max(nodeNumberMax),
+});
+
+const planningSchema: z.ZodType<Planning> = z.object({
+  isPaused: z.boolean(),
+  autoscale: z.object({ min: nodes, max: nodes, calmMs: z.number(), wish: wishSchema.nullable() }).nullable(),
+  machines: z.array(leftMachineSchema).max(clusterNodesMax).optional(),
+  order: z.object({ id: z.string(), nextNode: z.number(), untilMs: z.number() }).optional(),
+});
+
+const entry = new SystemEntry("planning", planningSchema);
+
+/** Reads the planning entry from this replica's state, which may be stale. */
+export function planningOf(machine: CounterMachine): Planning {
+  return entry.knownTo(machine) ?? noPlanning;
+}
+
+/** Updates the planning entry by compare-and-set. `change` may be called several times. */
+export function changePlanning(handler: RequestHandler, change: (planning: Planning) => Planning): Promise<Planning> {
+  return entry.change(handler, change, noPlanning);
+}

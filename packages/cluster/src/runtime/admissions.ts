@@ -1,0 +1,96 @@
+/**
+ * Handles the join requests that this node receives (`quipu start --join`). It first connects to the new node, as all
+ * other nodes will have to, so that a wrong address or a closed port shows at once. Then it asks the leader to add the
+ * node to the node registry.
+ */
+import { type Clock, formatAddress, isLoopback, type PeerAddress, type PeerLinks, QuipuError } from "@quipu/core";
+import type { AdmitRequest } from "../admin/admit-node.ts";
+import type { ClusterAnswer } from "../admin/answer.ts";
+import type { JoinReply, JoinRequest } from "../metadata/bootstrap-messages.ts";
+import type { SharedSettingsPort } from "../peers/node-context.ts";
+import type { NodeRegistryController } from "../registry/node-registry-controller.ts";
+
+export interface AdmissionsOptions {
+  readonly cluster: number;
+  readonly nodeRegistry: NodeRegistryController;
+  readonly transport: PeerLinks;
+  readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
+  readonly settings?: SharedSettingsPort | undefined;
+  /** Sends the request to the leader. */
+  readonly ask: (request: AdmitRequest) => Promise<ClusterAnswer>;
+}
+
+/**
+ * The time limit for reaching the new node. It is longer than a connection attempt that gets no answer (`handshakeMs`);
+ * after any other failure, the next attempt follows within a second.
+ */
+const reachMsMax = 4_000;
+/**
+ * Matches the errors that prove that an address is not the new node's. Other failures may only mean that a machine is
+ * busy.
+ */
+const isWrong = /ECONNREFUSED|EHOSTUNREACH|ENETUNREACH|ENOTFOUND|connected to itself|answers at the address/;
+const pollMs = 25;
+
+export class Admissions {
+  readonly #options: AdmissionsOptions;
+
+  constructor(options: AdmissionsOptions) {
+    this.#options = options;
+  }
+
+  /** Answers a join request. `from` is the temporary name under which the new node has connected. Never rejects. */
+  async join(from: string, request: JoinRequest): Promise<JoinReply> {
+    const { cluster, ask, nodeRegistry, settings } = this.#options;
+    try {
+      if (request.settings !== undefined) settings?.requireFitting(request.settings);
+      nodeRegistry.wasReachedAt(request.dialled);
+      const address = this.#addressOf(from, request);
+      const problem = await this.#unreachable(from, address);
+      if (problem !== undefined) {
+        const advice =
+          "Open that port, or start the node with --advertise HOST:PORT, the address at which others reach it";
+        const isFinal = isWrong.test(problem);
+        const verb = isFinal ? "cannot" : "to";
+        const text = `${nodeRegistry.name} ${verb} reach this node at ${formatAddress(address)}: ${problem}. ${advice}`;
+        return { type: "notJoined", text, isFinal };
+      }
+      const { name, labels, featureLevelMax, shards } = request;
+      const { admitted } = await ask({ type: "admit", name, address, labels, featureLevelMax, shards });
+      if (admitted === undefined) throw new QuipuError("OVERLOADED", "the leader runs a version that lets no nodes in");
+      return { type: "joined", cluster, ...admitted };
+    } catch (error) {
+      const isFinal = error instanceof QuipuError && error.code === "INVALID_ARGUMENT";
+      const text = error instanceof Error ? error.message : String(error);
+      return { type: "notJoined", text: isFinal ? text : `the cluster to let this node in: ${text}`, isFinal };
+    }
+  }
+
+  /**
+   * Returns the address of the new node. A node on this machine connects from 127.0.0.1, but others reach it at this
+   * node's host.
+   */
+  #addressOf(from: string, { host, port }: JoinRequest): PeerAddress {
+    const { nodeRegistry, transport } = this.#options;
+    const seen = host ?? transport.hostOf(from);
+    if (seen === undefined) throw new QuipuError("OVERLOADED", "the connection to the new node is gone");
+    return { host: host === null && isLoopback(seen) ? nodeRegistry.address.host : seen, port };
+  }
+
+  /** Tries to connect to the new node. Returns the reason for a failure, or undefined on success. */
+  async #unreachable(name: string, address: PeerAddress): Promise<string | undefined> {
+    const { nodeRegistry, transport, clock } = this.#options;
+    const endMs = clock.monotonicMs() + reachMsMax;
+    nodeRegistry.tryOut(name, address, transport);
+    try {
+      for (;;) {
+        const peer = transport.peers().find((each) => each.name === name);
+        if (peer?.reachable === true) return undefined;
+        if (clock.monotonicMs() >= endMs) return (peer?.problem ?? "no answer").replaceAll(name, "this node");
+        await new Promise<void>((resolve) => void clock.setTimer(pollMs, resolve));
+      }
+    } finally {
+      nodeRegistry.tryOut(name, undefined, transport);
+    }
+  }
+}

@@ -1,0 +1,211 @@
+/**
+ * Manages this node's contact with the other nodes of its cluster, apart from log replication: the links to them, their
+ * reports and their identities. A node without cluster settings has no peers, and opens no peer port.
+ */
+import { type MemberId, nodeOf } from "@quipu/consensus";
+import { type Network, type PeerAddress, type PeerLinks, QuipuError } from "@quipu/core";
+import type { Controller } from "@quipu/shard";
+import { type ClusterAnswer, leaderAnswerSchema } from "../admin/answer.ts";
+import { type LeaderRequest, leaderRequestSchema } from "../admin/execute.ts";
+import type { ClusterMembership } from "../bootstrap/membership.ts";
+import { BootstrapResponder } from "../bootstrap/responder.ts";
+import type { BootstrapLink } from "../metadata/bootstrap-messages.ts";
+import { ControlChannel, type ReachedPeer } from "../peers/control-channel.ts";
+import { everyReport, type NodeContext, type OwnClusterSettings } from "../peers/node-context.ts";
+import { type NodeReport, reportAudience, type WorkReport } from "../peers/node-report.ts";
+import { ClusterPlanning } from "../planning/cluster-planning.ts";
+import { NodeRegistryController } from "../registry/node-registry-controller.ts";
+import { AbandonedJoins } from "./abandoned-joins.ts";
+import { Admissions } from "./admissions.ts";
+
+export interface ClusterPeersOptions extends NodeContext {
+  /** Returns this node's report, or undefined if there is nothing to report yet. */
+  readonly ownReport: () => NodeReport | undefined;
+  /** Executes a request that another node has sent to this node as the leader. */
+  readonly operate: (request: LeaderRequest) => Promise<ClusterAnswer>;
+  /** Sends a request to the leader, which may be this node. */
+  readonly askLeader: (request: LeaderRequest) => Promise<ClusterAnswer>;
+}
+
+export class ClusterPeers {
+  /** The latest report of each peer, by name. */
+  readonly reports: Map<string, NodeReport> = new Map();
+  readonly #options: ClusterPeersOptions;
+  readonly #control: ControlChannel;
+  readonly #registryController: NodeRegistryController;
+  readonly #own: OwnClusterSettings;
+  #joins: Controller | undefined;
+  #transport: PeerLinks | undefined;
+  #turn = 0;
+  /** The planner and the autoscaler. They are created when this node first serves. */
+  #planning: ClusterPlanning | undefined;
+
+  constructor(options: ClusterPeersOptions, own: OwnClusterSettings) {
+    this.#options = options;
+    this.#own = own;
+    this.#control = new ControlChannel(own.name, options);
+    this.#registryController = new NodeRegistryController(options, own);
+  }
+
+  /** Listens for peers at `listen`, connects to the known ones, and starts the background work. */
+  async open(listen: PeerAddress): Promise<void> {
+    const { machine, operate } = this.#options;
+    const { name: own, peers } = this.#own;
+    const transport = await machine.openLinks({
+      self: { name: own, cluster: 0, node: 0 },
+      listen,
+      peers: new Map([...peers].filter(([name]) => name !== own)),
+      onControl: (from, message) => this.#control.receive(from, message),
+      onReachable: (name, isReachable) => this.#onReachable(name, isReachable),
+      admit: (hello) => this.#registryController.refusalOf(hello),
+    });
+    this.#transport = transport;
+    this.#control.attach(transport);
+    this.#control.onReport = (from, report) => {
+      this.reports.set(from, report);
+      this.#registryController.takeReport(from, report);
+    };
+    this.#control.onRequest = (_from, request) => operate(leaderRequestSchema.parse(request));
+    this.#registryController.start(transport);
+    const joins = new AbandonedJoins(this.#options);
+    this.#joins = everyReport(this.#options, "abandoned joins", () => {
+      const node = this.#options.node();
+      const isLeading = node?.isServing === true && node.metadataGroup?.leadership.role === "leader";
+      const present = isLeading ? this.reportsNow : undefined;
+      return joins.reconcile(
+        isLeading ? this.#registryController.nodeRegistry : undefined,
+        (name) => present?.has(name) === true,
+      );
+    });
+  }
+
+  /** Stops the background work, and fails the open requests. It does not wait for a step in progress. */
+  close(): void {
+    this.#registryController.close();
+    void this.#joins?.close();
+    this.#planning?.close();
+    this.#control.close();
+  }
+
+  /** Closes the links. Call it after the node has stopped, since the node uses them until then. */
+  async closeLinks(): Promise<void> {
+    await this.#transport?.close();
+  }
+
+  get network(): Network {
+    return this.#opened.network;
+  }
+
+  /** The address at which other nodes reach this one. */
+  get address(): PeerAddress {
+    return this.#registryController.address;
+  }
+
+  get peers(): readonly ReachedPeer[] {
+    return this.#control.peers();
+  }
+
+  /** This node's load, for its report to the other nodes. */
+  get work(): WorkReport | undefined {
+    return this.#planning?.report;
+  }
+
+  /** The reports of this node and of all reachable peers, by name. */
+  get reportsNow(): ReadonlyMap<string, NodeReport> {
+    const own = this.#options.ownReport();
+    const reports = new Map(own === undefined ? [] : [[this.#own.name, own]]);
+    for (const { name, reachable } of this.peers) {
+      const report = reachable ? this.reports.get(name) : undefined;
+      if (report !== undefined) reports.set(name, report);
+    }
+    return reports;
+  }
+
+  /** The names of the peers to which this node has a direct link. */
+  get linked(): readonly string[] {
+    return this.#opened.peers().flatMap(({ name, reachable }) => (reachable ? [name] : []));
+  }
+
+  get bootstrapLink(): BootstrapLink {
+    const { name, initialMembers } = this.#own;
+    return {
+      name,
+      names: initialMembers,
+      send: (to, message) => this.#control.sendBootstrap(to, message),
+      onMessage: (handler) => {
+        this.#control.onBootstrap = handler;
+      },
+    };
+  }
+
+  /**
+   * Announces this node's membership, and starts answering bootstrap and join requests. Call it before waiting for a
+   * quorum, because the other members may be waiting for these answers.
+   */
+  belongTo({ cluster, node, bootstrappedWith }: ClusterMembership): void {
+    this.#registryController.bootstrappedWith = bootstrappedWith;
+    this.#registryController.cluster = cluster;
+    const { clock, settings, askLeader: ask } = this.#options;
+    const admissions = new Admissions({
+      cluster,
+      nodeRegistry: this.#registryController,
+      transport: this.#opened,
+      clock,
+      settings,
+      ask,
+    });
+    // The responder stays alive as the handler of bootstrap messages.
+    void new BootstrapResponder({
+      link: this.bootstrapLink,
+      cluster,
+      numberOf: (name) => this.#registryController.numberOf(name),
+      join: (from, request) => admissions.join(from, request),
+    });
+    this.#opened.setSelf({ name: this.#own.name, cluster, node });
+  }
+
+  /** Sends this node's report: to all peers after a change, and otherwise to the {@link reportAudience}. */
+  sendReport(hasChanged: boolean = false): void {
+    const own = this.#options.ownReport();
+    if (own === undefined) return;
+    const others = this.peers.flatMap(({ name, reachable }) => (reachable ? [name] : []));
+    const leader = own.leader === null ? undefined : this.nameOf(own.leader);
+    const audience = hasChanged ? others : reportAudience(others, leader, this.#turn++);
+    for (const name of audience) this.#control.sendReport(name, own);
+  }
+
+  /**
+   * Returns the name of a member's node from the node registry, or else from the peer's own handshake. The fallback is
+   * needed because a stopped shard 0 may lack the newest registry.
+   */
+  nameOf(member: number): string | undefined {
+    const number = nodeOf(member as MemberId);
+    const isIt = ({ node }: { readonly node: number | undefined }): boolean => node === number;
+    return (this.#registryController.nodeRegistry?.nodes.find(isIt) ?? this.peers.find(isIt))?.name;
+  }
+
+  /** Samples the load of this node and of the cluster, once the node serves. Call it a few times per second. */
+  measure(): void {
+    const node = this.#options.node();
+    const reports = (): ReadonlyMap<string, NodeReport> => this.reportsNow;
+    if (node?.isServing === true) this.#planning ??= new ClusterPlanning({ ...this.#options, node, reports });
+    this.#planning?.measure();
+  }
+
+  /** Sends a request to another node, and resolves to its answer. */
+  async ask(member: MemberId, request: { readonly type: string }): Promise<ClusterAnswer> {
+    const name = this.nameOf(member);
+    if (name === undefined) throw new QuipuError("OVERLOADED", "the cluster is starting; retry");
+    return leaderAnswerSchema.parse(await this.#control.request(name, request));
+  }
+
+  get #opened(): PeerLinks {
+    if (this.#transport === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+    return this.#transport;
+  }
+
+  #onReachable(name: string, isReachable: boolean): void {
+    const own = isReachable ? this.#options.ownReport() : undefined;
+    if (own !== undefined) this.#control.sendReport(name, own);
+  }
+}

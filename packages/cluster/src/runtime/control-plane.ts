@@ -1,0 +1,244 @@
+/**
+ * The part of a node that deals with the rest of its cluster: it bootstraps or joins the cluster, exchanges reports with
+ * the other nodes, and executes admin requests. The server and the simulator both start a node with it:
+ *
+ *     startMode.begin → start → startMode.enter → peers.belongTo → new ClusterNode, with peers.network and admits
+ */
+import { membersOf } from "@quipu/consensus";
+import { type PeerAddress, QuipuError } from "@quipu/core";
+import { type Controller, readNow, type WriteGate } from "@quipu/shard";
+import { AdminContext } from "../admin/admin-context.ts";
+import type { ClusterAnswer } from "../admin/answer.ts";
+import { type ClusterRequest, execute, type LeaderRequest } from "../admin/execute.ts";
+import { everyReport, type NodeContext } from "../peers/node-context.ts";
+import { type NodeReport, stoppedReplicas } from "../peers/node-report.ts";
+import { ShardLoads } from "../planning/shard-loads.ts";
+import { AdmittedNodes } from "../registry/admitted-nodes.ts";
+import { registryName, registryOf } from "../registry/node-registry.ts";
+import { RemovalWatch } from "../registry/removal-watch.ts";
+import type { ClusterPeers } from "./cluster-peers.ts";
+import { StartMode, type StartModeOptions } from "./start-mode.ts";
+
+export interface ControlPlaneOptions extends NodeContext, Pick<StartModeOptions, "cluster" | "shards"> {
+  /** True for an external-log node. It has no cluster to enter, so only `start` is called. */
+  readonly isExternalLog: boolean;
+  /** The version of Quipu, for reports. */
+  readonly version: string;
+  /** Refuses changes after this node was removed. */
+  readonly gate?: WriteGate | undefined;
+  /** True while the node's data directory is missing. */
+  readonly hasLostFiles: () => boolean;
+}
+
+/** The addresses at which a node serves clients. */
+export type ClientAddresses = Readonly<Record<"resp" | "http" | "cluster", PeerAddress>>;
+
+/** A node that has known no leader for this long stops counting as serving. It is longer than an election takes. */
+const leaderlessMsMax = 3_000;
+
+export class ControlPlane {
+  readonly #options: ControlPlaneOptions;
+  readonly #startMode: StartMode;
+  readonly #admitted: AdmittedNodes;
+  readonly #removal: RemovalWatch;
+  readonly #loads = new ShardLoads();
+  readonly #signal = { isStopped: false };
+  #reports: Controller | undefined;
+  /** Created at the first request of an operator. */
+  #admin: AdminContext | undefined;
+  #endpoints: ClientAddresses | undefined;
+  #isReady = false;
+  /** The monotonic time at which a leader was last known. */
+  #leaderKnownMs = Number.NEGATIVE_INFINITY;
+
+  constructor(options: ControlPlaneOptions) {
+    this.#options = options;
+    const { node, gate, clock, monitor, onFatal } = options;
+    this.#removal = new RemovalWatch(gate, { clock, monitor, onFatal });
+    this.#startMode = new StartMode({
+      ...options,
+      signal: this.#signal,
+      ownReport: () => this.report,
+      operate: (request) => this.#operateHere(request),
+      askLeader: (request) => this.#askLeader(request),
+    });
+    this.#admitted = new AdmittedNodes({
+      group: () => node()?.metadataGroup,
+      isListed: (number) => {
+        const machine = node()?.openShard?.machine;
+        const nodeRegistry = machine === undefined ? undefined : registryOf(machine);
+        return nodeRegistry?.nodes.some((each) => each.node === number) ?? false;
+      },
+      readList: async () => {
+        const handler = node()?.openShard?.handler;
+        if (handler === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+        await readNow(handler, { type: "get", ...registryName });
+      },
+    });
+  }
+
+  /** The way in which this node enters its cluster, and its name there. */
+  get startMode(): StartMode {
+    return this.#startMode;
+  }
+
+  /** Undefined if this is a single node, or has not joined its cluster yet. */
+  get peers(): ClusterPeers | undefined {
+    return this.#startMode.clusterPeers;
+  }
+
+  /** The reason why this node is no longer a member. Undefined if it still is one, as far as it knows. */
+  get removal(): string | undefined {
+    return this.#removal.text;
+  }
+
+  /** True if this node, as the leader, may make the node with this number a member. */
+  admits(node: number): boolean {
+    return this.#admitted.admits(node);
+  }
+
+  /** Starts the reports to the other nodes. */
+  start(): void {
+    const { clock, node } = this.#options;
+    this.#reports = everyReport(this.#options, "node reports", () => {
+      this.#loads.measure(clock.monotonicMs(), node()?.openShards?.commandsAnswered ?? new Map());
+      this.#admitted.follow();
+      this.#removal.check(this.#startMode.name, node(), this.isServing, this.peers?.reports.values() ?? []);
+      this.peers?.sendReport();
+      this.peers?.measure();
+    });
+  }
+
+  /** Stops the background work, and cancels any wait for other nodes. The links stay open for the node's last messages. */
+  close(): void {
+    this.#signal.isStopped = true;
+    void this.#reports?.close();
+    this.#removal.close();
+    this.peers?.close();
+  }
+
+  /** Closes the links. Call it after the node has stopped. */
+  async closeLinks(): Promise<void> {
+    // A node that was joining may have opened its links after `close`.
+    this.close();
+    await this.peers?.closeLinks();
+  }
+
+  /** Tells the other nodes at once where this node serves clients, and whether it is ready for them. */
+  announce(endpoints: ClientAddresses, isReady: boolean): void {
+    this.#endpoints = endpoints;
+    this.#isReady = isReady;
+    this.peers?.sendReport(true);
+  }
+
+  /**
+   * True if the node can take requests. False if it has had no leader for a while or is not a member, so that load
+   * balancers avoid it.
+   */
+  get isServing(): boolean {
+    const node = this.#options.node();
+    if (node?.isServing !== true || node.logProblem !== undefined) return false;
+    if (this.#options.hasLostFiles()) return false;
+    const { view } = node;
+    if (view === undefined) return this.#options.isExternalLog;
+    const nowMs = this.#options.clock.monotonicMs();
+    if (node.knowsLeaders) this.#leaderKnownMs = nowMs;
+    return nowMs - this.#leaderKnownMs < leaderlessMsMax && membersOf(view.configuration).includes(view.member);
+  }
+
+  /** This node's report. Undefined until its log is open and it has announced its addresses. */
+  get report(): NodeReport | undefined {
+    const { version, settings, monitor, cluster } = this.#options;
+    const [node, endpoints, isReady, peer] = [
+      this.#options.node(),
+      this.#endpoints,
+      this.#isReady,
+      this.peers?.address,
+    ];
+    if (node === undefined || endpoints === undefined) return undefined;
+    const { isServing } = this;
+    const differing = settings?.differing ?? [];
+    const failing = monitor?.status.filter(({ needsAttention }) => needsAttention).map(({ name }) => name) ?? [];
+    const { openShard: shard, openShards: shards, view } = node;
+    if (shard === undefined || shards === undefined || view === undefined) return undefined;
+    // A server that listens on all addresses is reported with the host that the other nodes already know.
+    const reachableAt = ({ host, port }: PeerAddress): PeerAddress => {
+      const isEvery = host === "0.0.0.0" || host === "::";
+      return { host: isEvery && peer !== undefined ? peer.host : host, port };
+    };
+    return {
+      version,
+      member: view.member,
+      incarnation: shard.status.identity?.incarnation ?? 0,
+      ready: isReady && isServing,
+      phase: (shards.all().find((each) => !each.isServing) ?? shard).status.phase,
+      role: view.role,
+      term: view.term,
+      leader: view.leader ?? null,
+      members: [...membersOf(view.configuration)],
+      appliedPosition: shard.machine.appliedLsn,
+      committedPosition: view.committedPosition,
+      loads: this.#loads.perSecond,
+      unserved: shards.map.shards.filter((each) => !isReady || shards.find(each)?.isServing !== true),
+      stopped: stoppedReplicas(node),
+      leads: shards.map.shards.flatMap((each) => {
+        const { role, term } = node.leadershipOf(each);
+        return role === "leader" && node.placements?.of(each) !== undefined ? [[each, term] as const] : [];
+      }),
+      chainVersionsReached: node.chainVersionsReached,
+      links: this.peers?.linked ?? [],
+      differing: differing.length === 0 ? undefined : differing,
+      failing: failing.length === 0 ? undefined : failing,
+      labels: cluster?.labels ?? [],
+      work: this.peers?.work,
+      resp: reachableAt(endpoints.resp),
+      http: reachableAt(endpoints.http),
+      peer,
+      cluster: reachableAt(endpoints.cluster),
+    };
+  }
+
+  /** Executes an operator's request: on the leader of the cluster, or here if this node has no cluster. */
+  operate(request: ClusterRequest): Promise<ClusterAnswer> {
+    return this.#options.isExternalLog ? this.#operateHere(request) : this.#askLeader(request);
+  }
+
+  async #askLeader(request: LeaderRequest): Promise<ClusterAnswer> {
+    const view = this.#options.node()?.view;
+    if (view === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+    const removal = this.#removal.text;
+    if (removal !== undefined) throw new QuipuError("INVALID_ARGUMENT", `${removal}. Ask another node of the cluster`);
+    if (view.clusterLeader === undefined)
+      throw new QuipuError("NOQUORUM", "the cluster has no leader at present; retry");
+    if (this.peers === undefined || view.clusterLeader === view.member) return this.#operateHere(request);
+    return await this.peers.ask(view.clusterLeader, request);
+  }
+
+  async #operateHere(request: LeaderRequest): Promise<ClusterAnswer> {
+    const { clock, log, isExternalLog, cluster, failpoints } = this.#options;
+    const node = this.#options.node();
+    // A node may lead the metadata group before its shards are open.
+    if (node?.openShards === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+    log.info({ request }, "an operator asks");
+    this.#admin ??= new AdminContext({
+      ...{ node, clock, failpoint: failpoints?.cluster },
+      kind: isExternalLog ? "external-log" : cluster === undefined ? "single" : "cluster",
+      reports: () => this.peers?.reports.values() ?? [],
+      // Operations pass on only the request that they were given.
+      askLeader: (each) => this.#askLeader(each as LeaderRequest),
+      peers: {
+        nameOf: (member) => (member === node.member ? this.#startMode.name : this.peers?.nameOf(member)),
+        ask: (member, each) => this.peers?.ask(member, each),
+      },
+    });
+    try {
+      return await execute(request, this.#admin);
+    } catch (error) {
+      // The node that has forwarded the request gets only the message, so the stack has to be logged here.
+      if (error instanceof Error && !(error instanceof QuipuError)) {
+        log.error({ request, error: error.stack }, "a bug has ended an operator's request. Please report it");
+      }
+      throw error;
+    }
+  }
+}

@@ -1,0 +1,235 @@
+/**
+ * Decides how a process becomes a node of a cluster, from its settings and its data directory:
+ *
+ *     no cluster settings            runs as a single node, which no other node can join
+ *     a member's data directory      restarts as that member, which knows where its peers are
+ *     --cluster-peers                bootstraps a cluster together with the other listed nodes
+ *     --join                         joins the cluster of the node at that address
+ *     only the cluster secret        bootstraps a cluster of one node, which others can join
+ */
+import {
+  type Disk,
+  formatAddress,
+  isLoopback,
+  type KeyValueStore,
+  newJoiningName,
+  type PeerAddress,
+  QuipuError,
+} from "@quipu/core";
+import { featureLevelMax } from "@quipu/state";
+import { prepareAlone } from "../bootstrap/alone.ts";
+import { joinCluster, type JoinClusterOptions, requireSameCluster } from "../bootstrap/join.ts";
+import type { JoiningLink } from "../bootstrap/joining.ts";
+import { type KnownDirectory, readKnownDirectory } from "../bootstrap/known-directory.ts";
+import type { ClusterMembership } from "../bootstrap/membership.ts";
+import { prepareCluster } from "../bootstrap/prepare.ts";
+import type { KnownCluster } from "../metadata/known-cluster.ts";
+import { ControlChannel } from "../peers/control-channel.ts";
+import type { ClusterOptions, NodeContext, OwnClusterSettings } from "../peers/node-context.ts";
+import { ClusterPeers, type ClusterPeersOptions } from "./cluster-peers.ts";
+
+export interface StartModeOptions extends ClusterPeersOptions {
+  /** Undefined for a single node. */
+  readonly cluster: ClusterOptions | undefined;
+  /** The value of --shards, or undefined if it was not given. */
+  readonly shards: number | undefined;
+  /** Cancels any wait for other nodes. */
+  readonly signal: { readonly isStopped: boolean };
+}
+
+/** The default name of the first node of a cluster. */
+const firstName = "n1";
+
+function refuse(message: string): QuipuError {
+  return new QuipuError("INVALID_CONFIGURATION", message);
+}
+
+export class StartMode {
+  /** Undefined if this is a single node, or has not joined its cluster yet. */
+  clusterPeers: ClusterPeers | undefined;
+  readonly #options: StartModeOptions;
+  #own: OwnClusterSettings | undefined;
+  #directory: KnownDirectory = { identity: undefined, name: undefined, cluster: undefined };
+
+  constructor(options: StartModeOptions) {
+    this.#options = options;
+  }
+
+  get name(): string {
+    return this.#own?.name ?? this.#options.cluster?.name ?? firstName;
+  }
+
+  /** The peer addresses of the nodes that were known at the start, by name. */
+  get listed(): ReadonlyMap<string, PeerAddress | undefined> {
+    return this.#own?.peers ?? new Map([[this.name, undefined]]);
+  }
+
+  /**
+   * True if the node bootstraps a cluster together with other nodes. Its log then needs a replicated engine from the
+   * start.
+   */
+  get bootstrapsWithOthers(): boolean {
+    return (this.#own?.initialMembers.length ?? 0) > 1;
+  }
+
+  /**
+   * Connects to the other nodes, if they are known. It needs only the lock of the data directory, not the open store.
+   */
+  async begin(disk: Disk): Promise<void> {
+    const { cluster } = this.#options;
+    if (cluster === undefined) return;
+    this.#directory = await readKnownDirectory(disk);
+    const own = this.#ownSettings(cluster);
+    if (own !== undefined) await this.#open(cluster, own);
+  }
+
+  /** Bootstraps, joins or resumes the membership, and resolves when the node may start. It may wait for other nodes. */
+  async enter(disk: Disk, store: KeyValueStore): Promise<ClusterMembership> {
+    const { cluster, clock, random, onFatal, onWaiting, signal, failpoints } = this.#options;
+    const common = { disk, store, random, onFatal };
+    if (cluster === undefined) return await prepareAlone(common);
+    const options = { ...common, clock, onWaiting, signal };
+    const { clusterPeers } = this;
+    if (clusterPeers === undefined) return await this.#join(cluster, options);
+    await this.#checkSeeds(cluster, options);
+    return await prepareCluster({ ...options, link: clusterPeers.bootstrapLink, failpoint: failpoints?.bootstrap });
+  }
+
+  async #join(
+    cluster: ClusterOptions,
+    options: Omit<JoinClusterOptions, "link" | "request">,
+  ): Promise<ClusterMembership> {
+    const { cluster: before, name } = this.#directory;
+    const remembered = before?.nodes.filter((node) => node.name !== before.name) ?? [];
+    const joining = await openJoiningLink(this.#options, cluster.listen, [...cluster.join, ...remembered]);
+    try {
+      const request = {
+        name: cluster.name ?? name ?? null,
+        host: cluster.advertise?.host ?? null,
+        port: cluster.advertise?.port ?? cluster.listen.port,
+        labels: cluster.labels,
+        featureLevelMax,
+        shards: this.#options.shards ?? null,
+        settings: this.#options.settings?.forJoining,
+      };
+      const { membership, known } = await joinCluster({ ...options, link: joining.link, request });
+      await joining.close();
+      await this.#open(cluster, this.#settingsOf(cluster, known.name, known));
+      return membership;
+    } finally {
+      await joining.close();
+    }
+  }
+
+  /** Checks that the --join addresses belong to the same cluster as the data directory. */
+  async #checkSeeds(cluster: ClusterOptions, options: Omit<JoinClusterOptions, "link" | "request">): Promise<void> {
+    const { identity, cluster: known } = this.#directory;
+    const addresses = known?.nodes.map(formatAddress) ?? [];
+    const isKnown = cluster.join.some((seed) => addresses.includes(formatAddress(seed)));
+    if (identity === undefined || cluster.join.length === 0 || isKnown) return;
+    // Listen on a temporary port, since the peer port is in use for the connections to the known nodes.
+    const asking = await openJoiningLink(this.#options, { host: "127.0.0.1", port: 0 }, cluster.join);
+    try {
+      await requireSameCluster({ ...options, link: asking.link }, this.name, identity.cluster);
+    } finally {
+      await asking.close();
+    }
+  }
+
+  /**
+   * Combines the settings with what the data directory knows. Returns undefined if the node has to join its cluster
+   * first.
+   */
+  #ownSettings(cluster: ClusterOptions): OwnClusterSettings | undefined {
+    const { identity, cluster: known, name } = this.#directory;
+    const hasList = cluster.peers.size > 0;
+    if (identity === undefined && !hasList && (cluster.join.length > 0 || known !== undefined)) return undefined;
+    const isAlone = identity?.initialMembers.length === 1 && (known?.nodes.length ?? 1) === 1;
+    if (isAlone && !hasList && cluster.join.length > 0) {
+      const advice = "Start this node with an empty --data, or without --join, and let the other nodes join it";
+      throw refuse(`the data directory has counters of its own, which would be lost in another cluster. ${advice}`);
+    }
+    if (name !== undefined && cluster.name !== undefined && name !== cluster.name) {
+      const text = `the data directory is that of ${name}, not of ${cluster.name}`;
+      throw refuse(`${text}: start it with --name ${name}, or use another --data`);
+    }
+    return this.#settingsOf(cluster, name ?? cluster.name ?? firstName, known);
+  }
+
+  #settingsOf(cluster: ClusterOptions, name: string, known: KnownCluster | undefined): OwnClusterSettings {
+    const { listen, labels } = cluster;
+    const before = known?.nodes.find((node) => node.name === name)?.host;
+    const own = cluster.advertise ?? {
+      host: guessHost(listen.host, before, this.#options.machine.ownHosts()),
+      port: listen.port,
+    };
+    const nodes = known?.nodes.map(({ name: each, host, port }) => [each, { host, port }] as const) ?? [];
+    const peers = new Map([...nodes, ...cluster.peers, [name, own] as const]);
+    const initialMembers = cluster.peers.size > 0 ? [...cluster.peers.keys()].sort() : [name];
+    return { name, peers, initialMembers, labels };
+  }
+
+  async #open(cluster: ClusterOptions, own: OwnClusterSettings): Promise<void> {
+    this.#own = own;
+    const clusterPeers = new ClusterPeers(this.#options, own);
+    await clusterPeers.open(cluster.listen);
+    this.clusterPeers = clusterPeers;
+  }
+}
+
+/**
+ * Returns the host to advertise. `bind` is the address that the node listens on, and `before` the host that it had at
+ * its last start. `hosts` are the machine's addresses.
+ */
+function guessHost(bind: string, before: string | undefined, hosts: readonly string[]): string {
+  if (bind !== "0.0.0.0" && bind !== "::") return bind;
+  // Keep the previous host, which another node has seen or the operator has chosen, unless it is an IP address that
+  // this machine no longer has.
+  const isStale = before !== undefined && /^[\d.]+$|:/.test(before) && !isLoopback(before) && !hosts.includes(before);
+  if (before !== undefined && !isStale) return before;
+  return hosts[0] ?? "127.0.0.1";
+}
+
+/**
+ * Opens the temporary connections of a joining node: to the seed addresses that it was given, and from the seeds back to
+ * it. Rejects with PORT_IN_USE or INVALID_CONFIGURATION.
+ */
+async function openJoiningLink(
+  { machine, clock, random }: NodeContext,
+  listen: PeerAddress,
+  seeds: readonly PeerAddress[],
+): Promise<{ readonly link: JoiningLink; close(): Promise<void> }> {
+  // The cluster assigns the node's name, so until then the node connects under a unique temporary one.
+  const name = newJoiningName(random);
+  const control = new ControlChannel(name, { clock, random });
+  const transport = await machine.openLinks({
+    self: { name, cluster: 0, node: 0 },
+    listen,
+    peers: new Map(seeds.map((seed) => [formatAddress(seed), seed])),
+    onControl: (from, message) => control.receive(from, message),
+    admit: () => undefined,
+    acceptsAnyName: true,
+  });
+  control.attach(transport);
+  const link: JoiningLink = {
+    seeds: [...new Set(seeds.map(formatAddress))],
+    send: (seed, message) => control.sendBootstrap(seed, message),
+    onMessage: (handler) => {
+      control.onBootstrap = handler;
+    },
+    problemOf: (seed) => {
+      const problem = transport.peers().find((peer) => peer.name === seed)?.problem;
+      if (problem === undefined) return undefined;
+      const text = problem.replaceAll(name, "this node");
+      return {
+        text,
+        isRefusal: /^refused: |^wrong cluster secret|^no common version|^the other node uses TLS/.test(text),
+      };
+    },
+  };
+  const close = async (): Promise<void> => {
+    control.close();
+    await transport.close();
+  };
+  return { link, close };
+}

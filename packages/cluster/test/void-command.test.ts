@@ -1,0 +1,84 @@
+/** The leader voids a command only if every member answers that it has not applied it. */
+import type { ClusterNode } from "@quipu/cluster";
+import { emptyConfiguration, type MemberId, memberOf } from "@quipu/consensus";
+import { QuipuError } from "@quipu/core";
+import { expect, test } from "vitest";
+import type { ReplicaProgress } from "../src/admin/answer.ts";
+import { voidCommandInCluster, voidCommandInService } from "../src/admin/void-command.ts";
+
+const stoppedAt = (position: number, command: string | null): ReplicaProgress => {
+  const what = command === null ? "the removal of expired entries" : `command ${command} (add)`;
+  return { phase: "failed", position, stopped: { shard: 1, position: String(position), command, what } };
+};
+const stopped = stoppedAt(7, "7/2");
+
+/** The leader has no replica of the shard. `others`: their answers; undefined: none. */
+async function tryVoid(others: readonly (ReplicaProgress | undefined)[], acceptLoss = true): Promise<string> {
+  const voters = [1, ...others.map((_, at) => at + 2)].map((number) => memberOf(number, 1));
+  let writes = 0;
+  const node = {
+    view: { member: voters[0], configuration: { ...emptyConfiguration, voters } },
+    openShards: { find: () => undefined },
+    metadata: { get: () => Promise.resolve(undefined), compareAndSet: () => Promise.resolve(++writes > 0) },
+  } as unknown as ClusterNode;
+  const members = {
+    nameOf: (member: MemberId) => `n${voters.indexOf(member) + 1}`,
+    ask(member: MemberId) {
+      const progress = others[voters.indexOf(member) - 1];
+      return progress === undefined ? Promise.reject(new Error("gone")) : Promise.resolve({ text: "", progress });
+    },
+  };
+  const text = await voidCommandInCluster(
+    node,
+    { type: "voidCommand", shard: 1, command: "7/2", acceptLoss },
+    members,
+  ).then(
+    (answer) => answer.text,
+    (error: unknown) => String(error),
+  );
+  expect(writes).toBe(text.includes("is voided") ? 1 : 0);
+  return text;
+}
+
+test.each([
+  ["all have stopped there", [stopped, stopped], "is voided"],
+  ["one waits for its first copy", [stopped, { phase: "fetching", position: 0 }], "is voided"],
+  ["one has stopped earlier", [stopped, stoppedAt(5, "5/0")], "is voided"],
+  ["one does not answer", [stopped, undefined], "no answer from n3"],
+  ["one has applied it", [stopped, { phase: "serving", position: 7 }], "n3 may have applied"],
+  ["one has stopped later in the record", [stopped, stoppedAt(7, "7/3")], "n3 may have applied"],
+  ["one is on its way there", [stopped, { phase: "replaying", position: 3 }], "n3 has not come to the command"],
+  ["it is another command", [stoppedAt(9, "9/0")], "not at command 7/2"],
+  ["it is an expiry", [stoppedAt(7, null)], "install a version of Quipu that fixes the bug"],
+  ["nothing has stopped", [{ phase: "serving", position: 9 }], "no replica of shard 1 is stopped"],
+])("%s", async (_, others, text) => {
+  expect(await tryVoid(others)).toContain(text);
+});
+
+test("without --accept-loss nothing is stored", async () => {
+  expect(await tryVoid([stopped], false)).toContain("repeat with --accept-loss");
+});
+
+test.each([
+  ["the decision", "retire"],
+  ["the retirement", "nothing"],
+])("in front of a service, an error in storing %s says that nodes may be retired", async (_, stored) => {
+  const done: string[] = [];
+  const away = (): Promise<never> => Promise.reject(new QuipuError("NOQUORUM", "etcd has no leader"));
+  const failure = { position: 7, place: { lsn: 7, command: 2 }, what: "command 7/2 (add)" };
+  const replica = { failure, status: { phase: "failed", appliedLsn: 7 } };
+  const node = {
+    openShards: { find: () => replica, entries: () => [[0, replica]] },
+    stopReports: {
+      notStoppedAt: () => Promise.resolve([2, 3]),
+      retire: () => (stored === "retire" ? Promise.resolve(void done.push("retire")) : away()),
+      registers: { get: () => Promise.resolve(void done.push("decide")), compareAndSet: away },
+    },
+  } as unknown as ClusterNode;
+  const request = { type: "voidCommand", shard: 0, command: "7/2", acceptLoss: true, othersAreLost: true } as const;
+  await expect(voidCommandInService(node, request)).rejects.toMatchObject({
+    code: "NOQUORUM",
+    message: expect.stringMatching(/^etcd has no leader.*node 2, 3 may be given up already.*Repeat/),
+  });
+  expect(done).toEqual(stored === "retire" ? ["retire", "decide"] : []);
+});
