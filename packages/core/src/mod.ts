@@ -6,6 +6,14 @@ export * as codec from "./codec.ts";
 export type { Codec } from "./codec.ts";
 export { DurationHistogram } from "./duration-histogram.ts";
 export {
+  engineDescriptions,
+  type EngineName,
+  engineNames,
+  isServiceEngine,
+  type ServiceEngineName,
+  serviceEngineNames,
+} from "./engine-names.ts";
+export {
   errorCatalogue,
   type ErrorCode,
   type ErrorDescription,
@@ -30,8 +38,20 @@ export {
 export { invariant, InvariantViolation, unreachable } from "./invariant.ts";
 export { type Lsn, lsn } from "./lsn.ts";
 export { nodeVersionMin, nodeVersionProblem } from "./node-version.ts";
+export {
+  clusterNodesMax,
+  formatAddress,
+  isJoiningName,
+  isLoopback,
+  isSameAddress,
+  labelsMax,
+  namePattern,
+  newJoiningName,
+  type PeerAddress,
+} from "./nodes.ts";
 export { NumberMap } from "./number-map.ts";
 export { NumberQueue } from "./number-queue.ts";
+export type { PeerLinks, PeerLinksOptions, PeerSelf, PeerStatus, Traffic } from "./peer-links.ts";
 export {
   type Clock,
   type Disk,
@@ -40,6 +60,7 @@ export {
   type KeyValueBatch,
   type KeyValueStore,
   type KeyValueView,
+  type Logger,
   type Network,
 } from "./ports.ts";
 export { type Random, SeededRandom } from "./random.ts";

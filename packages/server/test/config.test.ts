@@ -1,12 +1,11 @@
 /** Configuration: precedence, errors with reasons, tokens, public binds. */
-import path from "node:path";
 import { chmodSync, rmSync, writeFileSync } from "node:fs";
-import { QuipuError } from "@quipu/core";
+import path from "node:path";
+import { isLoopback, QuipuError } from "@quipu/core";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { describe, expect, test } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
-import { isLoopback } from "../src/config/loopback.ts";
 import type { Configuration } from "../src/config/settings.ts";
 import { type ConfigurationFile, readConfigurationFile } from "../src/config/sources.ts";
 

@@ -33,7 +33,7 @@ export type {
   ReplicaFailpoint,
   ShardFailpoint,
 } from "./common/failpoint.ts";
-export { Controller, ControllerMonitor, type ControllerStatus } from "./common/controller.ts";
+export { Controller, type ControllerContext, ControllerMonitor, type ControllerStatus } from "./common/controller.ts";
 export { EventReader } from "./events/event-reader.ts";
 export { type ChangeEvent, type EventQuery, parsePositions, type ReadEvent } from "./events/event.ts";
 export { KeyEvents, type WatchedShards } from "./events/key-events.ts";
@@ -69,6 +69,7 @@ export {
   type ShardSummary,
   summariesOf,
 } from "./requests/caller.ts";
+export { type Answer, readNow, submit } from "./requests/promise-caller.ts";
 export { StableHandler } from "./requests/stable-handler.ts";
 export { searchElsewhere, type SearchResult, searchShard, type ShardSearch } from "./requests/shard-search.ts";
 export type { ShardSet } from "./requests/shard-set.ts";

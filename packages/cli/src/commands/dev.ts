@@ -1,7 +1,7 @@
 /** `quipu dev`: runs a cluster on this machine, for development. */
+import { engineNames } from "@quipu/core";
 import { shardsMax } from "@quipu/routing";
 import { Command, Option } from "commander";
-import { engineNames } from "quipudb/config/engine-names";
 import { wholeNumber } from "./output.ts";
 import type { DevOptions } from "./run-dev.ts";
 

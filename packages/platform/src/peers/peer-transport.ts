@@ -3,7 +3,19 @@
  * control messages to nodes by name. docs/design/consensus.md#peer-transport explains the design.
  */
 import type { AddressInfo, Server, Socket } from "node:net";
-import { type Clock, invariant, type Network, QuipuError, type Random } from "@quipu/core";
+import {
+  type Clock,
+  invariant,
+  type Network,
+  type PeerAddress,
+  type PeerLinks,
+  type PeerLinksOptions,
+  type PeerSelf,
+  type PeerStatus,
+  QuipuError,
+  type Random,
+  type Traffic,
+} from "@quipu/core";
 import { startTicks } from "@quipu/log";
 import {
   decodeControl,
@@ -33,55 +45,25 @@ import {
 } from "./limits.ts";
 import type { LinkContext } from "./link-context.ts";
 import { OutgoingLink, type OutgoingOwner } from "./outgoing-link.ts";
-import { newTraffic, type PeerAddress, type PeerStatus, type Traffic } from "./peer-status.ts";
+import { newTraffic } from "./peer-connection.ts";
 import { RefusalLog } from "./refusal-log.ts";
 import { createPeerServer, describeFailure, type PeerTlsSettings } from "./tls.ts";
 
-export type { PeerAddress, PeerStatus } from "./peer-status.ts";
 export type { PeerTlsSettings } from "./tls.ts";
 
-/** This node's current identity, which it sends at the start of every link. */
-export interface PeerSelf {
-  /** `[A-Za-z0-9][A-Za-z0-9._-]{0,62}` */
-  readonly name: string;
-  /** The id of the cluster, or 0 if the node is not in one yet. */
-  readonly cluster: number;
-  /** The number of the node, or 0 if it has none yet. */
-  readonly node: number;
-}
-
-export interface PeerTransportOptions {
-  readonly self: PeerSelf;
+export interface PeerTransportOptions extends PeerLinksOptions {
   /** Content of the cluster's secret file, trimmed; at least 16 bytes. */
   readonly secret: Uint8Array;
-  /** Port 0 chooses a free port. */
-  readonly listen: PeerAddress;
-  /** The other nodes, by name. */
-  readonly peers: ReadonlyMap<string, PeerAddress>;
-  readonly tls?: PeerTlsSettings;
+  readonly tls?: PeerTlsSettings | undefined;
   readonly clock: Clock;
   readonly random: Random;
   readonly log: Log;
   /** For tests: other protocol versions. */
   readonly protocol?: { readonly min: number; readonly max: number };
   readonly settings?: Partial<PeerSettings>;
-  /** Called with a JSON value of at most 16 KiB from a connected node. Must not throw. */
-  readonly onControl: (from: string, message: unknown) => void;
-  /** Called when this node's link to another node goes up or down. */
-  readonly onReachable?: (name: string, isReachable: boolean) => void;
-  /**
-   * Returns why a node with this identity is refused, or undefined. Without this function, only nodes in `peers` are
-   * accepted.
-   */
-  readonly admit?: (hello: PeerSelf) => string | undefined;
-  /**
-   * True if the names in `peers` only stand for addresses, at which any node may answer. Used by a node that joins a
-   * cluster.
-   */
-  readonly acceptsAnyName?: boolean;
 }
 
-export class PeerTransport {
+export class PeerTransport implements PeerLinks {
   readonly network: Network;
   readonly #options: PeerTransportOptions;
   readonly #settings: PeerSettings;

@@ -3,65 +3,20 @@
  * finds them.
  */
 import { readFileSync, statSync } from "node:fs";
-import type { Random } from "@quipu/core";
-import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
+import type { ClusterOptions } from "@quipu/cluster";
+import { clusterNodesMax, formatAddress, isJoiningName, labelsMax, namePattern, type PeerAddress } from "@quipu/core";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { invalidConfiguration } from "./value-types.ts";
 
-/**
- * The valid node names: letters, digits, dots, dashes and underscores. Names appear in flags, file names, logs and
- * metrics.
- */
-export const namePattern: RegExp = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
-
-/** The prefix of the temporary names of joining nodes. */
-const joiningPrefix = "joining-";
-
-/** The maximum number of nodes in a cluster, which is as many as a group's configuration can hold. */
-export const clusterNodesMax = 128;
-
 /** The minimum size of the cluster secret. A shorter one could be guessed by brute force. */
 const secretBytesMin = 16;
 
-/** The settings of the connections between nodes. */
-export interface LinkSettings {
-  readonly listen: PeerAddress;
+/** The cluster settings that a process was started with. */
+export interface ClusterSettings extends ClusterOptions {
   readonly secret: Uint8Array;
   /** Undefined if the nodes connect without TLS. */
   readonly tls: CertificateFiles | undefined;
-}
-
-/** The cluster settings that a process was started with. */
-export interface ClusterSettings extends LinkSettings {
-  /** The node's name. If undefined, it comes from the data directory, or the cluster chooses one. */
-  readonly name: string | undefined;
-  /** The peer addresses of the initial members, by name. Empty without --cluster-peers. */
-  readonly peers: ReadonlyMap<string, PeerAddress>;
-  /** The addresses of the nodes through which a node with an empty data directory joins. */
-  readonly join: readonly PeerAddress[];
-  /** The address at which other nodes reach this one. If undefined, the node works it out. */
-  readonly advertise: PeerAddress | undefined;
-  /** The node's labels as `key=value`, sorted. */
-  readonly labels: readonly string[];
-}
-
-/** The cluster settings of a node whose name and address have been determined. */
-export interface OwnClusterSettings extends LinkSettings {
-  readonly name: string;
-  /** The peer addresses of all nodes known at the start, including this one, by name. */
-  readonly peers: ReadonlyMap<string, PeerAddress>;
-  /** The sorted names of the nodes that bootstrap the cluster together. Without --cluster-peers, only this node. */
-  readonly initialMembers: readonly string[];
-  readonly labels: readonly string[];
-}
-
-export function newJoiningName(random: Pick<Random, "uint32">): string {
-  return `${joiningPrefix}${random.uint32().toString(16)}`;
-}
-
-export function isJoiningName(name: string): boolean {
-  return name.startsWith(joiningPrefix);
 }
 
 export function parseNodeName(text: string, where: string): string {
@@ -99,7 +54,6 @@ export function parseAdvertised(text: string, where: string): AdvertisedAddress 
 }
 
 const labelPattern = /^[A-Za-z0-9][A-Za-z0-9._/-]{0,62}=[A-Za-z0-9._/-]{1,63}$/;
-export const labelsMax = 16;
 
 /** Parses `key=value,key=value`, with each key at most once. Returns the labels sorted. */
 export function parseLabels(list: string, where: string): readonly string[] {
@@ -141,10 +95,6 @@ export function parsePeers(text: string, where: string): ReadonlyMap<string, Pee
   if (peers.size > clusterNodesMax)
     throw invalidConfiguration(`${where}: ${peers.size} nodes, at most ${clusterNodesMax}`);
   return peers;
-}
-
-export function formatAddress({ host, port }: PeerAddress): string {
-  return `${host.includes(":") ? `[${host}]` : host}:${port}`;
 }
 
 /**

@@ -1,11 +1,8 @@
 /** Combines the values of settings into a {@link Configuration}, and refuses combinations that make no sense. */
-import { QuipuError } from "@quipu/core";
-import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
+import { isLoopback, isServiceEngine, type PeerAddress, QuipuError, serviceEngineNames } from "@quipu/core";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
 import { type ClusterSettings, readSecret, readSecretFile } from "./cluster-settings.ts";
-import { isServiceEngine, serviceEngineNames } from "./engine-names.ts";
-import { isLoopback } from "./loopback.ts";
 import { endpointExamples, endpointsOf, type ServiceSettings } from "./service-settings.ts";
 import { type Configuration, type SettingName, settings, type SettingValues } from "./settings.ts";
 import { type ConfigurationSources, type Given, readValues } from "./sources.ts";

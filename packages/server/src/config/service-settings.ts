@@ -1,6 +1,6 @@
 /** A node's settings for the etcd, ZooKeeper or PostgreSQL that stores a log. */
+import { type EngineName, isServiceEngine, type ServiceEngineName } from "@quipu/core";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
-import { type EngineName, isServiceEngine, type ServiceEngineName } from "./engine-names.ts";
 
 export interface ServiceSettings {
   /**

@@ -3,8 +3,8 @@
  * a cluster shares and docs/reference/settings.md all derive from it. The row `resp-port` is the flag `--resp-port`, the
  * variable `QUIPU_RESP_PORT`, the YAML key `resp-port` and the field `respPort` of {@link Configuration}.
  */
+import { type EngineName, engineNames, type PeerAddress } from "@quipu/core";
 import { clientsMaxDefault } from "@quipu/platform/connections/client-slots";
-import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
 import { type LogLevel, logLevels } from "@quipu/platform/process/log";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
 import { shardsMax } from "@quipu/routing";
@@ -19,7 +19,6 @@ import {
   parsePeerAddress,
   parsePeers,
 } from "./cluster-settings.ts";
-import { type EngineName, engineNames } from "./engine-names.ts";
 import type { ServiceSettings } from "./service-settings.ts";
 import {
   checked,

@@ -1,8 +1,9 @@
 /** /v1/transactions: changes several counters, all or none. */
 import { createHash } from "node:crypto";
+import type { Plan } from "@quipu/cluster";
 import { invariant } from "@quipu/core";
 import { replyText, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
-import type { RequestHandler } from "@quipu/shard";
+import { type RequestHandler, submit } from "@quipu/shard";
 import {
   type Condition,
   fingerprintOf,
@@ -12,11 +13,9 @@ import {
   ownedId,
   type TransactionCommand,
 } from "@quipu/state";
-import type { Plan } from "@quipu/state/redis";
 import { problems } from "../clients/http-problem.ts";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
 import { errorOf, unexpected } from "../common/outcome-error.ts";
-import { submit } from "../common/promise-caller.ts";
 import { type PlannedReply, plannedReplyOf, writeReplies } from "../resp/base/planned-reply.ts";
 import { namingHandler } from "../users/naming-handler.ts";
 import type { User } from "../users/rights.ts";

@@ -3,8 +3,8 @@
  * node reports only what it knows itself. No label grows with the number of keys, clients or paths, because each value
  * of a label creates a new time series.
  */
+import type { PeerStatus } from "@quipu/core";
 import type { ClientSlots } from "@quipu/platform/connections/client-slots";
-import type { PeerStatus } from "@quipu/platform/peers/peer-status";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import type { ClientMemory } from "../clients/client-memory.ts";
 import type { ServerStatistics } from "../resp/base/statistics.ts";

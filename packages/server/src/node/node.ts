@@ -2,7 +2,7 @@
  * Opens and closes a node: its runtime, and its RESP and HTTP servers. The lower layers are opened first and closed
  * last.
  */
-import { DiskError, QuipuError, withTimeout } from "@quipu/core";
+import { DiskError, isLoopback, QuipuError, withTimeout } from "@quipu/core";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { type NodePorts, nodePorts } from "@quipu/platform/ports/node-ports";
 import { Closers } from "@quipu/platform/process/closers";
@@ -11,23 +11,22 @@ import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { clientsWithoutTls } from "@quipu/platform/tls/tls-listener";
 import { type ControllerMonitor, defaultReplicaLimits, KeyEvents, machinesOf, WriteGate } from "@quipu/shard";
 import { defaultLimits } from "@quipu/state";
-import { loggingMonitor } from "../cluster/node-warnings.ts";
-import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { possibleClients, shareClients, type SharedClients } from "../clients/shared-clients.ts";
-import { isLoopback } from "../config/loopback.ts";
+import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
+import { loggingMonitor } from "../cluster/node-warnings.ts";
 import type { Configuration } from "../config/settings.ts";
-import { type RuntimeOptions, gatherMsMax } from "../runtime/runtime-start.ts";
-import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import { DirectoryWatch } from "../data-directory/directory-watch.ts";
 import { HeldPort } from "../http/held-port.ts";
 import type { HttpServerOptions } from "../http/http-server.ts";
-import type { ClientFigures } from "../metrics/metric-table.ts";
 import { DiskUsage } from "../metrics/disk-usage.ts";
+import type { ClientFigures } from "../metrics/metric-table.ts";
 import { Metrics } from "../metrics/metrics.ts";
-import { openStandbyRuntime, requireNoStandby } from "../standby/standby-runtime.ts";
-import { PromotionWatch } from "../standby/promotion-watch.ts";
 import { keepRules } from "../rules/keep-rules.ts";
+import type { NodeRuntime } from "../runtime/node-runtime.ts";
+import { type RuntimeOptions, gatherMsMax } from "../runtime/runtime-start.ts";
 import { SettingsController } from "../shared-settings/settings-controller.ts";
+import { PromotionWatch } from "../standby/promotion-watch.ts";
+import { openStandbyRuntime, requireNoStandby } from "../standby/standby-runtime.ts";
 import type { ListenAddress, NodeEndpoints, NodeStatus } from "../status/node-status.ts";
 import { LimitController } from "../users/limit-controller.ts";
 import { Users } from "../users/users.ts";

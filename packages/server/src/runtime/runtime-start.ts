@@ -2,7 +2,8 @@
  * The start of a node's runtime: its options, a handler that refuses requests until the node is ready, and a promise
  * that resolves at that point.
  */
-import { lsn, QuipuError } from "@quipu/core";
+import type { SharedSettingsPort } from "@quipu/cluster";
+import { type EngineName, lsn, QuipuError } from "@quipu/core";
 import type { TornTail } from "@quipu/log";
 import type { NodePorts } from "@quipu/platform/ports/node-ports";
 import type { Closers } from "@quipu/platform/process/closers";
@@ -17,24 +18,14 @@ import {
   type WriteTimes,
 } from "@quipu/shard";
 import { CounterMachine } from "@quipu/state";
-import type { EngineName } from "../config/engine-names.ts";
 import type { Configuration } from "../config/settings.ts";
 import type { DirectoryWatch } from "../data-directory/directory-watch.ts";
 
 /** The runtime's access to the settings that all nodes of a cluster share. */
-export interface RuntimeSettings {
-  /** The names of the settings in which this node differs from its cluster. */
-  readonly differing: readonly string[];
+export interface RuntimeSettings extends SharedSettingsPort {
   /** True if the cluster has an archive, or if that is still unknown because the node's state is not loaded yet. */
   readonly mayArchive: boolean;
   readonly etcd: { readonly quotaBytes: number; readonly compactAfterMs: number };
-  /** This node's settings, encoded for its join request. */
-  readonly forJoining: string;
-  /**
-   * Checks the settings of a joining node. Throws INVALID_ARGUMENT if it lacks a secret, and OVERLOADED if this node
-   * does not know the cluster's settings yet.
-   */
-  requireFitting(joining: string): void;
 }
 
 export interface RuntimeOptions {

@@ -4,8 +4,7 @@
  */
 import { type ErrorCode, InternalError, type QuipuError } from "@quipu/core";
 import { type RespVersion, RespWriter } from "@quipu/protocol";
-import type { OutcomeValue } from "@quipu/state";
-import { formatByContext } from "@quipu/state/redis";
+import { formatByContext, type OutcomeValue } from "@quipu/state";
 import { failureText } from "../../arguments/refusal.ts";
 import type { ClientMemory } from "../../clients/client-memory.ts";
 import type { ClientStream } from "../../clients/client-stream.ts";

@@ -1,6 +1,7 @@
 /** Commands about the connection: PING, HELLO, AUTH, SELECT, RESET, QUIT. quipu.ts has the read mode. */
+import { Refusal } from "@quipu/platform/peers/refusal-log";
 import type { RespWriter } from "@quipu/protocol";
-import { type CommandArguments, int64At, integerAt, keywordAt, Refusal, textAt, wrongArity } from "@quipu/state/redis";
+import { type CommandArguments, int64At, integerAt, keywordAt, textAt, wrongArity } from "@quipu/state";
 import { databaseCount } from "../../common/limits.ts";
 import { everyone } from "../../users/rights.ts";
 import { tooManyConnections } from "../../users/user-connections.ts";

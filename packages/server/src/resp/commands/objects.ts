@@ -1,4 +1,5 @@
 /** Commands about the value of a key: OBJECT, MEMORY USAGE. Tools use them to find large keys. */
+import type { Plan } from "@quipu/cluster";
 import {
   type CommandArguments,
   formatByContext,
@@ -6,11 +7,10 @@ import {
   isWord,
   keyAt,
   operationRows,
-  type Plan,
   type PlanContext,
   type ReplyWriter,
   syntaxError,
-} from "@quipu/state/redis";
+} from "@quipu/state";
 import type { CommandEntry } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 
