@@ -18,6 +18,7 @@ export {
   logName,
   logPieces,
   type OpenedState,
+  serviceIdPrefix,
   stateName,
   type StoredBackup,
 } from "./format/backup.ts";
@@ -27,4 +28,4 @@ export { restoreBackup, type RestoreBackupOptions, type RestoreReport } from "./
 export { lastSystemState, type RestoredMachine, restoreMachines, type Skipped } from "./restore/restored-machine.ts";
 export { createBackup } from "./source/create.ts";
 export { NodeBackupSource } from "./source/node-source.ts";
-export { StandbyFollower, mayAnswerLater } from "./standby/standby-follower.ts";
+export { StandbyFollower, type StandbyFollowerOptions, mayAnswerLater } from "./standby/standby-follower.ts";

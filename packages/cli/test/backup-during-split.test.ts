@@ -3,9 +3,9 @@ import type { BackupSource } from "@quipu/backup";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { chunksOf } from "@quipu/testkit/fixtures/written-cluster";
 import { BackupFiles } from "quipudb/backup/backup-files";
-import { DirectoryStore } from "quipudb/backup/directory-store";
 import { expect, test } from "vitest";
 import { create } from "../src/commands/run-backup.ts";
+import { placeOf } from "quipudb/backup/place";
 
 const root = temporaryDirectory();
 
@@ -27,7 +27,7 @@ test("it waits for the split to end before it begins again", async () => {
     },
     readLog: () => chunksOf(),
   };
-  const files = new BackupFiles({ blobs: new DirectoryStore(root), key: undefined });
+  const files = new BackupFiles(placeOf(root));
   const { id } = await create(files, source);
   expect(await files.ids()).toEqual([id]);
   expect(opened).toBe(2);

@@ -7,16 +7,16 @@ import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { BackupFiles } from "quipudb/backup/backup-files";
-import { DirectoryStore } from "quipudb/backup/directory-store";
 import { openPlace } from "quipudb/backup/place";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import { holdDataDirectory, restoreBegun, restoreEnded } from "quipudb/data-directory/data-directory";
 import type { QuipuServer } from "quipudb/node/node";
 import { expect, test } from "vitest";
 import { parseMoment } from "../src/commands/moment.ts";
+import { placeOf } from "quipudb/backup/place";
 
 const root = temporaryDirectory();
-const files = new BackupFiles({ blobs: new DirectoryStore(path.join(root, "backups")), key: undefined });
+const files = new BackupFiles(placeOf(path.join(root, "backups")));
 
 async function restore(id: string, data: string): Promise<RestoreReport> {
   const directory = await holdDataDirectory(data);
@@ -41,7 +41,7 @@ test("a server goes on from a backup, with more shards; invoice numbers jump ahe
   for (let i = 0; i < 50; i++) await client.counter(`key ${i}`).set(BigInt(i));
   await client.setRule("invoice:", { onlyUp: true });
   await client.counter("invoice:2026").add(41n);
-  const writer = files.create("1.0.0", new Date());
+  const writer = files.create();
   const source = new RemoteSource([`http://127.0.0.1:${node.endpoints.http.port}`], {});
   await createBackup(source, writer);
   // The total of the progress bar: the keys, and what the session of the client has left.

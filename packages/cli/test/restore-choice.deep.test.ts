@@ -9,12 +9,12 @@ import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { BackupFiles } from "quipudb/backup/backup-files";
-import { DirectoryStore } from "quipudb/backup/directory-store";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import { RestoreChoice, type RestoreWish } from "quipudb/backup/restore-choice";
 import { restoreInto } from "quipudb/backup/restore-into";
 import { beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { runVerify } from "../src/commands/run-backup.ts";
+import { placeOf } from "quipudb/backup/place";
 
 const root = temporaryDirectory();
 const original = path.join(root, "place");
@@ -29,7 +29,7 @@ beforeAll(async () => {
   const node = await openNodeIn(path.join(root, "data"), { archive: { place: original, keyFile: undefined } });
   const client = await connect(`quipu://127.0.0.1:${node.endpoints.resp.port}`);
   const http = `http://127.0.0.1:${node.endpoints.http.port}`;
-  const files = new BackupFiles({ blobs: new DirectoryStore(original), key: undefined });
+  const files = new BackupFiles(placeOf(original));
   const ids: string[] = [];
   for (let i = 0; i <= 6; i++) {
     await client.counter(`key ${i}`).set(BigInt(i));
@@ -38,7 +38,7 @@ beforeAll(async () => {
     expect(history.status, await history.text()).toBe(200);
     if (i % 3 !== 0 || i === 6) continue;
     // Ids have whole seconds.
-    const writer = files.create("1.0.0", new Date(Date.now() - (ids.length === 0 ? 2_000 : 0)));
+    const writer = files.create(Date.now() - (ids.length === 0 ? 2_000 : 0));
     await createBackup(new RemoteSource([http], {}), writer);
     ids.push(writer.id);
   }
@@ -75,7 +75,7 @@ function flipBit(file: string): void {
 
 /** Resolves to the number of keys. */
 async function restore(wish: Omit<RestoreWish, "from"> = {}): Promise<number> {
-  const choice = new RestoreChoice({ blobs: new DirectoryStore(from), key: undefined }, { from, ...wish });
+  const choice = new RestoreChoice(placeOf(from), { from, ...wish });
   return await choice.use(async ({ backup }) => {
     const data = path.join(root, "restored");
     rmSync(data, { recursive: true, force: true });

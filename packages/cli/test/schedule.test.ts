@@ -9,6 +9,7 @@ import { ArchiveFiles } from "quipudb/backup/archive-files";
 import { BackupFiles } from "quipudb/backup/backup-files";
 import { expect, test } from "vitest";
 import { Schedule } from "../src/commands/run-schedule.ts";
+import { placeOf } from "quipudb/backup/place";
 
 const hourMs = 3_600_000;
 const yearMs = 365 * 24 * hourMs;
@@ -37,7 +38,7 @@ class World {
     list: (prefix) =>
       this.#unless("list", () => [...this.contents.keys()].filter((name) => name.startsWith(prefix)).sort()),
   };
-  readonly place = { blobs: this.blobs, key: undefined };
+  readonly place = placeOf(this.blobs);
   readonly files = new BackupFiles(this.place);
   readonly schedule = new Schedule({
     place: this.place,
@@ -58,9 +59,7 @@ class World {
   async backUp(): Promise<void> {
     const shards = [{ shard: 0, position: this.position + 10, stateHash: "0" }];
     const [cutMs, map] = [this.nowMs + this.ahead.clusterMs, { epoch: 1, ranges: [[0, 0, 16_383] as const] }];
-    await this.files
-      .create("1.0.0", new Date(this.nowMs + this.ahead.machineMs))
-      .finish({ cluster: this.cluster, cutMs, map, shards });
+    await this.files.create(this.nowMs + this.ahead.machineMs).finish({ cluster: this.cluster, cutMs, map, shards });
     this.position += 10;
   }
 
@@ -81,7 +80,7 @@ class World {
 
 test("old backups go, with the changes that only they need, and with the parts of backups that were killed", async () => {
   const world = new World();
-  await world.files.create("1.0.0", new Date(world.nowMs)).write("shard-0/state", chunksOf(Buffer.from("x")));
+  await world.files.create(world.nowMs).write("shard-0/state", chunksOf(Buffer.from("x")));
   const sink = new ArchiveFiles({ ...world.place, cluster: "1" }).sink(1);
   for (const after of [10, 20, 30]) await sink.write(0, { after, end: after + 10 }, []);
   await world.runHours(7);

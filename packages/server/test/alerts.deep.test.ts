@@ -18,10 +18,10 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { BackupFiles } from "../src/backup/backup-files.ts";
-import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { ChildServer } from "../src/local-cluster/child-server.ts";
 import type { LocalNode } from "../src/local-cluster/local-cluster.ts";
 import { quipuCommand } from "../src/quipu-command.ts";
+import { placeOf } from "../src/backup/place.ts";
 
 const deploy = path.resolve(import.meta.dirname, "../../../deploy");
 const rulesText = readFileSync(path.join(deploy, "prometheus/quipu.rules.yaml"), "utf8");
@@ -218,7 +218,7 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
     onTestFinished(() => first.killNow());
     // A request for a history lets it archive at once, and then it makes its first backup.
     await fetch(`${first.httpUrl}/v1/counters/a/history`);
-    const backups = new BackupFiles({ blobs: new DirectoryStore(archive), key: undefined });
+    const backups = new BackupFiles(placeOf(archive));
     await expect.poll(() => backups.ids(), { timeout: timeoutMs }).toHaveLength(1);
     await first.stop("SIGTERM");
     const server = await ChildServer.start({ dataDirectory, extraArguments: ["--archive", archive] });

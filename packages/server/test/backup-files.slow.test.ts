@@ -11,15 +11,15 @@ import { chunksOf } from "@quipu/testkit/fixtures/written-cluster";
 import { describe, expect, test } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
-import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { chunksOfPart, PartWriter } from "../src/backup/part-format.ts";
+import { placeOf } from "../src/backup/place.ts";
 
 const root = temporaryDirectory();
 const key = Buffer.from("a key of more than thirty-two characters");
 const chunks = [Buffer.from("first"), Buffer.alloc(5_000, "second "), Buffer.from("last")];
 
 async function partOf(name: string, withKey: Uint8Array | undefined): Promise<Uint8Array> {
-  const part = new PartWriter(name, withKey);
+  const part = new PartWriter(name, placeOf(root, withKey));
   for (const chunk of chunks) await part.add(chunk);
   return await part.finish();
 }
@@ -54,7 +54,7 @@ describe.each([
   test("is not taken for another one, and its chunks keep their order", async () => {
     const part = await partOf("a", withKey);
     await expect(read("b", part, withKey)).rejects.toMatchObject({ code: "BACKUP_CORRUPT" });
-    const twins = new PartWriter("a", withKey);
+    const twins = new PartWriter("a", placeOf(root, withKey));
     for (const text of ["one", "two", "end"]) await twins.add(Buffer.from(text));
     const bytes = Buffer.from(await twins.finish());
     const [head, size] = [26, (bytes.length - 26) / 3];
@@ -67,7 +67,7 @@ describe.each([
 });
 
 test("an encrypted part shows nothing of its content, and only its own key opens it", async () => {
-  const part = new PartWriter("a", key);
+  const part = new PartWriter("a", placeOf(root, key));
   const secret = randomBytes(64);
   await part.add(secret);
   const bytes = Buffer.from(await part.finish());
@@ -106,8 +106,8 @@ describe.each([
       remove: (name) => Promise.resolve(void contents.delete(name)),
       list: (prefix) => Promise.resolve([...contents.keys()].filter((name) => name.startsWith(prefix))),
     };
-    const place = { blobs, key: withKey, cluster: "7" };
-    const writer = new BackupFiles(place).create("1.0.0", new Date(0));
+    const place = { ...placeOf(blobs, withKey), cluster: "7" };
+    const writer = new BackupFiles(place).create(0);
     await writer.write("state", chunksOf(...chunks));
     await writer.finish(description);
     await new ArchiveFiles(place).sink(1).write(0, { after: 9, end: 10 }, chunks);
@@ -141,8 +141,8 @@ describe("a directory of backups", () => {
 
   test("has only complete backups, and names what is missing or damaged", async () => {
     const directory = path.join(root, "backups");
-    const files = new BackupFiles({ blobs: new DirectoryStore(directory), key: undefined });
-    const writer = files.create("1.0.0", new Date("2026-12-24T18:00:00Z"));
+    const files = new BackupFiles(placeOf(directory));
+    const writer = files.create(Date.parse("2026-12-24T18:00:00Z"));
     expect(writer.id).toMatch(/^20261224T180000Z-/);
     await writer.write("shard-0/state", large());
     expect(await files.ids()).toEqual([]);

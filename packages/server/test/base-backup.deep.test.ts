@@ -7,7 +7,6 @@ import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
 import { askCluster } from "../src/api/endpoint.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
-import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { RestoreChoice } from "../src/backup/restore-choice.ts";
 import { restoreInto } from "../src/backup/restore-into.ts";
 import type { Configuration } from "../src/config/settings.ts";
@@ -15,12 +14,10 @@ import { holdDataDirectory, restoreBegun } from "../src/data-directory/data-dire
 import type { QuipuServer } from "../src/node/node.ts";
 import { StandbyFiles } from "../src/standby/standby-files.ts";
 import { healthOf } from "../src/status/node-health.ts";
+import { placeOf } from "../src/backup/place.ts";
+import { standbyDirectoryAt } from "../src/standby/standby-runtime.ts";
 
 const root = temporaryDirectory();
-const placeOf = (from: string): { readonly blobs: DirectoryStore; readonly key: undefined } => ({
-  blobs: new DirectoryStore(from),
-  key: undefined,
-});
 
 async function figure(node: QuipuServer, name: string): Promise<number> {
   const text = await (await fetch(`http://127.0.0.1:${node.endpoints.http.port}/metrics`)).text();
@@ -225,7 +222,7 @@ test("a replica that is stopped while it takes over goes on with that, and never
   await (await standbyOf(first, data)).close();
   await first.close();
   await expect(openNodeIn(data)).rejects.toThrow("start the server with --standby-of as before");
-  await new StandbyFiles(data).beginTakeOver();
+  await new StandbyFiles(standbyDirectoryAt(data)).beginTakeOver();
   const directory = await holdDataDirectory(data);
   restoreBegun(directory);
   await directory.release();

@@ -12,7 +12,8 @@ import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { BaseBackup, type BaseBackupOptions } from "../src/backup/base-backup.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
-import type { BackupKey } from "../src/backup/part-format.ts";
+import type { BackupKey } from "../src/backup/context.ts";
+import { placeOf } from "../src/backup/place.ts";
 
 const root = temporaryDirectory();
 const cutMs = Date.parse("2026-12-24T18:00:00Z");
@@ -40,9 +41,9 @@ async function lookAt(blobs: BlobStore, options: Partial<BaseBackupOptions> = {}
     return Promise.reject(new QuipuError("NOT_READY", "the server starts"));
   };
   const source: BackupSource = { cluster: unreadable, openState: unreadable, readLog: () => expect.unreachable() };
-  const place = { blobs, key: undefined };
+  const place = placeOf(blobs);
   const base = new BaseBackup({ place, cluster: "7", source, isMaker: () => true, log, ...options });
-  base.look();
+  base.check();
   await until(() => warnings.length > 0 || base.missingMs === 0);
   return { base, warnings, made };
 }
@@ -55,8 +56,8 @@ async function placeWith(
   backupKey?: BackupKey,
 ): Promise<DirectoryStore> {
   const blobs = new DirectoryStore(path.join(root, name));
-  const place = { blobs, key: backupKey };
-  await new BackupFiles(place).create("1.0.0", new Date(cutMs)).finish({
+  const place = placeOf(blobs, backupKey);
+  await new BackupFiles(place).create(cutMs).finish({
     ...{ cluster, cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] } },
     shards: [{ shard: 0, position: 8, stateHash: "0" }],
   });
@@ -115,7 +116,7 @@ test("a server without the key of the backups adds none in the clear, and says t
   expect(base.missingMs).toBeGreaterThan(0);
   // With a key, it need not care about backups in the clear.
   const plain = await placeWith("plain", "7", []);
-  expect(await lookAt(plain, { place: { blobs: plain, key } })).toMatchObject({ made: 1 });
+  expect(await lookAt(plain, { place: placeOf(plain, key) })).toMatchObject({ made: 1 });
 });
 
 test.each([
@@ -132,7 +133,7 @@ test.each([
   const later = vi.spyOn(performance, "now").mockImplementation(() => now() + afterMs);
   onTestFinished(() => later.mockRestore());
   await until(() => {
-    base.look();
+    base.check();
     return warnings.length > 0;
   });
   expect(warnings).toEqual([expect.stringContaining("a restore needs a backup of this cluster")]);
@@ -141,6 +142,6 @@ test.each([
 
 test("a server with another key says that earlier backups need the old one", async () => {
   const blobs = await placeWith("old key", "7", [], key);
-  const { warnings } = await lookAt(blobs, { place: { blobs, key: Buffer.concat([key, key]) } });
+  const { warnings } = await lookAt(blobs, { place: placeOf(blobs, Buffer.concat([key, key])) });
   expect(warnings[0]).toContain("keep the old key");
 });

@@ -9,9 +9,9 @@ import { until } from "@quipu/testkit/fixtures/until";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
 import { BackupFiles } from "../src/backup/backup-files.ts";
-import { DirectoryStore } from "../src/backup/directory-store.ts";
 import type { HistoryDocument } from "../src/history/history-document.ts";
 import { adminSecret, openSecured, type SecuredServer } from "./secured-server.ts";
+import { placeOf } from "../src/backup/place.ts";
 
 const root = temporaryDirectory();
 
@@ -30,7 +30,7 @@ test.each([1, 2])("each change has its user, with %i shards", { timeout: 120_000
   const archive = path.join(root, `archive-${shards}`);
   const server = await openSecured({ archive, shards });
   // The history of a server with several shards begins with its first backup.
-  const backups = new BackupFiles({ blobs: new DirectoryStore(archive), key: undefined });
+  const backups = new BackupFiles(placeOf(archive));
   await until(async () => (await backups.ids()).length > 0, 60_000);
   const ann = await server.add("ann", { write: ["a", "b", "{a}"] });
   const bob = await server.add("bob", { write: [""] });

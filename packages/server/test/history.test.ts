@@ -8,9 +8,10 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
-import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { readHistory } from "../src/history/archived-history.ts";
 import { historyDocument, historyTable } from "../src/history/history-document.ts";
+import { placeOf } from "../src/backup/place.ts";
+import type { BackupPlace } from "../src/backup/context.ts";
 
 const root = temporaryDirectory();
 const startMs = Date.parse("2026-12-24T18:00:00Z");
@@ -71,7 +72,7 @@ class Shard {
       writer.bytesWithLength(entry.value);
     }
     const chunk = writer.copy();
-    const files = new BackupFiles(this.#place).create("1.0.0", new Date(startMs + minute * 60_000));
+    const files = new BackupFiles(this.#place).create(startMs + minute * 60_000);
     await files.write(
       `shard-${this.#shard}/state`,
       (async function* () {
@@ -89,18 +90,15 @@ class Shard {
   }
 }
 
-interface Place {
+interface Place extends BackupPlace {
   readonly name: string;
-  readonly blobs: DirectoryStore;
-  readonly key: undefined;
   readonly cluster: string;
   readonly ancestors?: readonly string[];
 }
 
-const placeOf = (name: string, cluster: string = "7"): Place => ({
+const clusterAt = (name: string, cluster: string = "7"): Place => ({
   name,
-  blobs: new DirectoryStore(path.join(root, name)),
-  key: undefined,
+  ...placeOf(path.join(root, name)),
   cluster,
 });
 
@@ -113,7 +111,7 @@ const steps = ({ changes }: FoundHistory): string[] =>
   changes.map(({ cause, before, after }) => `${cause.type} ${String(before)} -> ${String(after)}`);
 
 test("without a backup, a history begins with the first record of the cluster", async () => {
-  const place = placeOf("beginning");
+  const place = clusterAt("beginning");
   const shard = new Shard(place);
   shard.write(1, add(5));
   await shard.archive();
@@ -137,7 +135,7 @@ test("without a backup, a history begins with the first record of the cluster", 
 });
 
 test("for a chart, a history has the last change of each step, and each gap", async () => {
-  const place = placeOf("steps");
+  const place = clusterAt("steps");
   const shard = new Shard(place);
   for (const minute of [1, 2, 9, 11, 12]) shard.write(minute, add(1));
   await shard.archive();
@@ -153,7 +151,7 @@ test("for a chart, a history has the last change of each step, and each gap", as
 });
 
 test("a line names its user, and a step with changes of several users names none", async () => {
-  const place = placeOf("users");
+  const place = clusterAt("users");
   const shard = new Shard(place);
   for (const [minute, user] of [
     [1, "ann"],
@@ -172,7 +170,7 @@ test("a line names its user, and a step with changes of several users names none
 });
 
 test("a history begins with the last backup before it, and goes on after a gap with the next one", async () => {
-  const place = placeOf("gap");
+  const place = clusterAt("gap");
   const shard = new Shard(place);
   shard.write(1, add(5));
   shard.forget();
@@ -194,7 +192,7 @@ test("a history begins with the last backup before it, and goes on after a gap w
 });
 
 test("a backup that began before the time, but shows a later moment, is not where the history begins", async () => {
-  const place = placeOf("late");
+  const place = clusterAt("late");
   const shard = new Shard(place);
   shard.write(1, add(5));
   await shard.backup(1);
@@ -205,7 +203,7 @@ test("a backup that began before the time, but shows a later moment, is not wher
 });
 
 test("the history of a field has what was done to it, and to its hash", async () => {
-  const place = placeOf("hash");
+  const place = clusterAt("hash");
   const shard = new Shard(place);
   const cart = Buffer.from("cart:7");
   const count = fieldName(0, cart, Buffer.from("count"));
@@ -226,12 +224,12 @@ test("the history of a field has what was done to it, and to its hash", async ()
 });
 
 test("a place without a backup and without the first record says what is missing", async () => {
-  const place = placeOf("nothing");
+  const place = clusterAt("nothing");
   await expect(read(place)).rejects.toThrow("nothing has no backup");
 });
 
 test("a history follows its key to the shard that gets it, and to a restored cluster", async () => {
-  const place = placeOf("split");
+  const place = clusterAt("split");
   const shard = new Shard(place);
   shard.write(1, add(5));
   await shard.backup(1);

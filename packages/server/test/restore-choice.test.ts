@@ -6,9 +6,9 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
-import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { PartWriter } from "../src/backup/part-format.ts";
 import { RestoreChoice, type RestoreWish } from "../src/backup/restore-choice.ts";
+import { placeOf } from "../src/backup/place.ts";
 
 const root = temporaryDirectory();
 const hourMs = 3_600_000;
@@ -26,18 +26,18 @@ interface Incarnation {
 }
 
 interface Filled {
-  readonly place: { readonly blobs: DirectoryStore; readonly key: undefined };
+  readonly place: ReturnType<typeof placeOf>;
   readonly files: BackupFiles;
   readonly ids: readonly string[];
 }
 
-async function placeOf(name: string, incarnations: readonly Incarnation[]): Promise<Filled> {
-  const place = { blobs: new DirectoryStore(path.join(root, name)), key: undefined };
+async function filledPlace(name: string, incarnations: readonly Incarnation[]): Promise<Filled> {
+  const place = placeOf(path.join(root, name));
   const files = new BackupFiles(place);
   const ids: string[] = [];
   for (const { cluster, from, until, ahead = 0, position = 8 } of incarnations) {
     const cutMs = beginMs + from * hourMs;
-    const writer = files.create("1.0.0", new Date(cutMs + ahead * hourMs));
+    const writer = files.create(cutMs + ahead * hourMs);
     const shards = [{ shard: 0, position, stateHash: "0" }];
     await writer.finish({ cluster, cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] }, shards });
     ids.push(writer.id);
@@ -65,7 +65,7 @@ test.each([
   ["a server that began later, perhaps on an empty disk", { cluster: "2", from: 11, until: 12 }],
   ["one without an archive", { cluster: "2", from: 11 }],
 ])("a restore asks which cluster is meant if the place also has %s", async (name, other) => {
-  const filled = await placeOf(name, [production, other]);
+  const filled = await filledPlace(name, [production, other]);
   const error = await chosenFrom(filled).catch((cause: unknown) => cause as Error);
   expect(error).toMatchObject({ code: "INVALID_CONFIGURATION" });
   expect(String(error).split("\n  ").slice(1)).toEqual([
@@ -79,7 +79,7 @@ test.each([
 });
 
 test("a cluster whose backups are lost is a reason to ask too", async () => {
-  const filled = await placeOf("lost", [production, drill]);
+  const filled = await filledPlace("lost", [production, drill]);
   await filled.files.remove(filled.ids[0] ?? "");
   await expect(chosenFrom(filled)).rejects.toThrow("--cluster 1: an archive, but no backup");
 });
@@ -88,7 +88,7 @@ test.each([
   ["an earlier one has a date in the future", 1_000_000, 0],
   ["its own date is in the past", 0, -1_000],
 ])("the backup with the highest position is the newest one, also if %s", async (name, first, second) => {
-  const filled = await placeOf(name, [
+  const filled = await filledPlace(name, [
     { cluster: "1", from: 0, ahead: first },
     { cluster: "1", from: 1, ahead: second, position: 20 },
   ]);
@@ -104,11 +104,11 @@ test.each([
 ])(
   "a forged manifest that names %s is damaged",
   async (name, { parts = [], ...forged }: { parts?: unknown[]; cluster?: string; map?: object }) => {
-    const { files, place, ids } = await placeOf(name, [production]);
+    const { files, place, ids } = await filledPlace(name, [production]);
     const [id = ""] = ids;
     const manifest = await files.manifest(id);
     const text = JSON.stringify({ ...manifest, parts, description: { ...manifest.description, ...forged } });
-    const part = new PartWriter(`backups/${id}`, undefined);
+    const part = new PartWriter(`backups/${id}`, placeOf(root));
     await part.add(Buffer.from(text.replace("/ID/", `/${id}/`)));
     await place.blobs.put(part.name, await part.finish());
     await expect(files.open(id)).rejects.toMatchObject({ code: "BACKUP_CORRUPT" });
@@ -116,7 +116,7 @@ test.each([
 );
 
 test("no name leads out of the place", async () => {
-  const { files, place } = await placeOf("names", []);
+  const { files, place } = await filledPlace("names", []);
   await expect(files.open("../../secret")).rejects.toMatchObject({ code: "NOT_FOUND" });
   for (const request of ["get", "list", "remove"] as const) {
     await expect(place.blobs[request]("log/../../secret")).rejects.toThrow("would lead out of");
@@ -131,20 +131,22 @@ test("numbers in a backup from after the end of the archive are not given out ag
     );
   };
   const first: Incarnation = { cluster: "1", from: 0, until: 1 };
-  expect(await laterThan(await placeOf("archived", [first, { cluster: "1", from: 0.8, position: 20 }]))).toEqual([]);
+  expect(await laterThan(await filledPlace("archived", [first, { cluster: "1", from: 0.8, position: 20 }]))).toEqual(
+    [],
+  );
   const incarnations = [first, { cluster: "1", from: 0.8, position: 20 }, { cluster: "1", from: 5, position: 90 }];
-  expect(await laterThan(await placeOf("switched off", incarnations))).toEqual([momentOf(5)]);
+  expect(await laterThan(await filledPlace("switched off", incarnations))).toEqual([momentOf(5)]);
 });
 
 test("without an archive, a restore to a moment names the backup before it", async () => {
-  const filled = await placeOf("no archive", [{ cluster: "1", from: 0 }]);
+  const filled = await filledPlace("no archive", [{ cluster: "1", from: 0 }]);
   const error = await chosenFrom(filled, { at: Date.parse(momentOf(1)) }).catch((cause: unknown) => cause as Error);
   const [, backup = ""] = /use --backup (\S+) without --at/.exec(String(error)) ?? [];
   expect(await chosenFrom(filled, { backup })).toBe(`1 ${momentOf(0)}`);
 });
 
 test("if a cluster was rolled back to an older copy, the operator chooses between its two histories", async () => {
-  const filled = await placeOf("set back", [
+  const filled = await filledPlace("set back", [
     { cluster: "1", from: 0, position: 900 },
     { cluster: "1", from: 5, position: 600 },
   ]);

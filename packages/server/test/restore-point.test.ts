@@ -2,6 +2,7 @@
 import path from "node:path";
 import { ChunkBuilder } from "@quipu/backup";
 import { lsn, QuipuError } from "@quipu/core";
+import { ControllerMonitor } from "@quipu/shard";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -9,13 +10,14 @@ import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { RestorePointWatch } from "../src/backup/restore-point.ts";
+import { placeOf } from "../src/backup/place.ts";
 
 const cutMs = Date.parse("2026-12-24T18:00:00Z");
 
 test("the moment follows the archive, and stands still when a shard is not archived or the place is away", async () => {
-  const place = { blobs: new DirectoryStore(path.join(temporaryDirectory(), "place")), key: undefined };
+  const place = placeOf(path.join(temporaryDirectory(), "place"));
   const backUp = (cluster: string, atMs: number): Promise<void> =>
-    new BackupFiles(place).create("1.0.0", new Date(atMs)).finish({
+    new BackupFiles(place).create(atMs).finish({
       ...{
         cluster,
         cutMs: atMs,
@@ -52,7 +54,8 @@ test("the moment follows the archive, and stands still when a shard is not archi
 
   await backUp("8", cutMs + 500_000);
   const shards = [0, 1];
-  const watch = new RestorePointWatch(place, { id: "7", shards: () => shards }, { setTimer, monotonicMs: () => nowMs });
+  const clock = { setTimer, monotonicMs: () => nowMs, wallMs: () => cutMs, endOfTurn: queueMicrotask };
+  const watch = new RestorePointWatch({ ...place, clock }, { id: "7", shards: () => shards });
   onTestFinished(() => watch.close());
   await watch.first;
   expect(watch.point).toMatchObject({ restorableMs: undefined, problem: expect.stringContaining("no backup") });
@@ -106,8 +109,9 @@ test("one slow read does not stop the watch for long, but an archive that is alw
     next = callback;
     return () => undefined;
   };
-  const clock = { setTimer, monotonicMs: () => nowMs };
-  const watch = new RestorePointWatch({ blobs, key: undefined }, { id: "7", shards: () => [0] }, clock);
+  const clock = { setTimer, monotonicMs: () => nowMs, wallMs: () => cutMs, endOfTurn: queueMicrotask };
+  const monitor = new ControllerMonitor(clock, () => undefined);
+  const watch = new RestorePointWatch({ ...placeOf(blobs), clock }, { id: "7", shards: () => [0] }, monitor);
   onTestFinished(() => watch.close());
   await watch.first;
   for (readMs of [9_000, 0, 9_000, 9_000, 9_000, 9_000]) {
@@ -116,4 +120,7 @@ test("one slow read does not stop the watch for long, but an archive that is alw
     await until(() => pausesMs.length > count);
   }
   expect(pausesMs).toEqual([5_000, 10_000, 5_000, 10_000, 20_000, 40_000, 60_000]);
+  expect(monitor.status).toMatchObject([
+    { name: "restore point", lastError: "the store is away", needsAttention: true },
+  ]);
 });

@@ -16,6 +16,7 @@ import { restoreInto } from "../src/backup/restore-into.ts";
 import { loadConfiguration } from "../src/config/load.ts";
 import { openNode, type QuipuServer } from "../src/node/node.ts";
 import { healthOf } from "../src/status/node-health.ts";
+import { placeOf } from "../src/backup/place.ts";
 
 const root = temporaryDirectory();
 const token = "the-token-of-the-admin";
@@ -105,7 +106,7 @@ test("a node that joins with the secrets alone archives, sends warnings and has 
 
   // What the status names can be restored.
   const at = first.status().archive?.restorableUntilMs ?? 0;
-  const place = { blobs: new DirectoryStore(archive), key: Buffer.from("k".repeat(64)) };
+  const place = placeOf(archive, Buffer.from("k".repeat(64)));
   await new RestoreChoice(place, { from: archive, at }).use(({ backup }) => {
     expect(backup.description.cutMs).toBeGreaterThanOrEqual(at);
     return restoreInto({ data: path.join(root, "restored"), skip: 0 }, backup);

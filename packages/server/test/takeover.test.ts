@@ -7,6 +7,7 @@ import { expect, test, vi } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { PrimaryCluster } from "../src/standby/primary-cluster.ts";
 import { StandbyFiles } from "../src/standby/standby-files.ts";
+import { standbyDirectoryAt } from "../src/standby/standby-runtime.ts";
 
 const root = temporaryDirectory();
 
@@ -29,12 +30,8 @@ function hastyClock(): Pick<Clock, "setTimer" | "monotonicMs"> {
 function serves(errors: (QuipuError | undefined)[], changedMs: (nowMs: number) => number = () => 0): Promise<boolean> {
   const clock = hastyClock();
   const unused = (): Promise<never> => Promise.reject(new Error("not asked"));
-  const first = new PrimaryCluster({
-    name: "http://first",
-    source: { cluster: unused, nodes: unused },
-    environment: {},
-    clock,
-  });
+  const link = { endpoints: ["http://first"], cluster: unused, nodes: unused, ping: unused, retire: unused };
+  const first = new PrimaryCluster(link, clock);
   return first.serves({
     get shards() {
       return [{ changedMs: changedMs(clock.monotonicMs()) }];
@@ -71,7 +68,7 @@ test("a new copy stays if what is older cannot be removed", async () => {
     openState: () => Promise.resolve({ position: 8, stateHash: "0", logTimeMs: 1, chunks: nothing() }),
     readLog: nothing,
   };
-  const files = new StandbyFiles(path.join(root, "renewed"));
+  const files = new StandbyFiles(standbyDirectoryAt(path.join(root, "renewed")));
   const trim = vi.spyOn(ArchiveFiles.prototype, "trim").mockRejectedValue(new Error("EIO"));
   await expect(files.copy(source).finally(() => trim.mockRestore())).rejects.toThrow("EIO");
   expect((await files.stored())?.description.cluster).toBe("7");

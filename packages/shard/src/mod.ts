@@ -33,7 +33,7 @@ export type {
   ReplicaFailpoint,
   ShardFailpoint,
 } from "./common/failpoint.ts";
-export { Controller, ControllerMonitor, type ControllerStatus } from "./common/controller.ts";
+export { Controller, type ControllerHealth, ControllerMonitor, type ControllerStatus } from "./common/controller.ts";
 export { EventReader } from "./events/event-reader.ts";
 export { type ChangeEvent, type EventQuery, parsePositions, type ReadEvent } from "./events/event.ts";
 export { KeyEvents, type WatchedShards } from "./events/key-events.ts";

@@ -8,6 +8,7 @@ import type { BlobStore } from "@quipu/log";
 import { RecordBuilder } from "@quipu/state";
 import { ArchiveFiles } from "quipudb/backup/archive-files";
 import { DirectoryStore } from "quipudb/backup/directory-store";
+import { placeOf } from "quipudb/backup/place";
 
 export interface GeneratedArchive {
   readonly additions: number;
@@ -41,7 +42,7 @@ export async function generateArchive(directory: string, archive: GeneratedArchi
     remove: (name) => store.remove(name),
     list: (prefix) => store.list(prefix),
   };
-  const files = new ArchiveFiles({ blobs, key: undefined, cluster: "a1" });
+  const files = new ArchiveFiles({ ...placeOf(blobs), cluster: "a1" });
   const sink = files.sink(1);
   const { additions, hotKey, rareKey, rareChanges } = archive;
   const names = Buffer.from(Array.from({ length: otherKeys }, (_, key) => nameOf(key)).join(""));

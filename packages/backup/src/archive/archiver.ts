@@ -9,7 +9,7 @@
 import { isLogBeginning, type NodeShards } from "@quipu/cluster";
 import { type Clock, lsn, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
-import type { ArchiveFailpoint } from "@quipu/shard";
+import { type ArchiveFailpoint, Controller, type ControllerMonitor } from "@quipu/shard";
 import { readRecordId } from "@quipu/state";
 import { ChunkBuilder } from "../format/content.ts";
 import { type ArchivedPiece, firstMissing, mergeRanges } from "./archived-ranges.ts";
@@ -69,7 +69,9 @@ export interface LogArchiverOptions {
   readonly catchUp: (shard: number) => Promise<unknown>;
   readonly sink: SharedArchive;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
-  readonly times?: ArchiveTimes;
+  readonly times?: ArchiveTimes | undefined;
+  /** Gets the failures of rounds. */
+  readonly monitor?: ControllerMonitor | undefined;
   /** Receives every error, also unexpected ones: a failing archive must not stop a server that is serving clients. */
   readonly onFailure: (error: unknown) => void;
   /**
@@ -174,10 +176,9 @@ export class LogArchiver {
   readonly #progress = new Map<number, Progress>();
   /** The reports that are not yet stored in the archive, by shard. */
   readonly #unsaid = new Map<number, ArchiveReach>();
-  #cancelTimer: (() => void) | undefined;
+  readonly #controller: Controller;
   #running: Promise<void> = Promise.resolve();
   #ticks = 0;
-  #isClosed = false;
   #isGivenUp = false;
   /** Everything that this node acknowledged before this time is archived. */
   #archivedMs: number;
@@ -191,7 +192,10 @@ export class LogArchiver {
     this.#archivedMs = options.clock.monotonicMs();
     options.shards.archiveWith(this);
     for (const [shard] of options.shards.entries()) this.#progressOf(shard);
-    this.#tickLater();
+    const reconcile = (): Promise<void> => this.#enqueue(this.#ticks++ % roundsPerLook === 0 ? "look" : "plain");
+    const { clock, monitor } = options;
+    const { intervalMs } = this.#times;
+    this.#controller = new Controller({ clock, monitor }, { name: "archive", intervalMs, reconcile });
   }
 
   /** The age of the oldest change that may not be archived yet, and would be lost with the cluster. */
@@ -239,8 +243,8 @@ export class LogArchiver {
    * start.
    */
   async close(): Promise<void> {
-    this.#isClosed = true;
-    this.#cancelTimer?.();
+    // `finish` waits for a round in progress, with a timeout.
+    void this.#controller.close();
     const finish = async (): Promise<void> => {
       await this.#running;
       await this.#archive("plain");
@@ -254,16 +258,8 @@ export class LogArchiver {
   }
 
   #enqueue(kind: Round["kind"]): Promise<void> {
-    this.#running = this.#running.then(() => (this.#isClosed ? undefined : this.#archive(kind)));
+    this.#running = this.#running.then(() => (this.#controller.isClosed ? undefined : this.#archive(kind)));
     return this.#running;
-  }
-
-  #tickLater(): void {
-    this.#cancelTimer = this.#options.clock.setTimer(this.#times.intervalMs, () => {
-      void this.#enqueue(this.#ticks++ % roundsPerLook === 0 ? "look" : "plain").then(() => {
-        if (!this.#isClosed) this.#tickLater();
-      });
-    });
   }
 
   /** Waits for `action`, but no longer than `ms`. */
@@ -292,6 +288,7 @@ export class LogArchiver {
       this.#failingSinceMs ??= beganMs;
       // Other replicas cannot store anything either, so the wait for them starts again.
       for (const { awaited } of this.#progress.values()) if (awaited) awaited.sinceMs = clock.monotonicMs();
+      this.#controller.failed(error);
       onFailure(error);
     }
   }

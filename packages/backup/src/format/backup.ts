@@ -14,6 +14,9 @@ export interface BackupShard {
   readonly keys?: number | undefined;
 }
 
+/** External-log nodes have no cluster id. In backups, their id is this prefix followed by the id of their log. */
+export const serviceIdPrefix = "service-";
+
 /** The manifest of a backup: its cluster, its cut, and its shards. */
 export interface BackupDescription {
   /** The id of the cluster, or of the log that external-log nodes share. */

@@ -71,7 +71,7 @@ export interface StandbyFollowerOptions {
    */
   readonly onStopped: (error: unknown) => void;
   /** Tests only. */
-  readonly failpoint?: BackupFailpoint;
+  readonly failpoint?: BackupFailpoint | undefined;
   /** Gets the failures of the background work. */
   readonly monitor?: ControllerMonitor | undefined;
 }

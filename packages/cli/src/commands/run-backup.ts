@@ -5,22 +5,16 @@ import { QuipuError } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { archivedShards, ArchiveFiles, plainFileNotes } from "quipudb/backup/archive-files";
-import {
-  BackupFiles,
-  type BackupFilesOptions,
-  type BackupWriter,
-  type ListedBackup,
-  timeOf,
-} from "quipudb/backup/backup-files";
+import { BackupFiles, type BackupWriter, type ListedBackup, timeOf } from "quipudb/backup/backup-files";
 import { backupsOfCluster, type ClusterWish } from "quipudb/backup/cluster-choice";
-import { openPlace, readKey } from "quipudb/backup/place";
+import { openPlace } from "quipudb/backup/place";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import { clockDifferenceMsMax } from "quipudb/backup/retention";
-import { version } from "quipudb/version";
 import { CreateProgress, ReadProgress } from "./backup-progress.ts";
 import { undoneIfInterrupted } from "./interrupt.ts";
 import { lowerPriority } from "./low-priority.ts";
 import { type OutputForm, printResult } from "./output.ts";
+import type { BackupPlace } from "quipudb/backup/context";
 
 export interface PlaceOptions {
   readonly from: string;
@@ -44,7 +38,7 @@ const splitCheckMs = 200;
 export async function runCreate({ to, keyFile, endpoint, output }: CreateOptions): Promise<void> {
   lowerPriority();
   const progress = new CreateProgress();
-  const files = new BackupFiles({ blobs: await openPlace(to), key: readKey(keyFile) });
+  const files = new BackupFiles(await openPlace(to, keyFile));
   await files.requireKeyIfUsed();
   const source = progress.counting(new RemoteSource([endpoint], process.env));
   const startMs = performance.now();
@@ -68,7 +62,7 @@ export interface Created extends Pick<BackupWriter, "id" | "createdAt" | "byteLe
  * manifest.
  */
 export async function create(files: BackupFiles, source: BackupSource, attempt: number = 1): Promise<Created> {
-  const writer = files.create(version, new Date());
+  const writer = files.create();
   const remove = (): Promise<void> => files.remove(writer.id).catch(() => undefined);
   try {
     const { shards } = await undoneIfInterrupted(() => createBackup(source, writer), remove);
@@ -94,7 +88,7 @@ async function untilNoSplit(source: BackupSource): Promise<void> {
 }
 
 export async function runList({ from, keyFile, output }: PlaceOptions): Promise<void> {
-  const files = new BackupFiles({ blobs: await openPlace(from), key: readKey(keyFile) });
+  const files = new BackupFiles(await openPlace(from, keyFile));
   const { clusters, unreadable } = await files.catalog();
   const backups = [...[...clusters.values()].flat().map(summaryOf), ...[...unreadable].map(summaryOfUnreadable)];
   printResult(output, { backups }, () => {
@@ -153,7 +147,7 @@ export async function runRemove(
   if ((cluster === undefined) === (given.length === 0)) {
     throw new QuipuError("INVALID_CONFIGURATION", "name either backups or --cluster; quipu backup list shows them");
   }
-  const place = { blobs: await openPlace(from), key: readKey(keyFile) };
+  const place = await openPlace(from, keyFile);
   const files = new BackupFiles(place);
   const present = await files.ids();
   const missing = given.find((id) => !present.includes(id));
@@ -177,7 +171,7 @@ export async function runRemove(
 export async function runVerify(given: string | undefined, options: PlaceOptions & ClusterWish): Promise<void> {
   const { from, keyFile, output } = options;
   const progress = new ReadProgress();
-  const place = { blobs: await openPlace(from), key: readKey(keyFile), onRead: progress.onRead };
+  const place = { ...(await openPlace(from, keyFile)), onRead: progress.onRead };
   const files = new BackupFiles(place);
   const id = given ?? (await newestOf(place, options));
   const result =
@@ -205,7 +199,7 @@ interface Loaded {
  */
 async function loadedWithArchive(
   files: BackupFiles,
-  place: BackupFilesOptions,
+  place: BackupPlace,
   id: string,
   progress: ReadProgress,
 ): Promise<Loaded> {
@@ -257,7 +251,7 @@ async function loaded(files: BackupFiles, id: string, backup: StoredBackup, prog
 }
 
 /** Returns the id of the newest backup. Rejects if an unreadable backup may be the newest. */
-async function newestOf(place: BackupFilesOptions, wish: ClusterWish): Promise<string> {
+async function newestOf(place: BackupPlace, wish: ClusterWish): Promise<string> {
   const catalog = await new BackupFiles(place).catalog();
   const newest = (await backupsOfCluster(place, catalog, wish)).at(-1) as ListedBackup;
   for (const [id, error] of catalog.unreadable) {

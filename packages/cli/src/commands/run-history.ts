@@ -1,7 +1,7 @@
 /** Implements `quipu history`. */
 import { QuipuError } from "@quipu/core";
 import { openStream } from "quipudb/api/endpoint";
-import { openPlace, readKey } from "quipudb/backup/place";
+import { openPlace } from "quipudb/backup/place";
 import { readHistory } from "quipudb/history/archived-history";
 import { type HistoryDocument, historyDocument, historyTable } from "quipudb/history/history-document";
 import { archivedName, wrongName } from "quipudb/history/history-name";
@@ -41,7 +41,7 @@ async function read(text: string, from: string, options: HistoryOptions): Promis
   lowerPriority();
   if (options.memory !== undefined) limitMemory(options.memory);
   const { since: sinceMs, until: untilMs = Infinity, limit, database, keyFile, step: stepMs } = options;
-  const place = { name: from, blobs: await openPlace(from), key: readKey(keyFile), cluster: options.cluster };
+  const place = { name: from, ...(await openPlace(from, keyFile)), cluster: options.cluster };
   const bytesOf = (each: string): Buffer => Buffer.from(each, options.base64 === true ? "base64" : "utf8");
   const key = bytesOf(text);
   const field = options.field === undefined ? undefined : bytesOf(options.field);

@@ -6,7 +6,7 @@ import { QuipuError } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
-import { openPlace, readKey } from "quipudb/backup/place";
+import { openPlace } from "quipudb/backup/place";
 import { type Chosen, RestoreChoice, type RestoreWish } from "quipudb/backup/restore-choice";
 import { restoreInto } from "quipudb/backup/restore-into";
 import { userNotes } from "quipudb/backup/restored-users";
@@ -35,7 +35,7 @@ export async function runRestore(options: RestoreOptions): Promise<void> {
   const { from, keyFile, data, output } = options;
   requireEmpty(data);
   const progress = new ReadProgress();
-  const place = { blobs: await openPlace(from), key: readKey(keyFile), onRead: progress.onRead };
+  const place = { ...(await openPlace(from, keyFile)), onRead: progress.onRead };
   const wasThere = existsSync(data);
   const choice = new RestoreChoice(place, options);
   const { report, id, cluster, moment, notes } = await choice.use(async (chosen) => {

@@ -1,12 +1,13 @@
 /** `quipu backup schedule`: makes backups and removes old ones, until it is stopped. */
 import { setTimeout as pause } from "node:timers/promises";
 import { QuipuError } from "@quipu/core";
-import { BackupFiles, type BackupFilesOptions, type ListedBackup } from "quipudb/backup/backup-files";
-import { openPlace, readKey } from "quipudb/backup/place";
+import { BackupFiles, type ListedBackup } from "quipudb/backup/backup-files";
+import { openPlace } from "quipudb/backup/place";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import { dueInMs, expendableOf, expiredOf, inLogTime, removeOldest, type Retention } from "quipudb/backup/retention";
 import { describeError } from "./exit.ts";
 import { countOf, runCreate } from "./run-backup.ts";
+import type { BackupPlace } from "quipudb/backup/context";
 
 interface ScheduleFlags {
   readonly to: string;
@@ -24,7 +25,7 @@ const checkIntervalMs = 5 * 60_000;
 export async function runSchedule({ to, keyFile, endpoint, every, keep }: ScheduleFlags): Promise<void> {
   const source = new RemoteSource([endpoint], process.env);
   const schedule = new Schedule({
-    place: { blobs: await openPlace(to), key: readKey(keyFile) },
+    place: await openPlace(to, keyFile),
     retention: { everyMs: every, keepMs: keep },
     cluster: async () => (await source.cluster()).cluster,
     create: () => runCreate({ to, endpoint, output: "table", ...(keyFile === undefined ? {} : { keyFile }) }),
@@ -36,7 +37,7 @@ export async function runSchedule({ to, keyFile, endpoint, every, keep }: Schedu
 }
 
 export interface ScheduleOptions {
-  readonly place: BackupFilesOptions;
+  readonly place: BackupPlace;
   readonly retention: Retention;
   /** Asks the server for the id of its cluster. */
   readonly cluster: () => Promise<string>;

@@ -4,12 +4,24 @@
  *     log/CLUSTER/shard-N/AFTER-END   a piece: the records above position AFTER, up to END. Pieces may overlap
  *     log/CLUSTER/reach/MEMBER        a reach file: up to when the shards that this member has archived are complete
  */
-import type { ArchiveReach, Chunks, RecordTag, SharedArchive, StoredBackup } from "@quipu/backup";
+import {
+  type ArchivedPiece,
+  type ArchiveReach,
+  type Chunks,
+  lastPositionOf,
+  logName,
+  logPieces,
+  recordsOf,
+  type RecordTag,
+  type SharedArchive,
+  type StoredBackup,
+} from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
+import { readRecordId } from "@quipu/state";
 import { z } from "zod";
-import { chainFrom, followed, lastStampMs, type StoredPiece } from "./archive-chain.ts";
-import { type BackupKey, chunksOfPart, damaged, isEncrypted, jsonOf, type OnRead, PartWriter } from "./part-format.ts";
+import { type BackupPlace, timeText } from "./context.ts";
+import { chunksOfPart, damaged, isEncrypted, jsonOf, putPart } from "./part-format.ts";
 
 /** Positions in file names are padded to this many digits, so that names sort by position. */
 const positionDigits = 16;
@@ -46,13 +58,9 @@ const reachSchema: z.ZodType<readonly ArchiveReach[]> = z.array(
   }),
 );
 
-export interface ArchiveFilesOptions {
-  readonly blobs: BlobStore;
-  readonly key: BackupKey | undefined;
+export interface ArchiveFilesOptions extends BackupPlace {
   /** The id of the cluster. */
   readonly cluster: string;
-  /** Called with the progress of reading each file. */
-  readonly onRead?: OnRead;
 }
 
 export interface ArchivedSince {
@@ -106,7 +114,7 @@ export class ArchiveFiles {
     return {
       write: async (shard, { after, end }, chunks, last) => {
         const position = (number: number): string => String(number).padStart(positionDigits, "0");
-        await this.#put(`${this.#prefix}shard-${shard}/${position(after)}-${position(end)}`, chunks);
+        await putPart(this.#options, `${this.#prefix}shard-${shard}/${position(after)}-${position(end)}`, chunks);
         if (last !== undefined && last.position > (stored.get(shard)?.position ?? 0)) stored.set(shard, last);
       },
       reaches: async (reaches) => {
@@ -115,7 +123,7 @@ export class ArchiveFiles {
         for (const reach of reaches) {
           said.set(reach.shard, { ...reach, last: stored.get(reach.shard) ?? said.get(reach.shard)?.last });
         }
-        await this.#put(this.#reachName(member), [Buffer.from(JSON.stringify([...said.values()]))]);
+        await putPart(this.#options, this.#reachName(member), [Buffer.from(JSON.stringify([...said.values()]))]);
       },
       readReaches: () => this.#reaches(),
     };
@@ -123,12 +131,6 @@ export class ArchiveFiles {
 
   #reachName(member: number): string {
     return `${this.#prefix}reach/${member}`;
-  }
-
-  async #put(name: string, chunks: readonly Uint8Array[]): Promise<void> {
-    const part = new PartWriter(name, this.#options.key);
-    for (const chunk of chunks) await part.add(chunk);
-    await this.#options.blobs.put(name, await part.finish());
   }
 
   *#chunksOf(name: string, bytes: Uint8Array | undefined): Generator<Uint8Array, void> {
@@ -330,7 +332,7 @@ function behindOthers(endsMs: ReadonlyMap<number, number>, cutMs: number): reado
   if (latestMs - cutMs <= behindMsMax) return [];
   const [shard] = [...endsMs].find(([, endMs]) => endMs === cutMs) ?? [];
   const which = shard === undefined ? "a new shard" : `shard ${shard}`;
-  const [until, others] = [cutMs, latestMs].map((ms) => new Date(ms).toISOString());
+  const [until, others] = [cutMs, latestMs].map(timeText);
   return [`the changes of ${which} after ${until} are missing; others are archived until ${others}`];
 }
 
@@ -343,4 +345,102 @@ export async function archivedShards(blobs: BlobStore): Promise<ReadonlyMap<stri
     clusters.set(cluster, (clusters.get(cluster) ?? new Set()).add(Number(shard)));
   }
   return clusters;
+}
+
+// The chain of pieces that continues from a position
+
+interface StoredPiece extends ArchivedPiece {
+  readonly name: string;
+}
+
+interface Followed {
+  readonly chain: readonly StoredPiece[];
+  /** The last position of the chain. */
+  readonly end: number;
+  readonly problem: string | undefined;
+}
+
+/**
+ * Returns the pieces that continue from the shard's state in the backup. `pieces` and `reaches` must be those of this
+ * shard.
+ */
+async function followed(
+  backup: StoredBackup,
+  shard: number,
+  pieces: readonly StoredPiece[],
+  reaches: readonly ArchiveReach[],
+): Promise<Followed> {
+  const position = backup.description.shards.find((each) => each.shard === shard)?.position;
+  // A shard that was created by a split after the backup starts at its first piece.
+  const start = position ?? pieces[0]?.after ?? Infinity;
+  const from = (after: number): Followed => {
+    const chain = chainFrom(pieces, after);
+    const end = chain.at(-1)?.end ?? after;
+    return { chain, end, problem: missingAfter(shard, end, pieces, reaches) };
+  };
+  const found = from(start);
+  if (found.problem === undefined || position === undefined) return found;
+  // The backup also contains the records that were written while it was made, which may bridge the gap.
+  const ownEnd = await endOfLogs(backup, shard);
+  return ownEnd > found.end ? from(ownEnd) : found;
+}
+
+/**
+ * Returns the fewest pieces that contain all records above `position`, up to the first gap. `pieces` must be sorted by
+ * their start.
+ */
+function chainFrom(pieces: readonly StoredPiece[], position: number): readonly StoredPiece[] {
+  const chain: StoredPiece[] = [];
+  let end = position;
+  let longest: StoredPiece | undefined;
+  for (const piece of pieces) {
+    if (piece.after > end) {
+      if (longest === undefined || longest.end <= end) return chain;
+      chain.push(longest);
+      end = longest.end;
+      if (piece.after > end) return chain;
+    }
+    if (piece.end > (longest?.end ?? end)) longest = piece;
+  }
+  if (longest !== undefined && longest.end > end) chain.push(longest);
+  return chain;
+}
+
+/**
+ * Describes the changes after position `end` that are missing, although the archive once had them or has later ones.
+ * Returns undefined if none are missing.
+ */
+function missingAfter(
+  shard: number,
+  end: number,
+  pieces: readonly StoredPiece[],
+  reaches: readonly ArchiveReach[],
+): string | undefined {
+  const next = pieces.find((piece) => piece.after > end)?.after;
+  const reached = Math.max(0, ...reaches.map(({ position }) => position));
+  const last = next ?? (reached > end ? reached : undefined);
+  if (last === undefined) return undefined;
+  const where = last === end + 1 ? `at position ${last}` : `from position ${end + 1} to ${last}`;
+  return `the changes of shard ${shard} ${where} are missing`;
+}
+
+/**
+ * Returns the highest timestamp of these records, or 0 if there are none. The log time of all later records is at least
+ * this.
+ */
+async function lastStampMs(chunks: Chunks): Promise<number> {
+  let stampMs = 0;
+  for await (const chunk of chunks) {
+    for (const [, record] of recordsOf(chunk)) stampMs = Math.max(stampMs, readRecordId(record)?.stampMs ?? 0);
+  }
+  return stampMs;
+}
+
+/** Returns the last position of the shard's log in the backup itself, or 0 if that log is empty. */
+async function endOfLogs(backup: StoredBackup, shard: number): Promise<number> {
+  let end = 0;
+  for (let piece = 0; piece < logPieces; piece++) {
+    for await (const chunk of backup.read(logName(shard, piece))) end = Math.max(end, lastPositionOf(chunk));
+  }
+  return end;
 }

@@ -7,13 +7,12 @@
  * A backup exists only once its manifest does. An id begins with the date on the machine that made the backup. That
  * date is only for people: backups are ordered by their log positions.
  */
-import { randomBytes } from "node:crypto";
 import type { BackupDescription, BackupSink, Chunks, StoredBackup } from "@quipu/backup";
 import { isStoredMap } from "@quipu/cluster";
 import { type ErrorCode, QuipuError } from "@quipu/core";
-import type { BlobStore } from "@quipu/log";
 import { z } from "zod";
-import { type BackupKey, chunksOfPart, damaged, isEncrypted, jsonOf, type OnRead, PartWriter } from "./part-format.ts";
+import { type BackupPlace, parseTime, randomBytes, timeText } from "./context.ts";
+import { chunksOfPart, damaged, isEncrypted, jsonOf, PartWriter, putPart } from "./part-format.ts";
 
 /** The size at which a part is closed. A whole part is in memory while it is written or read. */
 const partBytesMax = 16 * 1024 * 1024;
@@ -79,14 +78,17 @@ function positionOf({ description }: BackupManifest): bigint {
  * Returns the moment of a backup for display. Log time stands still while nobody writes, so the creation date is used
  * unless it is clearly wrong.
  */
-export function momentOf({ createdAt, description: { cutMs } }: Omit<BackupManifest, "version" | "parts">): string {
-  const createdMs = Date.parse(createdAt);
-  return createdMs >= cutMs && createdMs <= Date.now() ? createdAt : new Date(cutMs).toISOString();
+export function momentOf(
+  { createdAt, description: { cutMs } }: Omit<BackupManifest, "version" | "parts">,
+  nowMs: number,
+): string {
+  const createdMs = parseTime(createdAt);
+  return createdMs >= cutMs && createdMs <= nowMs ? createdAt : timeText(cutMs);
 }
 
 /** Returns the date in a backup id, in ms since the epoch. It comes from a machine's clock and may be wrong. */
 export function timeOf(id: string): number {
-  return Date.parse(id.replace(/^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z.*$/, "$1-$2-$3T$4:$5:$6Z"));
+  return parseTime(id.replace(/^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z.*$/, "$1-$2-$3T$4:$5:$6Z"));
 }
 
 /**
@@ -102,23 +104,16 @@ export function isUnreadable(error: unknown): error is QuipuError {
   return error instanceof QuipuError && oneBackupCodes.has(error.code);
 }
 
-export interface BackupFilesOptions {
-  readonly blobs: BlobStore;
-  readonly key: BackupKey | undefined;
-  /** Called with the progress of reading each part. */
-  readonly onRead?: OnRead;
-}
-
 export class BackupFiles {
-  readonly #options: BackupFilesOptions;
+  readonly #place: BackupPlace;
 
-  constructor(options: BackupFilesOptions) {
-    this.#options = options;
+  constructor(place: BackupPlace) {
+    this.#place = place;
   }
 
   /** Lists the ids of complete backups, sorted by name. {@link catalog} returns their true order. */
   async ids(): Promise<readonly string[]> {
-    const names = await this.#options.blobs.list(manifests);
+    const names = await this.#place.blobs.list(manifests);
     return names.map((name) => name.slice(manifests.length)).filter((id) => idPattern.test(id));
   }
 
@@ -150,9 +145,9 @@ export class BackupFiles {
    * forgotten the flag.
    */
   async requireKeyIfUsed(): Promise<void> {
-    if (this.#options.key !== undefined) return;
+    if (this.#place.key !== undefined) return;
     for (const id of await this.ids()) {
-      if (!isEncrypted((await this.#options.blobs.get(manifests + id)) ?? new Uint8Array())) continue;
+      if (!isEncrypted((await this.#place.blobs.get(manifests + id)) ?? new Uint8Array())) continue;
       const how = "add --key-file, or choose another place for backups without encryption";
       throw new QuipuError(
         "INVALID_CONFIGURATION",
@@ -167,10 +162,10 @@ export class BackupFiles {
    */
   async manifest(id: string): Promise<BackupManifest> {
     const name = manifests + id;
-    const bytes = idPattern.test(id) ? await this.#options.blobs.get(name) : undefined;
+    const bytes = idPattern.test(id) ? await this.#place.blobs.get(name) : undefined;
     if (bytes === undefined) throw new QuipuError("NOT_FOUND", `there is no backup ${id}; quipu backup list shows all`);
     const chunks: Uint8Array[] = [];
-    for (const chunk of chunksOfPart(name, bytes, this.#options.key)) chunks.push(chunk);
+    for (const chunk of chunksOfPart(name, bytes, this.#place.key)) chunks.push(chunk);
     const manifest = manifestSchema.safeParse(jsonOf(chunks));
     if (!manifest.success) throw damaged(name, "it does not describe a backup");
     // Without a key, anyone with write access to the store can forge a manifest.
@@ -180,16 +175,9 @@ export class BackupFiles {
     return manifest.data;
   }
 
-  /** Begins a new backup. */
-  create(version: string, now: Date): BackupWriter {
-    const time = now
-      .toISOString()
-      .replace(/\.\d+Z$/, "Z")
-      .replaceAll(/[-:]/g, "");
-    return new BackupWriter(this.#options, `${time}-${randomBytes(3).toString("hex")}`, {
-      version,
-      createdAt: now.toISOString(),
-    });
+  /** Begins a new backup, which is dated `nowMs`. */
+  create(nowMs: number = this.#place.clock.wallMs()): BackupWriter {
+    return new BackupWriter(this.#place, timeText(nowMs));
   }
 
   async open(id: string): Promise<StoredBackup & Pick<BackupManifest, "createdAt">> {
@@ -202,7 +190,7 @@ export class BackupFiles {
   }
 
   async *#read(parts: readonly Part[]): Chunks {
-    const { blobs, key, onRead } = this.#options;
+    const { blobs, key, onRead } = this.#place;
     for (const { name, bytes } of parts) {
       const part = await blobs.get(name);
       if (part === undefined) throw new QuipuError("BACKUP_CORRUPT", `${name} is missing`);
@@ -216,7 +204,7 @@ export class BackupFiles {
    * Resolves to the number of parts removed.
    */
   async removeIncomplete(beforeMs: number): Promise<number> {
-    const { blobs } = this.#options;
+    const { blobs } = this.#place;
     const complete = new Set(await this.ids());
     const left = (await blobs.list("parts/")).filter((name) => {
       const id = name.split("/")[1] ?? "";
@@ -244,7 +232,7 @@ export class BackupFiles {
 
   /** Removes a backup. The manifest is removed first, so that nobody starts reading a half-deleted backup. */
   async remove(id: string): Promise<void> {
-    const { blobs } = this.#options;
+    const { blobs } = this.#place;
     await blobs.remove(manifests + id);
     for (const name of await blobs.list(`parts/${id}/`)) await blobs.remove(name);
   }
@@ -257,18 +245,15 @@ function partsOf(id: string, name: string): string {
 /** Writes the parts of a new backup, and then its manifest. */
 export class BackupWriter implements BackupSink {
   readonly id: string;
-  readonly #options: BackupFilesOptions;
-  readonly #head: Pick<BackupManifest, "version" | "createdAt">;
+  readonly #place: BackupPlace;
+  /** The time at which the backup began. */
+  readonly createdAt: string;
   readonly #parts: Part[] = [];
 
-  constructor(options: BackupFilesOptions, id: string, head: Pick<BackupManifest, "version" | "createdAt">) {
-    this.#options = options;
-    this.id = id;
-    this.#head = head;
-  }
-
-  get createdAt(): string {
-    return this.#head.createdAt;
+  constructor(place: BackupPlace, createdAt: string) {
+    this.#place = place;
+    this.createdAt = createdAt;
+    this.id = `${createdAt.replaceAll(/[-:]|\.\d+/g, "")}-${randomBytes(place.random, 3).toString("hex")}`;
   }
 
   get byteLength(): number {
@@ -280,7 +265,7 @@ export class BackupWriter implements BackupSink {
     let part: PartWriter | undefined;
     let parts = 0;
     for await (const chunk of chunks) {
-      part ??= new PartWriter(`${prefix}/${String(parts++).padStart(6, "0")}`, this.#options.key);
+      part ??= new PartWriter(`${prefix}/${String(parts++).padStart(6, "0")}`, this.#place);
       await part.add(chunk);
       if (part.byteLength < partBytesMax) continue;
       await this.#store(part);
@@ -291,21 +276,20 @@ export class BackupWriter implements BackupSink {
 
   async #store(part: PartWriter): Promise<void> {
     const bytes = await part.finish();
-    await this.#options.blobs.put(part.name, bytes);
+    await this.#place.blobs.put(part.name, bytes);
     this.#parts.push({ name: part.name, bytes: bytes.length });
   }
 
   async finish(description: BackupDescription): Promise<void> {
     // If this machine's date is far behind, a backup schedule may have removed the parts as old leftovers.
-    const stored = new Set(await this.#options.blobs.list(`parts/${this.id}/`));
+    const stored = new Set(await this.#place.blobs.list(`parts/${this.id}/`));
     const lost = this.#parts.find(({ name }) => !stored.has(name));
     if (lost !== undefined) {
       const text = `${lost.name} was removed before the backup was complete; check the date of this machine, and start again`;
       throw new QuipuError("BACKUP_CORRUPT", text);
     }
-    const manifest: BackupManifest = { ...this.#head, description, parts: this.#parts };
-    const part = new PartWriter(manifests + this.id, this.#options.key);
-    await part.add(Buffer.from(JSON.stringify(manifest)));
-    await this.#options.blobs.put(part.name, await part.finish());
+    const { version } = this.#place;
+    const manifest: BackupManifest = { version, createdAt: this.createdAt, description, parts: this.#parts };
+    await putPart(this.#place, manifests + this.id, [Buffer.from(JSON.stringify(manifest))]);
   }
 }

@@ -5,10 +5,10 @@
  */
 import { type BackupSink, type BackupSource, type Chunks, createBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
-import type { Log } from "@quipu/platform/process/log";
-import { version } from "../version.ts";
+import type { ControllerHealth, ControllerMonitor } from "@quipu/shard";
 import { ArchiveFiles } from "./archive-files.ts";
-import { BackupFiles, type BackupFilesOptions, type BackupWriter } from "./backup-files.ts";
+import { BackupFiles, type BackupWriter } from "./backup-files.ts";
+import { type BackupLog, type BackupPlace, errorText, within } from "./context.ts";
 
 /** The delay before a retry. It is long because a backup reads the whole state. */
 const retryMs = 60_000;
@@ -34,29 +34,32 @@ const closeMsMax = 2_000;
 type Found = "sound" | "gap" | "none" | "hidden";
 
 export interface BaseBackupOptions {
-  readonly place: BackupFilesOptions;
+  readonly place: BackupPlace;
   /** The id of the cluster. */
   readonly cluster: string;
   readonly source: BackupSource;
   /** True if this node is responsible for making the base backup. One node is enough. */
   readonly isMaker: () => boolean;
-  readonly log: Log;
+  readonly log: BackupLog;
+  /** Gets the failures to make a backup. */
+  readonly monitor?: ControllerMonitor | undefined;
 }
 
 export class BaseBackup {
   readonly #options: BaseBackupOptions;
   readonly #files: BackupFiles;
+  readonly #health: ControllerHealth | undefined;
   /**
    * The time since which changes cannot be restored. Undefined if there is a backup of this cluster and the archive
    * continues from it.
    */
-  #neededSinceMs: number | undefined = performance.now();
+  #neededSinceMs: number | undefined;
   /**
    * The number of gaps that this node has found and no backup has closed. Only a backup that begins after a gap closes
    * it.
    */
   #gaps = 0;
-  #looking: Promise<void> | undefined;
+  #checking: Promise<void> | undefined;
   #notBeforeMs = 0;
   #isClosed = false;
   #isWarned = false;
@@ -66,31 +69,37 @@ export class BaseBackup {
   constructor(options: BaseBackupOptions) {
     this.#options = options;
     this.#files = new BackupFiles(options.place);
+    this.#health = options.monitor?.healthOf("base backup");
+    this.#neededSinceMs = this.#nowMs;
+  }
+
+  get #nowMs(): number {
+    return this.#options.place.clock.monotonicMs();
   }
 
   /** The time for which changes have not been restorable, or 0 if they are. */
   get missingMs(): number {
-    return this.#neededSinceMs === undefined ? 0 : performance.now() - this.#neededSinceMs;
+    return this.#neededSinceMs === undefined ? 0 : this.#nowMs - this.#neededSinceMs;
   }
 
   /** Reports a gap in the archive, so that this node makes a new backup. */
   needNew(): void {
-    this.#neededSinceMs ??= performance.now();
+    this.#neededSinceMs ??= this.#nowMs;
     this.#gaps += 1;
     this.#notBeforeMs = 0;
   }
 
-  /** Starts a background check that makes a backup if there is none. Called every few seconds. */
-  look(): void {
-    if (this.#looking !== undefined || performance.now() < this.#notBeforeMs) return;
-    const looking = this.#neededSinceMs === undefined ? this.#lookAgain() : this.#lookOnce();
-    this.#looking = looking.finally(() => (this.#looking = undefined));
+  /** Starts a background check that makes a backup if there is none. Called after each round of the archiver. */
+  check(): void {
+    if (this.#checking !== undefined || this.#nowMs < this.#notBeforeMs) return;
+    const checking = this.#neededSinceMs === undefined ? this.#verify() : this.#findOrMake();
+    this.#checking = checking.finally(() => (this.#checking = undefined));
   }
 
   /** Verifies that the base backup and the archive after it still exist. */
-  async #lookAgain(): Promise<void> {
+  async #verify(): Promise<void> {
     const { isMaker, log } = this.#options;
-    const [base, nowMs] = [this.#base, performance.now()];
+    const [base, nowMs] = [this.#base, this.#nowMs];
     if (base === undefined || nowMs - base.presentMs < presentEveryMs) return;
     base.presentMs = nowMs;
     try {
@@ -110,30 +119,28 @@ export class BaseBackup {
   }
 
   #found(id: string): void {
-    this.#base = { id, presentMs: performance.now(), wholeMs: performance.now() };
+    this.#base = { id, presentMs: this.#nowMs, wholeMs: this.#nowMs };
   }
 
   /** Aborts a backup in progress. It is made again after the next start. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    let timer: NodeJS.Timeout | undefined;
-    const late = new Promise<void>((resolve) => (timer = setTimeout(resolve, closeMsMax)));
-    await Promise.race([this.#looking, late]);
-    clearTimeout(timer);
+    await within(this.#options.place.clock, closeMsMax, this.#checking);
   }
 
-  async #lookOnce(): Promise<void> {
+  async #findOrMake(): Promise<void> {
     const gaps = this.#gaps;
+    this.#health?.begin();
     try {
       const found = await this.#find();
       if (found === "hidden") {
-        this.#notBeforeMs = performance.now() + retryMs;
+        this.#notBeforeMs = this.#nowMs + retryMs;
         return;
       }
       if (found !== "sound" || gaps > 0) {
         if (gaps === 0 && !this.#isMine(found)) {
           // Wait before the next check, since a search for gaps lists the whole archive.
-          if (found === "gap") this.#notBeforeMs = performance.now() + retryMs;
+          if (found === "gap") this.#notBeforeMs = this.#nowMs + retryMs;
           return;
         }
         await this.#make();
@@ -142,11 +149,14 @@ export class BaseBackup {
       this.#gaps -= gaps;
       if (this.#gaps === 0) this.#neededSinceMs = undefined;
     } catch (error) {
-      this.#notBeforeMs = performance.now() + retryMs;
+      this.#notBeforeMs = this.#nowMs + retryMs;
       if (this.#isClosed) return;
       const text =
         "a restore needs a backup of this cluster, and it could not be made; this is tried again in a minute";
-      this.#options.log.warn({ error: textOf(error) }, text);
+      this.#options.log.warn({ error: errorText(error) }, text);
+      this.#health?.failed(error instanceof Error ? error.message : String(error), retryMs);
+    } finally {
+      this.#health?.end();
     }
   }
 
@@ -154,7 +164,7 @@ export class BaseBackup {
   #isMine(found: Found): boolean {
     if (this.#options.isMaker()) return true;
     // The responsible node may not know of the gap yet.
-    return found === "gap" && performance.now() - (this.#neededSinceMs ?? Infinity) > makerMsMax;
+    return found === "gap" && this.#nowMs - (this.#neededSinceMs ?? Infinity) > makerMsMax;
   }
 
   /** Checks the newest backup of this cluster, and the archive after it. */
@@ -197,7 +207,7 @@ export class BaseBackup {
 
   async #make(): Promise<void> {
     const { source, log } = this.#options;
-    const writer = this.#files.create(version, new Date());
+    const writer = this.#files.create();
     try {
       await createBackup(source, this.#untilClosed(writer));
       this.#found(writer.id);
@@ -226,10 +236,4 @@ export class BaseBackup {
       finish: (description) => writer.finish(description),
     };
   }
-}
-
-/** Formats an error for the server's log. An unexpected error includes its stack trace. */
-export function textOf(error: unknown): string {
-  if (error instanceof QuipuError) return error.message;
-  return error instanceof Error ? (error.stack ?? error.message) : String(error);
 }

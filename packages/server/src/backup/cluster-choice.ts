@@ -6,8 +6,9 @@
  */
 import { QuipuError } from "@quipu/core";
 import { archivedShards, ArchiveFiles } from "./archive-files.ts";
-import { BackupFiles, type BackupFilesOptions, type Catalog, type ListedBackup, momentOf } from "./backup-files.ts";
+import { BackupFiles, type Catalog, type ListedBackup, momentOf } from "./backup-files.ts";
 import { clockDifferenceMsMax, inLogTime } from "./retention.ts";
+import { type BackupPlace, timeText } from "./context.ts";
 
 export interface ClusterWish {
   /** The directory or bucket, as the operator wrote it. */
@@ -22,12 +23,12 @@ export interface ClusterWish {
  * rejects with NOT_FOUND if there is no backup.
  */
 export async function backupsOfCluster(
-  place: BackupFilesOptions,
+  place: BackupPlace,
   catalog: Catalog,
   { from, cluster }: ClusterWish,
 ): Promise<readonly ListedBackup[]> {
   const named = cluster === undefined ? undefined : catalog.clusters.get(cluster);
-  if (named !== undefined) return ofOneHistory(named, from);
+  if (named !== undefined) return ofOneHistory(named, from, place.clock.wallMs());
   const [first] = catalog.clusters.values();
   if (first === undefined) {
     throw (
@@ -36,7 +37,7 @@ export async function backupsOfCluster(
   }
   // Count archives too, since a cluster's backups may be lost or have another key.
   const clusters = new Set([...catalog.clusters.keys(), ...(await archivedShards(place.blobs)).keys()]);
-  if (cluster === undefined && clusters.size === 1) return ofOneHistory(first, from);
+  if (cluster === undefined && clusters.size === 1) return ofOneHistory(first, from, place.clock.wallMs());
   const lines: string[] = [];
   for (const each of clusters)
     lines.push(`--cluster ${each}: ${await describeCluster(place, catalog.clusters.get(each) ?? [])}`);
@@ -55,26 +56,27 @@ export async function backupsOfCluster(
  * Returns the backups if they belong to one history, and throws otherwise. Log time grows with the log position, unless
  * the cluster was rolled back to an older copy of its data. In that case no backup is clearly the newest.
  */
-function ofOneHistory(backups: readonly ListedBackup[], from: string): readonly ListedBackup[] {
+function ofOneHistory(backups: readonly ListedBackup[], from: string, nowMs: number): readonly ListedBackup[] {
   const furthest = backups.at(-1) as ListedBackup;
   const latest = inLogTime(backups).at(-1) as ListedBackup;
   if (latest.description.cutMs - furthest.description.cutMs <= clockDifferenceMsMax) return backups;
   throw new QuipuError(
     "INVALID_CONFIGURATION",
     `cluster ${latest.description.cluster} was rolled back to an older copy of its data, and ${from} has backups of both histories. Nothing was changed. Name one:\n` +
-      `  --backup ${furthest.id}: of ${momentOf(furthest)}, before it was rolled back\n  --backup ${latest.id}: of ${momentOf(latest)}, after that`,
+      `  --backup ${furthest.id}: of ${momentOf(furthest, nowMs)}, before it was rolled back\n  --backup ${latest.id}: of ${momentOf(latest, nowMs)}, after that`,
   );
 }
 
-async function describeCluster(place: BackupFilesOptions, backups: readonly ListedBackup[]): Promise<string> {
+async function describeCluster(place: BackupPlace, backups: readonly ListedBackup[]): Promise<string> {
   const [oldest, newest] = [backups[0], backups.at(-1)];
   if (oldest === undefined || newest === undefined)
     return "an archive, but no backup that can be read; check --key-file";
   const { cluster, ancestors = [], shards } = newest.description;
   const backup = await new BackupFiles(place).open(newest.id);
   const { later } = await new ArchiveFiles({ ...place, cluster }).since(backup, Infinity);
-  const until = later === undefined ? momentOf(newest) : new Date(later.description.cutMs).toISOString();
+  const nowMs = place.clock.wallMs();
+  const until = later === undefined ? momentOf(newest, nowMs) : timeText(later.description.cutMs);
   const keys = shards.reduce((sum, shard) => sum + (shard.keys ?? 0), 0);
   const origin = ancestors.length === 0 ? "not restored from another cluster" : `restored from ${ancestors.at(-1)}`;
-  return `from ${momentOf(oldest)} to ${until}, ${origin}; keys in its newest backup: ${keys}`;
+  return `from ${momentOf(oldest, nowMs)} to ${until}, ${origin}; keys in its newest backup: ${keys}`;
 }

@@ -4,12 +4,10 @@
  * AES-256-GCM if there is a key, and a checksum otherwise. So a chunk that was changed, moved, repeated or omitted is
  * detected.
  */
-import { createCipheriv, createDecipheriv, createHash, hkdfSync, randomBytes, timingSafeEqual } from "node:crypto";
-import { promisify } from "node:util";
-import { deflateRaw, inflateRawSync, type ZlibOptions } from "node:zlib";
+import { createCipheriv, createDecipheriv, createHash, hkdfSync, timingSafeEqual } from "node:crypto";
+import { inflateRawSync, type ZlibOptions } from "node:zlib";
 import { QuipuError } from "@quipu/core";
-
-const compress = promisify(deflateRaw);
+import { type BackupKey, type BackupPlace, type OnRead, randomBytes } from "./context.ts";
 
 const magic = Buffer.from("quipubak");
 const formatVersion = 1;
@@ -27,12 +25,6 @@ const chunkBytesMax = 128 * 1024 * 1024;
 
 /** The smallest `chunkSize` that zlib accepts. */
 const chunkSizeMin = 64;
-
-/** Levels above 1 take much longer, and save little. */
-const compressionLevel = 1;
-
-/** The content of a key file. */
-export type BackupKey = Uint8Array;
 
 /** Encrypts or checksums the chunks of one part, and verifies them. */
 class Seal {
@@ -88,15 +80,17 @@ function nonceOf(index: number): Uint8Array {
 export class PartWriter {
   readonly name: string;
   readonly #seal: Seal;
+  readonly #deflate: BackupPlace["deflate"];
   readonly #pieces: Uint8Array[] = [];
   #byteLength = 0;
   #chunks = 0;
   /** The newest chunk. It is held back until it is known whether it is the last one. */
   #pending: Uint8Array | undefined;
 
-  constructor(name: string, key: BackupKey | undefined) {
+  constructor(name: string, { key, random, deflate }: Pick<BackupPlace, "key" | "random" | "deflate">) {
     this.name = name;
-    const salt = randomBytes(saltBytes);
+    this.#deflate = deflate;
+    const salt = randomBytes(random, saltBytes);
     this.#seal = new Seal(name, salt, key);
     this.#push(Buffer.concat([magic, Uint8Array.of(formatVersion, key === undefined ? 0 : encryptedFlag), salt]));
   }
@@ -117,7 +111,7 @@ export class PartWriter {
   }
 
   async #write(chunk: Uint8Array, flag: number): Promise<void> {
-    const body = await compress(chunk, { level: compressionLevel });
+    const body = await this.#deflate(chunk);
     const head = Buffer.alloc(chunkHeadBytes);
     head.writeUInt32LE(body.length + flag);
     head.writeUInt32LE(chunk.length, 4);
@@ -131,6 +125,13 @@ export class PartWriter {
   }
 }
 
+/** Stores these chunks as one part. */
+export async function putPart(place: BackupPlace, name: string, chunks: readonly Uint8Array[]): Promise<void> {
+  const part = new PartWriter(name, place);
+  for (const chunk of chunks) await part.add(chunk);
+  await place.blobs.put(name, await part.finish());
+}
+
 export interface PartReading {
   /**
    * True if the part's manifest was opened with the same key, or also without one. A mismatch then means that the part
@@ -140,8 +141,6 @@ export interface PartReading {
   /** Called after each chunk, with the number of bytes of the part read so far. */
   readonly onRead?: OnRead | undefined;
 }
-
-export type OnRead = (name: string, offset: number) => void;
 
 /**
  * Yields the chunks of a part. Throws BACKUP_CORRUPT with the name of the part, or INVALID_CONFIGURATION if a key is

@@ -1,14 +1,23 @@
 /**
  * Opens the location of backups, which is a directory or `s3://bucket/prefix`, and reads the key of encrypted backups.
  */
+import { promisify } from "node:util";
+import { deflateRaw } from "node:zlib";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { readSecretFile } from "../config/cluster-settings.ts";
 import { DirectoryStore } from "./directory-store.ts";
-import type { BackupKey } from "./part-format.ts";
+import { version } from "../version.ts";
+import type { BackupKey, BackupPlace } from "./context.ts";
 
 /** The minimum length of a key. `openssl rand -hex 32` prints 64 characters. */
 const keyCharactersMin = 32;
+
+/** Levels above 1 take much longer, and save little. */
+const compressionLevel = 1;
+const compress = promisify(deflateRaw);
 
 /**
  * True if `place` is a URL and not a directory. A mistyped s3:/bucket counts as a URL, because a local directory of
@@ -18,7 +27,19 @@ export function isAddress(place: string): boolean {
   return /^(?:[a-z0-9]+:\/\/|[a-z0-9]{2,}:\/|s3:)/i.test(place);
 }
 
-export async function openPlace(place: string): Promise<BlobStore> {
+/** Opens a directory or bucket, and reads its key. Rejects with INVALID_CONFIGURATION if either is invalid. */
+export async function openPlace(place: string, keyFile?: string): Promise<BackupPlace> {
+  return placeOf(await openStore(place), readKey(keyFile));
+}
+
+/** Returns the place of backups in a blob store or a directory, with the real clock and randomness. */
+export function placeOf(store: BlobStore | string, key?: BackupKey): BackupPlace {
+  const blobs = typeof store === "string" ? new DirectoryStore(store) : store;
+  const deflate = (bytes: Uint8Array): Promise<Uint8Array> => compress(bytes, { level: compressionLevel });
+  return { blobs, key, version, clock: new NodeClock(), random: new CryptoRandom(), deflate };
+}
+
+async function openStore(place: string): Promise<BlobStore> {
   if (!isAddress(place)) return new DirectoryStore(place);
   const match = /^s3:\/\/([^/]+)\/?(.*)$/.exec(place);
   if (match === null) {

@@ -4,7 +4,7 @@
  */
 import type { Chunks, FollowedCluster, OpenedState } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
-import { type ClientEnvironment, fetchStatus, openStream, requestDocument } from "../api/endpoint.ts";
+import { askCluster, type ClientEnvironment, fetchStatus, openStream, requestDocument } from "../api/endpoint.ts";
 import type { NodeStatus } from "../status/node-status.ts";
 import { readFrames } from "./frames.ts";
 
@@ -12,7 +12,7 @@ import { readFrames } from "./frames.ts";
 const silenceMsMax = 20_000;
 
 export class RemoteSource implements FollowedCluster {
-  readonly #endpoints: readonly string[];
+  readonly endpoints: readonly string[];
   readonly #environment: ClientEnvironment;
   /** The id of the cluster to read from. Undefined if any cluster is accepted. */
   readonly #cluster: string | undefined;
@@ -26,14 +26,14 @@ export class RemoteSource implements FollowedCluster {
 
   /** `endpoints` are HTTP addresses of nodes of the cluster. It is enough if one of them answers. */
   constructor(endpoints: readonly string[], environment: ClientEnvironment, cluster?: string) {
-    this.#endpoints = endpoints;
+    this.endpoints = endpoints;
     this.#environment = environment;
     this.#cluster = cluster;
   }
 
   /** Returns a source with the same endpoints that refuses to read from any cluster but this one. */
   ofCluster(cluster: string): RemoteSource {
-    return new RemoteSource(this.#endpoints, this.#environment, cluster);
+    return new RemoteSource(this.endpoints, this.#environment, cluster);
   }
 
   async cluster(): ReturnType<FollowedCluster["cluster"]> {
@@ -50,6 +50,16 @@ export class RemoteSource implements FollowedCluster {
       const joined = cluster.nodes.filter(({ member }) => member !== null);
       return new Map(joined.map((node) => [node.name, addressOf(node, cluster, endpoint)]));
     });
+  }
+
+  /** Resolves if the node at this address answers. */
+  ping(address: string): Promise<unknown> {
+    return fetchStatus(address, this.#environment);
+  }
+
+  /** Tells the node at this address that the standby `by` replaces its cluster. */
+  retire(address: string, cluster: string, by: string | undefined): Promise<unknown> {
+    return askCluster(address, { type: "retire", cluster, by }, this.#environment);
   }
 
   async openState(shard: number): Promise<OpenedState> {
@@ -95,7 +105,7 @@ export class RemoteSource implements FollowedCluster {
   /** Tries the endpoints in turn until one answers, with `failed` last. If all fail, it rejects with the last error. */
   async #atAny<Result>(ask: (endpoint: string) => Promise<Result>, failed?: string): Promise<Result> {
     let last: unknown;
-    for (const endpoint of this.#endpoints.toSorted(
+    for (const endpoint of this.endpoints.toSorted(
       (left, right) => Number(left === failed) - Number(right === failed),
     )) {
       try {

@@ -5,16 +5,9 @@
 import type { LaterBackup, StoredBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { ArchiveFiles, plainFileNotes } from "./archive-files.ts";
-import {
-  BackupFiles,
-  type BackupFilesOptions,
-  type Catalog,
-  isUnreadable,
-  type ListedBackup,
-  momentOf,
-  timeOf,
-} from "./backup-files.ts";
+import { BackupFiles, type Catalog, isUnreadable, type ListedBackup, momentOf, timeOf } from "./backup-files.ts";
 import { backupsOfCluster, type ClusterWish } from "./cluster-choice.ts";
+import { type BackupPlace, timeText } from "./context.ts";
 
 export interface RestoreWish extends ClusterWish {
   /** The id of the backup. Without `at`, only this backup is restored, without the archive. */
@@ -44,7 +37,7 @@ type OpenedBackup = StoredBackup & { readonly createdAt: string };
 type Choice = Omit<Chosen, "later" | "successors"> & { readonly hasArchive: boolean };
 
 export class RestoreChoice {
-  readonly #place: BackupFilesOptions;
+  readonly #place: BackupPlace;
   readonly #files: BackupFiles;
   readonly #wish: RestoreWish;
   /** Backups whose parts turned out to be damaged, by their ids. */
@@ -53,7 +46,7 @@ export class RestoreChoice {
   readonly #unread = new Map<string, QuipuError>();
   readonly #archives = new Map<string, ArchiveFiles>();
 
-  constructor(place: BackupFilesOptions, wish: RestoreWish) {
+  constructor(place: BackupPlace, wish: RestoreWish) {
     this.#place = place;
     this.#files = new BackupFiles(place);
     this.#wish = wish;
@@ -167,7 +160,7 @@ export class RestoreChoice {
   /** Chooses the newest undamaged backup before the moment, with the archive up to that moment. */
   async #choose(backups: readonly ListedBackup[], catalog: Catalog): Promise<Choice> {
     const { from, at, backup: given } = this.#wish;
-    if (given !== undefined && at === undefined) return alone(given, await this.#files.open(given), []);
+    if (given !== undefined && at === undefined) return this.#alone(given, await this.#files.open(given), []);
     const newest = backups.findLast(
       ({ id, description }) => !this.#damaged.has(id) && description.cutMs <= (at ?? Infinity),
     );
@@ -176,7 +169,7 @@ export class RestoreChoice {
     const what = given === undefined ? `there is no backup in ${from}` : `backup ${given} is not`;
     const earliest = new Date(Math.min(...backups.map(({ description }) => description.cutMs))).toISOString();
     const key = catalog.unreadable.size === 0 ? "" : ". Some backups cannot be read; see quipu backup list";
-    const text = `${what} from before ${new Date(at ?? 0).toISOString()}: the earliest moment is ${earliest}${key}`;
+    const text = `${what} from before ${timeText(at ?? 0)}: the earliest moment is ${earliest}${key}`;
     throw new QuipuError("NOT_FOUND", text);
   }
 
@@ -202,20 +195,20 @@ export class RestoreChoice {
     if (isReached) {
       if (at !== undefined && problems.length > 0) notes.push(numbersUnknown(problems));
       if (later === undefined)
-        return alone(id, backup, [...notes, `${from} has no archived changes after this backup.`]);
+        return this.#alone(id, backup, [...notes, `${from} has no archived changes after this backup.`]);
       return {
         id,
-        moment: new Date(later.description.cutMs).toISOString(),
+        moment: timeText(later.description.cutMs),
         backup: later,
         notes,
         hasArchive: problems.length === 0,
       };
     }
-    const latest = latestMs === undefined ? momentOf(backup) : new Date(latestMs).toISOString();
+    const latest = latestMs === undefined ? momentOf(backup, this.#place.clock.wallMs()) : timeText(latestMs);
     const damages = [...mayBeLater.map(([each, { message }]) => `backup ${each}: ${message}`), ...problems];
     const why = damages.length === 0 ? "" : `\n  ${damages.join("\n  ")}`;
     if (at !== undefined) {
-      const what = `${from} has nothing of ${new Date(at).toISOString()}: the latest moment before is ${latest}`;
+      const what = `${from} has nothing of ${timeText(at)}: the latest moment before is ${latest}`;
       const alternative = latestMs === undefined ? `, of a backup: use --backup ${id} without --at` : "";
       throw new QuipuError("NOT_FOUND", what + alternative + why);
     }
@@ -227,15 +220,15 @@ export class RestoreChoice {
     );
   }
 
+  #alone(id: string, backup: OpenedBackup, notes: readonly string[]): Choice {
+    return { id, moment: momentOf(backup, this.#place.clock.wallMs()), backup, notes, hasArchive: false };
+  }
+
   #archiveOf({ description: { cluster } }: StoredBackup): ArchiveFiles {
     const archive = this.#archives.get(cluster) ?? new ArchiveFiles({ ...this.#place, cluster });
     this.#archives.set(cluster, archive);
     return archive;
   }
-}
-
-function alone(id: string, backup: OpenedBackup, notes: readonly string[]): Choice {
-  return { id, moment: momentOf(backup), backup, notes, hasArchive: false };
 }
 
 /** Returns the id of the first cluster in the backup's chain of restores. */

@@ -3,9 +3,11 @@
  * it has archived itself, whereas the archive also shows what other nodes have missed.
  */
 import type { StoredBackup } from "@quipu/backup";
-import { type Clock, QuipuError } from "@quipu/core";
+import { QuipuError } from "@quipu/core";
+import { Controller, type ControllerMonitor } from "@quipu/shard";
 import { ArchiveFiles } from "./archive-files.ts";
-import { BackupFiles, type BackupFilesOptions } from "./backup-files.ts";
+import { BackupFiles } from "./backup-files.ts";
+import { type BackupPlace, parseTime } from "./context.ts";
 
 export interface RestorePoint {
   /** The log time that `quipu restore` would reach. Undefined if there is no backup of this cluster. */
@@ -45,36 +47,46 @@ export class RestorePointWatch {
   stalledMs = 0;
   /** Resolves to the error of the first read, or to undefined if it succeeded. */
   readonly first: Promise<unknown>;
-  readonly #place: BackupFilesOptions;
+  readonly #place: BackupPlace;
   readonly #cluster: WatchedCluster;
-  readonly #clock: Pick<Clock, "setTimer" | "monotonicMs">;
   #advancedAtMs: number;
   #readAtMs: number | undefined;
-  #cancel: (() => void) | undefined;
+  /** Undefined until the first read has ended. */
+  #controller: Controller | undefined;
   #isClosed = false;
   /** The pause after the last read. */
   #pauseMs = pauseMsMin;
 
-  constructor(place: BackupFilesOptions, cluster: WatchedCluster, clock: Pick<Clock, "setTimer" | "monotonicMs">) {
+  constructor(place: BackupPlace, cluster: WatchedCluster, monitor?: ControllerMonitor) {
+    const { clock } = place;
     this.#place = place;
     this.#cluster = cluster;
-    this.#clock = clock;
     this.#advancedAtMs = clock.monotonicMs();
-    this.first = this.#look();
+    const reconcile = async (): Promise<void> => {
+      const failure = await this.#update();
+      if (failure !== undefined) this.#controller?.failed(failure, undefined, this.#pauseMs);
+    };
+    this.first = this.#update().finally(() => {
+      if (this.#isClosed) return;
+      const intervalMs = (): number => this.#pauseMs;
+      this.#controller = new Controller({ clock, monitor }, { name: "restore point", intervalMs, reconcile });
+    });
   }
 
   /** The age of the times in {@link point}. Undefined if no read has succeeded yet. */
   get ageMs(): number | undefined {
-    return this.#readAtMs === undefined ? undefined : this.#clock.monotonicMs() - this.#readAtMs;
+    return this.#readAtMs === undefined ? undefined : this.#place.clock.monotonicMs() - this.#readAtMs;
   }
 
   close(): void {
     this.#isClosed = true;
-    this.#cancel?.();
+    // A read in progress changes nothing, so nobody waits for it.
+    void this.#controller?.close();
   }
 
-  async #look(): Promise<unknown> {
-    const beganMs = this.#clock.monotonicMs();
+  /** Reads the archive, and chooses the next pause. Resolves to the error if the read failed. */
+  async #update(): Promise<unknown> {
+    const beganMs = this.#place.clock.monotonicMs();
     const before = this.point;
     let failure: unknown;
     try {
@@ -91,10 +103,9 @@ export class RestorePointWatch {
     this.stalledMs = beganMs - this.#advancedAtMs;
     // A single read does not prove that the archive is advancing.
     const isWell = hasAdvanced && before !== undefined;
-    const wantedMs = Math.max(pauseMsMin, (this.#clock.monotonicMs() - beganMs) * pauseFactor);
+    const wantedMs = Math.max(pauseMsMin, (this.#place.clock.monotonicMs() - beganMs) * pauseFactor);
     // The pause at most doubles, because one read can be slow by chance: the process was busy, or the disk stalled.
     this.#pauseMs = Math.min(wantedMs, 2 * this.#pauseMs, isWell ? pauseMsMax : troubledPauseMsMax);
-    if (!this.#isClosed) this.#cancel = this.#clock.setTimer(this.#pauseMs, () => void this.#look());
     return failure;
   }
 
@@ -107,7 +118,7 @@ export class RestorePointWatch {
     }
     const archive = new ArchiveFiles({ ...this.#place, cluster: this.#cluster.id });
     const { later, problems, shards } = await archive.since(backup, Infinity);
-    const lastBackupMs = Date.parse(backup.createdAt);
+    const lastBackupMs = parseTime(backup.createdAt);
     // A restore discovers a shard without an archive when it replays the split, and stops before that split.
     const unarchived = this.#cluster.shards().find((shard) => !shards.has(shard));
     if (unarchived === undefined) {

@@ -4,7 +4,8 @@
  * touched.
  */
 import { ArchiveFiles } from "./archive-files.ts";
-import { BackupFiles, type BackupFilesOptions, type ListedBackup } from "./backup-files.ts";
+import { BackupFiles, type ListedBackup } from "./backup-files.ts";
+import { type BackupPlace, parseTime } from "./context.ts";
 
 export interface Retention {
   /** The interval between the starts of two backups. */
@@ -28,7 +29,7 @@ export function inLogTime(backups: readonly ListedBackup[]): readonly ListedBack
  * Returns the time until the next backup is due, or 0 if it is due now. `backups` belong to one cluster, oldest first.
  */
 export function dueInMs(backups: readonly ListedBackup[], everyMs: number, nowMs: number): number {
-  const ageMs = nowMs - Date.parse(backups.at(-1)?.createdAt ?? "");
+  const ageMs = nowMs - parseTime(backups.at(-1)?.createdAt ?? "");
   // A date in the future says nothing about the age.
   return ageMs >= -clockDifferenceMsMax ? Math.max(0, everyMs - Math.max(0, ageMs)) : 0;
 }
@@ -59,15 +60,11 @@ export function expendableOf(backups: readonly ListedBackup[], keepMs: number, n
 }
 
 function isDatedBefore({ createdAt }: ListedBackup, ms: number): boolean {
-  return Date.parse(createdAt) < ms;
+  return parseTime(createdAt) < ms;
 }
 
 /** Removes the first `count` backups of a cluster, and the archived changes that only they need. */
-export async function removeOldest(
-  place: BackupFilesOptions,
-  backups: readonly ListedBackup[],
-  count: number,
-): Promise<void> {
+export async function removeOldest(place: BackupPlace, backups: readonly ListedBackup[], count: number): Promise<void> {
   const kept = backups[count];
   if (count === 0 || kept === undefined) return;
   for (const { id } of backups.slice(0, count)) await new BackupFiles(place).remove(id);

@@ -1,12 +1,9 @@
 /** Gives backups and event readers access to the shards of a serving node. */
-import { NodeBackupSource } from "@quipu/backup";
+import { NodeBackupSource, serviceIdPrefix } from "@quipu/backup";
 import { type ClusterNode, watchedShards } from "@quipu/cluster";
 import type { Clock } from "@quipu/core";
 import { clusterText } from "@quipu/platform/peers/handshake";
 import type { WatchedShards } from "@quipu/shard";
-
-/** External-log nodes have no cluster id. In backups, their id is this prefix followed by the id of their log. */
-export const serviceIdPrefix = "service-";
 
 /**
  * True if this node leads the shard. An external-log node, for which `cluster` is undefined, counts as the leader of

@@ -1,17 +1,14 @@
 /** Reads the history of a counter from the backups and archived logs in a directory or bucket. */
 import { findHistory, type FoundHistory, type HistoryQuery, type HistorySource } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
-import type { BlobStore } from "@quipu/log";
 import { archivedShards, ArchiveFiles } from "../backup/archive-files.ts";
 import { BackupFiles, type Catalog, type ListedBackup } from "../backup/backup-files.ts";
 import { backupsOfCluster } from "../backup/cluster-choice.ts";
-import type { BackupKey } from "../backup/part-format.ts";
+import type { BackupPlace } from "../backup/context.ts";
 
-export interface HistoryPlace {
+export interface HistoryPlace extends BackupPlace {
   /** The directory or bucket, as the operator wrote it. */
   readonly name: string;
-  readonly blobs: BlobStore;
-  readonly key: BackupKey | undefined;
   /** The id of the cluster. If undefined, it is the cluster that descends from all others by restores. */
   readonly cluster?: string | undefined;
 }
@@ -58,11 +55,11 @@ async function lineOf(place: HistoryPlace, catalog: Catalog, archived: readonly 
  * Returns the start of the log, if the cluster has no ancestors and one shard, and was archived from its first record.
  */
 async function beginningOf(
-  { blobs, key }: HistoryPlace,
+  place: HistoryPlace,
   [cluster = "", ...later]: readonly string[],
   archived: ReadonlyMap<string, ReadonlySet<number>>,
 ): Promise<HistorySource["beginning"]> {
   const shards = archived.get(cluster);
   if (later.length > 0 || shards?.size !== 1 || !shards.has(0)) return undefined;
-  return (await new ArchiveFiles({ blobs, key, cluster }).hasBeginning(0)) ? { cluster, shard: 0 } : undefined;
+  return (await new ArchiveFiles({ ...place, cluster }).hasBeginning(0)) ? { cluster, shard: 0 } : undefined;
 }

@@ -11,6 +11,7 @@ import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { clientsWithoutTls } from "@quipu/platform/tls/tls-listener";
 import { type ControllerMonitor, defaultReplicaLimits, KeyEvents, machinesOf, WriteGate } from "@quipu/shard";
 import { defaultLimits } from "@quipu/state";
+import { openPlace } from "../backup/place.ts";
 import { loggingMonitor } from "../cluster/node-warnings.ts";
 import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { possibleClients, shareClients, type SharedClients } from "../clients/shared-clients.ts";
@@ -33,7 +34,6 @@ import type { ListenAddress, NodeEndpoints, NodeStatus } from "../status/node-st
 import { LimitController } from "../users/limit-controller.ts";
 import { Users } from "../users/users.ts";
 import { version } from "../version.ts";
-import { Archive } from "./archive-logs.ts";
 import { Outlets } from "./outlets.ts";
 import { openRespServers, type RespServers } from "./resp-servers.ts";
 
@@ -102,7 +102,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const { clock } = ports;
   const { bind, respPort, httpPort, clusterPort, tls } = configuration;
   watchCertificates(configuration, ports, log, closers);
-  const opened = configuration.archive && (await Archive.open(configuration.archive));
+  const opened = configuration.archive && (await openPlace(configuration.archive.place, configuration.archive.keyFile));
   const settings = new SettingsController(configuration, clock, log);
   const [watch, gate, monitor] = [new DirectoryWatch(clock, log), new WriteGate(), loggingMonitor(clock, log)];
   const parts = { watch, gate, monitor, settings, writeTimes: metrics.writeTimes };
@@ -114,7 +114,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const at = (port: number): ListenAddress => ({ host: bind, port });
   // Updated when the ports are open.
   let endpoints: NodeEndpoints = { resp: at(respPort), http: at(held.port), cluster: at(clusterPort) };
-  const outlets = new Outlets({ ...options, runtime, settings, opened, metrics, promotion, held, clock });
+  const outlets = new Outlets({ ...options, runtime, settings, opened, metrics, promotion, held, clock, monitor });
   const { history } = outlets;
   const status = (isHashed = false): NodeStatus =>
     withProblems(nodeStatus(runtime, endpoints, phase, startedMs, isHashed), promotion, settings, outlets, monitor);

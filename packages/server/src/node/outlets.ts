@@ -3,9 +3,9 @@
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
-import { textOf } from "../backup/base-backup.ts";
-import { wholeCluster } from "../backup/own-cluster-source.ts";
-import { isAddress } from "../backup/place.ts";
+import type { ControllerMonitor } from "@quipu/shard";
+import { type BackupPlace, errorText, within } from "../backup/context.ts";
+import { isAddress, openPlace } from "../backup/place.ts";
 import type { ArchiveSettings, Configuration } from "../config/settings.ts";
 import type { NodeRuntime } from "../core/node-runtime.ts";
 import { HistoryReader } from "../history/history-reader.ts";
@@ -18,7 +18,7 @@ import { areEqual, lackOf } from "../shared-settings/stored-settings.ts";
 import type { ArchiveStatus } from "../status/node-status.ts";
 import { hashOf } from "../users/users.ts";
 import { Webhook } from "../webhook/webhook.ts";
-import { Archive, ServerArchive } from "./archive-logs.ts";
+import { ServerArchive, wholeCluster } from "./archive-logs.ts";
 import { warningsOf } from "./node-warnings.ts";
 
 export interface OutletsOptions {
@@ -26,13 +26,14 @@ export interface OutletsOptions {
   readonly configuration: Configuration;
   readonly settings: SettingsController;
   /** The archive from the node's own `--archive`, which was opened before the state was loaded. */
-  readonly opened: Archive | undefined;
+  readonly opened: BackupPlace | undefined;
   readonly metrics: Metrics;
   /** The node's HTTP port. */
   readonly held: Pick<HeldPort, "port">;
   readonly promotion: Pick<PromotionWatch, "lastChangeMs">;
   readonly clock: Clock;
   readonly log: Log;
+  readonly monitor: ControllerMonitor;
 }
 
 /**
@@ -71,9 +72,7 @@ export class Outlets {
     await this.#update();
     const archive = this.#archive;
     if (archive === undefined || configuration.archive !== undefined || !isAddress(archive.settings.place)) return;
-    let cancel = (): void => undefined;
-    const late = new Promise<false>((resolve) => (cancel = clock.setTimer(credentialsMsMax, () => resolve(false))));
-    if (!(await Promise.race([archive.running.lacksCredentials(), late]).finally(() => cancel()))) return;
+    if ((await within(clock, credentialsMsMax, archive.running.lacksCredentials())) !== true) return;
     const what = `the cluster archives to ${archive.settings.place}, and this node has no credentials for it`;
     throw new QuipuError(
       "INVALID_CONFIGURATION",
@@ -84,7 +83,10 @@ export class Outlets {
   /** Applies changed settings in the background. */
   settingsChanged(): void {
     this.#update().catch((error: unknown) => {
-      this.#options.log.error({ error: textOf(error) }, "this node cannot archive as the settings of its cluster say");
+      this.#options.log.error(
+        { error: errorText(error) },
+        "this node cannot archive as the settings of its cluster say",
+      );
     });
   }
 
@@ -121,7 +123,7 @@ export class Outlets {
   }
 
   async #updateArchive(): Promise<void> {
-    const { runtime, configuration, settings, opened, metrics, promotion, clock, log } = this.#options;
+    const { runtime, configuration, settings, opened, metrics, promotion, clock, log, monitor } = this.#options;
     const value = this.#mayRun("archive") ? settings.values.archive : undefined;
     const keyFile = value?.key === undefined ? undefined : archiveKeyFileOf(configuration);
     const wanted = value && { place: value.place, keyFile };
@@ -132,9 +134,13 @@ export class Outlets {
     metrics.watchArchive(undefined);
     await before?.running.close();
     if (wanted === undefined) return;
-    const archive = (areEqual(value, settings.own.values.archive) ? opened : undefined) ?? (await Archive.open(wanted));
-    const endMs = (): number => promotion.lastChangeMs;
-    const running = new ServerArchive(() => archive.follow(runtime, log, this.#wholeCluster(), endMs, clock), clock);
+    const isOwn = areEqual(value, settings.own.values.archive);
+    const place = (isOwn ? opened : undefined) ?? (await openPlace(wanted.place, wanted.keyFile));
+    const running = new ServerArchive(runtime, {
+      ...{ place: { ...place, clock }, name: wanted.place, log, monitor },
+      others: this.#wholeCluster(),
+      endMs: () => promotion.lastChangeMs,
+    });
     this.#archive = { settings: wanted, running };
     this.history.archive = wanted;
     metrics.watchArchive(running);

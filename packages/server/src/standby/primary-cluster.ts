@@ -2,9 +2,9 @@
  * The primary cluster as a standby sees it during a promotion: checks whether that cluster is lost, and otherwise stops
  * it without losing changes (docs/design/backup.md#standby).
  */
+import type { FollowedCluster } from "@quipu/backup";
 import { type Clock, QuipuError } from "@quipu/core";
-import { askCluster, type ClientEnvironment, fetchStatus } from "../api/endpoint.ts";
-import type { RemoteSource } from "../backup/remote-source.ts";
+import { sleep, within } from "../backup/context.ts";
 
 /** The time that the primary cluster may take to answer, including an election. */
 const answerMsMax = 5_000;
@@ -23,19 +23,32 @@ interface Follower {
   finish(): Promise<void>;
 }
 
-export interface PrimaryClusterOptions {
-  /** The HTTP address of the primary cluster, for messages. */
-  readonly name: string;
-  readonly source: Pick<RemoteSource, "cluster" | "nodes">;
-  readonly environment: ClientEnvironment;
-  readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
+/** A standby's connection to the primary cluster. Its methods reject with a `QuipuError` if a node does not answer. */
+export interface PrimaryLink extends FollowedCluster {
+  /** The addresses of nodes that the operator has named. The first one names the cluster in messages. */
+  readonly endpoints: readonly string[];
+  /** Returns a source that refuses to read from any cluster but this one. */
+  ofCluster(cluster: string): FollowedCluster;
+  /** Returns the addresses of all nodes, by name. An address is undefined if the node has not reported it. */
+  nodes(): Promise<ReadonlyMap<string, string | undefined>>;
+  /** Resolves if the node at this address answers. */
+  ping(address: string): Promise<unknown>;
+  /** Tells a node that the standby `by` replaces its cluster. Resolves when the node acknowledges no more changes. */
+  retire(address: string, cluster: string, by: string | undefined): Promise<unknown>;
 }
 
-export class PrimaryCluster {
-  readonly #options: PrimaryClusterOptions;
+type Link = Omit<PrimaryLink, "ofCluster" | "openState" | "readLog" | "readApplied">;
 
-  constructor(options: PrimaryClusterOptions) {
-    this.#options = options;
+export class PrimaryCluster {
+  /** The address of the primary cluster, for messages. */
+  readonly name: string;
+  readonly #link: Link;
+  readonly #clock: Pick<Clock, "setTimer" | "monotonicMs">;
+
+  constructor(link: Link, clock: Pick<Clock, "setTimer" | "monotonicMs">) {
+    this.name = link.endpoints[0] ?? "";
+    this.#link = link;
+    this.#clock = clock;
   }
 
   /**
@@ -44,7 +57,7 @@ export class PrimaryCluster {
    * token, or changes are still arriving.
    */
   async serves(follower: Follower): Promise<boolean> {
-    const { name, clock } = this.#options;
+    const [name, clock] = [this.name, this.#clock];
     const deadlineMs = clock.monotonicMs() + answerMsMax;
     for (let leftMs = answerMsMax; leftMs > 0; leftMs = deadlineMs - clock.monotonicMs()) {
       const failure = await this.#within(leftMs, follower.finish());
@@ -53,13 +66,13 @@ export class PrimaryCluster {
         const text = `${name} still runs, and refuses this server: ${reasonOf(failure)}. Give both clusters the same admin secret, or stop that cluster`;
         throw new QuipuError("CONFLICT", text);
       }
-      await this.#pause(retryMs);
+      await sleep(clock, retryMs);
     }
     // The cluster may be healthy, with the follower too far behind to catch up in that time. Records without commands
     // do not count, since the follower causes them itself.
     const lastChanges = (): string => follower.shards.map(({ changedMs }) => changedMs).join();
     const before = lastChanges();
-    await this.#pause(silenceMs);
+    await sleep(clock, silenceMs);
     if (lastChanges() === before) return false;
     const next =
       "Run the command again when quipu status shows a small lag. If that cluster has lost some of its shards, stop its nodes first";
@@ -68,7 +81,7 @@ export class PrimaryCluster {
 
   /** True if any node of the primary cluster answers, even without a quorum. */
   async answers(): Promise<boolean> {
-    const failure = await this.#within(answerMsMax, this.#options.source.cluster());
+    const failure = await this.#within(answerMsMax, this.#link.cluster());
     return failure === undefined || isRefusal(failure);
   }
 
@@ -78,9 +91,9 @@ export class PrimaryCluster {
    * primary cluster, and `by` that of this standby. Rejects with CONFLICT.
    */
   async retire(follower: Follower, cluster: string, by: string): Promise<void> {
-    const { name, source, environment } = this.#options;
-    const nodes = await source.nodes();
-    const silent = await this.#atEach(nodes, answerMsMax, (address) => fetchStatus(address, environment));
+    const { name } = this;
+    const nodes = await this.#link.nodes();
+    const silent = await this.#atEach(nodes, answerMsMax, (address) => this.#link.ping(address));
     if (silent !== undefined) {
       const next = "Start that node, or take it out of its cluster (quipu cluster remove), and run the command again";
       throw new QuipuError(
@@ -88,8 +101,7 @@ export class PrimaryCluster {
         `nothing was changed, because a move without a loss needs every node of ${name}: ${silent}. ${next}`,
       );
     }
-    const retire = (address: string): Promise<unknown> =>
-      askCluster(address, { type: "retire", cluster, by }, environment);
+    const retire = (address: string): Promise<unknown> => this.#link.retire(address, cluster, by);
     const [first] = nodes.values();
     // Let one node write the notice first. Otherwise all of them would try at the same time.
     const refusal = first === undefined ? undefined : await this.#within(stepMsMax, retire(first));
@@ -111,6 +123,18 @@ export class PrimaryCluster {
     );
   }
 
+  /** Tells all nodes that the standby `by` was promoted. Rejects if none of them confirms it. */
+  async notify(cluster: string, by: string | undefined): Promise<void> {
+    try {
+      await Promise.any(this.#link.endpoints.map((endpoint) => this.#link.retire(endpoint, cluster, by)));
+    } catch (cause) {
+      const [first] = (cause as AggregateError).errors as readonly Error[];
+      const what = `${this.name} has not confirmed that it accepts no changes any more: ${first && reasonOf(first)}`;
+      const next = "If that cluster is gone for good, restart this server without --standby-of";
+      throw new QuipuError("CONNECTION_LOST", `${what}. ${next}`, { cause });
+    }
+  }
+
   /**
    * Sends a request to every node. Resolves to the first failure with the name of its node, or to undefined if all
    * succeed.
@@ -130,23 +154,13 @@ export class PrimaryCluster {
     return (await Promise.all(problems)).find((problem) => problem !== undefined);
   }
 
-  #pause(ms: number): Promise<void> {
-    return new Promise((resolve) => void this.#options.clock.setTimer(ms, resolve));
-  }
-
   /** Waits for `action` with a timeout. Resolves to undefined on success, and to the error otherwise. */
   async #within(ms: number, action: Promise<unknown>): Promise<Error | undefined> {
-    let cancel = (): void => undefined;
-    const late = new Promise<Error>((resolve) => {
-      cancel = this.#options.clock.setTimer(ms, () =>
-        resolve(new Error(`no answer within ${Math.round(ms / 1000)} s`)),
-      );
-    });
     const done = action.then(
       () => undefined,
       (error: unknown) => (error instanceof Error ? error : new Error(String(error))),
     );
-    return await Promise.race([done, late]).finally(cancel);
+    return await within(this.#clock, ms, done, new Error(`no answer within ${Math.round(ms / 1000)} s`));
   }
 }
 

@@ -2,18 +2,15 @@
  * The files of a standby: a backup of the primary cluster and the logs since then, in the format of an archive. They
  * alone are enough for a promotion.
  *
- *     standby/backups, standby/parts, standby/log   see backup/
+ *     standby/backups, standby/parts, standby/log   see files/
  *     standby/id                                    distinguishes this standby from others of the same cluster
  *     standby/taking-over                           a promotion is in progress, or was interrupted
  *     took-over                                     the promotion is complete, and this is an independent cluster
  */
-import path from "node:path";
-import { randomBytes } from "node:crypto";
-import { existsSync, readdirSync, rmSync } from "node:fs";
-import { readFile, rename, rm } from "node:fs/promises";
 import {
   type ArchiveSink,
   type BackupDescription,
+  type RestoreReport,
   type BackupSource,
   createBackup,
   lastPositionOf,
@@ -22,17 +19,37 @@ import {
   stateName,
   type StoredBackup,
 } from "@quipu/backup";
+import { clusterMetadataDirectory } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
+import type { BlobStore } from "@quipu/log";
 import { archivedShards, ArchiveFiles } from "../backup/archive-files.ts";
 import { BackupFiles } from "../backup/backup-files.ts";
-import { DirectoryStore } from "../backup/directory-store.ts";
-import { metadataDirectory, volumeEntries } from "../data-directory/data-directory.ts";
-import { version } from "../version.ts";
+import { type BackupPlace, randomBytes } from "../backup/context.ts";
 
-const standbyDirectory = "standby";
+/** The directory of a standby's files, inside its data directory. */
+export const standbyDirectory = "standby";
 const idFile = "id";
 const markFile = "taking-over";
 const tookOverFile = "took-over";
+
+/** The data directory of a standby, which this process has locked. */
+export interface StandbyDirectory {
+  /** The absolute path, for messages. */
+  readonly path: string;
+  /** The files of the data directory itself. */
+  readonly blobs: BlobStore;
+  /** The files in {@link standbyDirectory}. */
+  readonly place: BackupPlace;
+  /** True if there is a file or directory at this path inside the data directory. */
+  exists(name: string): boolean;
+  /**
+   * Removes everything beside {@link standbyDirectory}, such as the remains of an interrupted restore, and restores the
+   * backup there. `skip` is the amount by which ONLYUP counters jump ahead.
+   */
+  restore(backup: StoredBackup, skip: number): Promise<RestoreReport>;
+  /** Removes {@link standbyDirectory}, if it exists. A crash may undo that. */
+  removeCopy(): Promise<void>;
+}
 
 interface TookOver {
   /** The id of the former primary cluster, until it has confirmed the notice of the promotion. Then null. */
@@ -42,17 +59,13 @@ interface TookOver {
 }
 
 export class StandbyFiles {
-  /** The data directory, as an absolute path. */
-  readonly data: string;
-  readonly #root: string;
-  readonly #place: { readonly blobs: DirectoryStore; readonly key: undefined };
+  readonly #directory: StandbyDirectory;
+  readonly #place: BackupPlace;
   readonly #files: BackupFiles;
 
-  /** `data` is the path of the data directory. */
-  constructor(data: string) {
-    this.data = path.resolve(data);
-    this.#root = path.join(this.data, standbyDirectory);
-    this.#place = { blobs: new DirectoryStore(this.#root), key: undefined };
+  constructor(directory: StandbyDirectory) {
+    this.#directory = directory;
+    this.#place = directory.place;
     this.#files = new BackupFiles(this.#place);
   }
 
@@ -60,9 +73,9 @@ export class StandbyFiles {
   get owner(): "none" | "standby" | "tookOver" | "own" {
     // Check this first: after a power failure the deleted copy may reappear, although the cluster has accepted changes
     // since.
-    if (existsSync(path.join(this.data, tookOverFile))) return "tookOver";
-    if (existsSync(this.#root)) return "standby";
-    return existsSync(path.join(this.data, metadataDirectory)) ? "own" : "none";
+    if (this.#directory.exists(tookOverFile)) return "tookOver";
+    if (this.#directory.exists(standbyDirectory)) return "standby";
+    return this.#directory.exists(clusterMetadataDirectory) ? "own" : "none";
   }
 
   /** Returns the stored backup, extended by the logs since. Undefined if nothing is stored yet. */
@@ -81,7 +94,7 @@ export class StandbyFiles {
    * the size in bytes.
    */
   async copy(source: BackupSource): Promise<number> {
-    const writer = this.#files.create(version, new Date());
+    const writer = this.#files.create();
     let copied: BackupDescription;
     try {
       copied = await createBackup(source, writer);
@@ -114,14 +127,14 @@ export class StandbyFiles {
 
   /** Advice for the operator in case a file is damaged. */
   get afterDamage(): string {
-    return `If the other cluster is lost, quipu restore --from ${this.#root} --data NEW-DIRECTORY says up to when the files can be used`;
+    return `If the other cluster is lost, quipu restore --from ${this.#directory.path}/${standbyDirectory} --data NEW-DIRECTORY says up to when the files can be used`;
   }
 
   /** Returns the id that distinguishes this standby from others of the same cluster. It is created on first use. */
   async id(): Promise<string> {
     const stored = await this.#place.blobs.get(idFile);
     if (stored !== undefined) return Buffer.from(stored).toString();
-    const id = randomBytes(8).toString("hex");
+    const id = randomBytes(this.#place.random, 8).toString("hex");
     await this.#place.blobs.put(idFile, Buffer.from(id));
     return id;
   }
@@ -150,42 +163,30 @@ export class StandbyFiles {
     return new ArchiveFiles({ ...this.#place, cluster });
   }
 
-  get #mark(): string {
-    return path.join(this.#root, markFile);
-  }
-
   /** True once {@link beginTakeOver} has been called, even after a crash. */
   get isTakingOver(): boolean {
-    return existsSync(this.#mark);
+    return this.#directory.exists(`${standbyDirectory}/${markFile}`);
   }
 
   async beginTakeOver(): Promise<void> {
     await this.#place.blobs.put(markFile, new Uint8Array(0));
   }
 
-  /** Removes the files that an interrupted restore has left beside the standby's copy. */
-  clearData(): void {
-    for (const name of readdirSync(this.data)) {
-      if (name !== standbyDirectory && !volumeEntries.has(name))
-        rmSync(path.join(this.data, name), { recursive: true, force: true });
-    }
-  }
-
   /**
-   * Completes the promotion: marks the data directory as that of an independent cluster, and removes the copy. `from`
-   * is the id of the former primary cluster.
+   * Completes the promotion: restores the copy, marks the data directory as that of an independent cluster, and removes
+   * the copy. `skip` is the amount by which ONLYUP counters jump ahead. After a crash it begins again, up to the mark.
    */
-  async endTakeOver(from: string | null): Promise<void> {
-    await this.#writeTookOver({ untold: from, id: await this.id() });
-    const old = `${this.#root}.old`;
-    await rename(this.#root, old).catch((cause: unknown) => {
-      throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `cannot rename ${this.#root}: ${String(cause)}`, { cause });
-    });
-    await rm(old, { recursive: true, force: true });
+  async takeOver(skip: number): Promise<RestoreReport> {
+    const backup = await this.stored();
+    if (backup === undefined) throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `${this.#directory.path} has no state`);
+    const report = await this.#directory.restore(backup, skip);
+    await this.#writeTookOver({ untold: backup.description.cluster, id: await this.id() });
+    await this.#directory.removeCopy();
+    return report;
   }
 
   async tookOver(): Promise<TookOver> {
-    return JSON.parse(await readFile(path.join(this.data, tookOverFile), "utf8")) as TookOver;
+    return JSON.parse(Buffer.from((await this.#directory.blobs.get(tookOverFile)) ?? []).toString()) as TookOver;
   }
 
   /** Records that the former primary cluster has confirmed the notice of the promotion. */
@@ -194,6 +195,6 @@ export class StandbyFiles {
   }
 
   async #writeTookOver(tookOver: TookOver): Promise<void> {
-    await new DirectoryStore(this.data).put(tookOverFile, Buffer.from(JSON.stringify(tookOver)));
+    await this.#directory.blobs.put(tookOverFile, Buffer.from(JSON.stringify(tookOver)));
   }
 }

@@ -23,8 +23,8 @@ export interface ControllerContext {
 export interface ControllerOptions {
   /** A few words for operators, also the label of its metrics. Controllers of the same kind share it. */
   readonly name: string;
-  /** The time between the end of one pass and the start of the next. */
-  readonly intervalMs: number;
+  /** The time between the end of one pass and the start of the next, or a function that returns it each time. */
+  readonly intervalMs: number | (() => number);
   /** Runs one pass. It throws or rejects if it could not do its work. */
   readonly reconcile: () => Promise<void> | void;
 }
@@ -90,7 +90,8 @@ export class Controller {
   #schedule(): void {
     if (this.#isClosed) return;
     const { clock, random } = this.#context;
-    const { intervalMs, reconcile } = this.#options;
+    const { intervalMs: interval, reconcile } = this.#options;
+    const intervalMs = typeof interval === "number" ? interval : interval();
     const half = Math.ceil(intervalMs / 2);
     this.#cancelTimer = clock.setTimer(random === undefined ? intervalMs : half + random.below(half), () => {
       this.#running = this.attempt(reconcile).then(() => this.#schedule());

@@ -1,0 +1,375 @@
+/**
+ * A standby, which follows a primary cluster until it is promoted (docs/design/backup.md#standby). On promotion it
+ * restores the stored copy, has an ordinary node opened on it, and tells the former primary cluster.
+ */
+import {
+  type FollowedCluster,
+  mayAnswerLater,
+  serviceIdPrefix,
+  StandbyFollower,
+  type StandbyFollowerOptions,
+  type StoredBackup,
+} from "@quipu/backup";
+import { QuipuError } from "@quipu/core";
+import { Controller, type ControllerMonitor, type RequestHandler } from "@quipu/shard";
+import { type BackupLog, sleep, timeText } from "../backup/context.ts";
+import { PrimaryCluster, type PrimaryLink, reasonOf } from "./primary-cluster.ts";
+import { type StandbyDirectory, StandbyFiles } from "./standby-files.ts";
+
+/** The delay after a failed attempt to copy the state. */
+const retryMs = 1_000;
+/** The state is copied again when the log since the last copy is larger than both the state and this limit. */
+const logBytesMin = 64 * 1024 * 1024;
+const checkIntervalMs = 10_000;
+/**
+ * The amount by which ONLYUP counters jump ahead on promotion, since the last numbers that the primary cluster issued
+ * may be missing here.
+ */
+const skip = 1_000;
+
+/** The pause between two notices to the former primary cluster. It is shorter than a node needs to start. */
+const noticePauseMs = 500;
+
+export interface NoticeOptions {
+  readonly directory: StandbyDirectory;
+  readonly link: PrimaryLink;
+  readonly log: BackupLog;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
+}
+
+export interface StandbyOptions extends NoticeOptions, Pick<StandbyFollowerOptions, "failpoint"> {
+  /** Called with the handler that clients must use from now on. */
+  readonly serve: (handler: RequestHandler) => void;
+  /** Called with a description of what the standby waits for, while it cannot copy the state. */
+  readonly onWaiting: (what: string) => void;
+  /** Returns the error for requests that come while the standby has no state to answer from. */
+  readonly notReady: () => QuipuError;
+  /** Opens an ordinary node on the restored data directory. Resolves to its handler when it serves. */
+  readonly openNode: () => Promise<RequestHandler>;
+  /** Called if the standby cannot go on. The owner must end the process. */
+  readonly onFatal: (error: unknown) => void;
+  /** Tests only: replaces {@link logBytesMin}. */
+  readonly logBytesMin?: number;
+}
+
+/**
+ * Notifies the former primary cluster of the promotion until it has confirmed the notice. Resolves to the controller
+ * that does so, or to undefined if there is nobody to notify.
+ */
+export async function notifyReplaced({
+  directory,
+  link,
+  log,
+  monitor,
+}: NoticeOptions): Promise<Controller | undefined> {
+  const [files, { clock }] = [new StandbyFiles(directory), directory.place];
+  const { untold: cluster, id: by } = await files.tookOver();
+  // External-log nodes form no cluster that could be notified.
+  if (cluster === null || cluster.startsWith(serviceIdPrefix)) return undefined;
+  const reconcile = async (): Promise<void> => {
+    await new PrimaryCluster(link, clock).notify(cluster, by);
+    if (controller.isClosed) return;
+    log.info({ cluster }, "the cluster from which this one took over knows it, and accepts no changes any more");
+    await files.told();
+    void controller.close();
+  };
+  const controller = new Controller(
+    { clock, monitor },
+    { name: "promotion notice", intervalMs: noticePauseMs, reconcile },
+  );
+  return controller;
+}
+
+export class Standby {
+  readonly #options: StandbyOptions;
+  readonly #files: StandbyFiles;
+  readonly #primary: PrimaryCluster;
+  #follower: StandbyFollower | undefined;
+  #followed: string | undefined;
+  #problem: string | undefined;
+  /** The size of the stored state. */
+  #stateBytes = 0;
+  /** The follower's `storedBytes` at the last copy. The stored state includes the records up to that point. */
+  #copiedAtBytes = 0;
+  #renewing: Controller | undefined;
+  #notifying: Controller | undefined;
+  /**
+   * Set while the state is being copied again, because the primary cluster has trimmed records that this standby needs.
+   */
+  #copyingAgain: Promise<void> | undefined;
+  #isClosed = false;
+  /** True while a promotion request is being handled. */
+  #isPromoting = false;
+  #isTakingOver = false;
+
+  constructor(options: StandbyOptions) {
+    this.#options = options;
+    this.#files = new StandbyFiles(options.directory);
+    this.#primary = new PrimaryCluster(options.link, options.directory.place.clock);
+  }
+
+  /** The follower that answers reads. Undefined until the state is loaded, and once the promoted node serves. */
+  get follower(): StandbyFollower | undefined {
+    return this.#follower;
+  }
+
+  /** The id of the primary cluster. Undefined until the state is loaded. */
+  get followed(): string | undefined {
+    return this.#followed;
+  }
+
+  /** The reason why the primary cluster cannot be followed at present, if any. */
+  get problem(): string | undefined {
+    return this.#problem;
+  }
+
+  /** True from the moment at which the standby commits to a promotion. */
+  get isTakingOver(): boolean {
+    return this.#isTakingOver;
+  }
+
+  /** Starts following, or resumes an interrupted promotion, in the background. */
+  open(): void {
+    const run = this.#files.isTakingOver ? this.#takeOver() : this.#follow();
+    run.catch((error: unknown) => this.#fail(error));
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    // A notice in progress may wait for a node that does not answer.
+    void this.#notifying?.close();
+    await this.#renewing?.close();
+    await this.#follower?.close(stopping());
+  }
+
+  #fail(cause: unknown): void {
+    if (this.#isClosed) return;
+    const next = `${this.#files.afterDamage}. Otherwise, start this server with an empty --data directory`;
+    const isDamage = cause instanceof QuipuError && cause.code === "BACKUP_CORRUPT";
+    const error = isDamage ? new QuipuError("BACKUP_CORRUPT", `${cause.message}. ${next}`, { cause }) : cause;
+    this.#options.onFatal(error);
+  }
+
+  // Following the primary cluster
+
+  async #follow(): Promise<void> {
+    const { directory, link, log, monitor, serve, notReady, failpoint } = this.#options;
+    const { clock, random } = directory.place;
+    const stored = (await this.#files.stored()) ?? (await this.#copy(link));
+    if (stored === undefined) return;
+    const { cluster } = stored.description;
+    const follower: StandbyFollower = await StandbyFollower.load(stored, {
+      ...{ source: link.ofCluster(cluster), sink: this.#files.sink(cluster), clock, random },
+      ...{ monitor, failpoint },
+      readOnly: () => this.readOnly(),
+      onHandler: serve,
+      onAway: (error) => this.#tellAway(error),
+      onStopped: (error) => {
+        this.#copyingAgain = this.#copyAgain(follower, cluster, error)
+          .catch((failure: unknown) => this.#fail(failure))
+          .finally(() => (this.#copyingAgain = undefined));
+      },
+    });
+    if (this.#isClosed || this.#isTakingOver) return;
+    const before = this.#follower;
+    this.#follower = follower;
+    this.#followed = cluster;
+    serve(follower.clientsHandler);
+    follower.start();
+    await before?.close(notReady());
+    this.#copiedAtBytes = 0;
+    const run = (): Promise<void> =>
+      this.#renew(follower, cluster).catch((error: unknown) => this.#renewing?.failed(error));
+    this.#renewing = new Controller(
+      { clock, random, monitor },
+      { name: "standby copy", intervalMs: checkIntervalMs, reconcile: run },
+    );
+    log.info({ cluster, endpoints: link.endpoints }, "this server follows another cluster");
+  }
+
+  /**
+   * Copies the state again if a restart would have to replay a log that is larger than the state. If that fails, the
+   * old copy and its log stay valid.
+   */
+  async #renew(follower: StandbyFollower, cluster: string): Promise<void> {
+    const dueBytes = Math.max(this.#options.logBytesMin ?? logBytesMin, this.#stateBytes);
+    if (follower.storedBytes - this.#copiedAtBytes < dueBytes) return;
+    this.#stateBytes = await this.#files.copy(this.#options.link.ofCluster(cluster));
+    this.#copiedAtBytes = follower.storedBytes;
+  }
+
+  /**
+   * Copies the state, retrying while the primary cluster is unavailable. Resolves to undefined if the server is
+   * stopping, or is being promoted with the data that it has.
+   */
+  async #copy(source: FollowedCluster): Promise<StoredBackup | undefined> {
+    while (!this.#isClosed && !this.#isTakingOver) {
+      try {
+        this.#stateBytes = await this.#files.copy(source);
+        this.#tellAway(undefined);
+        return await this.#files.stored();
+      } catch (error) {
+        if (!mayAnswerLater(error)) throw error;
+        this.#tellAway(error);
+        this.#options.onWaiting(`the state of ${this.#primary.name}: ${error.message}`);
+        await sleep(this.#options.directory.place.clock, retryMs);
+      }
+    }
+    return undefined;
+  }
+
+  /**
+   * Copies the state again after the primary cluster has trimmed records that this standby needs. Clients keep reading
+   * the old state meanwhile.
+   */
+  async #copyAgain(follower: StandbyFollower, cluster: string, error: unknown): Promise<void> {
+    if (!(error instanceof QuipuError) || error.code !== "NOT_FOUND") throw error;
+    this.#options.log.warn(
+      { error: error.message },
+      "this server was away for too long: it copies the whole state again",
+    );
+    await this.#renewing?.close();
+    await follower.stop();
+    if ((await this.#copy(this.#options.link.ofCluster(cluster))) !== undefined) await this.#follow();
+  }
+
+  #tellAway(error: QuipuError | undefined): void {
+    const { log } = this.#options;
+    if (error !== undefined && this.#problem === undefined) {
+      log.warn({ error: error.message }, "the other cluster cannot be followed at present; this is tried again");
+    } else if (error === undefined && this.#problem !== undefined) log.info({}, "the other cluster is followed again");
+    this.#problem = error && reasonOf(error);
+  }
+
+  /** Returns the error for clients that try to write. */
+  readOnly(): QuipuError {
+    const text = `this cluster follows ${this.#primary.name}: send changes there, or promote this one (quipu cluster promote-standby)`;
+    return new QuipuError("READ_ONLY", text);
+  }
+
+  // Promotion
+
+  /**
+   * Promotes the standby. Resolves to a text for the operator once the promotion is certain; the node opens in the
+   * background. With `force`, a primary cluster that still serves is told to refuse changes. Rejects with CONFLICT if
+   * the promotion would lose changes that can be had, and with BACKUP_CORRUPT if a stored file is damaged.
+   */
+  async promote(force: boolean): Promise<string> {
+    const follower = this.#follower;
+    if (this.#isPromoting || this.#isTakingOver) {
+      throw new QuipuError(
+        "CONFLICT",
+        "this cluster is taking over already: quipu status says when it accepts changes",
+      );
+    }
+    if (follower === undefined) throw this.#options.notReady();
+    this.#isPromoting = true;
+    try {
+      return await this.#promote(follower, force);
+    } finally {
+      this.#isPromoting = false;
+    }
+  }
+
+  async #promote(follower: StandbyFollower, force: boolean): Promise<string> {
+    const upToDateMs = this.#options.directory.place.clock.wallMs() - follower.lagMs;
+    await this.#verifyFiles();
+    const isAnswering = await this.#primary.serves(follower);
+    await this.#requireFollowing(follower);
+    if (isAnswering) await this.#moveHere(follower, force);
+    await this.#stopFollowing(follower);
+    this.#takeOver().catch((error: unknown) => this.#fail(error));
+    const untilMs = follower.hasOnlyComplete ? upToDateMs : follower.completeMs;
+    const what = isAnswering
+      ? "every change until now"
+      : `every change until ${timeText(untilMs)}; later ones may be missing`;
+    return `This cluster takes over. It has ${what}. quipu status says when it accepts changes.`;
+  }
+
+  /**
+   * Verifies the stored files, since a promotion reads them and not the memory. If it failed later, neither cluster
+   * would accept changes.
+   */
+  async #verifyFiles(): Promise<void> {
+    try {
+      await this.#files.verify();
+    } catch (error) {
+      if (!(error instanceof QuipuError) || error.code !== "BACKUP_CORRUPT") throw error;
+      // Force a new copy. The cause may also be that a renewal removed a file while it was being read.
+      this.#copiedAtBytes = -Infinity;
+      const next =
+        "If the other cluster answers, this server copies its state again: run the command again in a minute";
+      throw new QuipuError("BACKUP_CORRUPT", `${error.message}. ${next}. ${this.#files.afterDamage}`, { cause: error });
+    }
+  }
+
+  /**
+   * Refuses the promotion during a new copy of the state: the follower then gets no changes, although the primary
+   * cluster may be healthy.
+   */
+  async #requireFollowing(follower: StandbyFollower): Promise<void> {
+    const hasAllItCanGet = this.#copyingAgain === undefined || !(await this.#primary.answers());
+    if (hasAllItCanGet && follower === this.#follower) return;
+    const next = "Run the command again when quipu status shows a small lag, or stop the nodes of that cluster";
+    const text = `this server is far behind, and copies the state of ${this.#primary.name} again. ${next}`;
+    throw new QuipuError("CONFLICT", text);
+  }
+
+  /**
+   * Switches over from a primary cluster that still serves. Resolves when it no longer accepts changes, and this
+   * standby has all of them.
+   */
+  async #moveHere(follower: StandbyFollower, force: boolean): Promise<void> {
+    // External-log nodes do not know each other, so nobody can make sure that all of them have stopped.
+    const cluster = this.#followed?.startsWith(serviceIdPrefix) === true ? undefined : this.#followed;
+    if (force && cluster !== undefined) return await this.#primary.retire(follower, cluster, await this.#files.id());
+    const next =
+      cluster === undefined
+        ? "External-log nodes cannot be told to refuse changes: stop their clients, wait some seconds, stop the servers, and run the command again"
+        : "With --force, that cluster accepts no changes from then on, and this one has all of them";
+    throw new QuipuError("CONFLICT", `${this.#primary.name} still serves. ${next}`);
+  }
+
+  /**
+   * Commits to the promotion, which from then on continues even after a crash. If this rejects, the server follows the
+   * primary cluster again, or stops.
+   */
+  async #stopFollowing(follower: StandbyFollower): Promise<void> {
+    this.#isTakingOver = true;
+    try {
+      await this.#copyingAgain;
+      await this.#renewing?.close();
+      await follower.stop();
+      const storedMs = (await this.#files.stored())?.description.cutMs ?? 0;
+      if (storedMs < follower.completeMs) {
+        const has = `${this.#options.directory.path} has only what came until ${timeText(storedMs)}, and not until ${timeText(follower.completeMs)}`;
+        const text = `${has}: a file is damaged. The server gets the rest again if the other cluster answers. Run the command again`;
+        throw new QuipuError("DATA_DIRECTORY_UNUSABLE", text);
+      }
+      await this.#files.beginTakeOver();
+    } catch (error) {
+      this.#isTakingOver = false;
+      await this.#follow().catch((failure: unknown) => this.#fail(failure));
+      throw error;
+    }
+  }
+
+  async #takeOver(): Promise<void> {
+    const { log, openNode, serve } = this.#options;
+    log.warn({}, "this cluster takes over from the one that it followed");
+    // The follower keeps answering reads until the new state serves.
+    const { keys, skipped } = await this.#files.takeOver(skip);
+    if (this.#isClosed) return;
+    serve(await openNode());
+    await this.#follower?.close(stopping());
+    this.#follower = undefined;
+    log.info({ keys, skipped: skipped.length }, "this cluster has taken over, and accepts changes");
+    this.#notifying = await notifyReplaced(this.#options);
+    if (this.#isClosed) void this.#notifying?.close();
+  }
+}
+
+function stopping(): QuipuError {
+  return new QuipuError("SHUTTING_DOWN", "the server is stopping");
+}
