@@ -39,7 +39,8 @@ export const layers: Readonly<Record<string, Layer>> = {
   cluster: { packages: ["core", "routing", "state", "consensus", "protocol", "log", "shard"], node: checksumOnly },
   backup: {
     packages: ["core", "routing", "state", "consensus", "protocol", "log", "shard", "cluster"],
-    node: checksumOnly,
+    // Hashes, ciphers and decompression are pure functions. Random bytes come from the port.
+    node: ["node:crypto", "node:zlib"],
   },
   simulator: {
     packages: ["core", "routing", "state", "consensus", "protocol", "log", "shard", "cluster", "backup"],

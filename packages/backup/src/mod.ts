@@ -5,9 +5,21 @@ export {
   type ArchiveSink,
   LogArchiver,
   type LogArchiverOptions,
-  type RecordTag,
   type SharedArchive,
 } from "./archive/archiver.ts";
+export { type BackupKey, type BackupPlace, errorText, type OnRead, within } from "./common/context.ts";
+export { archivedShards, ArchiveFiles, plainFileNotes } from "./files/archive-files.ts";
+export { BackupFiles, BackupWriter, type ListedBackup, timeOf } from "./files/backup-files.ts";
+export { backupsOfCluster, type ClusterWish } from "./files/cluster-choice.ts";
+export {
+  clockDifferenceMsMax,
+  dueInMs,
+  expendableOf,
+  expiredOf,
+  inLogTime,
+  removeOldest,
+  type Retention,
+} from "./files/retention.ts";
 export {
   type BackupDescription,
   type BackupSink,
@@ -15,17 +27,24 @@ export {
   type Chunks,
   type FollowedCluster,
   type LaterBackup,
-  logName,
-  logPieces,
   type OpenedState,
   serviceIdPrefix,
   stateName,
   type StoredBackup,
 } from "./format/backup.ts";
-export { ChunkBuilder, entriesOf, lastPositionOf, recordsOf } from "./format/content.ts";
-export { findHistory, type FoundHistory, type HistoryQuery, type HistorySource } from "./history/key-search.ts";
+export { ChunkBuilder, entriesOf, recordsOf } from "./format/content.ts";
+export { chunksOfPart, PartWriter } from "./format/part-format.ts";
+export { readHistory } from "./history/archived-history.ts";
+export type { FoundHistory } from "./history/key-search.ts";
+export { BaseBackup, type BaseBackupOptions } from "./node/base-backup.ts";
+export { NodeArchive, type NodeArchiveOptions } from "./node/node-archive.ts";
+export { RestorePointWatch } from "./node/restore-point.ts";
+export { type Chosen, RestoreChoice, type RestoreWish } from "./restore/restore-choice.ts";
 export { restoreBackup, type RestoreBackupOptions, type RestoreReport } from "./restore/restore.ts";
 export { lastSystemState, type RestoredMachine, restoreMachines, type Skipped } from "./restore/restored-machine.ts";
 export { createBackup } from "./source/create.ts";
 export { NodeBackupSource } from "./source/node-source.ts";
-export { StandbyFollower, type StandbyFollowerOptions, mayAnswerLater } from "./standby/standby-follower.ts";
+export { PrimaryCluster } from "./standby/primary-cluster.ts";
+export { type StandbyDirectory, standbyDirectory, StandbyFiles } from "./standby/standby-files.ts";
+export { StandbyFollower } from "./standby/standby-follower.ts";
+export { type NoticeOptions, notifyReplaced, Standby } from "./standby/standby.ts";

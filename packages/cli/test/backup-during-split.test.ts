@@ -1,11 +1,10 @@
 /** `quipu backup create` while a shard is split. */
-import type { BackupSource } from "@quipu/backup";
+import { BackupFiles, type BackupSource } from "@quipu/backup";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { chunksOf } from "@quipu/testkit/fixtures/written-cluster";
-import { BackupFiles } from "quipudb/backup/backup-files";
+import { placeOf } from "quipudb/backup/place";
 import { expect, test } from "vitest";
 import { create } from "../src/commands/run-backup.ts";
-import { placeOf } from "quipudb/backup/place";
 
 const root = temporaryDirectory();
 

@@ -1,19 +1,17 @@
 /** Backup over HTTP and restore, with a node in this process. backup.deep.test.ts tests the commands themselves. */
 import path from "node:path";
-import { createBackup, restoreBackup, type RestoreReport } from "@quipu/backup";
+import { BackupFiles, createBackup, restoreBackup, type RestoreReport } from "@quipu/backup";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
-import { BackupFiles } from "quipudb/backup/backup-files";
-import { openPlace } from "quipudb/backup/place";
+import { openPlace, placeOf } from "quipudb/backup/place";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import { holdDataDirectory, restoreBegun, restoreEnded } from "quipudb/data-directory/data-directory";
 import type { QuipuServer } from "quipudb/node/node";
 import { expect, test } from "vitest";
 import { parseMoment } from "../src/commands/moment.ts";
-import { placeOf } from "quipudb/backup/place";
 
 const root = temporaryDirectory();
 const files = new BackupFiles(placeOf(path.join(root, "backups")));

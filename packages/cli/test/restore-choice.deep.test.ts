@@ -4,17 +4,15 @@
  */
 import path from "node:path";
 import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { createBackup } from "@quipu/backup";
+import { BackupFiles, createBackup, RestoreChoice, type RestoreWish } from "@quipu/backup";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
-import { BackupFiles } from "quipudb/backup/backup-files";
+import { placeOf } from "quipudb/backup/place";
 import { RemoteSource } from "quipudb/backup/remote-source";
-import { RestoreChoice, type RestoreWish } from "quipudb/backup/restore-choice";
 import { restoreInto } from "quipudb/backup/restore-into";
 import { beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { runVerify } from "../src/commands/run-backup.ts";
-import { placeOf } from "quipudb/backup/place";
 
 const root = temporaryDirectory();
 const original = path.join(root, "place");

@@ -1,16 +1,15 @@
 /** `quipu restore` to an earlier moment: the handling of later changes, and the messages for the operator. */
 import path from "node:path";
 import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
+import { BackupFiles, RestoreChoice } from "@quipu/backup";
 import { type Command, type CounterMachine, systemDatabase } from "@quipu/state";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { add, printedBy, secondMs, WrittenCluster } from "@quipu/testkit/fixtures/written-cluster";
-import { BackupFiles } from "quipudb/backup/backup-files";
-import { RestoreChoice } from "quipudb/backup/restore-choice";
+import { placeOf } from "quipudb/backup/place";
 import { restoreInto } from "quipudb/backup/restore-into";
 import { expect, test } from "vitest";
 import { runRemove, runVerify } from "../src/commands/run-backup.ts";
 import { runRestore } from "../src/commands/run-restore.ts";
-import { placeOf } from "quipudb/backup/place";
 
 const root = temporaryDirectory();
 let restores = 0;

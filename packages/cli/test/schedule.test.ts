@@ -2,14 +2,13 @@
  * `quipu backup schedule`: when a backup is due and which ones are removed, also with wrong dates and with stores that
  * are full or refuse access.
  */
+import { ArchiveFiles, BackupFiles } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { chunksOf } from "@quipu/testkit/fixtures/written-cluster";
-import { ArchiveFiles } from "quipudb/backup/archive-files";
-import { BackupFiles } from "quipudb/backup/backup-files";
+import { placeOf } from "quipudb/backup/place";
 import { expect, test } from "vitest";
 import { Schedule } from "../src/commands/run-schedule.ts";
-import { placeOf } from "quipudb/backup/place";
 
 const hourMs = 3_600_000;
 const yearMs = 365 * 24 * hourMs;

@@ -3,13 +3,19 @@
  */
 import path from "node:path";
 import { randomBytes } from "node:crypto";
-import { type ArchiveReach, type BackupDescription, ChunkBuilder, recordsOf, type StoredBackup } from "@quipu/backup";
+import {
+  ArchiveFiles,
+  type ArchiveReach,
+  type BackupDescription,
+  ChunkBuilder,
+  recordsOf,
+  type StoredBackup,
+} from "@quipu/backup";
 import { lsn } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { isFullEffort } from "@quipu/processes/testing";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
-import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { placeOf } from "../src/backup/place.ts";
 

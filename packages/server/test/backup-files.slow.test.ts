@@ -3,15 +3,12 @@ import path from "node:path";
 import { execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import type { BackupDescription } from "@quipu/backup";
+import { ArchiveFiles, type BackupDescription, BackupFiles, chunksOfPart, PartWriter } from "@quipu/backup";
 import type { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { chunksOf } from "@quipu/testkit/fixtures/written-cluster";
 import { describe, expect, test } from "vitest";
-import { ArchiveFiles } from "../src/backup/archive-files.ts";
-import { BackupFiles } from "../src/backup/backup-files.ts";
-import { chunksOfPart, PartWriter } from "../src/backup/part-format.ts";
 import { placeOf } from "../src/backup/place.ts";
 
 const root = temporaryDirectory();

@@ -1,18 +1,22 @@
 /** Tests when a server with --archive makes a backup by itself, and that it survives failures of the store. */
 import path from "node:path";
 import { rmSync } from "node:fs";
-import { type BackupSource, ChunkBuilder } from "@quipu/backup";
+import {
+  ArchiveFiles,
+  BackupFiles,
+  type BackupKey,
+  type BackupSource,
+  BaseBackup,
+  type BaseBackupOptions,
+  ChunkBuilder,
+} from "@quipu/backup";
 import { lsn, QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import type { Log } from "@quipu/platform/process/log";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { ArchiveFiles } from "../src/backup/archive-files.ts";
-import { BackupFiles } from "../src/backup/backup-files.ts";
-import { BaseBackup, type BaseBackupOptions } from "../src/backup/base-backup.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
-import type { BackupKey } from "../src/backup/context.ts";
 import { placeOf } from "../src/backup/place.ts";
 
 const root = temporaryDirectory();

@@ -2,16 +2,16 @@
 import path from "node:path";
 import { once } from "node:events";
 import { createConnection } from "node:net";
+import { BackupFiles } from "@quipu/backup";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
-import { BackupFiles } from "../src/backup/backup-files.ts";
+import { placeOf } from "../src/backup/place.ts";
 import type { HistoryDocument } from "../src/history/history-document.ts";
 import { adminSecret, openSecured, type SecuredServer } from "./secured-server.ts";
-import { placeOf } from "../src/backup/place.ts";
 
 const root = temporaryDirectory();
 

@@ -1,17 +1,20 @@
 /** Histories from backups and archived logs: where they begin, gaps, splits, other clusters. */
 import path from "node:path";
-import type { BackupDescription, FoundHistory } from "@quipu/backup";
+import {
+  ArchiveFiles,
+  type BackupDescription,
+  BackupFiles,
+  type BackupPlace,
+  type FoundHistory,
+  readHistory,
+} from "@quipu/backup";
 import { ByteWriter, lsn } from "@quipu/core";
 import { keySlot, SlotSet, slotCount } from "@quipu/routing";
 import { type Command, CounterMachine, fieldName, RecordBuilder } from "@quipu/state";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
-import { ArchiveFiles } from "../src/backup/archive-files.ts";
-import { BackupFiles } from "../src/backup/backup-files.ts";
-import { readHistory } from "../src/history/archived-history.ts";
-import { historyDocument, historyTable } from "../src/history/history-document.ts";
 import { placeOf } from "../src/backup/place.ts";
-import type { BackupPlace } from "../src/backup/context.ts";
+import { historyDocument, historyTable } from "../src/history/history-document.ts";
 
 const root = temporaryDirectory();
 const startMs = Date.parse("2026-12-24T18:00:00Z");

@@ -1,13 +1,9 @@
 /** Tests the choice of a restore among several backups, including those of several clusters or with wrong dates. */
 import path from "node:path";
-import { ChunkBuilder } from "@quipu/backup";
+import { ArchiveFiles, BackupFiles, ChunkBuilder, PartWriter, RestoreChoice, type RestoreWish } from "@quipu/backup";
 import { lsn } from "@quipu/core";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
-import { ArchiveFiles } from "../src/backup/archive-files.ts";
-import { BackupFiles } from "../src/backup/backup-files.ts";
-import { PartWriter } from "../src/backup/part-format.ts";
-import { RestoreChoice, type RestoreWish } from "../src/backup/restore-choice.ts";
 import { placeOf } from "../src/backup/place.ts";
 
 const root = temporaryDirectory();

@@ -1,15 +1,12 @@
 /** A node reads its cluster's latest restorable moment from the archive, whichever node has written it. */
 import path from "node:path";
-import { ChunkBuilder } from "@quipu/backup";
+import { ArchiveFiles, BackupFiles, ChunkBuilder, RestorePointWatch } from "@quipu/backup";
 import { lsn, QuipuError } from "@quipu/core";
 import { ControllerMonitor } from "@quipu/shard";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { ArchiveFiles } from "../src/backup/archive-files.ts";
-import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
-import { RestorePointWatch } from "../src/backup/restore-point.ts";
 import { placeOf } from "../src/backup/place.ts";
 
 const cutMs = Date.parse("2026-12-24T18:00:00Z");
@@ -121,6 +118,6 @@ test("one slow read does not stop the watch for long, but an archive that is alw
   }
   expect(pausesMs).toEqual([5_000, 10_000, 5_000, 10_000, 20_000, 40_000, 60_000]);
   expect(monitor.status).toMatchObject([
-    { name: "restore point", lastError: "the store is away", needsAttention: true },
+    { name: "restore point", lastError: "the store is away", failures: 6 },
   ]);
 });

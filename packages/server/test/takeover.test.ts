@@ -1,12 +1,9 @@
 /** Tests when a standby considers the primary cluster lost, and which of its files it keeps if a renewal fails. */
 import path from "node:path";
-import type { BackupSource } from "@quipu/backup";
+import { ArchiveFiles, type BackupSource, PrimaryCluster, StandbyFiles } from "@quipu/backup";
 import { type Clock, QuipuError } from "@quipu/core";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test, vi } from "vitest";
-import { ArchiveFiles } from "../src/backup/archive-files.ts";
-import { PrimaryCluster } from "../src/standby/primary-cluster.ts";
-import { StandbyFiles } from "../src/standby/standby-files.ts";
 import { standbyDirectoryAt } from "../src/standby/standby-runtime.ts";
 
 const root = temporaryDirectory();

@@ -2,11 +2,10 @@
  * An archive of many additions, as a busy server with one shard writes it, but without the server: for benchmarks of
  * histories.
  */
-import { ChunkBuilder } from "@quipu/backup";
+import { ArchiveFiles, ChunkBuilder } from "@quipu/backup";
 import { lsn } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { RecordBuilder } from "@quipu/state";
-import { ArchiveFiles } from "quipudb/backup/archive-files";
 import { DirectoryStore } from "quipudb/backup/directory-store";
 import { placeOf } from "quipudb/backup/place";
 

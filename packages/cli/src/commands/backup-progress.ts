@@ -1,7 +1,6 @@
 /** Progress bars for `quipu backup create`, `quipu backup verify` and `quipu restore`. */
-import { type BackupSource, entriesOf, type OpenedState, type StoredBackup } from "@quipu/backup";
+import { type BackupSource, entriesOf, type OnRead, type OpenedState, type StoredBackup } from "@quipu/backup";
 import { Progress, type ProgressOptions } from "@quipu/platform/terminal/progress";
-import type { OnRead } from "quipudb/backup/context";
 
 type Screen = Pick<ProgressOptions, "output" | "nowMs">;
 

@@ -1,20 +1,31 @@
 /** Implements `quipu backup create`, `list`, `verify` and `remove`. */
 import { setTimeout as pause } from "node:timers/promises";
-import { type BackupSource, createBackup, restoreMachines, type StoredBackup } from "@quipu/backup";
+import {
+  archivedShards,
+  ArchiveFiles,
+  BackupFiles,
+  type BackupPlace,
+  backupsOfCluster,
+  type BackupSource,
+  type BackupWriter,
+  clockDifferenceMsMax,
+  type ClusterWish,
+  createBackup,
+  type ListedBackup,
+  plainFileNotes,
+  restoreMachines,
+  type StoredBackup,
+  timeOf,
+} from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
-import { archivedShards, ArchiveFiles, plainFileNotes } from "quipudb/backup/archive-files";
-import { BackupFiles, type BackupWriter, type ListedBackup, timeOf } from "quipudb/backup/backup-files";
-import { backupsOfCluster, type ClusterWish } from "quipudb/backup/cluster-choice";
 import { openPlace } from "quipudb/backup/place";
 import { RemoteSource } from "quipudb/backup/remote-source";
-import { clockDifferenceMsMax } from "quipudb/backup/retention";
 import { CreateProgress, ReadProgress } from "./backup-progress.ts";
 import { undoneIfInterrupted } from "./interrupt.ts";
 import { lowerPriority } from "./low-priority.ts";
 import { type OutputForm, printResult } from "./output.ts";
-import type { BackupPlace } from "quipudb/backup/context";
 
 export interface PlaceOptions {
   readonly from: string;

@@ -1,8 +1,8 @@
 /** Implements `quipu history`. */
+import { readHistory } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { openStream } from "quipudb/api/endpoint";
 import { openPlace } from "quipudb/backup/place";
-import { readHistory } from "quipudb/history/archived-history";
 import { type HistoryDocument, historyDocument, historyTable } from "quipudb/history/history-document";
 import { archivedName, wrongName } from "quipudb/history/history-name";
 import { describeError, exitFailure } from "./exit.ts";

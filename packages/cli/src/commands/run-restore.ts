@@ -1,20 +1,26 @@
 /** Implements `quipu restore`. */
 import path from "node:path";
 import { existsSync, readdirSync, rmSync } from "node:fs";
-import { lastSystemState, type RestoreReport, type Skipped } from "@quipu/backup";
+import {
+  type Chosen,
+  lastSystemState,
+  RestoreChoice,
+  type RestoreReport,
+  type RestoreWish,
+  type Skipped,
+} from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { openPlace } from "quipudb/backup/place";
-import { type Chosen, RestoreChoice, type RestoreWish } from "quipudb/backup/restore-choice";
 import { restoreInto } from "quipudb/backup/restore-into";
-import { userNotes } from "quipudb/backup/restored-users";
 import { volumeEntries } from "quipudb/data-directory/data-directory";
 import { type UserAccess, usersIn } from "quipudb/users/users";
 import { ReadProgress } from "./backup-progress.ts";
 import { undoneIfInterrupted } from "./interrupt.ts";
 import { printResult } from "./output.ts";
+import { userNotes } from "./restored-users.ts";
 import { countOf, type PlaceOptions } from "./run-backup.ts";
 
 interface RestoreOptions extends PlaceOptions, RestoreWish {

@@ -1,13 +1,21 @@
 /** `quipu backup schedule`: makes backups and removes old ones, until it is stopped. */
 import { setTimeout as pause } from "node:timers/promises";
+import {
+  BackupFiles,
+  type BackupPlace,
+  dueInMs,
+  expendableOf,
+  expiredOf,
+  inLogTime,
+  type ListedBackup,
+  removeOldest,
+  type Retention,
+} from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
-import { BackupFiles, type ListedBackup } from "quipudb/backup/backup-files";
 import { openPlace } from "quipudb/backup/place";
 import { RemoteSource } from "quipudb/backup/remote-source";
-import { dueInMs, expendableOf, expiredOf, inLogTime, removeOldest, type Retention } from "quipudb/backup/retention";
 import { describeError } from "./exit.ts";
 import { countOf, runCreate } from "./run-backup.ts";
-import type { BackupPlace } from "quipudb/backup/context";
 
 interface ScheduleFlags {
   readonly to: string;

@@ -3,14 +3,14 @@
  */
 import { promisify } from "node:util";
 import { deflateRaw } from "node:zlib";
+import type { BackupKey, BackupPlace } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { readSecretFile } from "../config/cluster-settings.ts";
-import { DirectoryStore } from "./directory-store.ts";
 import { version } from "../version.ts";
-import type { BackupKey, BackupPlace } from "./context.ts";
+import { DirectoryStore } from "./directory-store.ts";
 
 /** The minimum length of a key. `openssl rand -hex 32` prints 64 characters. */
 const keyCharactersMin = 32;

@@ -1,7 +1,6 @@
 /** Implements `quipu start --archive`: connects the archive of a node to its runtime and its HTTP port. */
-import type { BackupSource } from "@quipu/backup";
+import { type BackupSource, NodeArchive, type NodeArchiveOptions } from "@quipu/backup";
 import { Controller } from "@quipu/shard";
-import { NodeArchive, type NodeArchiveOptions } from "../backup/node-archive.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
 import type { Configuration } from "../config/settings.ts";
 import type { NodeRuntime } from "../core/node-runtime.ts";

@@ -1,20 +1,20 @@
 /**
  * Runs the archive and the webhook of a node according to the cluster's settings, and restarts them when those change.
  */
+import { type BackupPlace, errorText, within } from "@quipu/backup";
 import { type Clock, QuipuError } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import type { ControllerMonitor } from "@quipu/shard";
-import { type BackupPlace, errorText, within } from "../backup/context.ts";
 import { isAddress, openPlace } from "../backup/place.ts";
 import type { ArchiveSettings, Configuration } from "../config/settings.ts";
 import type { NodeRuntime } from "../core/node-runtime.ts";
 import { HistoryReader } from "../history/history-reader.ts";
 import type { HeldPort } from "../http/held-port.ts";
 import type { Metrics } from "../metrics/metrics.ts";
-import type { PromotionWatch } from "../standby/promotion-watch.ts";
 import type { SettingsController } from "../shared-settings/settings-controller.ts";
 import { archiveKeyFileOf, webhookSecretsOf } from "../shared-settings/shared-values.ts";
 import { areEqual, lackOf } from "../shared-settings/stored-settings.ts";
+import type { PromotionWatch } from "../standby/promotion-watch.ts";
 import type { ArchiveStatus } from "../status/node-status.ts";
 import { hashOf } from "../users/users.ts";
 import { Webhook } from "../webhook/webhook.ts";

@@ -5,6 +5,14 @@
 import path from "node:path";
 import { existsSync, readdirSync, rmSync } from "node:fs";
 import { rename, rm } from "node:fs/promises";
+import {
+  type NoticeOptions,
+  notifyReplaced,
+  Standby,
+  type StandbyDirectory,
+  standbyDirectory,
+  StandbyFiles,
+} from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import type { PeerStatus } from "@quipu/platform/peers/peer-status";
 import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
@@ -16,15 +24,13 @@ import { placeOf } from "../backup/place.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
 import { restoreInto } from "../backup/restore-into.ts";
 import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
-import { type RuntimeOptions, RuntimeStart } from "../core/runtime-start.ts";
 import type { RuntimeStatus, NodeRuntime } from "../core/node-runtime.ts";
+import { type RuntimeOptions, RuntimeStart } from "../core/runtime-start.ts";
 import { takeDataDirectory, type TakenDirectory, volumeEntries } from "../data-directory/data-directory.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import type { NodeEndpoints } from "../status/node-status.ts";
 import { shardStatus } from "../status/shard-status.ts";
-import { type NoticeOptions, notifyReplaced, Standby } from "./standby.ts";
-import { type StandbyDirectory, standbyDirectory, StandbyFiles } from "./standby-files.ts";
 
 const noLog = { chain: () => ({ version: 1, segments: [] }), tailNow: () => undefined } as const;
 

@@ -4,24 +4,16 @@
  *     log/CLUSTER/shard-N/AFTER-END   a piece: the records above position AFTER, up to END. Pieces may overlap
  *     log/CLUSTER/reach/MEMBER        a reach file: up to when the shards that this member has archived are complete
  */
-import {
-  type ArchivedPiece,
-  type ArchiveReach,
-  type Chunks,
-  lastPositionOf,
-  logName,
-  logPieces,
-  recordsOf,
-  type RecordTag,
-  type SharedArchive,
-  type StoredBackup,
-} from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { readRecordId } from "@quipu/state";
 import { z } from "zod";
-import { type BackupPlace, timeText } from "./context.ts";
-import { chunksOfPart, damaged, isEncrypted, jsonOf, putPart } from "./part-format.ts";
+import type { ArchivedPiece } from "../archive/archived-ranges.ts";
+import type { ArchiveReach, RecordTag, SharedArchive } from "../archive/archiver.ts";
+import { type BackupPlace, timeText } from "../common/context.ts";
+import { type Chunks, logName, logPieces, type StoredBackup } from "../format/backup.ts";
+import { lastPositionOf, recordsOf } from "../format/content.ts";
+import { chunksOfPart, damaged, isEncrypted, jsonOf, putPart } from "../format/part-format.ts";
 
 /** Positions in file names are padded to this many digits, so that names sort by position. */
 const positionDigits = 16;

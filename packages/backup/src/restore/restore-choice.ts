@@ -2,12 +2,12 @@
  * Chooses what a restore reads: a backup, and the archive after it. If files turn out to be damaged, it chooses again
  * without them. It never drops changes silently: in that case the operator has to name a moment or a backup.
  */
-import type { LaterBackup, StoredBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
-import { ArchiveFiles, plainFileNotes } from "./archive-files.ts";
-import { BackupFiles, type Catalog, isUnreadable, type ListedBackup, momentOf, timeOf } from "./backup-files.ts";
-import { backupsOfCluster, type ClusterWish } from "./cluster-choice.ts";
-import { type BackupPlace, timeText } from "./context.ts";
+import { type BackupPlace, timeText } from "../common/context.ts";
+import { ArchiveFiles, plainFileNotes } from "../files/archive-files.ts";
+import { BackupFiles, type Catalog, isUnreadable, type ListedBackup, momentOf, timeOf } from "../files/backup-files.ts";
+import { backupsOfCluster, type ClusterWish } from "../files/cluster-choice.ts";
+import type { LaterBackup, StoredBackup } from "../format/backup.ts";
 
 export interface RestoreWish extends ClusterWish {
   /** The id of the backup. Without `at`, only this backup is restored, without the archive. */
@@ -167,7 +167,7 @@ export class RestoreChoice {
     if (newest !== undefined) return await this.#withArchive(newest.id, await this.#files.open(newest.id), catalog);
     for (const error of this.#damaged.values()) throw error;
     const what = given === undefined ? `there is no backup in ${from}` : `backup ${given} is not`;
-    const earliest = new Date(Math.min(...backups.map(({ description }) => description.cutMs))).toISOString();
+    const earliest = timeText(Math.min(...backups.map(({ description }) => description.cutMs)));
     const key = catalog.unreadable.size === 0 ? "" : ". Some backups cannot be read; see quipu backup list";
     const text = `${what} from before ${timeText(at ?? 0)}: the earliest moment is ${earliest}${key}`;
     throw new QuipuError("NOT_FOUND", text);

@@ -2,10 +2,12 @@
  * Runs the archive on one node: the archiver, the base backup from which a restore starts, and the watch over the
  * restore point.
  */
-import type { BackupSource, LogArchiver, LogArchiverOptions, NodeBackupSource } from "@quipu/backup";
-import { ArchiveFiles } from "./archive-files.ts";
+import type { LogArchiver, LogArchiverOptions } from "../archive/archiver.ts";
+import { type BackupLog, type BackupPlace, errorText } from "../common/context.ts";
+import { ArchiveFiles } from "../files/archive-files.ts";
+import type { BackupSource } from "../format/backup.ts";
+import type { NodeBackupSource } from "../source/node-source.ts";
 import { BaseBackup } from "./base-backup.ts";
-import { type BackupLog, type BackupPlace, errorText } from "./context.ts";
 import { RestorePointWatch } from "./restore-point.ts";
 
 export interface NodeArchiveOptions extends Pick<LogArchiverOptions, "monitor" | "times" | "failpoint"> {

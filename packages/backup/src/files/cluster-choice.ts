@@ -5,10 +5,10 @@
  * (docs/design/backup.md#choosing-a-backup).
  */
 import { QuipuError } from "@quipu/core";
+import { type BackupPlace, timeText } from "../common/context.ts";
 import { archivedShards, ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type Catalog, type ListedBackup, momentOf } from "./backup-files.ts";
 import { clockDifferenceMsMax, inLogTime } from "./retention.ts";
-import { type BackupPlace, timeText } from "./context.ts";
 
 export interface ClusterWish {
   /** The directory or bucket, as the operator wrote it. */

@@ -2,12 +2,12 @@
  * Periodically reads the archive to find the latest moment to which the cluster can be restored. A node knows only what
  * it has archived itself, whereas the archive also shows what other nodes have missed.
  */
-import type { StoredBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { Controller, type ControllerMonitor } from "@quipu/shard";
-import { ArchiveFiles } from "./archive-files.ts";
-import { BackupFiles } from "./backup-files.ts";
-import { type BackupPlace, parseTime } from "./context.ts";
+import { type BackupPlace, parseTime } from "../common/context.ts";
+import { ArchiveFiles } from "../files/archive-files.ts";
+import { BackupFiles } from "../files/backup-files.ts";
+import type { StoredBackup } from "../format/backup.ts";
 
 export interface RestorePoint {
   /** The log time that `quipu restore` would reach. Undefined if there is no backup of this cluster. */

@@ -3,12 +3,13 @@
  * so a server with --archive makes one if there is none: in a new cluster, in a restored one, in a promoted standby,
  * and after a gap in the archive.
  */
-import { type BackupSink, type BackupSource, type Chunks, createBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import type { ControllerHealth, ControllerMonitor } from "@quipu/shard";
-import { ArchiveFiles } from "./archive-files.ts";
-import { BackupFiles, type BackupWriter } from "./backup-files.ts";
-import { type BackupLog, type BackupPlace, errorText, within } from "./context.ts";
+import { type BackupLog, type BackupPlace, errorText, within } from "../common/context.ts";
+import { ArchiveFiles } from "../files/archive-files.ts";
+import { BackupFiles, type BackupWriter } from "../files/backup-files.ts";
+import type { BackupSink, BackupSource, Chunks } from "../format/backup.ts";
+import { createBackup } from "../source/create.ts";
 
 /** The delay before a retry. It is long because a backup reads the whole state. */
 const retryMs = 60_000;

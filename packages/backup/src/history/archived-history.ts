@@ -1,10 +1,10 @@
 /** Reads the history of a counter from the backups and archived logs in a directory or bucket. */
-import { findHistory, type FoundHistory, type HistoryQuery, type HistorySource } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
-import { archivedShards, ArchiveFiles } from "../backup/archive-files.ts";
-import { BackupFiles, type Catalog, type ListedBackup } from "../backup/backup-files.ts";
-import { backupsOfCluster } from "../backup/cluster-choice.ts";
-import type { BackupPlace } from "../backup/context.ts";
+import type { BackupPlace } from "../common/context.ts";
+import { archivedShards, ArchiveFiles } from "../files/archive-files.ts";
+import { BackupFiles, type Catalog, type ListedBackup } from "../files/backup-files.ts";
+import { backupsOfCluster } from "../files/cluster-choice.ts";
+import { findHistory, type FoundHistory, type HistoryQuery, type HistorySource } from "./key-search.ts";
 
 export interface HistoryPlace extends BackupPlace {
   /** The directory or bucket, as the operator wrote it. */

@@ -3,9 +3,9 @@
  * one backup more, never one less (docs/design/backup.md#choosing-a-backup). The backups of other clusters are never
  * touched.
  */
+import { type BackupPlace, parseTime } from "../common/context.ts";
 import { ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type ListedBackup } from "./backup-files.ts";
-import { type BackupPlace, parseTime } from "./context.ts";
 
 export interface Retention {
   /** The interval between the starts of two backups. */

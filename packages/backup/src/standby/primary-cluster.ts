@@ -2,9 +2,9 @@
  * The primary cluster as a standby sees it during a promotion: checks whether that cluster is lost, and otherwise stops
  * it without losing changes (docs/design/backup.md#standby).
  */
-import type { FollowedCluster } from "@quipu/backup";
 import { type Clock, QuipuError } from "@quipu/core";
-import { sleep, within } from "../backup/context.ts";
+import { sleep, within } from "../common/context.ts";
+import type { FollowedCluster } from "../format/backup.ts";
 
 /** The time that the primary cluster may take to answer, including an election. */
 const answerMsMax = 5_000;

@@ -7,7 +7,7 @@
 import { createCipheriv, createDecipheriv, createHash, hkdfSync, timingSafeEqual } from "node:crypto";
 import { inflateRawSync, type ZlibOptions } from "node:zlib";
 import { QuipuError } from "@quipu/core";
-import { type BackupKey, type BackupPlace, type OnRead, randomBytes } from "./context.ts";
+import { type BackupKey, type BackupPlace, type OnRead, randomBytes } from "../common/context.ts";
 
 const magic = Buffer.from("quipubak");
 const formatVersion = 1;

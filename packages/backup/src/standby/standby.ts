@@ -2,19 +2,13 @@
  * A standby, which follows a primary cluster until it is promoted (docs/design/backup.md#standby). On promotion it
  * restores the stored copy, has an ordinary node opened on it, and tells the former primary cluster.
  */
-import {
-  type FollowedCluster,
-  mayAnswerLater,
-  serviceIdPrefix,
-  StandbyFollower,
-  type StandbyFollowerOptions,
-  type StoredBackup,
-} from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { Controller, type ControllerMonitor, type RequestHandler } from "@quipu/shard";
-import { type BackupLog, sleep, timeText } from "../backup/context.ts";
+import { type BackupLog, sleep, timeText } from "../common/context.ts";
+import { type FollowedCluster, serviceIdPrefix, type StoredBackup } from "../format/backup.ts";
 import { PrimaryCluster, type PrimaryLink, reasonOf } from "./primary-cluster.ts";
 import { type StandbyDirectory, StandbyFiles } from "./standby-files.ts";
+import { mayAnswerLater, StandbyFollower, type StandbyFollowerOptions } from "./standby-follower.ts";
 
 /** The delay after a failed attempt to copy the state. */
 const retryMs = 1_000;

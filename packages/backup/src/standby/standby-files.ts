@@ -7,24 +7,24 @@
  *     standby/taking-over                           a promotion is in progress, or was interrupted
  *     took-over                                     the promotion is complete, and this is an independent cluster
  */
+import { clusterMetadataDirectory } from "@quipu/cluster";
+import { QuipuError } from "@quipu/core";
+import type { BlobStore } from "@quipu/log";
+import type { ArchiveSink } from "../archive/archiver.ts";
+import { type BackupPlace, randomBytes } from "../common/context.ts";
+import { archivedShards, ArchiveFiles } from "../files/archive-files.ts";
+import { BackupFiles } from "../files/backup-files.ts";
 import {
-  type ArchiveSink,
   type BackupDescription,
-  type RestoreReport,
   type BackupSource,
-  createBackup,
-  lastPositionOf,
   logName,
   logPieces,
   stateName,
   type StoredBackup,
-} from "@quipu/backup";
-import { clusterMetadataDirectory } from "@quipu/cluster";
-import { QuipuError } from "@quipu/core";
-import type { BlobStore } from "@quipu/log";
-import { archivedShards, ArchiveFiles } from "../backup/archive-files.ts";
-import { BackupFiles } from "../backup/backup-files.ts";
-import { type BackupPlace, randomBytes } from "../backup/context.ts";
+} from "../format/backup.ts";
+import { lastPositionOf } from "../format/content.ts";
+import type { RestoreReport } from "../restore/restore.ts";
+import { createBackup } from "../source/create.ts";
 
 /** The directory of a standby's files, inside its data directory. */
 export const standbyDirectory = "standby";

@@ -7,12 +7,12 @@
  * A backup exists only once its manifest does. An id begins with the date on the machine that made the backup. That
  * date is only for people: backups are ordered by their log positions.
  */
-import type { BackupDescription, BackupSink, Chunks, StoredBackup } from "@quipu/backup";
 import { isStoredMap } from "@quipu/cluster";
 import { type ErrorCode, QuipuError } from "@quipu/core";
 import { z } from "zod";
-import { type BackupPlace, parseTime, randomBytes, timeText } from "./context.ts";
-import { chunksOfPart, damaged, isEncrypted, jsonOf, PartWriter, putPart } from "./part-format.ts";
+import { type BackupPlace, parseTime, randomBytes, timeText } from "../common/context.ts";
+import type { BackupDescription, BackupSink, Chunks, StoredBackup } from "../format/backup.ts";
+import { chunksOfPart, damaged, isEncrypted, jsonOf, PartWriter, putPart } from "../format/part-format.ts";
 
 /** The size at which a part is closed. A whole part is in memory while it is written or read. */
 const partBytesMax = 16 * 1024 * 1024;

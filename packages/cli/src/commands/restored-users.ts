@@ -3,7 +3,7 @@
  * moment.
  */
 import { isDeepStrictEqual } from "node:util";
-import type { UserAccess } from "../users/users.ts";
+import type { UserAccess } from "quipudb/users/users";
 
 /** The maximum number of names listed. More would bury the rest of the output, and `quipu user list` shows them all. */
 const namesShownMax = 20;
