@@ -2,6 +2,7 @@
  * Opens and closes a node: its runtime, and its RESP and HTTP servers. The lower layers are opened first and closed
  * last.
  */
+import { PromotionWatch, successorEntry } from "@quipu/backup";
 import { DiskError, QuipuError } from "@quipu/core";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { type NodePorts, nodePorts } from "@quipu/platform/ports/node-ports";
@@ -26,7 +27,7 @@ import type { ClientFigures } from "../metrics/client-metrics.ts";
 import { DiskUsage } from "../metrics/disk-usage.ts";
 import { Metrics } from "../metrics/metrics.ts";
 import { openStandbyRuntime, requireNoStandby } from "../standby/standby-runtime.ts";
-import { PromotionWatch } from "../standby/promotion-watch.ts";
+import { SystemEntry } from "../common/system-entry.ts";
 import { keepRules } from "../rules/keep-rules.ts";
 import { SettingsController } from "../shared-settings/settings-controller.ts";
 import { mebibyte, numberOf } from "../shared-settings/shared-values.ts";
@@ -92,6 +93,8 @@ export function startFailure(error: unknown): unknown {
 const httpDelayMs = 250;
 
 /** The state of the RESP and HTTP servers. The runtime has its own state. */
+const entry = new SystemEntry(...successorEntry);
+
 type Phase = "starting" | "serving" | "stopping";
 
 async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer> {
@@ -107,7 +110,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const [watch, gate, monitor] = [new DirectoryWatch(clock, log), new WriteGate(), loggingMonitor(clock, log)];
   const parts = { watch, gate, monitor, settings, writeTimes: metrics.writeTimes };
   const runtime = await openRuntime({ configuration, log, ports, onFatal, closers, ...parts });
-  const promotion = new PromotionWatch(runtime, gate, clock);
+  const promotion = new PromotionWatch({ node: runtime, entry, gate, clock, monitor });
   const held = await HeldPort.open(bind, httpPort);
   closers.add("the HTTP port", () => held.close());
   let phase: Phase = "starting";
@@ -149,7 +152,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   );
   await serveBothPorts(orAborted(settled, options.signal), clock, openHttp, () => {
     tellLoaded(log, runtime, startedMs);
-    promotion.follow(closers);
+    closers.add("the watch for a successor", promotion.follow());
     followState(runtime, shared, clock, monitor, closers);
     resp.serve();
     phase = "serving";
@@ -237,7 +240,11 @@ function operationsOf(
   return {
     allowedHosts: () => settings.values["allowed-hosts"] ?? [],
     isClosed: () => phase() === "starting" && (runtime.backup !== undefined || runtime.isServing),
-    operate: (request) => promotion.operate(request) ?? runtime.operate(request),
+    operate: async (request) => {
+      if (request.type === "retire") return { text: await promotion.retire(request.cluster, request.by) };
+      const isResumed = request.type === "promoteStandby" && promotion.sinceMs !== undefined;
+      return isResumed ? { text: await promotion.resume(request.force) } : await runtime.operate(request);
+    },
     transactions: () => transactionsOf(runtime, phase()),
     backup: () => runtime.backup,
     watched: () => runtime.watched,

@@ -1,7 +1,7 @@
 /**
  * Runs the archive and the webhook of a node according to the cluster's settings, and restarts them when those change.
  */
-import { type BackupPlace, errorText, within } from "@quipu/backup";
+import { type BackupPlace, errorText, type PromotionWatch, within } from "@quipu/backup";
 import { type Clock, QuipuError } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import type { ControllerMonitor } from "@quipu/shard";
@@ -14,7 +14,6 @@ import type { Metrics } from "../metrics/metrics.ts";
 import type { SettingsController } from "../shared-settings/settings-controller.ts";
 import { archiveKeyFileOf, webhookSecretsOf } from "../shared-settings/shared-values.ts";
 import { areEqual, lackOf } from "../shared-settings/stored-settings.ts";
-import type { PromotionWatch } from "../standby/promotion-watch.ts";
 import type { ArchiveStatus } from "../status/node-status.ts";
 import { hashOf } from "../users/users.ts";
 import { Webhook } from "../webhook/webhook.ts";

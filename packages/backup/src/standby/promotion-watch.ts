@@ -1,0 +1,140 @@
+/**
+ * Makes a primary cluster refuse changes after its standby was promoted (docs/design/backup.md#standby). The standby
+ * sends a notice, which is stored in the replicated state, so that every node knows of it, even after a restart.
+ */
+import { type Clock, QuipuError } from "@quipu/core";
+import { Controller, type ControllerMonitor, machinesOf, type RequestHandler, type WriteGate } from "@quipu/shard";
+import type { CounterMachine } from "@quipu/state";
+import { z } from "zod";
+import { sleep, timeText } from "../common/context.ts";
+
+interface Successor {
+  /**
+   * The id of the cluster that was replaced. A restored copy of its state has another id, so the notice does not apply
+   * to it.
+   */
+  readonly cluster: string;
+  /** The time of the promotion. Null if this cluster accepts changes again. */
+  readonly sinceMs: number | null;
+  /** The id of the standby that was promoted. Only one standby may be promoted. */
+  readonly by?: string | undefined;
+}
+
+/** The name and the schema of the entry of the system database that has the notice. */
+export const successorEntry: readonly [string, z.ZodType<Successor>] = [
+  "successor",
+  z.object({ cluster: z.string(), sinceMs: z.number().nullable(), by: z.string().optional() }),
+];
+
+export interface PromotionWatchOptions {
+  readonly node: {
+    readonly handler: RequestHandler;
+    /** Undefined while the node does not serve. */
+    readonly backup?: { readonly clusterId: string } | undefined;
+  };
+  /** Reads and changes {@link successorEntry}. */
+  readonly entry: {
+    knownTo(machine: CounterMachine): Successor | undefined;
+    change(handler: RequestHandler, change: (value: Successor) => Successor, initial: Successor): Promise<unknown>;
+  };
+  readonly gate: WriteGate;
+  readonly clock: Clock;
+  readonly monitor?: ControllerMonitor | undefined;
+}
+
+/** The interval at which each node checks for a notice. */
+const checkIntervalMs = 100;
+/** The time within which every node that can commit learns of the notice. */
+const knownToAllMs = 1_000;
+/** The longest time that a node waits for the changes that it had already accepted. */
+const drainMsMax = 4_000;
+
+export class PromotionWatch {
+  readonly #options: PromotionWatchOptions;
+  #sinceMs: number | undefined;
+
+  constructor(options: PromotionWatchOptions) {
+    this.#options = options;
+  }
+
+  /** The wall-clock time at which the standby was promoted. Undefined if none was. */
+  get sinceMs(): number | undefined {
+    return this.#sinceMs;
+  }
+
+  /** The time after which clients have changed nothing. Infinity while they still can. */
+  get lastChangeMs(): number {
+    return (this.#sinceMs ?? Infinity) + knownToAllMs;
+  }
+
+  /** Starts the periodic check, and returns a function that stops it. Call it before the ports accept commands. */
+  follow(): () => Promise<void> {
+    const reconcile = (): void => this.#updateGate();
+    reconcile();
+    const controller = new Controller(this.#options, {
+      name: "promotion watch",
+      intervalMs: checkIntervalMs,
+      reconcile,
+    });
+    return () => controller.close();
+  }
+
+  #updateGate(): void {
+    const [first] = machinesOf(this.#options.node.handler);
+    const successor = first === undefined ? undefined : this.#options.entry.knownTo(first);
+    const isReplaced =
+      (successor?.sinceMs ?? null) !== null && successor?.cluster === this.#options.node.backup?.clusterId;
+    if (isReplaced === (this.#options.gate.replaced !== undefined)) return;
+    this.#sinceMs = isReplaced ? (successor?.sinceMs ?? 0) : undefined;
+    this.#options.gate.replaced = this.#sinceMs === undefined ? undefined : replaced(this.#sinceMs);
+  }
+
+  /**
+   * Stores the notice that the standby `by` replaces `cluster`. Resolves to a text for the operator when this node
+   * acknowledges no more changes. Rejects with CONFLICT if this is another cluster, or another standby was promoted.
+   */
+  async retire(cluster: string, by: string | undefined): Promise<string> {
+    const own = this.#options.node.backup?.clusterId ?? undefined;
+    if (own === undefined) throw new QuipuError("OVERLOADED", "this node does not serve at present");
+    if (own !== cluster) throw new QuipuError("CONFLICT", `this node belongs to cluster ${own}, not to ${cluster}`);
+    const first = (present: Successor): Successor => {
+      if (present.cluster !== cluster || present.sinceMs === null)
+        return { cluster, sinceMs: Math.round(this.#options.clock.wallMs()), by };
+      if (present.by === undefined || present.by === by) return present;
+      const since = timeText(present.sinceMs);
+      throw new QuipuError("CONFLICT", `another standby has taken over from it at ${since}`);
+    };
+    await this.#options.entry.change(this.#options.node.handler, first, { cluster, sinceMs: null });
+    await this.#until(() => this.#options.gate.replaced !== undefined, "this node has not applied the notice yet");
+    const closedMs = this.#options.clock.monotonicMs();
+    await this.#until(
+      () => this.#options.gate.hasAnsweredUntil(closedMs),
+      "this node still works on changes that it had accepted",
+    );
+    return "this cluster accepts no changes any more, because another one has taken over";
+  }
+
+  /** Waits until `holds` is true. Rejects with OVERLOADED and `text` after {@link drainMsMax}. */
+  async #until(holds: () => boolean, text: string): Promise<void> {
+    const deadlineMs = this.#options.clock.monotonicMs() + drainMsMax;
+    for (this.#updateGate(); !holds(); this.#updateGate()) {
+      if (this.#options.clock.monotonicMs() > deadlineMs) throw new QuipuError("OVERLOADED", text);
+      await sleep(this.#options.clock, checkIntervalMs / 10);
+    }
+  }
+
+  /** Lets a replaced cluster accept changes again. Without `force`, it rejects with READ_ONLY. */
+  async resume(force: boolean): Promise<string> {
+    if (!force) throw this.#options.gate.replaced ?? new QuipuError("OVERLOADED", "retry");
+    const none = { cluster: this.#options.node.backup?.clusterId ?? "", sinceMs: null };
+    await this.#options.entry.change(this.#options.node.handler, () => none, none);
+    this.#updateGate();
+    return "this cluster accepts changes again; make sure that the other one does not";
+  }
+}
+
+function replaced(sinceMs: number): QuipuError {
+  const since = timeText(sinceMs);
+  const text = `another cluster has taken over from this one at ${since}: send changes there`;
+  return new QuipuError("READ_ONLY", `${text}. If that was a mistake: quipu cluster promote-standby --force`);
+}
