@@ -6,6 +6,7 @@ import path from "node:path";
 import { execFileSync, spawnSync } from "node:child_process";
 import { mkdirSync, readFileSync, rmSync, statfsSync, writeFileSync } from "node:fs";
 import { connect as connectTls, type TLSSocket } from "node:tls";
+import { BackupFiles } from "@quipu/backup";
 import { LevelStore } from "@quipu/platform/ports/level-store";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { createCertificates } from "@quipu/platform/tls/create-certificates";
@@ -17,8 +18,7 @@ import { openLink } from "@quipu/testkit/chaos/peer-proxy";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { BackupFiles } from "../src/backup/backup-files.ts";
-import { DirectoryStore } from "../src/backup/directory-store.ts";
+import { placeOf } from "../src/backup/place.ts";
 import { ChildServer } from "../src/local-cluster/child-server.ts";
 import type { LocalNode } from "../src/local-cluster/local-cluster.ts";
 import { quipuCommand } from "../src/quipu-command.ts";
@@ -218,7 +218,7 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
     onTestFinished(() => first.killNow());
     // A request for a history lets it archive at once, and then it makes its first backup.
     await fetch(`${first.httpUrl}/v1/counters/a/history`);
-    const backups = new BackupFiles({ blobs: new DirectoryStore(archive), key: undefined });
+    const backups = new BackupFiles(placeOf(archive));
     await expect.poll(() => backups.ids(), { timeout: timeoutMs }).toHaveLength(1);
     await first.stop("SIGTERM");
     const server = await ChildServer.start({ dataDirectory, extraArguments: ["--archive", archive] });

@@ -3,6 +3,7 @@ import path from "node:path";
 import { cpSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
+import { RestoreChoice } from "@quipu/backup";
 import { silentLog } from "@quipu/platform/process/log";
 import { etcdMissing, freePort, startEtcd } from "@quipu/processes";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
@@ -11,7 +12,7 @@ import { RawConnection } from "@quipu/testkit/raw-connection";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { askCluster } from "../src/api/endpoint.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
-import { RestoreChoice } from "../src/backup/restore-choice.ts";
+import { placeOf } from "../src/backup/place.ts";
 import { restoreInto } from "../src/backup/restore-into.ts";
 import { loadConfiguration } from "../src/config/load.ts";
 import { openNode, type QuipuServer } from "../src/node/node.ts";
@@ -105,7 +106,7 @@ test("a node that joins with the secrets alone archives, sends warnings and has 
 
   // What the status names can be restored.
   const at = first.status().archive?.restorableUntilMs ?? 0;
-  const place = { blobs: new DirectoryStore(archive), key: Buffer.from("k".repeat(64)) };
+  const place = placeOf(archive, Buffer.from("k".repeat(64)));
   await new RestoreChoice(place, { from: archive, at }).use(({ backup }) => {
     expect(backup.description.cutMs).toBeGreaterThanOrEqual(at);
     return restoreInto({ data: path.join(root, "restored"), skip: 0 }, backup);

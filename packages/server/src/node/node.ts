@@ -2,6 +2,8 @@
  * Opens and closes a node: its runtime, and its RESP and HTTP servers. The lower layers are opened first and closed
  * last.
  */
+import { PromotionWatch, successorEntry } from "@quipu/backup";
+import { SystemEntry } from "@quipu/cluster";
 import { DiskError, isLoopback, QuipuError, withTimeout } from "@quipu/core";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { type NodePorts, nodePorts } from "@quipu/platform/ports/node-ports";
@@ -11,6 +13,7 @@ import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { clientsWithoutTls } from "@quipu/platform/tls/tls-listener";
 import { type ControllerMonitor, defaultReplicaLimits, KeyEvents, machinesOf, WriteGate } from "@quipu/shard";
 import { defaultLimits } from "@quipu/state";
+import { openPlace } from "../backup/place.ts";
 import { possibleClients, shareClients, type SharedClients } from "../clients/shared-clients.ts";
 import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { loggingMonitor } from "../cluster/node-warnings.ts";
@@ -25,13 +28,11 @@ import { keepRules } from "../rules/keep-rules.ts";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import { type RuntimeOptions, gatherMsMax } from "../runtime/runtime-start.ts";
 import { SettingsController } from "../shared-settings/settings-controller.ts";
-import { PromotionWatch } from "../standby/promotion-watch.ts";
 import { openStandbyRuntime, requireNoStandby } from "../standby/standby-runtime.ts";
 import type { ListenAddress, NodeEndpoints, NodeStatus } from "../status/node-status.ts";
 import { LimitController } from "../users/limit-controller.ts";
 import { Users } from "../users/users.ts";
 import { version } from "../version.ts";
-import { Archive } from "./archive-logs.ts";
 import { Outlets } from "./outlets.ts";
 import { openRespServers, type RespServers } from "./resp-servers.ts";
 
@@ -90,6 +91,8 @@ export function startFailure(error: unknown): unknown {
 const httpDelayMs = 250;
 
 /** The state of the RESP and HTTP servers. The runtime has its own state. */
+const entry = new SystemEntry(...successorEntry);
+
 type Phase = "starting" | "serving" | "stopping";
 
 async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer> {
@@ -100,12 +103,12 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const { clock } = ports;
   const { bind, respPort, httpPort, clusterPort, tls } = configuration;
   watchCertificates(configuration, ports, log, closers);
-  const opened = configuration.archive && (await Archive.open(configuration.archive));
+  const opened = configuration.archive && (await openPlace(configuration.archive.place, configuration.archive.keyFile));
   const settings = new SettingsController(configuration, clock, log);
   const [watch, gate, monitor] = [new DirectoryWatch(clock, log), new WriteGate(), loggingMonitor(clock, log)];
   const parts = { watch, gate, monitor, settings, writeTimes: metrics.writeTimes };
   const runtime = await openRuntime({ configuration, log, ports, onFatal, closers, ...parts });
-  const promotion = new PromotionWatch(runtime, gate, clock);
+  const promotion = new PromotionWatch({ node: runtime, entry, gate, clock, monitor });
   const held = await HeldPort.open(bind, httpPort);
   closers.add("the HTTP port", () => held.close());
   let phase: Phase = "starting";
@@ -147,7 +150,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   );
   await serveBothPorts(orAborted(settled, options.signal), clock, openHttp, () => {
     tellLoaded(log, runtime, startedMs);
-    promotion.follow(closers);
+    closers.add("the watch for a successor", promotion.follow());
     followState(runtime, shared, clock, monitor, closers);
     resp.serve();
     phase = "serving";
@@ -234,7 +237,11 @@ function operationsOf(
   return {
     allowedHosts: () => settings.get("allowed-hosts") ?? [],
     isClosed: () => phase() === "starting" && (runtime.backup !== undefined || runtime.isServing),
-    operate: (request) => promotion.operate(request) ?? runtime.operate(request),
+    operate: async (request) => {
+      if (request.type === "retire") return { text: await promotion.retire(request.cluster, request.by) };
+      const isResumed = request.type === "promoteStandby" && promotion.sinceMs !== undefined;
+      return isResumed ? { text: await promotion.resume(request.force) } : await runtime.operate(request);
+    },
     transactions: () => transactionsOf(runtime, phase()),
     backup: () => runtime.backup,
     watched: () => runtime.watched,
