@@ -1,5 +1,5 @@
 /** The command table: its rows are consistent, and match those of Redis for commands that Redis has too. */
-import { leastWords, readSyntax } from "@quipu/state";
+import { leastWords, readSyntax } from "@quipu/state/redis";
 import { hasRedis, startRedis } from "@quipu/testkit/fixtures/real-redis";
 import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { openTestServer } from "@quipu/testkit/fixtures/resp-server";

@@ -4,7 +4,7 @@
  */
 import path from "node:path";
 import { readdirSync, readFileSync, statSync } from "node:fs";
-import { type CommandArgument, hasFlag, readSyntax } from "@quipu/state";
+import { type CommandArgument, hasFlag, readSyntax } from "@quipu/state/redis";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";

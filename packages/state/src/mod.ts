@@ -1,46 +1,5 @@
 /** The replicated state machine: exact counters, bounds, expiry, exactly-once. Pure. */
 export { firstKeyOf, scopeOf } from "./apply/apply-once.ts";
-export {
-  type CommandArguments,
-  expiryCleared,
-  int64At,
-  integerAt,
-  isWord,
-  keyAt,
-  keysFrom,
-  keywordAt,
-  notAnIntegerText,
-  requireOptionValue,
-  syntaxError,
-  textAt,
-  wrongArity,
-} from "./redis/arguments.ts";
-export { type CommandArgument, leastWords, readSyntax } from "./redis/command-syntax.ts";
-export { refuseTooManyFields, repeatedKeyBytes } from "./redis/hashes.ts";
-export { expiryMsMax, keyBytesMax, requestKeysMax, scanCountMax, valueBytesMax } from "./redis/limits.ts";
-export { lockNameAt, tokenAt } from "./redis/locks.ts";
-export {
-  formatBulk,
-  formatByContext,
-  formatInteger,
-  formatStatus,
-  type ReplyFormat,
-  type ReplyWriter,
-  writeReply,
-} from "./redis/reply-format.ts";
-export {
-  type CommandDescription,
-  type CommandFlag,
-  type CommandGroup,
-  hasArity,
-  hasFlag,
-  keyIndexes,
-  type OperationCommand,
-  operationRows,
-  type PlanContext,
-  type ShowOutcome,
-} from "./redis/rows.ts";
-export { operationCommands } from "./redis/table.ts";
 export type { ChangeSink } from "./storage/change-tracker.ts";
 export type { FrozenChanges, StoreEntry } from "./machine/checkpoint.ts";
 export { readCommand, writeCommand } from "./record/codec.ts";

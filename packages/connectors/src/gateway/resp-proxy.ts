@@ -9,8 +9,7 @@ import { UnauthenticatedConnections } from "@quipu/platform/connections/unauthen
 import type { Log } from "@quipu/platform/process/log";
 import { type ClientTls, createClientListener } from "@quipu/platform/tls/tls-listener";
 import { RespRequestParser } from "@quipu/protocol";
-import { keywordAt, textAt } from "@quipu/state";
-import { nameAt } from "quipudb/resp/commands/connection";
+import { keywordAt, nameAt, textAt } from "@quipu/state/redis";
 import type { GatewayNode, GatewayNodes } from "./gateway-nodes.ts";
 import { closeWaitMs, connectionsMax, connectTimeoutMs, unreadyMsMax } from "./limits.ts";
 import { TokenShares, tooManyWithToken } from "./token-shares.ts";

@@ -2,7 +2,7 @@
  * Makes all changes of a run: for each key, applies to Quipu the difference between the last imported value and the
  * value in Redis.
  */
-import { expiryMsMax } from "@quipu/state";
+import { expiryMsMax } from "@quipu/state/redis";
 import { Window } from "quipudb/common/in-flight-window";
 import { SessionLink } from "../links/session-link.ts";
 import { Additions } from "./additions.ts";

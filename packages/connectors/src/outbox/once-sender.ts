@@ -6,11 +6,10 @@
  * running it twice. `Q.FENCE` refuses the command if another process has taken the table's lock
  * (docs/design/interfaces.md#outbox).
  */
+import { type CommandArguments, nameAt } from "@quipu/state/redis";
 import { type Clock, redisErrorText, sleep } from "@quipu/core";
 import { appendCommand, ReplyError, type ReplyValue } from "@quipu/protocol";
-import type { CommandArguments } from "@quipu/state";
 import type { Fence } from "quipudb-client";
-import { nameAt } from "quipudb/resp/commands/connection";
 import { wordsOf } from "./command-words.ts";
 import { jsonOf, meaningOf } from "./reply-meaning.ts";
 import { type Answer, type CommandLink, RetryingLinks } from "./retrying-links.ts";

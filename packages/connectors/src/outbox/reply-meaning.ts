@@ -3,8 +3,7 @@
  * reply: `SET … NX` with null, `Q.CAS` with `[0, value]`, `Q.SETTLE` with `GONE`.
  */
 import { ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
-import { type CommandArguments, keywordAt } from "@quipu/state";
-import { nameAt } from "quipudb/resp/commands/connection";
+import { type CommandArguments, keywordAt, nameAt } from "@quipu/state/redis";
 import { fenceName, fenceWords } from "quipudb/resp/commands/inner-command";
 import { strictTransactionName } from "quipudb/resp/commands/strict-transaction";
 import { operationsOfTransaction } from "quipudb/resp/commands/transaction-words";

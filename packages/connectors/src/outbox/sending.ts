@@ -1,6 +1,6 @@
 /** The state that `OnceSender` keeps about the commands that it sends. */
 import type { ReplyValue } from "@quipu/protocol";
-import type { CommandArguments } from "@quipu/state";
+import type { CommandArguments } from "@quipu/state/redis";
 import type { AnsweredRow, CommandRow, RefusedRow } from "./row.ts";
 import type { Access } from "./waves.ts";
 

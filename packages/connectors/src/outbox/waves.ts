@@ -7,10 +7,9 @@
  * later decrease: with a lower bound, the other order would be refused.
  */
 import type { Int64 } from "@quipu/core";
-import { Refusal } from "@quipu/platform/peers/refusal-log";
-import { type CommandArguments, hasArity, isWord, keyIndexes, type Operation } from "@quipu/state";
+import type { Operation } from "@quipu/state";
+import { type CommandArguments, hasArity, isWord, keyIndexes, nameAt, Refusal } from "@quipu/state/redis";
 import { findCommand } from "quipudb/resp/commands/command-table";
-import { nameAt } from "quipudb/resp/commands/connection";
 import { planOperation } from "quipudb/resp/commands/operation-words";
 import { strictTransactionName } from "quipudb/resp/commands/strict-transaction";
 import { readTransaction } from "quipudb/resp/commands/transaction-words";

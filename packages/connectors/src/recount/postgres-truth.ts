@@ -2,10 +2,10 @@
  * Reads the true counts from a PostgreSQL query. Its first column has the names of counters without their common
  * prefix, and the second their correct values.
  */
-import { isWord } from "@quipu/state";
 import pg from "pg";
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
+import { isWord } from "@quipu/state/redis";
 import { integerOf } from "../import-export/entry.ts";
 import { wordsOf } from "../outbox/command-words.ts";
 import { accessOf } from "../outbox/waves.ts";

@@ -1,7 +1,6 @@
 /** Reads the arguments of commands about the server, and copies the words of a command. */
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import { RespRequestParser } from "@quipu/protocol";
-import { type CommandArguments, textAt } from "@quipu/state";
+import { type CommandArguments, Refusal, textAt } from "@quipu/state/redis";
 import { namesMax, patternBytesMax } from "../common/limits.ts";
 import { copyOf } from "./byte-slices.ts";
 

@@ -4,9 +4,8 @@
  * A change also asks for a description, so that the reply has value, version, bounds and expiry right after the change.
  * Preconditions are checked where the change is applied.
  */
-import type { Plan } from "@quipu/cluster";
+import { type Plan, Refusal } from "@quipu/state/redis";
 import { QuipuError } from "@quipu/core";
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import { type Answer, type RequestHandler, submit } from "@quipu/shard";
 import {
   type Condition,

@@ -1,10 +1,11 @@
 /**
  * Several counters in one request: `GET /v1/counters` finds them by prefix, `POST /v1/counters:read` reads given ones.
  */
+import { scanCountMax } from "@quipu/state/redis";
 import { QuipuError } from "@quipu/core";
 import { prefixPattern } from "@quipu/protocol";
 import { readNow, type RequestHandler } from "@quipu/shard";
-import { type OutcomeValue, scanCountMax } from "@quipu/state";
+import { type OutcomeValue } from "@quipu/state";
 import { problems } from "../clients/http-problem.ts";
 import { errorOf, unexpected } from "../common/outcome-error.ts";
 import { integerText } from "../common/outcome-values.ts";

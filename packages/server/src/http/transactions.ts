@@ -1,6 +1,6 @@
 /** /v1/transactions: changes several counters, all or none. */
+import type { Plan } from "@quipu/state/redis";
 import { createHash } from "node:crypto";
-import type { Plan } from "@quipu/cluster";
 import { invariant } from "@quipu/core";
 import { replyText, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
 import { type RequestHandler, submit } from "@quipu/shard";

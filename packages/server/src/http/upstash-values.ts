@@ -1,7 +1,7 @@
 /** Converts commands and replies from and to the format of Upstash's REST protocol. */
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
-import type { CommandArguments } from "@quipu/state";
+import type { CommandArguments } from "@quipu/state/redis";
 
 const strict = new TextDecoder("utf-8", { fatal: true });
 

@@ -3,10 +3,10 @@
  * as JSON, `/pipeline`, `/multi-exec`, and `/incr/visits` as a path. The commands run as on the Redis port, with the
  * same rights, limits and errors.
  */
-import type { CommandArguments } from "@quipu/state";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { errorCatalogue, QuipuError } from "@quipu/core";
 import { encodeUtf8, ReplyError, type ReplyValue } from "@quipu/protocol";
+import type { CommandArguments } from "@quipu/state/redis";
 import { type Problem, withError } from "../clients/http-problem.ts";
 import { parseIdempotencyKey } from "../common/idempotency-key.ts";
 import { findCommand } from "../resp/commands/command-table.ts";

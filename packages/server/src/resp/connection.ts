@@ -4,22 +4,11 @@
  * linearizable read only has reads before it; a command that would overtake a waiting read waits, and pauses the
  * socket.
  */
-import type { Plan } from "@quipu/cluster";
 import { type Int64, InternalError, QuipuError } from "@quipu/core";
 import { RespRequestParser, type RespVersion, type RespWriter } from "@quipu/protocol";
 import type { Caller, RequestHandler } from "@quipu/shard";
-import {
-  type Command,
-  type CommandArguments,
-  costOf,
-  costOfKeys,
-  formatByContext,
-  formatInteger,
-  isRead,
-  type OutcomeValue,
-  type ReadOperation,
-  type ReplyFormat,
-} from "@quipu/state";
+import { type Command, costOf, costOfKeys, isRead, type OutcomeValue, type ReadOperation } from "@quipu/state";
+import { type CommandArguments, formatByContext, formatInteger, type Plan, type ReplyFormat } from "@quipu/state/redis";
 import { copyWords } from "../arguments/command-arguments.ts";
 import { evictedText, failureText } from "../arguments/refusal.ts";
 import type { MemoryHolder } from "../clients/client-memory.ts";

@@ -4,7 +4,7 @@
  * line, or at the latest at the header `Host` (securityWarningCommand in server.c).
  */
 import { QuipuError } from "@quipu/core";
-import type { CommandArguments } from "@quipu/state";
+import type { CommandArguments } from "@quipu/state/redis";
 import { problemOf } from "../clients/http-problem.ts";
 import { wholeResponse } from "../clients/http-turns.ts";
 

@@ -2,17 +2,18 @@
  * Runs every command that does not take the fast path. It finds the command, checks it in the order of Redis
  * (existence, arity, authentication, MULTI), and then submits, answers or queues it.
  */
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import {
   type CommandArguments,
   hasArity,
   hasFlag,
   keyIndexes,
+  nameAt,
+  Refusal,
   repeatedKeyBytes,
   requestKeysMax,
   textAt,
   wrongArity,
-} from "@quipu/state";
+} from "@quipu/state/redis";
 import { unknownCommandText, unknownSubcommandText } from "../arguments/refusal.ts";
 import { requestWordsMax } from "../common/limits.ts";
 import { suggestion } from "../config/suggest.ts";
@@ -22,7 +23,6 @@ import { replyWhenLocked } from "./base/lock-reply.ts";
 import { planContextOf } from "./base/plan.ts";
 import { bytesOf, heldBytesOf } from "./base/transaction-state.ts";
 import { commandTable, findCommand } from "./commands/command-table.ts";
-import { nameAt } from "./commands/connection.ts";
 import { httpRefusal, isHttpRequest } from "./cross-protocol.ts";
 import { redirectWhereNotServed } from "./redirection.ts";
 

@@ -3,23 +3,19 @@
  * copies. Anything unusual (arity, length, an invalid number) takes the general path.
  */
 import { type Int64, int64Parse } from "@quipu/core";
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import type { RespRequestParser } from "@quipu/protocol";
 import type { AddRequest, Caller, OnceAddRequest, RequestHandler } from "@quipu/shard";
+import { fieldNameBytes, firstFieldDatabase, hashValue, type ReadOperation, writeFieldKey } from "@quipu/state";
 import {
   expiryCleared,
-  fieldNameBytes,
-  firstFieldDatabase,
   formatBulk,
   formatInteger,
   formatStatus,
-  hashValue,
   keyBytesMax,
-  type ReadOperation,
+  Refusal,
   type ReplyFormat,
   valueBytesMax,
-  writeFieldKey,
-} from "@quipu/state";
+} from "@quipu/state/redis";
 import { copyOf, viewOf } from "../arguments/byte-slices.ts";
 import { timeOfUuid7 } from "../common/uuid7.ts";
 import type { CommandRow, CommandStatistics } from "./base/command-statistics.ts";

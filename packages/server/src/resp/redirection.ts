@@ -2,9 +2,8 @@
  * `MOVED`: sends a client to another node if this one currently does not serve the keys of its command (Redis Cluster
  * specification, "Redirection").
  */
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import { keySlot } from "@quipu/routing";
-import { type CommandArguments, keyIndexes } from "@quipu/state";
+import { type CommandArguments, keyIndexes, Refusal } from "@quipu/state/redis";
 import { hostFor } from "./base/cluster-replies.ts";
 import type { CommandEntry, RespConnection } from "./base/connection-interface.ts";
 

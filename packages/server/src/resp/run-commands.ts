@@ -1,7 +1,7 @@
 /** Runs commands for a client that has no connection to the Redis port, on a private connection within this process. */
 import { QuipuError } from "@quipu/core";
 import { type ReplyLimits, replyLimits, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
-import type { CommandArguments } from "@quipu/state";
+import type { CommandArguments } from "@quipu/state/redis";
 import { InProcessSocket } from "../clients/in-process-socket.ts";
 import type { User } from "../users/rights.ts";
 import type { RespServer } from "./resp-server.ts";

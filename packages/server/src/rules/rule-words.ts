@@ -1,17 +1,7 @@
 /** Parses and formats the properties of a rule, as `Q.RULE SET` takes them and `Q.RULE LIST` shows them. */
 import { type Int64, int64Format } from "@quipu/core";
-import { Refusal } from "@quipu/platform/peers/refusal-log";
-import {
-  type CommandArguments,
-  int64At,
-  keywordAt,
-  requireOptionValue,
-  retentionMsMax,
-  type RuleProperties,
-  textAt,
-  type WarningLevel,
-  type Window,
-} from "@quipu/state";
+import { retentionMsMax, type RuleProperties, type WarningLevel, type Window } from "@quipu/state";
+import { type CommandArguments, int64At, keywordAt, Refusal, requireOptionValue, textAt } from "@quipu/state/redis";
 import { formatDuration, parseDuration } from "./durations.ts";
 import { warningsAt, warningSyntax, wordsOfWarnings } from "./warning-words.ts";
 import { parseWindow, windowText, type WindowWords } from "./window-words.ts";

@@ -1,16 +1,7 @@
 /** Parses and formats the warning thresholds of a rule: `WARN BELOW 10`, `WARN ABOVE 90%`, `WARN NONE`. */
 import { int64Format } from "@quipu/core";
-import { Refusal } from "@quipu/platform/peers/refusal-log";
-import {
-  type CommandArguments,
-  int64At,
-  isWarningLevel,
-  keywordAt,
-  requireOptionValue,
-  type RuleProperties,
-  textAt,
-  type WarningLevel,
-} from "@quipu/state";
+import { isWarningLevel, type RuleProperties, type WarningLevel } from "@quipu/state";
+import { type CommandArguments, int64At, keywordAt, Refusal, requireOptionValue, textAt } from "@quipu/state/redis";
 
 export const warningSyntax = "[WARN BELOW|ABOVE limit|percent%|NONE]";
 

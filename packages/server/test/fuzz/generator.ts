@@ -1,6 +1,6 @@
 /** Generates scenarios from the command table. A new row of the table is generated without a change here. */
 import { type Random, SeededRandom } from "@quipu/core";
-import { type CommandArgument, readSyntax } from "@quipu/state";
+import { type CommandArgument, readSyntax } from "@quipu/state/redis";
 import type { CommandEntry } from "../../src/resp/base/connection-interface.ts";
 import { commandTable } from "../../src/resp/commands/command-table.ts";
 import {

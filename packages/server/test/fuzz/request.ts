@@ -1,6 +1,6 @@
 /** Requests as trees, so that they can be shrunk, and the words that a client sends for them. */
 import { createHash } from "node:crypto";
-import { type CommandFlag, keyIndexes } from "@quipu/state";
+import { type CommandFlag, keyIndexes } from "@quipu/state/redis";
 import type { CommandEntry } from "../../src/resp/base/connection-interface.ts";
 import { commandTable } from "../../src/resp/commands/command-table.ts";
 

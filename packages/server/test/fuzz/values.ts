@@ -3,7 +3,8 @@
  * odd ones.
  */
 import type { Random } from "@quipu/core";
-import { type CommandArgument, defaultLimits } from "@quipu/state";
+import { defaultLimits } from "@quipu/state";
+import type { CommandArgument } from "@quipu/state/redis";
 import { sha1Of, tokenOf, type Words } from "./request.ts";
 
 /** The clocks of the nodes begin here, unless Redis takes part: 2031-03-10, shortly before midnight. */

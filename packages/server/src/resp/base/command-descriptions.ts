@@ -1,6 +1,6 @@
 /** COMMAND INFO and COMMAND DOCS: the rows of the command table in the format that clients expect. */
 import type { RespWriter } from "@quipu/protocol";
-import { type CommandArgument, type CommandGroup, hasFlag, readSyntax } from "@quipu/state";
+import { type CommandArgument, type CommandGroup, hasFlag, readSyntax } from "@quipu/state/redis";
 import type { CommandEntry } from "./connection-interface.ts";
 
 const categoriesOfGroup: Readonly<Partial<Record<CommandGroup, string>>> = {

@@ -3,7 +3,7 @@
  * to clients.
  */
 import type { RespWriter } from "@quipu/protocol";
-import type { CommandArguments, CommandDescription } from "@quipu/state";
+import type { CommandArguments, CommandDescription } from "@quipu/state/redis";
 import type { PlanCommand } from "./plan.ts";
 
 export type CommandAction<Connection> =

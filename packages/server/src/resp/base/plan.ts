@@ -1,8 +1,8 @@
 /** The context in which a connection plans a command and writes its reply. */
-import type { Plan } from "@quipu/cluster";
 import type { QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
-import type { CommandArguments, OutcomeValue, PlanContext } from "@quipu/state";
+import type { OutcomeValue } from "@quipu/state";
+import type { CommandArguments, Plan, PlanContext } from "@quipu/state/redis";
 import type { ConnectionScripts } from "./connection-scripts.ts";
 
 /** Writes a reply for which a format number is not enough. */

@@ -2,9 +2,9 @@
  * Replies for which a format number is not enough: commands that write their own (STRLEN, OBJECT), and several replies
  * in one.
  */
-import type { Plan } from "@quipu/cluster";
 import type { RespWriter } from "@quipu/protocol";
-import { formatByContext, type OutcomeValue, type ReplyFormat, type ShowOutcome } from "@quipu/state";
+import type { OutcomeValue } from "@quipu/state";
+import { formatByContext, type Plan, type ReplyFormat, type ShowOutcome } from "@quipu/state/redis";
 import { failureText } from "../../arguments/refusal.ts";
 import type { ReplyContext } from "./plan.ts";
 import { writeOutcome } from "./reply-format.ts";

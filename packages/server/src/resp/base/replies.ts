@@ -4,7 +4,8 @@
  */
 import { type ErrorCode, InternalError, type QuipuError } from "@quipu/core";
 import { type RespVersion, RespWriter } from "@quipu/protocol";
-import { formatByContext, type OutcomeValue } from "@quipu/state";
+import type { OutcomeValue } from "@quipu/state";
+import { formatByContext } from "@quipu/state/redis";
 import { failureText } from "../../arguments/refusal.ts";
 import type { ClientMemory } from "../../clients/client-memory.ts";
 import type { ClientStream } from "../../clients/client-stream.ts";

@@ -1,6 +1,7 @@
 /** The tag of a request, which says how its reply is written: a format, a silent flag, and the number of the command. */
 import type { RespWriter } from "@quipu/protocol";
-import { type OutcomeValue, type ReplyFormat, writeReply } from "@quipu/state";
+import type { OutcomeValue } from "@quipu/state";
+import { type ReplyFormat, writeReply } from "@quipu/state/redis";
 import { encodedError, refusalText } from "../../arguments/refusal.ts";
 
 /** Added to a tag for CLIENT REPLY OFF or SKIP. */

@@ -2,7 +2,7 @@
  * The Redis settings for CONFIG GET and CONFIG SET: those that clients and monitoring tools ask for, with values that
  * are true for Quipu, and no secrets. docs/operate/configuration.md describes the settings of Quipu itself.
  */
-import { valueBytesMax } from "@quipu/state";
+import { valueBytesMax } from "@quipu/state/redis";
 import { connectionBacklog, databaseCount } from "../../common/limits.ts";
 import type { ServerServices } from "./connection-interface.ts";
 

@@ -1,5 +1,5 @@
 /** SLOWLOG: the latest commands that occupied the server for long, with the beginning of their arguments. */
-import type { CommandArguments } from "@quipu/state";
+import type { CommandArguments } from "@quipu/state/redis";
 
 export interface SlowCommand {
   readonly id: number;

@@ -4,9 +4,9 @@
  * have their turns in between.
  */
 import { redisErrorText } from "@quipu/core";
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import { RespWriter } from "@quipu/protocol";
-import { formatByContext, type Operation } from "@quipu/state";
+import type { Operation } from "@quipu/state";
+import { formatByContext, Refusal } from "@quipu/state/redis";
 import { carriedScriptBytesMax, loadedScriptBytesMax } from "../../common/limits.ts";
 import type { CommandEntry, RespConnection } from "./connection-interface.ts";
 import { planContextOf, type ReplyContext } from "./plan.ts";

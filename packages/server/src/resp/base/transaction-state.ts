@@ -1,5 +1,6 @@
 /** The state of MULTI and WATCH on one connection. */
-import type { CommandArguments, Operation, Watch } from "@quipu/state";
+import type { Operation, Watch } from "@quipu/state";
+import type { CommandArguments } from "@quipu/state/redis";
 import type { PlannedReply } from "./planned-reply.ts";
 
 export interface QueuedCommand<Entry> {

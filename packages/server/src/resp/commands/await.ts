@@ -1,5 +1,5 @@
 /** `Q.AWAIT lock token`: waits for a lock after the SDK has joined its wait queue with `Q.LOCK … WAIT` in a batch. */
-import { lockNameAt, tokenAt } from "@quipu/state";
+import { lockNameAt, tokenAt } from "@quipu/state/redis";
 import { awaitPlace } from "../../locks/take-lock.ts";
 import type { CommandEntry } from "../base/connection-interface.ts";
 import { replyWithLock } from "../base/lock-reply.ts";

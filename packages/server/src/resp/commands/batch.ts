@@ -7,25 +7,27 @@
  * or the error that prevented the transaction.
  */
 import { type ErrorCode, type Int64, int64Parse, type QuipuError } from "@quipu/core";
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import { encodeUtf8, type RespWriter } from "@quipu/protocol";
 import { keySlot } from "@quipu/routing";
 import { presentMsOf } from "@quipu/shard";
 import {
   clientKeyOf,
-  type CommandArguments,
   eachKey,
+  type KeyName,
+  type Operation,
+  type OutcomeValue,
+  type SessionCommand,
+} from "@quipu/state";
+import {
+  type CommandArguments,
   formatByContext,
   formatInteger,
   isWord,
   keyBytesMax,
-  type KeyName,
   notAnIntegerText,
-  type Operation,
-  type OutcomeValue,
-  type SessionCommand,
+  Refusal,
   wrongArity,
-} from "@quipu/state";
+} from "@quipu/state/redis";
 import { viewOf } from "../../arguments/byte-slices.ts";
 import { errorText, failureText } from "../../arguments/refusal.ts";
 import { batchOperationsMax, clocksDifferMsMax, sessionLifetimeMsMax } from "../../common/limits.ts";

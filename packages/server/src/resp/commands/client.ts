@@ -1,15 +1,15 @@
 /** `CLIENT …`: lists, names and disconnects clients, and switches replies on and off. */
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import type { RespWriter } from "@quipu/protocol";
 import {
   type CommandArguments,
   type CommandFlag,
   integerAt,
   keywordAt,
+  Refusal,
   requireOptionValue,
   syntaxError,
   textAt,
-} from "@quipu/state";
+} from "@quipu/state/redis";
 import { namesMax } from "../../common/limits.ts";
 import { adminName } from "../../users/rights.ts";
 import { describeClient } from "../base/client-description.ts";

@@ -1,19 +1,18 @@
 /** `CLUSTER …`, READONLY, READWRITE, ASKING (https://redis.io/docs/latest/commands/?group=cluster). */
 import type { QuipuError } from "@quipu/core";
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import type { RespWriter } from "@quipu/protocol";
 import { keySlot, slotCount } from "@quipu/routing";
 import { machinesOf } from "@quipu/shard";
+import { type OutcomeValue, scanCursor } from "@quipu/state";
 import {
   type CommandArguments,
   type CommandFlag,
   formatByContext,
   integerAt,
-  type OutcomeValue,
+  Refusal,
   scanCountMax,
-  scanCursor,
   textAt,
-} from "@quipu/state";
+} from "@quipu/state/redis";
 import { failureText } from "../../arguments/refusal.ts";
 import { clusterInfoText, nodeLine, nodesText, writeShards, writeSlots } from "../base/cluster-replies.ts";
 import type { RedisClusterRoles } from "../base/cluster-view.ts";

@@ -1,5 +1,5 @@
 /** The table of all commands, and how to find one by the words of a client. */
-import { type CommandArguments, operationCommands } from "@quipu/state";
+import { type CommandArguments, nameAt, operationCommands } from "@quipu/state/redis";
 import type { CommandEntry, CommandTable, FoundCommand } from "../base/connection-interface.ts";
 import { aclCommands } from "./acl.ts";
 import { awaitCommands } from "./await.ts";
@@ -7,7 +7,7 @@ import { batchCommands } from "./batch.ts";
 import { clientCommands } from "./client.ts";
 import { clusterCommands } from "./cluster.ts";
 import { configCommands } from "./config.ts";
-import { connectionCommands, nameAt } from "./connection.ts";
+import { connectionCommands } from "./connection.ts";
 import { eventCommands } from "./events.ts";
 import { fenceCommands } from "./fence.ts";
 import { introspectionCommands } from "./introspection.ts";

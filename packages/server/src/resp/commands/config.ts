@@ -1,8 +1,8 @@
 /** `CONFIG GET|SET|RESETSTAT` for the settings in settings.ts. */
 import { int64Parse } from "@quipu/core";
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import { encodeUtf8, type RespWriter } from "@quipu/protocol";
-import { type CommandArguments, type CommandFlag, globMatches, syntaxError, textAt, wrongArity } from "@quipu/state";
+import { globMatches } from "@quipu/state";
+import { type CommandArguments, type CommandFlag, Refusal, syntaxError, textAt, wrongArity } from "@quipu/state/redis";
 import { namesFrom, shortPattern } from "../../arguments/command-arguments.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";

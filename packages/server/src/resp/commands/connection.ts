@@ -1,7 +1,6 @@
 /** Commands about the connection: PING, HELLO, AUTH, SELECT, RESET, QUIT. quipu.ts has the read mode. */
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import type { RespWriter } from "@quipu/protocol";
-import { type CommandArguments, int64At, integerAt, keywordAt, textAt, wrongArity } from "@quipu/state";
+import { type CommandArguments, int64At, integerAt, keywordAt, Refusal, textAt, wrongArity } from "@quipu/state/redis";
 import { databaseCount } from "../../common/limits.ts";
 import { everyone } from "../../users/rights.ts";
 import { tooManyConnections } from "../../users/user-connections.ts";

@@ -5,10 +5,9 @@
  * The server keeps a connection's event reader between calls, so the next call costs only its events.
  */
 import { QuipuError } from "@quipu/core";
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import type { RespWriter } from "@quipu/protocol";
 import { type EventReader, parsePositions, type ReadEvent } from "@quipu/shard";
-import { type CommandArguments, integerAt, keyAt, keywordAt, syntaxError, textAt } from "@quipu/state";
+import { type CommandArguments, integerAt, keyAt, keywordAt, Refusal, syntaxError, textAt } from "@quipu/state/redis";
 import { keyText } from "../../users/authorizing-handler.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { replyAfter } from "../base/deferred-reply.ts";

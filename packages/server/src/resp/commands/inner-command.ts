@@ -3,28 +3,25 @@
  *
  *   Q.ONCE payment-17 Q.FENCE job:7 12 DECRBY credit 5
  */
-import { Refusal } from "@quipu/platform/peers/refusal-log";
+import { type Condition, isOnDatabase, type Operation, type TransactionCommand } from "@quipu/state";
 import {
   type CommandArguments,
-  type Condition,
   formatByContext,
   hasArity,
   hasFlag,
-  isOnDatabase,
   isWord,
   keyIndexes,
   lockNameAt,
-  type Operation,
+  nameAt,
+  Refusal,
   type ReplyFormat,
   tokenAt,
-  type TransactionCommand,
   wrongArity,
-} from "@quipu/state";
+} from "@quipu/state/redis";
 import { unknownCommandText } from "../../arguments/refusal.ts";
 import type { CommandTable, RespConnection } from "../base/connection-interface.ts";
 import { planContextOf, type ReplyContext } from "../base/plan.ts";
 import { contextOf, onlyReply } from "../base/planned-reply.ts";
-import { nameAt } from "./connection.ts";
 import { strictTransactionName } from "./strict-transaction.ts";
 import { readTransaction } from "./transaction-words.ts";
 import { takeTransaction } from "./transactions.ts";

@@ -1,16 +1,16 @@
 /** `COMMAND …`: describes the command table to clients (https://redis.io/docs/latest/commands/command/). */
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import { type RespVersion, RespWriter } from "@quipu/protocol";
+import { globMatches } from "@quipu/state";
 import {
   type CommandArguments,
-  globMatches,
   hasArity,
   isWord,
   keyIndexes,
   keywordAt,
+  Refusal,
   syntaxError,
   textAt,
-} from "@quipu/state";
+} from "@quipu/state/redis";
 import { namesFrom, shortPattern } from "../../arguments/command-arguments.ts";
 import { categoriesOf, writeDocs, writeInfo } from "../base/command-descriptions.ts";
 import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-interface.ts";

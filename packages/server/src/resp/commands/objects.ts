@@ -1,5 +1,4 @@
 /** Commands about the value of a key: OBJECT, MEMORY USAGE. Tools use them to find large keys. */
-import type { Plan } from "@quipu/cluster";
 import {
   type CommandArguments,
   formatByContext,
@@ -7,10 +6,11 @@ import {
   isWord,
   keyAt,
   operationRows,
+  type Plan,
   type PlanContext,
   type ReplyWriter,
   syntaxError,
-} from "@quipu/state";
+} from "@quipu/state/redis";
 import type { CommandEntry } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 

@@ -2,13 +2,12 @@
  * `Q.ONCE <key> [AT ms] <command…>`: applies the command once, however often it is sent. `Q.ONCE <key> EXEC` does the
  * same for the open MULTI. If the key is a UUIDv7, it contains the time, as with `AT`.
  */
-import { Refusal } from "@quipu/platform/peers/refusal-log";
-import { type CommandArguments, integerAt, isWord, keyAt, ownedId, syntaxError } from "@quipu/state";
+import { ownedId } from "@quipu/state";
+import { type CommandArguments, integerAt, isWord, keyAt, nameAt, Refusal, syntaxError } from "@quipu/state/redis";
 import { timeOfUuid7 } from "../../common/uuid7.ts";
 import { isWaitingLock } from "../../locks/take-lock.ts";
 import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-interface.ts";
 import { replyWhenLocked } from "../base/lock-reply.ts";
-import { nameAt } from "./connection.ts";
 import { isExec, keysOfInner, onceName, readInner } from "./inner-command.ts";
 import { isNotPlanned } from "./transactions.ts";
 

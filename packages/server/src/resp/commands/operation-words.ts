@@ -8,23 +8,23 @@
  * works here at once. An operation takes its command's minimum number of words. With options, a leading `*n` gives the
  * number of words.
  */
-import type { Plan } from "@quipu/cluster";
 import { type Int64, int64Parse, SeededRandom } from "@quipu/core";
-import { Refusal } from "@quipu/platform/peers/refusal-log";
+import type { Operation } from "@quipu/state";
 import {
   type CommandArguments,
   hasArity,
   hasFlag,
   keyIndexes,
-  type Operation,
+  nameAt,
   type OperationCommand,
   operationCommands,
+  type Plan,
   type PlanContext,
+  Refusal,
   refuseTooManyFields,
   repeatedKeyBytes,
-} from "@quipu/state";
+} from "@quipu/state/redis";
 import { type PlannedReply, plannedReplyOf } from "../base/planned-reply.ts";
-import { nameAt } from "./connection.ts";
 
 /**
  * The operation commands that name their keys, by name. Commands on whole databases cannot be in a transaction over

@@ -1,9 +1,8 @@
 /** Quipu's own commands about a connection and its cluster: read mode, sessions, addresses. */
 import { type Lsn, lsn } from "@quipu/core";
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import type { RespWriter } from "@quipu/protocol";
 import { presentMsOf, type ShardPositions } from "@quipu/shard";
-import { type CommandArguments, integerAt, keywordAt, syntaxError, textAt } from "@quipu/state";
+import { type CommandArguments, integerAt, keywordAt, Refusal, syntaxError, textAt } from "@quipu/state/redis";
 import { sessionLifetimeMsDefault, sessionLifetimeMsMax } from "../../common/limits.ts";
 import type { CommandEntry, ReadMode, RespConnection } from "../base/connection-interface.ts";
 import { makeSessionId } from "../base/session-id.ts";

@@ -2,21 +2,18 @@
 import { int64Format } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
 import { presentMsOf } from "@quipu/shard";
+import { decodeRules, decodeWindow, type OutcomeValue, type Rule } from "@quipu/state";
 import {
   type CommandArguments,
-  decodeRules,
-  decodeWindow,
   formatBulk,
   formatByContext,
   isWord,
   keyAt,
   operationRows,
-  type OutcomeValue,
-  type Rule,
   type ShowOutcome,
   syntaxError,
   writeReply,
-} from "@quipu/state";
+} from "@quipu/state/redis";
 import { changeRules } from "../../rules/change-rules.ts";
 import { formatDuration } from "../../rules/durations.ts";
 import {

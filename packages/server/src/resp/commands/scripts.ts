@@ -1,8 +1,7 @@
 /** EVAL, EVALSHA, SCRIPT: Lua scripts (https://redis.io/docs/latest/develop/programmability/eval-intro/). */
 import { createHash } from "node:crypto";
-import type { Plan } from "@quipu/cluster";
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import type { RespWriter } from "@quipu/protocol";
+import { type OutcomeValue, scriptBytesMax } from "@quipu/state";
 import {
   type CommandArguments,
   formatByContext,
@@ -10,10 +9,10 @@ import {
   integerAt,
   keyAt,
   keywordAt,
-  type OutcomeValue,
-  scriptBytesMax,
+  type Plan,
+  Refusal,
   textAt,
-} from "@quipu/state";
+} from "@quipu/state/redis";
 import type { CommandEntry } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 import type { PlanCommand } from "../base/plan.ts";

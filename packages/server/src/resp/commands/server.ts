@@ -1,8 +1,15 @@
 /** Commands about the server: INFO, TIME, ROLE, FLUSHDB, FLUSHALL, WAIT. */
-import type { Plan } from "@quipu/cluster";
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import { presentMsOf } from "@quipu/shard";
-import { type CommandArguments, formatStatus, int64At, integerAt, keywordAt, syntaxError } from "@quipu/state";
+import {
+  type CommandArguments,
+  formatStatus,
+  int64At,
+  integerAt,
+  keywordAt,
+  type Plan,
+  Refusal,
+  syntaxError,
+} from "@quipu/state/redis";
 import { namesFrom } from "../../arguments/command-arguments.ts";
 import type { CommandEntry } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";

@@ -1,7 +1,6 @@
 /** `SLOWLOG …`: the commands that occupied the server for longer than `slowlog-log-slower-than`. */
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import type { RespWriter } from "@quipu/protocol";
-import { type CommandArguments, integerAt } from "@quipu/state";
+import { type CommandArguments, integerAt, Refusal } from "@quipu/state/redis";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 

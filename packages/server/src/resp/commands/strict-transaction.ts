@@ -2,7 +2,8 @@
  * `Q.TRANSACTION [PROTOCOL 2PC|3PC] [IF key …] … operation …`: all or nothing, in one request. With MULTI, a condition
  * needs WATCH and retries, and an operation that fails does not stop the others.
  */
-import { formatByContext, type SessionCommand, type TransactionCommand } from "@quipu/state";
+import type { SessionCommand, TransactionCommand } from "@quipu/state";
+import { formatByContext } from "@quipu/state/redis";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { keysOfTransaction, readTransaction } from "./transaction-words.ts";
 

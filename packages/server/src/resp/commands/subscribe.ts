@@ -1,8 +1,7 @@
 /** `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE` and `PUNSUBSCRIBE`, for the notifications in subscriptions.ts. */
 import { QuipuError } from "@quipu/core";
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import type { RespWriter } from "@quipu/protocol";
-import type { CommandArguments } from "@quipu/state";
+import { type CommandArguments, Refusal } from "@quipu/state/redis";
 import { shortPattern } from "../../arguments/command-arguments.ts";
 import { failureText } from "../../arguments/refusal.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";

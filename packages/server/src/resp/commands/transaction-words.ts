@@ -4,17 +4,8 @@
  *
  *   [PROTOCOL 2PC | 3PC]  [IF key EXISTS | ABSENT | EQUALS n | ATLEAST n | ATMOST n | LOCKED token] …  operation …
  */
-import { Refusal } from "@quipu/platform/peers/refusal-log";
-import {
-  type CommandArguments,
-  type CommitProtocol,
-  type Condition,
-  int64At,
-  isWord,
-  keyAt,
-  syntaxError,
-  type TransactionCommand,
-} from "@quipu/state";
+import type { CommitProtocol, Condition, TransactionCommand } from "@quipu/state";
+import { type CommandArguments, int64At, isWord, keyAt, Refusal, syntaxError } from "@quipu/state/redis";
 import { transactionOperationsMax } from "../../common/limits.ts";
 import type { ReplyContext } from "../base/plan.ts";
 import { transactionReply } from "../base/planned-reply.ts";

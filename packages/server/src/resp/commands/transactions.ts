@@ -3,19 +3,10 @@
  * (https://redis.io/docs/latest/develop/using-commands/transactions/).
  */
 import { lsn, type QuipuError } from "@quipu/core";
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import type { RespWriter } from "@quipu/protocol";
 import { divideMulti } from "@quipu/shard";
-import {
-  type CommandArguments,
-  type CommandFlag,
-  formatByContext,
-  isOnDatabase,
-  keysFrom,
-  type OutcomeValue,
-  type Position,
-  type TransactionCommand,
-} from "@quipu/state";
+import { isOnDatabase, type OutcomeValue, type Position, type TransactionCommand } from "@quipu/state";
+import { type CommandArguments, type CommandFlag, formatByContext, keysFrom, Refusal } from "@quipu/state/redis";
 import { failureText } from "../../arguments/refusal.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import type { ReplyContext } from "../base/plan.ts";

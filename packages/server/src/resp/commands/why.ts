@@ -3,9 +3,8 @@
  * this connection waits.
  */
 import { type ErrorCode, type Int64, int64Parse, QuipuError } from "@quipu/core";
-import { Refusal } from "@quipu/platform/peers/refusal-log";
 import { encodeUtf8, type RespWriter } from "@quipu/protocol";
-import { type CommandArguments, integerAt, keyAt, keywordAt, syntaxError, textAt } from "@quipu/state";
+import { type CommandArguments, integerAt, keyAt, keywordAt, Refusal, syntaxError, textAt } from "@quipu/state/redis";
 import { askHistory } from "../../history/ask-history.ts";
 import type { HistoryDocument, ListedChange } from "../../history/history-document.ts";
 import { changesDefault, changesMax, lookBackMsDefault } from "../../history/history-limits.ts";
