@@ -6,7 +6,7 @@ import type { RequestHandler } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import type { CounterMachine } from "@quipu/state";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { requestSplit } from "../src/admin/shard-splits.ts";
 import { ClusterHandler, recoverCluster, type RecoveryReport } from "../src/mod.ts";
 import type { NodeShards } from "../src/shards/node-shards.ts";
@@ -361,4 +361,36 @@ test("a node whose state has a split that its shard map lacks is not recovered w
   recoverCluster({ ...left, clock: after.clock, random, wal, isConfirmed: true, onFatal: end }).then(end, end);
   await after.until(() => ends.length > 0);
   expect(String(ends[0])).toContain("only a part of a split of shard 0");
+});
+
+test("a recovery that is repeated after a crash has a split child that was only in its parent's log", async () => {
+  const cluster = new PlacedCluster(3, { shards: 1 });
+  await cluster.startAll();
+  const host = cluster.host(cluster.leader === 0 ? 1 : cluster.leader);
+  for (const key of keys) await cluster.add(1, key);
+  const store = host.store.clone();
+  void requestSplit(host.up, 0, half);
+  await cluster.until(() => host.up.openShards?.of(0).machine.epoch === 2);
+  const disk = host.disk.crash("all");
+  const wal = { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 };
+  const recover = async (): Promise<unknown> => {
+    const ends: unknown[] = [];
+    const end = (result: unknown): void => void ends.push(result);
+    const random = new SeededRandom(7);
+    recoverCluster({ disk, store, clock: cluster.clock, random, wal, isConfirmed: true, onFatal: end }).then(end, end);
+    await cluster.until(() => ends.length > 0);
+    return ends[0];
+  };
+  // The process dies when it has stored one of the two shards.
+  const batch = store.batch.bind(store);
+  const dying = vi.spyOn(store, "batch").mockImplementation(() => {
+    if (dying.mock.calls.length > 1) throw new Error("power cut");
+    return batch();
+  });
+  expect(String(await recover())).toContain("power cut");
+  dying.mockRestore();
+  const report = (await recover()) as RecoveryReport;
+  expect(report).toMatchObject({ outcome: "recovered" });
+  const counts = report.shards.map(({ machine }) => machine.databases[0]?.keys);
+  expect(counts).toEqual([3, 4]);
 });
