@@ -83,7 +83,7 @@ export { type ClusterPicture, systemShard } from "./planner/cluster-picture.ts";
 export { defaultPlannerSettings } from "./planner/planner-settings.ts";
 export { planCluster } from "./planner/planner.ts";
 export { upperHalf } from "./planner/splits.ts";
-export type { Plan, PlannerStep } from "./planner/steps.ts";
+export type { PlannerStep } from "./planner/steps.ts";
 export type { SurvivingShard } from "./recovery/surviving-logs.ts";
 export { recoverCluster, type RecoverClusterOptions, type RecoveryReport } from "./recovery/recovery.ts";
 export { type RegisteredNode, registryName, registryOf, unknownNodeText } from "./registry/node-registry.ts";
