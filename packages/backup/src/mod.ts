@@ -7,7 +7,7 @@ export {
   type LogArchiverOptions,
   type SharedArchive,
 } from "./archive/archiver.ts";
-export { type BackupKey, type BackupPlace, errorText, type OnRead, within } from "./common/context.ts";
+export { type BackupKey, type BackupPlace, errorText, type OnRead } from "./common/context.ts";
 export { archivedShards, ArchiveFiles, plainFileNotes } from "./files/archive-files.ts";
 export { BackupFiles, BackupWriter, type ListedBackup, timeOf } from "./files/backup-files.ts";
 export { backupsOfCluster, type ClusterWish } from "./files/cluster-choice.ts";

@@ -50,23 +50,3 @@ export function parseTime(text: string): number {
   // oxlint-disable-next-line no-restricted-globals -- a conversion, which reads no clock
   return Date.parse(text);
 }
-
-export function sleep(clock: Pick<Clock, "setTimer">, ms: number): Promise<void> {
-  return new Promise((resolve) => void clock.setTimer(ms, resolve));
-}
-
-/** Waits for `action`, but no longer than `ms`. Resolves to its result, or to `late` after that time. */
-export async function within<Result, Late = undefined>(
-  clock: Pick<Clock, "setTimer">,
-  ms: number,
-  action: Promise<Result> | undefined,
-  late?: Late,
-): Promise<Result | Late | undefined> {
-  let cancel = (): void => undefined;
-  const timeout = new Promise<Late | undefined>((resolve) => (cancel = clock.setTimer(ms, () => resolve(late))));
-  try {
-    return await Promise.race([action, timeout]);
-  } finally {
-    cancel();
-  }
-}

@@ -3,9 +3,9 @@
  * so a server with --archive makes one if there is none: in a new cluster, in a restored one, in a promoted standby,
  * and after a gap in the archive.
  */
-import { QuipuError } from "@quipu/core";
+import { QuipuError, withTimeout } from "@quipu/core";
 import type { ControllerHealth, ControllerMonitor } from "@quipu/shard";
-import { type BackupLog, type BackupPlace, errorText, within } from "../common/context.ts";
+import { type BackupLog, type BackupPlace, errorText } from "../common/context.ts";
 import { ArchiveFiles } from "../files/archive-files.ts";
 import { BackupFiles, type BackupWriter } from "../files/backup-files.ts";
 import type { BackupSink, BackupSource, Chunks } from "../format/backup.ts";
@@ -126,7 +126,7 @@ export class BaseBackup {
   /** Aborts a backup in progress. It is made again after the next start. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    await within(this.#options.place.clock, closeMsMax, this.#checking);
+    if (this.#checking !== undefined) await withTimeout(this.#options.place.clock, closeMsMax, this.#checking);
   }
 
   async #findOrMake(): Promise<void> {

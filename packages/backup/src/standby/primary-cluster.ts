@@ -2,8 +2,7 @@
  * The primary cluster as a standby sees it during a promotion: checks whether that cluster is lost, and otherwise stops
  * it without losing changes (docs/design/backup.md#standby).
  */
-import { type Clock, QuipuError } from "@quipu/core";
-import { sleep, within } from "../common/context.ts";
+import { type Clock, QuipuError, sleep, withTimeout } from "@quipu/core";
 import type { FollowedCluster } from "../format/backup.ts";
 
 /** The time that the primary cluster may take to answer, including an election. */
@@ -157,10 +156,11 @@ export class PrimaryCluster {
   /** Waits for `action` with a timeout. Resolves to undefined on success, and to the error otherwise. */
   async #within(ms: number, action: Promise<unknown>): Promise<Error | undefined> {
     const done = action.then(
-      () => undefined,
+      () => "done" as const,
       (error: unknown) => (error instanceof Error ? error : new Error(String(error))),
     );
-    return await within(this.#clock, ms, done, new Error(`no answer within ${Math.round(ms / 1000)} s`));
+    const result = await withTimeout(this.#clock, ms, done);
+    return result === "done" ? undefined : (result ?? new Error(`no answer within ${Math.round(ms / 1000)} s`));
   }
 }
 

@@ -2,11 +2,11 @@
  * Makes a primary cluster refuse changes after its standby was promoted (docs/design/backup.md#standby). The standby
  * sends a notice, which is stored in the replicated state, so that every node knows of it, even after a restart.
  */
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, QuipuError, sleep } from "@quipu/core";
 import { Controller, type ControllerMonitor, machinesOf, type RequestHandler, type WriteGate } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import { z } from "zod";
-import { sleep, timeText } from "../common/context.ts";
+import { timeText } from "../common/context.ts";
 
 interface Successor {
   /**

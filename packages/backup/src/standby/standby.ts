@@ -2,9 +2,9 @@
  * A standby, which follows a primary cluster until it is promoted (docs/design/backup.md#standby). On promotion it
  * restores the stored copy, has an ordinary node opened on it, and tells the former primary cluster.
  */
-import { QuipuError } from "@quipu/core";
+import { QuipuError, sleep } from "@quipu/core";
 import { Controller, type ControllerMonitor, type RequestHandler } from "@quipu/shard";
-import { type BackupLog, sleep, timeText } from "../common/context.ts";
+import { type BackupLog, timeText } from "../common/context.ts";
 import { type FollowedCluster, serviceIdPrefix, type StoredBackup } from "../format/backup.ts";
 import { PrimaryCluster, type PrimaryLink, reasonOf } from "./primary-cluster.ts";
 import { type StandbyDirectory, StandbyFiles } from "./standby-files.ts";
