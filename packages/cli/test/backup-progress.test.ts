@@ -26,7 +26,7 @@ async function shownByCreate(isTTY: boolean, said: { readonly entries?: number }
   const builder = new ChunkBuilder();
   for (let i = 0; i < 5; i++) builder.entry(Uint8Array.of(i), Uint8Array.of(i));
   const chunk = builder.take();
-  const ranges = [0, 1].map((shard) => [shard, shard, shard] as const);
+  const ranges = [0, 1].map((shard) => [shard, shard * 8_192, shard * 8_192 + 8_191] as const);
   const source: BackupSource = {
     cluster: () => Promise.resolve({ cluster: "7", map: { epoch: 1, ranges } }),
     openState: () =>
