@@ -14,8 +14,12 @@ const slow = "packages/*/test/**/*.slow.test.ts";
 const deep = "packages/*/test/**/*.deep.test.ts";
 const simulations = "packages/{backup,client,cluster,consensus,log,shard,simulator,state}/test/**/*.deep.test.ts";
 
-/** Each of these gets a process of its own. Three replace the global timers; tracing slows every later promise down. */
+/**
+ * Each of these gets a process of its own. The first replaces methods of the product's classes, and the next three the
+ * global timers. Tracing slows every later promise down.
+ */
 const isolated = [
+  "packages/cli/test/commands-at-a-node.test.ts",
   "packages/page/test/gather.test.ts",
   "packages/platform/test/ports.test.ts",
   "packages/server/test/{open-stream,traces}.test.ts",
