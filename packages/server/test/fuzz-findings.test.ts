@@ -29,6 +29,19 @@ const refusedOnce: Request = {
 // Of four shards, `b` and `f` are on the first, `c` on the second, `d` on the third, and `a` and `e` on the last.
 test.each([
   {
+    name: "a stale read does not divide a script whose keys are on two shards",
+    steps: [
+      send("Q.READMODE STALE"),
+      sendRequests({
+        type: "script",
+        name: "EVAL_RO",
+        call: "call",
+        parts: [plain("GET", "a"), plain("GET", "b")],
+        ending: "return r",
+      }),
+    ],
+  },
+  {
     name: "a hold reports a lack of room only if nothing else is wrong",
     steps: [send("SET a{b} 1.5"), asFullShop(send("Q.HOLD a 500 ADD a -1 ADD a{b} -1"))],
   },

@@ -279,7 +279,9 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       const after = typeof position === "number" ? position : (position.get(shard) ?? lsn(0));
       this.#presentHandler(shard).submit(from, fromTag, { type: "readAfter", position: after, operation: of });
     };
-    const shares = "keys" in operation ? readShares(this.#presentMap(), operation) : [];
+    // A script also has several keys, but it cannot be divided.
+    const isDivisible = operation.type === "getMany" || operation.type === "exists";
+    const shares = isDivisible ? readShares(this.#presentMap(), operation) : [];
     if (shares.length <= 1) return this.#readAmongReads(caller, tag, operation, submit);
     const replyQueue = this.#replyQueueOf(caller);
     this.#gather(
