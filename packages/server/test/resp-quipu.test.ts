@@ -109,6 +109,9 @@ describe("Q.BOUND and INCREX", () => {
     expect(await caller.ask("INCREX a BYFLOAT 0.5")).toBe("*2\r\n$3\r\n5.5\r\n$3\r\n0.5\r\n");
     expect(await caller.ask("INCREX a ENX")).toBe("-ERR ENX flag requires an expiration\r\n");
     expect(await caller.ask("INCREX a BYINT 1 BYFLOAT 1")).toBe("-ERR syntax error\r\n");
+    // A pattern that backtracks would take many minutes to refuse this.
+    caller.send(`*4\r\n$6\r\nINCREX\r\n$1\r\na\r\n$7\r\nBYFLOAT\r\n$1000001\r\n${"1".repeat(1_000_000)}x\r\n`);
+    expect(await caller.takeThrough("\r\n")).toBe("-ERR value is not a valid float\r\n");
     await caller.ask("HELLO 3");
     expect(await caller.ask("INCREX a BYFLOAT 0.5")).toBe("*2\r\n,6\r\n,0.5\r\n");
   });

@@ -126,7 +126,7 @@ function asText(args: CommandArguments, index: number): string {
 /** Returns a decimal argument after checking only that it is a number. The state machine parses the exact decimal. */
 function decimalAt(args: CommandArguments, index: number): Uint8Array {
   const text = asText(args, index);
-  if (!/^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$/.test(text)) throw new Refusal(notAFloatText);
+  if (!/^[+-]?(\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?$/.test(text)) throw new Refusal(notAFloatText);
   return args[index] as Uint8Array;
 }
 
