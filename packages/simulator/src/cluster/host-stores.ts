@@ -44,6 +44,9 @@ export class HostStores {
 
   /** Called when a new incarnation starts. */
   begins(): void {
+    // The node may now become a new member. Others still rely on what the old one has reported as stored.
+    const member = this.#options.member();
+    if (member !== undefined) this.metadataUpTo(member);
     this.#logBegins.clear();
     this.#groups = [];
   }
