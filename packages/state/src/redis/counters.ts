@@ -124,7 +124,7 @@ const crossedBoundsText = "ERR LBOUND can't be greater than UBOUND";
 /** Returns a decimal argument after checking only that it is a number. The state machine parses the exact decimal. */
 function decimalAt(args: CommandArguments, index: number): Uint8Array {
   const text = textAt(args, index);
-  if (!/^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$/.test(text)) throw new Refusal(notAFloatText);
+  if (!/^[+-]?(\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?$/.test(text)) throw new Refusal(notAFloatText);
   return args[index] as Uint8Array;
 }
 
