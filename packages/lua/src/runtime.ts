@@ -98,7 +98,8 @@ export class Runtime {
 
   /** Call this before a string is read or made character by character. */
   walkString(length: number): void {
-    this.spend(length >> 2);
+    // A shift would turn a length of 2 GiB into negative steps.
+    this.spend(Math.floor(length / 4));
   }
 
   /** Call this before a string of this length is made. */

@@ -42,6 +42,12 @@ describe("a request", () => {
     expect(feed.machine.read({ type: "get", ...on("k") })).toEqual({ type: "integer", value: 24 });
   });
 
+  test("gains no steps from a command that would copy a key to 2 GiB", () => {
+    const fields = "local fields = {} for i = 1, 2048 do fields[i] = 'f' end";
+    const copying = script(`${fields} redis.pcall('HMGET', string.rep('a', 2^20), unpack(fields)) return 1`);
+    expect(feedOf(1_000_000).apply([copying], 1)).toEqual([refused]);
+  });
+
   test("has all steps, whatever else is in its record", () => {
     expect(feedOf(10_000).apply(times(10, counting), 1)).not.toContainEqual(refused);
   });

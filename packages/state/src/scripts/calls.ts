@@ -9,7 +9,7 @@ import type { Operation } from "../operations/operations.ts";
 import { Refusal } from "../redis/arguments.ts";
 import { keyRepetitions } from "../redis/hashes.ts";
 import { type ReplyWriter, writeReply } from "../redis/reply-format.ts";
-import { hasArity, type OperationCommand } from "../redis/rows.ts";
+import { hasArity, keyIndexes, type OperationCommand } from "../redis/rows.ts";
 import { operationCommands } from "../redis/table.ts";
 
 /** The commands that scripts can call: those of Redis that name their keys. */
@@ -66,7 +66,8 @@ export function runCall(name: string, words: readonly string[], context: CallCon
   if (!hasArity(command, words.length)) throw wrongCount();
   const args = words.map(bytesOfString);
   // A command on a hash copies its key once for each field.
-  runtime.walkString((words[1] as string).length * (1 + keyRepetitions(name, args)));
+  const keyBytes = keyIndexes(command, args).reduce((sum, index) => sum + (words[index]?.length ?? 0), 0);
+  runtime.walkString(keyBytes * (1 + keyRepetitions(name, args)));
   const { operation, format, show } = command.action.plan(args, { database: context.database(), random });
   const outcome = context.apply(operation);
   const reply = new LuaReply();

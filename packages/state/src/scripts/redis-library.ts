@@ -87,6 +87,7 @@ function attempt(runtime: Runtime, run: () => Value, fail: (error: LuaTable) => 
     if (!(error instanceof Refusal)) throw error;
     runtime.spend(errorSteps);
     // The text may quote a word. A Lua string has one character for each byte.
+    runtime.walkString(3 * error.text.length);
     return [fail(field("err", stringOfBytes(encoder.encode(error.text))))];
   }
 }
