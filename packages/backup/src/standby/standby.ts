@@ -65,8 +65,11 @@ export async function notifyReplaced({
     await new PrimaryCluster(link, clock).notify(cluster, by);
     if (controller.isClosed) return;
     log.info({ cluster }, "the cluster from which this one took over knows it, and accepts no changes any more");
-    await files.told();
+    // Stop first: an operator may lift the fence again, and a repeated notice would undo that.
     void controller.close();
+    await files
+      .told()
+      .catch((error: unknown) => log.warn({ error: String(error) }, "the notice is sent again at the next start"));
   };
   const controller = new Controller(
     { clock, monitor },

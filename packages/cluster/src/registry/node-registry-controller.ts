@@ -237,7 +237,8 @@ export class NodeRegistryController {
   /** The pass does not wait for the write: without a majority, it is the connections that have to change. */
   #write(writing: Promise<unknown>): void {
     this.#isBeingWritten = true;
-    void this.#loop?.attempt(() => writing).finally(() => (this.#isBeingWritten = false));
+    const written = writing.catch((error: unknown) => this.#loop?.failed(error));
+    void this.#loop?.attempt(() => written).finally(() => (this.#isBeingWritten = false));
   }
 }
 

@@ -72,10 +72,9 @@ export class ClusterPeers {
       const node = this.#options.node();
       const isLeading = node?.isServing === true && node.metadataGroup?.leadership.role === "leader";
       const present = isLeading ? this.reportsNow : undefined;
-      return joins.reconcile(
-        isLeading ? this.#registryController.nodeRegistry : undefined,
-        (name) => present?.has(name) === true,
-      );
+      return joins
+        .reconcile(isLeading ? this.#registryController.nodeRegistry : undefined, (name) => present?.has(name) === true)
+        .catch((error: unknown) => this.#joins?.failed(error));
     });
   }
 

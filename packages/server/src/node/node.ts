@@ -90,9 +90,9 @@ export function startFailure(error: unknown): unknown {
  */
 const httpDelayMs = 250;
 
-/** The state of the RESP and HTTP servers. The runtime has its own state. */
 const entry = new SystemEntry(...successorEntry);
 
+/** The state of the RESP and HTTP servers. The runtime has its own state. */
 type Phase = "starting" | "serving" | "stopping";
 
 async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer> {
