@@ -29,6 +29,18 @@ const refusedOnce: Request = {
 // Of four shards, `b` and `f` are on the first, `c` on the second, `d` on the third, and `a` and `e` on the last.
 test.each([
   {
+    name: "a hold on one shard that is repeated in a transaction over shards holds nothing more",
+    steps: [
+      send("MSET a 3 e 5", "Q.HOLD a 60000 ADD e -2 ADD a -1"),
+      multi("Q.HOLD a 60000 ADD e -2 ADD a -1", "INCR b"),
+      send("Q.AVAILABLE e", "Q.SETTLE a", "Q.AVAILABLE e"),
+    ],
+  },
+  {
+    name: "a hold from a transaction over shards that is repeated alone gets its whole reply",
+    steps: [multi("Q.HOLD a 60000 ADD e -2 ADD a -1", "INCR b"), send("Q.HOLD a 60000 ADD e -2 ADD a -1")],
+  },
+  {
     name: "a stale read does not divide a script whose keys are on two shards",
     steps: [
       send("Q.READMODE STALE"),

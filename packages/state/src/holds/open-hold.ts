@@ -1,5 +1,6 @@
 /** Opens a hold: takes amounts of one or more counters, all or nothing. */
 import { type Int64, int64FromBigInt, int64Max, int64Min } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
 import { refusalOfAdd } from "../access/apply-run.ts";
 import { effectiveBound } from "../access/bounds.ts";
 import { refusalOfAmount } from "../access/hold-refusal.ts";
@@ -9,7 +10,6 @@ import type { KeyName } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import { array, failure, integer } from "../common/outcomes.ts";
 import { compareBytes } from "../common/store-key.ts";
-import { endIn } from "../tables/holds/hold-ends.ts";
 import {
   type Amount,
   type HeldAmount,
@@ -18,6 +18,7 @@ import {
   type SharedRequest,
   sharesOfHold,
 } from "../tables/holds/hold.ts";
+import { endIn } from "../tables/holds/hold-ends.ts";
 import type { State } from "../tables/state.ts";
 import type { Hold } from "./commands.ts";
 import { endedHold, findHold, goneCounter, mismatchedHold } from "./known-hold.ts";
@@ -34,8 +35,8 @@ export function openHold(state: State, operation: Hold): OutcomeValue {
   const end = endIn(operation.lifetimeMs, state);
   if (!isValid(state, operation) || !Number.isSafeInteger(end.clockMs)) return failure("INVALID_ARGUMENT");
   const fingerprint = operation.spread?.request ?? holdFingerprint(operation);
-  const known = findHold(state, database, name);
-  if (known >= 0) return answerAgain(state, known, fingerprint);
+  const known = findWhole(state, operation) ?? findHold(state, database, name);
+  if (known >= 0) return answerAgain(state, known, operation, fingerprint);
 
   const amounts: Amount[] = [];
   let newKeys = 0;
@@ -89,18 +90,53 @@ function outcomeOf(amounts: readonly Amount[]): OutcomeValue {
 }
 
 /**
+ * For a part, returns the open hold with its id if that is on this shard in one entry. A hold whose keys are on one
+ * shard has parts only if a transaction over shards opened it, and its repetition may come in the other form.
+ */
+function findWhole({ holds }: State, { database, spread }: Hold): number | undefined {
+  const id = spread?.type === "part" ? holds.find(database, spread.primary) : -1;
+  return id >= 0 && holds.isPresent(id) && holds.isOpen(id) && holds.content(id).spread === null ? id : undefined;
+}
+
+/**
  * Answers a repeated request. While the hold is open, the same request gets the same reply, unless a counter is gone
  * and its amount is no longer held.
  */
-function answerAgain(state: State, id: number, fingerprint: SharedRequest): OutcomeValue {
+function answerAgain(state: State, id: number, operation: Hold, fingerprint: SharedRequest): OutcomeValue {
   const { holds } = state;
   if (holds.state(id) !== holdOpen) return endedHold(state, id);
   if (!holds.isOf(id, fingerprint)) return mismatchedHold(holds.name(id));
-  const { amounts } = holds.content(id);
-  const gone = amounts.find((amount) => holds.isGone(id, amount));
-  if (gone !== undefined) return goneCounter(holds.name(id), gone.key);
-  const outcome = outcomeOf(amounts);
+  const held = heldFor(state, id, operation);
+  if (held === undefined) return mismatchedHold(holds.name(id));
+  const gone = held.find(({ entry, amount }) => holds.isGone(entry, amount));
+  if (gone !== undefined) return goneCounter(holds.name(id), gone.amount.key);
+  const outcome = outcomeOf(held.map(({ amount }) => amount));
   return state.takesOutcome(outcome) ? outcome : failure("VALUE_TOO_LARGE");
+}
+
+/** An amount, and the id of the hold's entry that has it. */
+interface Held {
+  readonly entry: number;
+  readonly amount: HeldAmount;
+}
+
+/** Returns the amounts that a repeated operation names, in its order. Undefined if a part of the hold is not here. */
+function heldFor({ holds }: State, id: number, operation: Hold): readonly Held[] | undefined {
+  const { amounts, spread } = holds.content(id);
+  const own = amounts.map((amount) => ({ entry: id, amount }));
+  const isShare = operation.spread !== null;
+  if (isShare && spread === null) {
+    const slot = keySlot(operation.key);
+    return own.filter(({ amount }) => keySlot(amount.key) === slot);
+  }
+  if (isShare || spread?.type !== "primary") return own;
+  const all: Held[] = [];
+  for (const { key, places } of [{ key: operation.key, places: spread.places }, ...spread.parts]) {
+    const entry = holds.find(operation.database, key);
+    if (entry < 0 || !holds.isPresent(entry) || !holds.isOpen(entry)) return undefined;
+    for (const [at, amount] of holds.content(entry).amounts.entries()) all[places[at] as number] = { entry, amount };
+  }
+  return all;
 }
 
 function isValid({ limits }: State, { key: name, owner, lifetimeMs, amounts, spread }: Hold): boolean {
