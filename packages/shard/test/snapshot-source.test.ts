@@ -110,6 +110,35 @@ describe("a source of snapshots", () => {
     expect(await ask(3, 40)).toBe("3: 40+0");
     world.clock.advance(5_000);
     expect(await ask(4, 50)).toBe("4: 50+0");
-    expect(world.source.served.map(({ bytes }) => bytes.position)).toEqual([40, 50]);
+    expect(world.source.logHolds.map(({ position }) => position)).toEqual([40, 50]);
+  });
+
+  test("deletes a snapshot that its member has given up before one whose member is only silent", async () => {
+    const world = served({ snapshotsMax: 2, peerTimeoutMs: 5_000 });
+    for (const [from, position] of [
+      [2, 10],
+      [3, 20],
+      [3, 30],
+    ] as const) {
+      world.position = position;
+      world.source.onRequest(member(from), { ...anyRequest, atLeast: position });
+      await world.clock.settle();
+      world.clock.advance(5_000);
+    }
+    expect(world.source.logHolds.map(({ position }) => position)).toEqual([10, 30]);
+  });
+
+  test("holds only the part of the log that a member has not applied yet", async () => {
+    const world = served();
+    const held = (): number[] => world.source.logHolds.map(({ position }) => position);
+    for (const from of [2, 3]) world.source.onRequest(member(from), anyRequest);
+    await world.clock.settle();
+    // A late report from before the transfer.
+    world.source.onProgress(member(2), 4);
+    world.source.onProgress(member(3), 25);
+    expect(held()).toEqual([10, 25]);
+    // The member asks again, so it has lost that state.
+    world.source.onRequest(member(3), anyRequest);
+    expect(held()).toEqual([10, 10]);
   });
 });

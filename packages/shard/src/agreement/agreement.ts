@@ -32,6 +32,8 @@ export interface AgreementOptions extends Pick<ComparisonOptions, "shard" | "clo
    */
   readonly onDiverged: (source: MemberId, mayFetch: boolean) => void;
   readonly raise: (level: number) => void;
+  /** Called when another replica reports that it has applied the log up to `position`. */
+  readonly onProgress: (member: MemberId, position: number) => void;
 }
 
 /**
@@ -76,7 +78,11 @@ export class Agreement {
       },
       onRound: () => this.#round(),
     });
-    link.handle("stateHash", (from, message) => this.#comparison.onMessage(from, message));
+    link.handle("stateHash", (from, message) => {
+      this.#comparison.onMessage(from, message);
+      const newest = message.hashes.at(-1);
+      if (message.shard === shard && newest !== undefined) options.onProgress(from, newest.position);
+    });
   }
 
   begin(machine: CounterMachine, identity: WriterIdentity): void {

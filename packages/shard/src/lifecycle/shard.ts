@@ -117,6 +117,7 @@ export class Shard {
       onDiverged: (source, mayFetch) => this.#diverged(source, mayFetch),
       onReport: (report) => options.onDivergence?.(report),
       raise: (level) => this.#replica?.raiseFeatureLevel(level),
+      onProgress: (member, position) => this.#source.onProgress(member, position),
     });
     link.handle("snapshotRequest", (from, message) => this.#source.onRequest(from, message));
     link.handle("snapshotChunk", (from, message) => this.#fetcher.onChunk(from, message));
@@ -595,8 +596,7 @@ export class Shard {
 
   get #trimLimit(): number {
     return trimLimitOf({
-      served: this.#source.served,
-      making: this.#making,
+      holds: [...this.#source.logHolds, ...(this.#making === undefined ? [] : [this.#making])],
       recordBytesApplied: this.#recordBytesApplied,
       heldLogBytesMax: this.#settings.heldLogBytesMax,
       limit: this.#options.trimLimit?.() ?? Number.POSITIVE_INFINITY,

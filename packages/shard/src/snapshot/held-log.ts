@@ -2,12 +2,17 @@
  * Keeps the log after a snapshot for a while when a member fetches that snapshot, so that the member can continue from
  * there.
  */
-import type { OfferedSnapshot } from "./source.ts";
+
+/** A snapshot that is being created or fetched, and so needs the log that follows it. */
+export interface LogHold {
+  /** The records after this position are kept. */
+  readonly position: number;
+  /** Total size of the records applied before the snapshot; shows how much log was added since. */
+  readonly recordBytesBefore: number;
+}
 
 export interface HeldLog {
-  readonly served: readonly OfferedSnapshot[];
-  /** The snapshot under construction. */
-  readonly making: { readonly position: number; readonly recordBytesBefore: number } | undefined;
+  readonly holds: readonly LogHold[];
   readonly recordBytesApplied: number;
   /** See {@link SnapshotSettings.heldLogBytesMax}. */
   readonly heldLogBytesMax: number;
@@ -16,10 +21,9 @@ export interface HeldLog {
 }
 
 /** Returns the highest position to which the log may be trimmed. */
-export function trimLimitOf({ served, making, recordBytesApplied, heldLogBytesMax, limit }: HeldLog): number {
+export function trimLimitOf({ holds, recordBytesApplied, heldLogBytesMax, limit }: HeldLog): number {
   const since = recordBytesApplied - heldLogBytesMax;
-  const held = served.map(({ bytes: { position }, recordBytesBefore }) => ({ position, recordBytesBefore }));
-  return [...held, ...(making === undefined ? [] : [making])]
+  return holds
     .filter(({ recordBytesBefore }) => recordBytesBefore >= since)
     .reduce((lowest, { position }) => Math.min(lowest, position), limit);
 }

@@ -6,6 +6,7 @@ import type { MemberId } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
 import type { SnapshotChunk, SnapshotRefused, SnapshotRequest } from "@quipu/protocol";
 import { isSameSnapshot, type SnapshotBytes } from "../checkpoint/snapshot-format.ts";
+import type { LogHold } from "./held-log.ts";
 import type { SnapshotLink, SnapshotSettings } from "./settings.ts";
 
 /** A snapshot with the log start that belongs to it. */
@@ -33,6 +34,8 @@ interface Transfer {
   lastMs: number;
   /** The snapshot that this member is receiving. */
   snapshot: OfferedSnapshot | undefined;
+  /** The position that the member has applied, as far as it has reported one since its last request; otherwise 0. */
+  appliedUpTo: number;
   /** A request that waits until a snapshot is created. */
   waiting: SnapshotRequest | undefined;
   /** Offsets of the chunks that are being read from the store. At most `windowChunks`. */
@@ -58,10 +61,19 @@ export class SnapshotSource {
     return { made: this.#made, chunksSent: this.#chunksSent, kept: this.#kept.length };
   }
 
-  /** Snapshots that a member is currently fetching. */
-  get served(): readonly OfferedSnapshot[] {
-    const snapshots = [...this.#transfers.values()].map(({ snapshot }) => snapshot);
-    return snapshots.filter((snapshot) => snapshot !== undefined);
+  /** The parts of the log that members need to continue after their snapshots. */
+  get logHolds(): readonly LogHold[] {
+    return [...this.#transfers.values()].flatMap(({ snapshot, appliedUpTo }) =>
+      snapshot === undefined
+        ? []
+        : { position: Math.max(snapshot.bytes.position, appliedUpTo), recordBytesBefore: snapshot.recordBytesBefore },
+    );
+  }
+
+  /** Called when a member reports that it has applied the log up to `position`. It no longer needs that part. */
+  onProgress(from: MemberId, position: number): void {
+    const transfer = this.#transfers.get(from);
+    if (transfer !== undefined) transfer.appliedUpTo = Math.max(transfer.appliedUpTo, position);
   }
 
   onRequest(from: MemberId, request: SnapshotRequest): void {
@@ -106,10 +118,11 @@ export class SnapshotSource {
     const known = this.#transfers.get(from);
     if (known !== undefined) {
       known.lastMs = lastMs;
+      known.appliedUpTo = 0;
       return known;
     }
     if (this.#transfers.size >= this.#options.settings.transfersMax) return undefined;
-    const transfer: Transfer = { lastMs, snapshot: undefined, waiting: undefined, reading: new Set() };
+    const transfer: Transfer = { lastMs, snapshot: undefined, appliedUpTo: 0, waiting: undefined, reading: new Set() };
     this.#transfers.set(from, transfer);
     this.#sweepLater();
     return transfer;
@@ -214,14 +227,14 @@ export class SnapshotSource {
   #keep(snapshot: OfferedSnapshot): boolean {
     const { clock, settings } = this.#options;
     const activeSinceMs = clock.monotonicMs() - settings.peerTimeoutMs;
-    const active = [...this.#transfers.values()].filter(
-      ({ lastMs, waiting }) => lastMs > activeSinceMs && waiting === undefined,
-    );
-    const inUse = new Set(active.map((transfer) => transfer.snapshot));
+    // A member that waits for a new snapshot has no use for its old one.
+    const fetching = [...this.#transfers.values()].filter(({ waiting }) => waiting === undefined);
+    const served = new Set(fetching.map((transfer) => transfer.snapshot));
+    const inUse = new Set(fetching.filter(({ lastMs }) => lastMs > activeSinceMs).map((transfer) => transfer.snapshot));
     while (this.#kept.length >= settings.snapshotsMax) {
       const unused = this.#kept.filter((kept) => !inUse.has(kept));
       // A silent member may only have a slow disk, so its snapshot goes last.
-      const victim = unused.find((kept) => !this.served.includes(kept)) ?? unused[0];
+      const victim = unused.find((kept) => !served.has(kept)) ?? unused[0];
       this.#drop([victim ?? snapshot]);
       if (victim === undefined) return false;
     }
