@@ -1,6 +1,6 @@
 /** A backup spares the clients of a busy node, and is fast on an idle one. */
 import { expect, test } from "vitest";
-import { Pace } from "../src/source/pace.ts";
+import { Pace } from "../src/source/node-source.ts";
 
 test("pages are short and have pauses only while clients send commands", async () => {
   let [nowMs, answered, pauses] = [0, 0, 0];

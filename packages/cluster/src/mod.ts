@@ -20,7 +20,7 @@ export {
   wish,
 } from "./autoscaler/autoscaler.ts";
 export { slotsPerDay } from "./autoscaler/day-shape.ts";
-export { type ClusterBootstrap, clusterMetadataDirectory } from "./backends/node-log.ts";
+export { type ClusterBootstrap, clusterMetadataDirectory, type ServiceOf } from "./backends/node-log.ts";
 export {
   describeExternalLog,
   type ExternalLogBackend,
@@ -29,7 +29,6 @@ export {
   requireSameService,
 } from "./backends/service-directory.ts";
 export type { ServiceBackendOptions } from "./backends/service-backend.ts";
-export type { ServiceOf } from "./backends/snapshot-places.ts";
 export { prepareAlone, type PrepareAloneOptions } from "./bootstrap/alone.ts";
 export { requireExternalLog } from "./bootstrap/directory.ts";
 export { joinCluster, type JoinClusterOptions, requireSameCluster } from "./bootstrap/join.ts";
@@ -83,7 +82,7 @@ export { type ClusterPicture, systemShard } from "./planner/cluster-picture.ts";
 export { defaultPlannerSettings } from "./planner/planner-settings.ts";
 export { planCluster } from "./planner/planner.ts";
 export { upperHalf } from "./planner/splits.ts";
-export type { PlannerStep } from "./planner/steps.ts";
+export type { PlannerStep } from "./planner/draft.ts";
 export type { SurvivingShard } from "./recovery/surviving-logs.ts";
 export { recoverCluster, type RecoverClusterOptions, type RecoveryReport } from "./recovery/recovery.ts";
 export { type RegisteredNode, registryName, registryOf, unknownNodeText } from "./registry/node-registry.ts";

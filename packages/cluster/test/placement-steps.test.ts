@@ -4,10 +4,10 @@ import type { MemberId } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
 import { nextPlacement } from "../src/controllers/placement-controller.ts";
 import { nextInitialMembers } from "../src/logs/placed-members.ts";
-import { drainPlan } from "../src/placement/drain-plan.ts";
 import {
   decodePlacement,
   drain,
+  drainPlan,
   encodePlacement,
   isMoving,
   place,

@@ -4,7 +4,7 @@ import { PlacedCluster } from "@quipu/simulator/testing";
 import { afterEach, describe, expect, test } from "vitest";
 import { PlannerDriver, type SeenCluster } from "../src/controllers/planner-driver.ts";
 import { defaultPlannerSettings } from "../src/planner/planner-settings.ts";
-import type { PlannerStep } from "../src/planner/steps.ts";
+import type { PlannerStep } from "../src/planner/draft.ts";
 
 const lostMs = 20_000;
 

@@ -1,15 +1,16 @@
 /** Registers and blobs: named values under `<prefix>register/` and `<prefix>blob/`. */
+import { crc32 } from "node:zlib";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore, MetadataStore } from "@quipu/log";
 import type { EtcdClient } from "./client.ts";
-import { envelopeBytes, unwrap, wrap } from "./envelope.ts";
 import {
   base64,
   bytesOf,
   endOfPrefix,
   isUnchanged,
-  type KeyValue,
   keyOf,
+  type KeyValue,
+  notOurs,
   put,
   range,
   type RangeReply,
@@ -129,4 +130,27 @@ export function innerBytesMax(valueBytesMax: number): number {
 function checkedName(name: string, lengthMin = 1): string {
   if (name.length >= lengthMin && name.length <= 512 && /^[0-9A-Za-z/-]*$/.test(name)) return name;
   throw new QuipuError("INVALID_ARGUMENT", `invalid name of a register or blob: ${name.slice(0, 100)}`);
+}
+
+// The stored form of registers and blobs: "QLV", version 1, a CRC-32 of the key and the bytes, and the bytes.
+
+const magic = Buffer.from([0x51, 0x4c, 0x56, 1]);
+/** The size of the envelope: magic number and checksum. */
+const envelopeBytes = 8;
+
+function wrap(key: string, bytes: Uint8Array): Uint8Array {
+  const wrapped = Buffer.alloc(envelopeBytes + bytes.length);
+  wrapped.set(magic);
+  wrapped.writeUInt32LE(crc32(bytes, crc32(key)), magic.length);
+  wrapped.set(bytes, envelopeBytes);
+  return wrapped;
+}
+
+/** Throws LOG_CORRUPT, naming the key, unless {@link wrap} could have produced the value for it. */
+function unwrap(key: string, wrapped: Uint8Array): Uint8Array {
+  const buffer = Buffer.from(wrapped.buffer, wrapped.byteOffset, wrapped.length);
+  const bytes = buffer.subarray(envelopeBytes);
+  const isWhole = buffer.length >= envelopeBytes && buffer.subarray(0, magic.length).equals(magic);
+  if (isWhole && buffer.readUInt32LE(magic.length) === crc32(bytes, crc32(key))) return bytes;
+  throw notOurs(key, "its value was not written by Quipu, or is damaged");
 }

@@ -2,21 +2,23 @@
  * Connections to the server that accepts writes. Each statement is a transaction of its own and leaves no state in its
  * session, so PgBouncer may run every statement on a different server connection.
  */
+import { connect } from "node:net";
 import { QuipuError } from "@quipu/core";
-import pg, { type ClientConfig, type PoolClient, type QueryResultRow } from "pg";
-import { cancelStatement } from "./cancel.ts";
+import type { ClientBase } from "pg";
 import { parseEndpoint } from "./endpoint.ts";
 import {
   conflicts,
   connectFailure,
   type Failure,
   refusesUser,
-  type StatementKind,
   statementFailure,
+  type StatementKind,
   summaryOf,
   toError,
 } from "./failure.ts";
 import type { PostgresqlOptions } from "./options.ts";
+
+import pg, { type ClientConfig, type PoolClient, type QueryResultRow } from "pg";
 
 /** A column in the first row of a result. `standby` is true if the server is a standby, which may be behind. */
 export interface FromServer {
@@ -209,4 +211,37 @@ function unreplicated(endpoint: string): Failure {
 function standby(endpoint: string): Failure {
   const message = `postgresql ${endpoint}: the server is a standby and accepts no writes`;
   return { message, isUntouched: true, isStandby: true };
+}
+
+/** The code of a CancelRequest in PostgreSQL's protocol. */
+const cancelCode = 80_877_102;
+const requestBytes = 16;
+const timeoutMs = 1000;
+
+/** Fields that node-postgres has on a connection but does not declare in its types. */
+interface Connected {
+  readonly processID: number | null;
+  readonly secretKey: number | null;
+}
+
+/**
+ * Cancels the running statement of a connection. Otherwise a commit that waits for a lost standby would occupy a server
+ * connection forever, and each retry would occupy another.
+ *
+ * Sends a cancel request. Resolves when the server has it or cannot be reached; PgBouncer ignores the request if the
+ * connection closes earlier. The statement then fails, or reports that it was cancelled. Like libpq, this does not use
+ * TLS.
+ */
+export async function cancelStatement(client: ClientBase, host: string, port: number): Promise<void> {
+  const { processID, secretKey } = client as unknown as Connected;
+  if (processID === null || secretKey === null) return;
+  const request = Buffer.alloc(requestBytes);
+  for (const [i, word] of [requestBytes, cancelCode, processID, secretKey].entries()) request.writeInt32BE(word, 4 * i);
+  const socket = host.startsWith("/") ? connect(`${host}/.s.PGSQL.${port}`) : connect(port, host);
+  socket.setTimeout(timeoutMs, () => socket.destroy());
+  socket.on("error", () => socket.destroy());
+  socket.on("connect", () => socket.end(request));
+  // The server closes the connection without a reply. Unread data would keep it open.
+  socket.resume();
+  await new Promise<void>((resolve) => void socket.once("close", () => resolve()));
 }

@@ -2,6 +2,6 @@
  * Implements the port of external engines on PostgreSQL. Also exports the helpers that other clients of PostgreSQL
  * share.
  */
-export { cancelStatement } from "./cancel.ts";
+export { cancelStatement } from "./client.ts";
 export type { PostgresqlOptions } from "./options.ts";
 export { type PostgresqlService, postgresqlService } from "./service.ts";

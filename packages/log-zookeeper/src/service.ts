@@ -1,11 +1,20 @@
 /** ZooKeeper as the service for external logs: its options, and the creation and check of the prefix. */
-import { QuipuError } from "@quipu/core";
+import { invariant, QuipuError } from "@quipu/core";
 import type { BlobStore, ExternalLog, ExternalService, MetadataStore } from "@quipu/log";
-import { ZooKeeperBlobs } from "./blobs.ts";
 import { Client } from "./client.ts";
-import { formatValue, isSame, type Layout, layoutOf, noValue, pathsOf } from "./layout.ts";
+import {
+  blobBuckets,
+  blobPath,
+  formatValue,
+  isSame,
+  type Layout,
+  layoutOf,
+  noValue,
+  pathsOf,
+  registerPath,
+  unescapeName,
+} from "./layout.ts";
 import { ZooKeeperLog } from "./log.ts";
-import { ZooKeeperRegisters } from "./registers.ts";
 import type { Endpoint } from "./wire/connection.ts";
 import { code, type Operation } from "./wire/protocol.ts";
 
@@ -180,4 +189,113 @@ function checkCredentials(credentials: ZooKeeperOptions["credentials"]): string 
 
 function misconfigured(what: string): QuipuError {
   return new QuipuError("INVALID_CONFIGURATION", `zookeeper: ${what}`);
+}
+
+/** A node's version is an int32. A register changes only when a log is reconfigured, so it never reaches this. */
+const versionMax = 2 ** 31 - 2;
+
+/**
+ * Registers: one node each. A register's version is that of the node plus one, so that 0 can mean that it does not
+ * exist.
+ */
+class ZooKeeperRegisters implements MetadataStore {
+  readonly #client: () => Promise<Client>;
+  readonly #layout: Layout;
+  readonly #valueBytesMax: number;
+
+  /** `client` resolves when the prefix is known to belong to Quipu. */
+  constructor(client: () => Promise<Client>, layout: Layout, valueBytesMax: number) {
+    this.#client = client;
+    this.#layout = layout;
+    this.#valueBytesMax = valueBytesMax;
+  }
+
+  async get(key: string): Promise<{ readonly version: number; readonly value: Uint8Array } | undefined> {
+    const client = await this.#client();
+    const [node] = await client.readLatest(this.#layout.format, [registerPath(this.#layout, key)]);
+    return node === undefined ? undefined : { version: node.version + 1, value: node.value };
+  }
+
+  async compareAndSet(key: string, expectedVersion: number, value: Uint8Array): Promise<boolean> {
+    invariant(value.length <= this.#valueBytesMax, `a register of ${value.length} bytes`);
+    invariant(
+      expectedVersion >= 0 && expectedVersion <= versionMax,
+      `version ${expectedVersion} of register ${key}, at most ${versionMax}`,
+    );
+    const client = await this.#client();
+    const path = registerPath(this.#layout, key);
+    const result = await client.transact([
+      expectedVersion === 0
+        ? { type: "create", path, value }
+        : { type: "setData", path, value, version: expectedVersion - 1 },
+    ]);
+    if (result.done) return true;
+    if (result.code === code.noNode && expectedVersion === 0) throw this.#missing(client);
+    return false;
+  }
+
+  #missing(client: Client): QuipuError {
+    return client.error("LOG_CORRUPT", `${this.#layout.registers} is missing: another client removed it`);
+  }
+}
+
+/** Other clients may put or remove the same blob concurrently, but losing this often indicates another problem. */
+const putAttemptsMax = 10;
+
+/** Blobs: one node each, distributed over buckets by a hash of the name, so that no list of names becomes too long. */
+class ZooKeeperBlobs implements BlobStore {
+  readonly #client: () => Promise<Client>;
+  readonly #layout: Layout;
+  readonly #valueBytesMax: number;
+
+  /** `client` resolves when the prefix is known to belong to Quipu. */
+  constructor(client: () => Promise<Client>, layout: Layout, valueBytesMax: number) {
+    this.#client = client;
+    this.#layout = layout;
+    this.#valueBytesMax = valueBytesMax;
+  }
+
+  async put(name: string, bytes: Uint8Array): Promise<void> {
+    invariant(bytes.length <= this.#valueBytesMax, `a blob of ${bytes.length} bytes`);
+    const client = await this.#client();
+    const { bucket, path } = blobPath(this.#layout, name);
+    for (let attempt = 0; attempt < putAttemptsMax; attempt++) {
+      const created = await client.createWithRetry(path, bytes);
+      if (created === code.ok) return;
+      if (created === code.noNode) {
+        const made = await client.createWithRetry(bucket, noValue);
+        if (made === code.noNode) throw client.error("LOG_CORRUPT", `${this.#layout.blobs} is missing`);
+      } else if ((await client.setWithRetry(path, bytes)) === code.ok) return;
+    }
+    throw client.error("LOG_CORRUPT", `${path} keeps appearing and disappearing: another client changes it`);
+  }
+
+  async get(name: string): Promise<Uint8Array | undefined> {
+    const client = await this.#client();
+    const { path } = blobPath(this.#layout, name);
+    const [node] = await client.readLatest(this.#layout.format, [path]);
+    return node?.value;
+  }
+
+  async remove(name: string): Promise<void> {
+    const client = await this.#client();
+    const { path } = blobPath(this.#layout, name);
+    const [removed] = await client.removeEach([path]);
+    if (removed === code.ok || removed === code.noNode) return;
+    throw client.error("LOG_CORRUPT", `${path} has child nodes that Quipu did not create`);
+  }
+
+  async list(prefix: string): Promise<readonly string[]> {
+    const client = await this.#client();
+    const buckets = blobBuckets(this.#layout);
+    const found = await client.listLatest(this.#layout.format, buckets);
+    const names = found.flatMap((children, place) =>
+      (children ?? []).map((child) => {
+        const name = unescapeName(child);
+        if (name !== undefined) return name;
+        throw client.error("LOG_CORRUPT", `${buckets[place]}/${child} is not a blob of Quipu`);
+      }),
+    );
+    return names.filter((name) => name.startsWith(prefix)).sort();
+  }
 }

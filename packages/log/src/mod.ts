@@ -22,17 +22,16 @@ export {
   writeAheadLogLimits,
   type WriteAheadLogOptions,
 } from "./write-ahead-log/options.ts";
-export type { GroupWrite } from "./write-ahead-log/group-write.ts";
+export type { GroupWrite } from "./write-ahead-log/format.ts";
 export { type Completion, WriteAheadLog } from "./write-ahead-log/write-ahead-log.ts";
 export { damagedLogsMax, setAside } from "./write-ahead-log/set-aside.ts";
 export { fileMetadataStore } from "./metadata/file-metadata-store.ts";
 export { memoryMetadataStore } from "./metadata/memory-metadata-store.ts";
 export { decodeChain, encodeChain, bootstrappedChain, isNamed } from "./virtual-log/chain.ts";
 export type { ChainMembers } from "./virtual-log/chain-members.ts";
-export { decodeLogWords, encodeLogWords } from "./virtual-log/log-words.ts";
+export { decodeLogWords, encodeLogWords } from "./virtual-log/chain-replication.ts";
 export type { VirtualLogFailpoint } from "./virtual-log/failpoint.ts";
-export { openVirtualLog } from "./virtual-log/virtual-log.ts";
-export type { VirtualLogOptions } from "./virtual-log/options.ts";
+export { openVirtualLog, type VirtualLogOptions } from "./virtual-log/virtual-log.ts";
 export type { LogFailpoint } from "./write-ahead-log/failpoint.ts";
 export {
   openPeerHub,
@@ -42,17 +41,15 @@ export {
   type PeerHubStatistics,
   type PeerMessageType,
 } from "./peer/peer-hub.ts";
-export { groupEngines, type GroupEngines } from "./engines/group/engine.ts";
+export { groupEngines, type GroupEngines, startTicks, type TickSettings } from "./engines/group/engine.ts";
 export type { NewGroup } from "./engines/group/options.ts";
 export type { GroupEnginesOptions } from "./engines/group/options.ts";
 export type { ConsensusGroup } from "./engines/group/group.ts";
 export type { GroupFailpoint } from "./engines/group/failpoint.ts";
 export { decodeGroupParameters, encodeGroupParameters, type GroupParameters } from "./engines/group/parameters.ts";
 export { bootstrapStart, restoreGroup, type RestoredGroup } from "./engines/group/restore.ts";
-export type { GroupPlacement } from "./engines/group/next-members.ts";
-export { learnersToPromote } from "./engines/group/promotion.ts";
+export { type GroupPlacement, learnersToPromote } from "./engines/group/next-members.ts";
 export { groupSettings, type GroupSettings } from "./engines/group/settings.ts";
-export { startTicks, type TickSettings } from "./engines/group/ticks.ts";
 export type { BlobStore, ExternalLog, ExternalService, LogHead } from "./engines/external/service.ts";
 export { externalEngine, type ExternalEngineOptions } from "./engines/external/engine.ts";
 export { KnownBatch, type Mark, type MarkStore } from "./engines/external/known-batch.ts";

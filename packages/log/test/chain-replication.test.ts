@@ -1,8 +1,7 @@
 /** Replication of a virtual log whose chain changes concurrently. */
 import { lsn, QuipuError } from "@quipu/core";
 import { expect, test } from "vitest";
-import { ChainReplication } from "../src/virtual-log/chain-replication.ts";
-import { encodeLogWords } from "../src/virtual-log/log-words.ts";
+import { ChainReplication, encodeLogWords } from "../src/virtual-log/chain-replication.ts";
 import type { OpenSegment } from "../src/virtual-log/open-segment.ts";
 
 test("a segment that is dropped while it is told of a snapshot needs no information; one that is closed with the log does", async () => {

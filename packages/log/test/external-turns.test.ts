@@ -1,6 +1,6 @@
 /** Turns among several writers of one log: recent writers form a ring, and the next one in it goes first. */
 import { expect, test } from "vitest";
-import { Turns } from "../src/engines/external/turns.ts";
+import { Turns } from "../src/engines/external/appends.ts";
 
 const id = (writer: string): string => `${writer}${"0".repeat(24)}`;
 const [a, b, c] = ["aaaaaaaa", "bbbbbbbb", "cccccccc"] as const;

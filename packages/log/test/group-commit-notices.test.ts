@@ -9,10 +9,8 @@ import {
   type Term,
 } from "@quipu/consensus";
 import { beforeEach, describe, expect, test } from "vitest";
-import { CommitNotices } from "../src/engines/group/commit-notices.ts";
-import { multiPaxosAdapter } from "../src/engines/group/multi-paxos-adapter.ts";
-import { raftAdapter } from "../src/engines/group/raft-adapter.ts";
-import { RepeatedAnswers } from "../src/engines/group/repeated-answers.ts";
+import { CommitNotices, RepeatedAnswers } from "../src/engines/group/commit-notices.ts";
+import { multiPaxosAdapter, raftAdapter } from "../src/engines/group/core-adapter.ts";
 
 const two = memberOf(2, 0);
 const three = memberOf(3, 0);

@@ -7,7 +7,7 @@ import { encodeGroupState } from "@quipu/protocol";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { LogSizes } from "../src/engines/group/log-sizes.ts";
-import { startTicks } from "../src/engines/group/ticks.ts";
+import { startTicks } from "../src/engines/group/engine.ts";
 import { decodeGroupParameters, encodeGroupParameters, type GroupWrite, type Loglet } from "../src/mod.ts";
 import { bytesOf, Reading, TestCluster } from "./group-harness.ts";
 

@@ -21,7 +21,7 @@ import type { GroupHost, PersistContent, PersistEffect } from "../src/engines/gr
 import { type Journal, JournalLayout, JournalReplay } from "../src/engines/group/journal.ts";
 import { Persister } from "../src/engines/group/persister.ts";
 import { groupSettings } from "../src/engines/group/settings.ts";
-import type { GroupWrite } from "../src/write-ahead-log/group-write.ts";
+import type { GroupWrite } from "../src/write-ahead-log/format.ts";
 import type { Completion } from "../src/write-ahead-log/write-ahead-log.ts";
 import { at, bytesOf, TestCluster } from "./group-harness.ts";
 

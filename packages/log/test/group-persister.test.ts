@@ -18,7 +18,7 @@ import type { GroupHost, PersistEffect } from "../src/engines/group/group-host.t
 import { DenseLayout } from "../src/engines/group/log-layout.ts";
 import { type GroupWriter, Persister } from "../src/engines/group/persister.ts";
 import { groupSettings } from "../src/engines/group/settings.ts";
-import type { GroupWrite } from "../src/write-ahead-log/group-write.ts";
+import type { GroupWrite } from "../src/write-ahead-log/format.ts";
 import type { Completion } from "../src/write-ahead-log/write-ahead-log.ts";
 import { at } from "./group-harness.ts";
 

@@ -2,8 +2,7 @@
 import { lsn } from "@quipu/core";
 import { expect, test } from "vitest";
 import { encodeChain, bootstrappedChain } from "../src/virtual-log/chain.ts";
-import type { VirtualLogOptions } from "../src/virtual-log/options.ts";
-import { found } from "../src/virtual-log/stored-chain.ts";
+import { found, type VirtualLogOptions } from "../src/virtual-log/virtual-log.ts";
 
 test.each([
   { winner: "own", expected: [] },

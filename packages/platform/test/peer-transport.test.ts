@@ -4,7 +4,7 @@ import { addressOf, introduce, secret, someBytes, startNode, type TestNode } fro
 import { until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
 import { refusalsRememberedMax } from "../src/peers/limits.ts";
-import { RefusalLog } from "../src/peers/refusal-log.ts";
+import { RefusalLog } from "../src/peers/link-context.ts";
 import { NodeClock } from "../src/ports/node-clock.ts";
 import { silentLog } from "../src/process/log.ts";
 

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { SyncPolicy } from "../src/ports/sync-policy.ts";
+import { SyncPolicy } from "../src/ports/node-disk.ts";
 
 test("fast syncs run on the event loop; after a slow one, the next run in the pool until they are fast again", () => {
   const policy = new SyncPolicy();

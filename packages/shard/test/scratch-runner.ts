@@ -16,7 +16,7 @@ import {
 } from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 import type { Caller } from "../src/mod.ts";
-import type { TransactionRunner } from "../src/transactions/runner.ts";
+import type { TransactionRunner } from "../src/transactions/coordinator.ts";
 import type { MemoryShards } from "./memory-shards.ts";
 
 interface Key {

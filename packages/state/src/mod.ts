@@ -25,7 +25,7 @@ export {
   firstFieldDatabase,
   writeFieldKey,
 } from "./common/field-name.ts";
-export { hashValue } from "./common/hash-value.ts";
+export { hashValue } from "./common/counter-entry.ts";
 export type { Database, KeyName, Position } from "./common/keys.ts";
 export { defaultLimits, type MachineLimits } from "./common/limits.ts";
 export {
@@ -35,7 +35,7 @@ export {
   CounterMachine,
   type MachineOptions,
 } from "./machine/machine.ts";
-export type { MachineStatistics } from "./machine/machine-statistics.ts";
+export type { MachineStatistics } from "./machine/machine-view.ts";
 export type {
   CounterFailpoint,
   LockFailpoint,
@@ -61,8 +61,7 @@ export {
 export type { ExpireConditions } from "./operations/keys.ts";
 export { isThrottleRate, type ThrottleRate } from "./operations/counters.ts";
 export { type OutcomeValue, RunOutcome } from "./common/outcome.ts";
-export { featureLevelOf, RecordBuilder } from "./record/record.ts";
-export { eachKeyIn } from "./record/record-keys.ts";
+export { commandOf, commandsOf, eachKeyIn, featureLevelOf, RecordBuilder } from "./record/record.ts";
 export {
   readRecordId,
   recordFeatureLevel,
@@ -94,10 +93,9 @@ export {
 export { sharesOfHold } from "./tables/holds/hold.ts";
 export { holdFingerprint } from "./holds/open-hold.ts";
 export { type CommandPlace, commandPlaceCodec, type Resumed } from "./common/resumed.ts";
-export { commandOf, commandsOf } from "./record/sent-commands.ts";
 export type { SplitCommand } from "./common/split-command.ts";
 export { scriptBytesMax, scriptName } from "./tables/scripts/script-store.ts";
-export { scanCursor, scanCursorEnd, slotOfCursor } from "./storage/scan-cursor.ts";
+export { scanCursor, scanCursorEnd, slotOfCursor } from "./storage/slot-lists.ts";
 export type { PlacedOutcome, StepAnswer } from "./tables/transactions/answers.ts";
 export { decodeStepAnswer } from "./tables/transactions/codec-answer.ts";
 export type {
@@ -121,12 +119,18 @@ export { fingerprintOf } from "./apply/fingerprint.ts";
 export { ChangeSearch, type FoundChange } from "./watch/change-search.ts";
 export { type ChangedBy, lastOperations } from "./watch/last-operations.ts";
 export type { KeyWatcher, WatchedChange, WatchedRecord, WatchedValue } from "./watch/key-watch.ts";
-export { warnedName, type WarnedName, type Warning } from "./tables/warnings/warning.ts";
+export { warnedName, type WarnedName, type Warning } from "./tables/warnings/warning-store.ts";
 export type { Admission } from "./tables/sessions/writers.ts";
 export { type ChangeCause, type HoldName, type KeyChange, ofGap } from "./history/key-change.ts";
 export { KeyHistory } from "./history/key-history.ts";
-export { isWithinShare, ownedId, OwnerUsage } from "./common/owners.ts";
-export { resourceBits, type StateResource, stateResources } from "./common/resources.ts";
+export {
+  isWithinShare,
+  ownedId,
+  OwnerUsage,
+  resourceBits,
+  type StateResource,
+  stateResources,
+} from "./common/owners.ts";
 export { HoldSearch } from "./searches/hold-search.ts";
 export { type CountedUser, type Usage, UsageSearch } from "./searches/usage-search.ts";
 export { exhaustedOfSender, senderOf } from "./record/record-users.ts";

@@ -4,7 +4,7 @@ import { lsn } from "@quipu/core";
 import { expect, test } from "vitest";
 import { CounterMachine } from "../src/machine/machine.ts";
 import type { Command } from "../src/record/command.ts";
-import { removalsRemembered } from "../src/tables/counters/recent-removals.ts";
+import { removalsRemembered } from "../src/tables/counters/removals.ts";
 import { ChangeSearch } from "../src/watch/change-search.ts";
 import { watchedKeysMax, type WatchedRecord, type WatchedValue } from "../src/watch/key-watch.ts";
 import { bytesOf, keyNames, tameCommand, tameOnce, tameSession, textOf } from "./support/arbitraries.ts";

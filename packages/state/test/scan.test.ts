@@ -10,7 +10,7 @@ import { CounterMachine } from "../src/machine/machine.ts";
 import type { ReadOperation } from "../src/operations/operations.ts";
 import { pageBytesMax } from "../src/operations/databases.ts";
 import type { Command } from "../src/record/command.ts";
-import { scanCursor, scanCursorEnd, slotOfCursor } from "../src/storage/scan-cursor.ts";
+import { scanCursor, scanCursorEnd, slotOfCursor } from "../src/storage/slot-lists.ts";
 import { bytes, plain, type Plain } from "./bench.ts";
 import { Feed } from "./support/harness.ts";
 

@@ -6,9 +6,8 @@ import type { OutcomeValue } from "../src/common/outcome.ts";
 import type { Operation } from "../src/operations/operations.ts";
 import type { Command } from "../src/record/command.ts";
 import { WindowSearch } from "../src/searches/window-search.ts";
-import { dateOf, dayNumber } from "../src/tables/rules/calendar.ts";
 import type { Rule, RuleList } from "../src/tables/rules/rule.ts";
-import { type Window, WindowTimes } from "../src/tables/rules/window.ts";
+import { dateOf, dayNumber, type Window, WindowTimes } from "../src/tables/rules/window.ts";
 import { Bench, bytes } from "./bench.ts";
 import { epochMs, tameCommand } from "./support/arbitraries.ts";
 import {

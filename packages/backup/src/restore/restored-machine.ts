@@ -15,8 +15,8 @@ import {
   readBehindCut,
   readRecordId,
 } from "@quipu/state";
-import { addAncestor } from "../format/ancestors.ts";
 import {
+  addAncestor,
   type BackupShard,
   type Chunks,
   type LaterBackup,

@@ -5,10 +5,8 @@ import type { VirtualLog } from "@quipu/log";
 import { notYet, type Replica, replicaStopped } from "@quipu/shard";
 import { LogArchiver, type LogArchiverOptions } from "../archive/archiver.ts";
 import { readSome } from "../archive/log-reader.ts";
-import { ancestorsOf } from "../format/ancestors.ts";
-import type { FollowedCluster, OpenedState } from "../format/backup.ts";
+import { ancestorsOf, type FollowedCluster, type OpenedState } from "../format/backup.ts";
 import { ChunkBuilder } from "../format/content.ts";
-import { Pace } from "./pace.ts";
 
 /** The interval at which a replica's progress is polled. */
 const checkIntervalMs = 10;
@@ -196,4 +194,54 @@ async function* inChunks(pages: Pages, pace: Pace): AsyncIterableIterator<Uint8A
     await pace.afterPage();
   }
   if (!chunk.isEmpty) yield chunk.take();
+}
+
+/** The number of entries in a page while clients are active. An entry takes 2 to 6 µs of the event loop. */
+const busyPageLength = 32;
+const idlePageLength = 500;
+const pauseMs = 3;
+/**
+ * A node is idle if it has answered at most this many commands in `idleMs`. The threshold is low because long pages
+ * slow clients down, which could make a busy node look idle. Also, a whole batch of the SDK counts as one command.
+ */
+const idleCommandsMax = 10;
+const idleMs = 500;
+
+/**
+ * Throttles a node's reading of its state for a backup. Each page blocks clients, so while they send commands, pages
+ * are short and have pauses between them.
+ *
+ * Chooses the page length and the pauses for reading a state, from how busy the node is.
+ */
+export class Pace {
+  readonly #clock: Pick<Clock, "setTimer" | "monotonicMs">;
+  readonly #commandsAnswered: () => number;
+  /** The number of commands that were answered up to `#sinceMs`. */
+  #answered: number;
+  #sinceMs: number;
+  #isBusy = true;
+
+  /** `commandsAnswered` returns the number of commands that the node has answered so far. */
+  constructor(clock: Pick<Clock, "setTimer" | "monotonicMs">, commandsAnswered: () => number) {
+    this.#clock = clock;
+    this.#commandsAnswered = commandsAnswered;
+    this.#answered = commandsAnswered();
+    this.#sinceMs = clock.monotonicMs();
+  }
+
+  get pageLength(): number {
+    return this.#isBusy ? busyPageLength : idlePageLength;
+  }
+
+  async afterPage(): Promise<void> {
+    const nowMs = this.#clock.monotonicMs();
+    const answered = this.#commandsAnswered();
+    const hasMany = answered - this.#answered > idleCommandsMax;
+    if (hasMany || nowMs - this.#sinceMs >= idleMs) {
+      this.#isBusy = hasMany;
+      this.#answered = answered;
+      this.#sinceMs = nowMs;
+    }
+    if (this.#isBusy) await new Promise<void>((resolve) => void this.#clock.setTimer(pauseMs, resolve));
+  }
 }

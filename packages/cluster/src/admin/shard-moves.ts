@@ -6,8 +6,7 @@ import { type CoreView, type MemberId, membersOf, nodeOf } from "@quipu/consensu
 import { type Clock, QuipuError } from "@quipu/core";
 import type { ClusterFailpoint } from "@quipu/shard";
 import type { ClusterNode } from "../node/cluster-node.ts";
-import { drainPlan } from "../placement/drain-plan.ts";
-import { isMoving, place, type Placement, replicaNodes } from "../placement/placement.ts";
+import { drainPlan, isMoving, place, type Placement, replicaNodes } from "../placement/placement.ts";
 import { onEveryNode, type Placements } from "../placement/placements.ts";
 import { splitText } from "./followed-logs.ts";
 

@@ -2,28 +2,28 @@
  * The log backend of a cluster node. Opens the files in the data directory, from the identity to the virtual logs. A
  * node that has lost its log is told apart from a new one, and rejoins as a new member.
  */
-import { type Configuration, membersOf, nodeOf } from "@quipu/consensus";
-import { type Disk, invariant, type Network, QuipuError } from "@quipu/core";
+import { type Configuration, emptyConfiguration, membersOf, nodeOf } from "@quipu/consensus";
+import { type Clock, type Disk, invariant, type Network, QuipuError, type Random } from "@quipu/core";
 import {
+  type ExternalService,
   fileMetadataStore,
   type LogFailpoint,
+  type LogletName,
   type MetadataStore,
   openPeerHub,
   type PeerHub,
   setAside,
 } from "@quipu/log";
-import type { ClusterFailpoint, WriterIdentity } from "@quipu/shard";
-import { RollbackCheck, type Rollback } from "../disk-rollback/rollback-check.ts";
+import { type ClusterFailpoint, SnapshotRepository, type WriterIdentity } from "@quipu/shard";
+import { type Rollback, RollbackCheck } from "../disk-rollback/rollback-check.ts";
 import { WatermarkRegister } from "../disk-rollback/watermark-register.ts";
 import { type ClusterChainOptions, openClusterChain, type OpeningChain } from "../logs/cluster-chain.ts";
-import { hasOnlyCopy } from "../logs/kept-alone.ts";
 import { clusterWalDirectory, isDamage, isUsed, openWal, type WalOptions } from "../logs/node-wal.ts";
-import { onlyVoterDamage, OnlyVoterRegister, onlyVoterSetBack } from "../logs/only-voter.ts";
-import { metadataGroup } from "../metadata/group-numbers.ts";
+import { hasOnlyCopy, onlyVoterDamage, OnlyVoterRegister, onlyVoterSetBack } from "../logs/only-voter.ts";
+import { isClusterEngine, metadataGroup } from "../metadata/group-numbers.ts";
 import { type ClusterIdentity, IdentityRegister, newGeneration } from "../metadata/identity.ts";
 import { KnownClusterRegister } from "../metadata/known-cluster.ts";
-import type { LogBackend } from "./log-backend.ts";
-import { type ServiceOf, snapshotPlaces } from "./snapshot-places.ts";
+import type { LogBackend, SnapshotPlaces } from "./log-backend.ts";
 
 /** The way in which a node without an identity enters a cluster: it bootstraps one (`found`), or joins one. */
 export type ClusterBootstrap =
@@ -305,4 +305,48 @@ async function becomeAnother(options: ClusterLogOptions, identity: IdentityRegis
       shards: undefined,
     });
   }
+}
+
+type SnapshotService = Pick<ExternalService, "blobs" | "valueBytesMax">;
+
+/** Returns the service that stores a segment, always as the same object. Undefined if no service does. */
+export type ServiceOf = (name: LogletName) => Promise<SnapshotService | undefined>;
+
+/**
+ * The number of replicas that need no snapshot in a service. Three copies survive the loss of one node while another is
+ * down.
+ */
+const replicasEnough = 3;
+
+/**
+ * Decides when a cluster stores snapshots in an external service: if the service stores the log and fewer than three
+ * nodes have the state. Otherwise the nodes themselves have enough copies.
+ *
+ * Creates the {@link SnapshotPlaces} of a cluster node. Returns undefined if the node can use no external service.
+ */
+function snapshotPlaces(
+  options: { readonly cluster: number; readonly serviceOf?: ServiceOf; readonly clock: Clock; readonly random: Random },
+  { engines, placements }: Pick<OpeningChain, "engines" | "placements">,
+): SnapshotPlaces | undefined {
+  const { cluster, serviceOf, clock, random } = options;
+  if (serviceOf === undefined) return undefined;
+  const repositories = new WeakMap<SnapshotService, Map<number, SnapshotRepository>>();
+  const replicas = (shard: number): number =>
+    placements.of(shard)?.nodes.length ??
+    membersOf(engines.group(metadataGroup)?.configuration ?? emptyConfiguration).length;
+  return {
+    placeOf: (shard, { engine, parameters }) =>
+      isClusterEngine(engine) || replicas(shard) >= replicasEnough ? undefined : `${engine} ${parameters}`,
+    repositoryOf: async (shard, segment) => {
+      const service = await serviceOf(segment);
+      if (service === undefined) return undefined;
+      const byShard = repositories.get(service) ?? new Map<number, SnapshotRepository>();
+      repositories.set(service, byShard);
+      const { blobs, valueBytesMax } = service;
+      const prefix = `cluster/${cluster.toString(16)}/${shard}/`;
+      const repository = byShard.get(shard) ?? new SnapshotRepository({ blobs, valueBytesMax, prefix, clock, random });
+      byShard.set(shard, repository);
+      return repository;
+    },
+  };
 }

@@ -9,10 +9,9 @@
 import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import type { Clock, Random } from "@quipu/core";
 import { type ClusterFailpoint, Controller, type ControllerMonitor } from "@quipu/shard";
-import { leadsLog } from "../logs/leads-log.ts";
 import type { SegmentMembers, LogView } from "../logs/log-view.ts";
 import { nextInitialMembers } from "../logs/placed-members.ts";
-import type { ShardChain } from "../logs/shard-chain.ts";
+import { leadsLog, type ShardChain } from "../logs/shard-chain.ts";
 import { groupOf, isClusterEngine } from "../metadata/group-numbers.ts";
 import { ascending, drain, type Placement, replicaNodes, type SettledAt } from "../placement/placement.ts";
 import type { Placements } from "../placement/placements.ts";

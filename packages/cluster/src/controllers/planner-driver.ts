@@ -10,7 +10,7 @@ import type { Placements } from "../placement/placements.ts";
 import type { ClusterPicture, PlannedNode, PlannedShard, SlotSpan } from "../planner/cluster-picture.ts";
 import { defaultPlannerSettings, type PlannerSettings } from "../planner/planner-settings.ts";
 import { planCluster } from "../planner/planner.ts";
-import type { PlannerStep } from "../planner/steps.ts";
+import type { PlannerStep } from "../planner/draft.ts";
 
 /** The facts about a shard that come from the nodes' reports rather than from the metadata. */
 export interface SeenShard extends Pick<

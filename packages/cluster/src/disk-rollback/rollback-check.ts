@@ -17,8 +17,7 @@ import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
 import type { PeerHandler, PeerHub, PeerHubStatistics, PeerMessageType } from "@quipu/log";
 import type { DiskWatermark as DiskWatermarkTold, DiskWatermarkSeen, PeerMessage } from "@quipu/protocol";
-import { type DiskWatermark, type DiskStart, isRolledBack } from "./watermark.ts";
-import type { WatermarkRegister } from "./watermark-register.ts";
+import { type DiskStart, type DiskWatermark, isRolledBack, type WatermarkRegister } from "./watermark-register.ts";
 
 export interface RollbackCheckOptions {
   /** The unfiltered hub of this member. The check takes over its messages. */

@@ -14,28 +14,31 @@ import {
   type MemberId,
   memberOf,
   membersOf,
-  nodeOf,
   type MultiPaxosFailpoint,
+  nodeOf,
   type RaftFailpoint,
 } from "@quipu/consensus";
 import { type Clock, invariant, lsn, QuipuError, type Random } from "@quipu/core";
 import {
+  bootstrappedChain,
   type Chain,
   type ConsensusGroup,
   decodeChain,
+  decodeGroupParameters,
   encodeChain,
   encodeGroupParameters,
-  bootstrappedChain,
-  isNamed,
   groupEngines,
   type GroupEngines,
   type GroupFailpoint,
   type GroupSettings,
+  isNamed,
+  localEngine,
   type LogletEngine,
   type MetadataStore,
   type PeerHub,
   type VirtualLog,
   type VirtualLogFailpoint,
+  type WriteAheadLog,
 } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
 import { type ClusterFailpoint, isTemporary, ShardLinks, type SnapshotLink } from "@quipu/shard";
@@ -47,8 +50,6 @@ import { knownMap, openShardMap } from "../metadata/shard-map-register.ts";
 import { fromStoredMap } from "../metadata/stored-map.ts";
 import { replicaNodes } from "../placement/placement.ts";
 import { Placements } from "../placement/placements.ts";
-import { SingleNodeTracker } from "./single-node.ts";
-import { localInCluster } from "./local-in-cluster.ts";
 import type { OpenWal } from "./node-wal.ts";
 import { OneWriter } from "./one-writer.ts";
 import type { OnlyVoterRegister } from "./only-voter.ts";
@@ -493,5 +494,73 @@ class ClusterChain {
         }),
       discard: (parameters) => engine.discard(parameters),
     };
+  }
+}
+
+interface LocalInClusterOptions {
+  readonly wal: WriteAheadLog;
+  readonly member: MemberId;
+  /** Chooses the number and members of a new group. `request` is the argument of {@link LogletEngine.prepare}. */
+  readonly plan: (
+    request: string | undefined,
+  ) => Promise<{ readonly group: number; readonly members: readonly MemberId[] }>;
+}
+
+/**
+ * Adapts the engine `local` to a cluster: it keeps the log on one node's disk while the cluster has only that node.
+ * Nodes that join later cannot read these segments. They get a snapshot and continue after them.
+ */
+function localInCluster({ wal, member, plan }: LocalInClusterOptions): LogletEngine {
+  const inner = localEngine(wal);
+  const numberOf = (parameters: string): string => String(decodeGroupParameters(parameters).group);
+  return {
+    async prepare(request): Promise<string> {
+      const { group, members } = await plan(request);
+      if (members.length !== 1 || members[0] !== member) {
+        const what = `the engine local keeps the log on one node; this cluster has ${members.length} that vote`;
+        throw new QuipuError("INVALID_ARGUMENT", `${what}: choose raft or multi-paxos, or remove nodes first`);
+      }
+      return encodeGroupParameters({ group, members });
+    },
+    async open(parameters: string) {
+      if (!decodeGroupParameters(parameters).members.includes(member)) return undefined;
+      await inner.make(numberOf(parameters));
+      return await inner.open(numberOf(parameters));
+    },
+    discard: (parameters) => inner.discard(numberOf(parameters)),
+  };
+}
+
+/**
+ * Tracks whether a node is currently the only one in its cluster. While it is, it writes its logs as fast as a server
+ * that no node can join. The tracker sees each configuration of the node's groups when it is written, before a new
+ * member can act.
+ */
+class SingleNodeTracker {
+  readonly #own: MemberId;
+  #isAlone = true;
+  /** Called once, when the first other node appears and before it can write to a log. */
+  onFirst: () => void = () => undefined;
+
+  constructor(own: MemberId) {
+    this.#own = own;
+  }
+
+  /**
+   * True while the node is alone. Once false, it stays false until the next start, even if all other nodes are removed.
+   */
+  get isAlone(): boolean {
+    return this.#isAlone;
+  }
+
+  /**
+   * Must be called with every configuration in the log of every group. A node that has not joined its group yet has an
+   * empty one.
+   */
+  onConfiguration(configuration: Configuration): void {
+    const members = membersOf(configuration);
+    if (!this.#isAlone || (members.length === 1 && members[0] === this.#own)) return;
+    this.#isAlone = false;
+    this.onFirst();
   }
 }

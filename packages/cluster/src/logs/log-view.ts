@@ -3,6 +3,7 @@
  * position.
  */
 import { isJoint, type MemberId, membersOf } from "@quipu/consensus";
+import { QuipuError } from "@quipu/core";
 import type { ConsensusGroup, GroupEngines, VirtualLog } from "@quipu/log";
 import { groupOf, onlyMemberOf, staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
 
@@ -90,3 +91,23 @@ export class LogView {
     return segment.base - 1 + group.inspect().committed;
   }
 }
+
+const notOpen = (): Promise<never> =>
+  Promise.reject(new QuipuError("OVERLOADED", "the shard is new, and this node has not opened its log yet; retry"));
+
+const log: VirtualLog = {
+  append: notOpen,
+  tail: notOpen,
+  tailNow: () => undefined,
+  read: () => ({ close: () => undefined }),
+  trim: notOpen,
+  chain: () => ({ version: 0, segments: [] }),
+  reconfigure: notOpen,
+  finishSealedChain: notOpen,
+  dropTrimmed: notOpen,
+  wearsOut: () => false,
+  close: () => Promise.resolve(),
+};
+
+/** A placeholder for the log of a split child, until this node has opened the real one. */
+export const unopenedLog: LogView = new LogView(log, { group: () => undefined });

@@ -15,8 +15,10 @@
 import { type Configuration, type MemberId, memberOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
+import { onlyMemberOf } from "../metadata/group-numbers.ts";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
-import { hasOnlyCopy } from "./kept-alone.ts";
+import { chainsIn, metadataKey } from "../metadata/register-names.ts";
+import { decodeState } from "../metadata/registers.ts";
 
 interface StoredVoter {
   /** The member to which the value applies. It says nothing about other members, even earlier ones on the same disk. */
@@ -127,4 +129,24 @@ function decode(value: Uint8Array): StoredVoter {
     throw new QuipuError("STORE_CORRUPT", "whether the node is the only voter does not decode", { cause });
   }
   throw new QuipuError("STORE_CORRUPT", "whether the node is the only voter is not said");
+}
+
+/**
+ * Checks whether a part of a log exists only on the disk of one node, according to the chains in this node's metadata
+ * file.
+ *
+ * Resolves to true if a segment is stored only by `member`, which defaults to this node. Needs neither an open log nor
+ * a quorum. Rejects with LOG_CORRUPT if the file does not decode.
+ */
+export async function hasOnlyCopy(
+  file: MetadataStore,
+  identity: ClusterIdentity,
+  member: MemberId = memberOf(identity.node, identity.generation),
+): Promise<boolean> {
+  const key = metadataKey(identity);
+  const stored = await file.get(key);
+  if (stored === undefined) return false;
+  return [...chainsIn(decodeState(`the register ${key}`, stored.value).registers).values()].some(({ segments }) =>
+    segments.some((segment) => onlyMemberOf(segment) === member),
+  );
 }

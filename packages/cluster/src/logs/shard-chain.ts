@@ -22,11 +22,11 @@ import {
 import type { ClusterFailpoint, SnapshotLink } from "@quipu/shard";
 import {
   firstSegmentOf,
-  initialMembersIn,
-  initialMembersOf,
   type GroupFloors,
   groupOf,
   groupsOf,
+  initialMembersIn,
+  initialMembersOf,
   isClusterEngine,
   metadataGroup,
   shardOfGroup,
@@ -409,4 +409,29 @@ export class ShardChain {
  */
 function engineAbove(startsAfter: number, engine: string): string {
   return startsAfter === 0 || engine === "multi-paxos" ? engine : "raft";
+}
+
+interface LeadsLogOptions {
+  /** This node's member id. */
+  readonly member: MemberId;
+  /** The members of the cluster. */
+  readonly members: readonly MemberId[];
+  readonly view: LogView;
+  readonly chain: Pick<ShardChain, "hasReplica" | "serves">;
+  /** The nodes with a replica, in order of preference. The order matters only if an external service stores the log. */
+  readonly nodes: readonly number[];
+}
+
+/**
+ * Chooses the replica that runs the maintenance tasks of a shard's log, such as moves and splits.
+ *
+ * True if this node runs the log's maintenance: it leads the log's group, or is the log's only member, or is the first
+ * serving replica of a log in an external service.
+ */
+export function leadsLog({ member, members, view, chain, nodes }: LeadsLogOptions): boolean {
+  const { segment, group, segmentMembers } = view;
+  if (segment === undefined || !chain.hasReplica) return false;
+  if (group !== undefined) return group.leadership.role === "leader";
+  if (segmentMembers !== "service") return segmentMembers?.voters.length === 1 && segmentMembers.voters[0] === member;
+  return nodes.find((node) => members.some((each) => nodeOf(each) === node && chain.serves(each))) === nodeOf(member);
 }

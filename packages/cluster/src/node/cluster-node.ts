@@ -31,20 +31,16 @@ import { SplitController } from "../controllers/split-controller.ts";
 import { WallClocks } from "../controllers/wall-clocks.ts";
 import type { Rollback } from "../disk-rollback/rollback-check.ts";
 import type { ShardLogs } from "../logs/cluster-chain.ts";
-import { leadsLog } from "../logs/leads-log.ts";
-import { LogView } from "../logs/log-view.ts";
-import { unopenedLog } from "../logs/unopened-log.ts";
+import { leadsLog } from "../logs/shard-chain.ts";
+import { LogView, unopenedLog } from "../logs/log-view.ts";
 import { metadataGroup } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity } from "../metadata/identity.ts";
 import type { KnownCluster } from "../metadata/known-cluster.ts";
 import { type Placement, replicaNodes, servesFromStart } from "../placement/placement.ts";
 import type { Placements } from "../placement/placements.ts";
-import { RemoteShards } from "../shards/remote-shards.ts";
-import { areLeadersKnown, problemOf, versionsOf, versionsReached } from "../shards/node-logs.ts";
 import { NodeShards } from "../shards/node-shards.ts";
-import type { ClusterMember, ClusterNodeOptions } from "./cluster-node-options.ts";
-import { clusterLogOptions } from "./node-log-options.ts";
-import { shardExtras } from "./shard-extras.ts";
+import { RemoteShards } from "../shards/remote-shards.ts";
+import { clusterLogOptions, type ClusterMember, type ClusterNodeOptions, shardExtras } from "./cluster-node-options.ts";
 
 export interface ClusterNodeStatus {
   readonly member: MemberId;
@@ -586,4 +582,61 @@ function rolledBackWhileServing(text: string): QuipuError {
 /** Returns the engine to which a single node's log switches when other nodes replicate it. */
 function engineOfSeveral(initialEngine: string | undefined): string {
   return initialEngine === "multi-paxos" ? initialEngine : "raft";
+}
+
+// Summaries over the logs of all shards of a node.
+
+/** The logs, by shard. */
+type Logs = ReadonlyMap<number, LogView>;
+
+/** Returns the sum of the logs' chain versions. It grows with each switch of a log. */
+function versionsOf(logs: Logs): number {
+  let sum = 0;
+  for (const { log } of logs.values()) sum += log.chain().version;
+  return sum;
+}
+
+/**
+ * Like {@link versionsOf}, but leaves out shards whose state on this node has not reached the log's current segment.
+ */
+function versionsReached(logs: Logs, shards: Pick<NodeShards, "find"> | undefined): number {
+  let sum = 0;
+  for (const [shard, { log }] of logs) {
+    const { version, segments } = log.chain();
+    const replica = shards?.find(shard);
+    // A replica that has stopped on a record counts too: an operator must be able to remove a lost node before voiding
+    // the command.
+    const applied = replica?.applied?.position ?? (replica?.failure?.position ?? 0) - 1;
+    if (applied >= (segments.at(-1)?.base ?? 1) - 1) sum += version;
+  }
+  return sum;
+}
+
+/**
+ * True if a leader is known for every log that a consensus group stores and that this node serves from its own replica.
+ * For a log without a group on this node, the leader of `metadata` counts.
+ */
+function areLeadersKnown(
+  logs: Logs,
+  shards: Pick<NodeShards, "hasReplica"> | undefined,
+  metadata: ConsensusGroup | undefined,
+): boolean {
+  for (const [shard, log] of logs) {
+    if (shards?.hasReplica(shard) === false) continue;
+    const { leader } = (log.group ?? metadata)?.leadership ?? {};
+    if (leader === undefined && log.members !== undefined) return false;
+  }
+  return true;
+}
+
+/**
+ * Returns the reason why an external service with a log has been unreachable for some time. Undefined if there is no
+ * such service.
+ */
+function problemOf(logs: Logs): string | undefined {
+  for (const { log } of logs.values()) {
+    const problem = log.problem?.();
+    if (problem !== undefined) return problem;
+  }
+  return undefined;
 }

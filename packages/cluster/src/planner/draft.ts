@@ -4,10 +4,39 @@
  * with every step that it adds.
  */
 import { invariant } from "@quipu/core";
-import { type ClusterPicture, type PlannedNode, type PlannedShard, systemShard } from "./cluster-picture.ts";
+import {
+  type ClusterPicture,
+  type PlannedNode,
+  type PlannedShard,
+  type SlotSpan,
+  systemShard,
+} from "./cluster-picture.ts";
 import type { PlannerSettings } from "./planner-settings.ts";
-import type { PlannerStep } from "./steps.ts";
-import { leaderWork, replicaWork, sizeLabel } from "./work.ts";
+
+/** The planner's output. A step may safely be repeated or dropped, because each plan starts from the actual state. */
+export type PlannerStep =
+  /** Places the shard's replicas on exactly these nodes. The first healthy one leads. */
+  | {
+      readonly type: "place";
+      readonly shard: number;
+      readonly nodes: readonly number[];
+      /** The placement that this step replaces. If the placement has changed meanwhile, the step is skipped. */
+      readonly was: readonly number[] | undefined;
+      /** True if the move is only for balance, so that the shard is not moved again soon. */
+      readonly isForBalance: boolean;
+      readonly reason: string;
+    }
+  /** Makes a node that has a replica the shard's leader, by putting it first in the placement. */
+  | { readonly type: "lead"; readonly shard: number; readonly node: number; readonly reason: string }
+  /** Splits these slots off into a new shard on the same nodes. */
+  | { readonly type: "split"; readonly shard: number; readonly slots: readonly SlotSpan[]; readonly reason: string };
+
+export interface Plan {
+  /** The steps: at most one for each shard. */
+  readonly steps: readonly PlannerStep[];
+  /** Notes for operators on what cannot be done at present, or not as configured, and why. */
+  readonly remarks: readonly string[];
+}
 
 /**
  * A node's availability for planning. `well`: healthy. `new`: alive, but not long enough to be given work. `away`:
@@ -186,4 +215,67 @@ function standingOf({ isAlive, sinceMs, isDraining }: PlannedNode, { lostMs, wel
   if (!isAlive) return isDraining || sinceMs >= lostMs ? "lost" : "away";
   if (isDraining) return "draining";
   return sinceMs >= wellMs ? "well" : "new";
+}
+
+// The planner's measure of load ("work"): one number for what a shard costs a node, where 1 is about the capacity of a
+// node of size 1. A constant part makes idle shards count too, and keeps small changes of small loads from causing
+// moves.
+
+/**
+ * The commands per second that a node of size 1 can handle, measured on one core (docs/benchmarks.md). Only the ratios
+ * of these constants matter.
+ */
+const commandsPerNode = 100_000;
+const bytesPerNode = 4 * 1024 ** 3;
+/** The load of an idle shard (heartbeats, checkpoints, a table entry). It equals 1,000 commands/s. */
+const idleWork = 0.01;
+
+/** The largest valid `size` label. Larger values are taken for typing errors. */
+const sizeMax = 1_000;
+
+/** Returns the load of one replica of the shard. Every replica applies every change and stores every key. */
+export function replicaWork({ bytes, commandsPerSecond }: PlannedShard): number {
+  return idleWork + commandsPerSecond / commandsPerNode + bytes / bytesPerNode;
+}
+
+/** Returns the additional load of the shard's leader, which sends every record to the other replicas. */
+export function leaderWork({ commandsPerSecond }: PlannedShard): number {
+  return idleWork + commandsPerSecond / commandsPerNode;
+}
+
+/** Returns the node's `size` label as a number. Undefined if it is missing or invalid. */
+export function sizeLabel({ labels }: PlannedNode): number | undefined {
+  const { size } = labels;
+  const number = Number(size);
+  return size !== undefined && number > 0 && number <= sizeMax ? number : undefined;
+}
+
+// Deterministic helpers for the planner's choices, so that the same cluster always gives the same plan.
+
+/**
+ * Returns the item with the smallest key, comparing keys element by element. The first wins a tie. Undefined if there
+ * are no items.
+ */
+export function smallest<Item>(items: readonly Item[], keyOf: (item: Item) => readonly number[]): Item | undefined {
+  let found: Item | undefined;
+  let least: readonly number[] | undefined;
+  for (const item of items) {
+    const key = keyOf(item);
+    if (least !== undefined && !isLess(key, least)) continue;
+    found = item;
+    least = key;
+  }
+  return found;
+}
+
+function isLess(left: readonly number[], right: readonly number[]): boolean {
+  for (const [index, value] of left.entries()) {
+    const other = right[index] as number;
+    if (value !== other) return value < other;
+  }
+  return false;
+}
+
+export function sum<Item>(items: readonly Item[], valueOf: (item: Item) => number): number {
+  return items.reduce((total, item) => total + valueOf(item), 0);
 }

@@ -2,9 +2,16 @@
  * Plans the leaders of placed shards: moves them off draining nodes, and balances them by load relative to node size.
  * Shards that are on all nodes are not planned here; their leaders are spread by leader-spread.ts.
  */
-import { type Draft, type DraftNode, type DraftShard, isServing, isSettled } from "./draft.ts";
-import { smallest, sum } from "./smallest.ts";
-import { leaderWork } from "./work.ts";
+import {
+  type Draft,
+  type DraftNode,
+  type DraftShard,
+  isServing,
+  isSettled,
+  leaderWork,
+  smallest,
+  sum,
+} from "./draft.ts";
 
 /**
  * The tolerated deviation from the average leader load. It is larger than for replicas, because leading costs less than

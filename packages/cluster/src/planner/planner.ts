@@ -11,13 +11,11 @@
  *   5. balance the leaders over the nodes
  */
 import type { ClusterPicture } from "./cluster-picture.ts";
-import { Draft } from "./draft.ts";
+import { Draft, type Plan, sizeLabel } from "./draft.ts";
 import { planLeaders } from "./leaders.ts";
 import { defaultPlannerSettings, type PlannerSettings } from "./planner-settings.ts";
 import { repairReplicas, spreadReplicas } from "./replicas.ts";
 import { planSplit } from "./splits.ts";
-import type { Plan } from "./steps.ts";
-import { remarkWishes } from "./wishes.ts";
 
 /** Returns the next steps for a cluster. Plans none unless a majority of its nodes is reachable. */
 export function planCluster(picture: ClusterPicture, settings: PlannerSettings = defaultPlannerSettings): Plan {
@@ -33,4 +31,36 @@ export function planCluster(picture: ClusterPicture, settings: PlannerSettings =
   spreadReplicas(draft);
   planLeaders(draft);
   return { steps: draft.steps, remarks: draft.remarks };
+}
+
+/** Adds remarks for operators about settings that the cluster cannot meet, and what the planner does instead. */
+function remarkWishes(draft: Draft, replicas: number): void {
+  const { nodes, remarks } = draft;
+  if (replicas > nodes.length && nodes.length > 1) {
+    remarks.push(
+      `${replicas} replicas are wanted, but the cluster has ${nodes.length} nodes: each shard is on all of them`,
+    );
+  }
+  for (const node of nodes) {
+    const { size } = node.labels;
+    if (size === undefined || sizeLabel(node) !== undefined) continue;
+    remarks.push(`the size of ${node.name} is no number from 0 to 1000: ${JSON.stringify(size)}; it counts as 1`);
+  }
+  remarkLonelyZones(draft);
+}
+
+/**
+ * Warns of zones with a single node. With no more zones than replicas, each zone gets a replica of every shard, so that
+ * node gets them all.
+ */
+function remarkLonelyZones({ nodes, replicas, remarks }: Draft): void {
+  const zones = new Map<string, string[]>();
+  for (const { zone, name } of nodes) {
+    if (zone !== undefined) zones.set(zone, [...(zones.get(zone) ?? []), name]);
+  }
+  if (nodes.length <= replicas || zones.size > replicas || zones.size < 2) return;
+  for (const [zone, [only, ...others]] of zones) {
+    if (others.length > 0) continue;
+    remarks.push(`${only} is the only node in zone ${zone}, so it gets a replica of every shard`);
+  }
 }

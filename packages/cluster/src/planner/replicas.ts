@@ -6,9 +6,17 @@
  * never has fewer than before.
  */
 import { systemShard } from "./cluster-picture.ts";
-import { burden, type Draft, type DraftNode, type DraftShard, isServing, isSettled } from "./draft.ts";
-import { smallest, sum } from "./smallest.ts";
-import { replicaWork } from "./work.ts";
+import {
+  burden,
+  type Draft,
+  type DraftNode,
+  type DraftShard,
+  isServing,
+  isSettled,
+  replicaWork,
+  smallest,
+  sum,
+} from "./draft.ts";
 
 /** The load counts as balanced if every node is within this share of the average. */
 const unevenMin = 0.1;

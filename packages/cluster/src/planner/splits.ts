@@ -9,9 +9,7 @@
  * anyway, and one log is faster.
  */
 import { type SlotSpan, systemShard } from "./cluster-picture.ts";
-import { type Draft, type DraftShard, isSettled } from "./draft.ts";
-import { smallest, sum } from "./smallest.ts";
-import { replicaWork } from "./work.ts";
+import { type Draft, type DraftShard, isSettled, replicaWork, smallest, sum } from "./draft.ts";
 
 /**
  * A shard with more than this share of a node's average load may be split. Nodes can then be balanced to about this

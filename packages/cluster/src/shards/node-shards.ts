@@ -2,21 +2,22 @@
  * The shards of a node: one replica of each shard that is placed here. All share one state store and one writer id.
  * Replicas are added and removed while the node runs.
  */
-import { invariant, type KeyValueStore, QuipuError } from "@quipu/core";
+import { type Clock, invariant, type KeyValueStore, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
 import {
   type BusyKey,
   type BusySlot,
   type ClusterFailpoint,
+  defaultSnapshotSettings,
   GroupCommit,
   hasState,
   isStateRejected,
   isStateStored,
   KeySampler,
-  type ShardHandler,
   removeState,
   Shard,
+  type ShardHandler,
   type ShardOptions,
   type ShardSet,
   ShardStores,
@@ -26,9 +27,8 @@ import {
   type TakenBack,
   type WatchedShards,
 } from "@quipu/shard";
-import type { RemoteShards } from "./remote-shards.ts";
-import { type ArchiveNeeds, KeptLogs } from "./kept-logs.ts";
 import { NodeSplits, type SendAgain } from "./node-splits.ts";
+import type { RemoteShards } from "./remote-shards.ts";
 
 export interface NodeShardsOptions {
   readonly map: ShardMap;
@@ -442,4 +442,81 @@ export function watchedShards(shards: NodeShards, cluster?: string): WatchedShar
     },
     busiestKeys: (countMax) => shards.busiestKeys(countMax),
   };
+}
+
+/**
+ * The checks that an archiver must pass before a segment is dropped or a replica is removed. Both delete records
+ * without a trim.
+ */
+interface ArchiveNeeds {
+  mayDrop(shard: number, upTo: number): boolean;
+  mayLeave(shard: number): boolean;
+}
+
+interface KeptLog {
+  readonly position: number;
+  /** The total size of the records that the replica had applied when the log began to be kept. */
+  readonly recordBytesBefore: number;
+}
+
+/** The time for which a standby cluster may be away, as for a restart, and still continue from its position. */
+const absenceMsMax = 30_000;
+
+/**
+ * Tracks the part of each log that a backup or the archive still has to read.
+ *
+ * Limits the trimming of logs for backups, the archive and standby clusters.
+ */
+class KeptLogs {
+  /**
+   * The number of positions that are kept for standby clusters. While there are any, the logs of new shards are kept
+   * whole too.
+   */
+  #newLately = 0;
+  /** By shard, the lowest position from which a standby cluster has read recently. */
+  readonly #lately = new Map<number, number>();
+  readonly #isArchived: () => boolean;
+  readonly #kept = new Map<number, Set<KeptLog>>();
+
+  /** `isArchived` returns true if an archive needs the logs of new shards from their beginning. */
+  constructor(isArchived: () => boolean) {
+    this.#isArchived = isArchived;
+  }
+
+  /** Keeps the shard's log above `position` until the returned function is called. */
+  add(shard: number, position: number, recordBytesBefore: number): () => void {
+    const kept = { position, recordBytesBefore };
+    const ofShard = this.#kept.get(shard) ?? new Set<KeptLog>();
+    this.#kept.set(shard, ofShard.add(kept));
+    return () => void ofShard.delete(kept);
+  }
+
+  /** Keeps the log above `position` for a while, because a standby cluster is reading from there and will return. */
+  expectAgain(shard: number, position: number, recordBytesBefore: number, clock: Pick<Clock, "setTimer">): void {
+    if (position >= (this.#lately.get(shard) ?? Infinity)) return;
+    this.#lately.set(shard, position);
+    const release = this.add(shard, position, recordBytesBefore);
+    this.#newLately += 1;
+    // After this time, the standby's next request sets a newer position.
+    clock.setTimer(absenceMsMax, () => this.#lately.delete(shard));
+    clock.setTimer(2 * absenceMsMax, () => {
+      release();
+      this.#newLately -= 1;
+    });
+  }
+
+  /**
+   * Returns the position up to which the shard's log may be trimmed. A reader that is too far behind is ignored, and
+   * will find a gap.
+   */
+  limitOf(shard: number, recordBytes: number): number {
+    if ((this.#isArchived() || this.#newLately > 0) && !this.#kept.has(shard))
+      return recordBytes > defaultSnapshotSettings.heldLogBytesMax ? Infinity : 0;
+    let limit = Infinity;
+    for (const { position, recordBytesBefore } of this.#kept.get(shard) ?? []) {
+      const isShort = recordBytes - recordBytesBefore <= defaultSnapshotSettings.heldLogBytesMax;
+      if (isShort) limit = Math.min(limit, position);
+    }
+    return limit;
+  }
 }

@@ -3,7 +3,7 @@ import { SeededRandom } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import { slotCount } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
-import { replicaWork } from "../../src/planner/work.ts";
+import { replicaWork } from "../../src/planner/draft.ts";
 import { fillAtRandom, ToyCluster } from "./toy-cluster.ts";
 
 /** Returns the load of each eligible node, relative to its size, as a share of the average. */

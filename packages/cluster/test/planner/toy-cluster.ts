@@ -6,7 +6,7 @@ import { type Random } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import type { ClusterPicture, PlannedNode, PlannedShard, SlotSpan } from "../../src/planner/cluster-picture.ts";
 import { planCluster } from "../../src/planner/planner.ts";
-import type { Plan, PlannerStep } from "../../src/planner/steps.ts";
+import type { Plan, PlannerStep } from "../../src/planner/draft.ts";
 
 export interface ToyNode extends PlannedNode {
   labels: Record<string, string>;

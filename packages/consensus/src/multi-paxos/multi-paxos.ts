@@ -4,6 +4,7 @@
  * 2), election and rounds, reads, transfer. docs/design/consensus.md#multi-paxos explains the design.
  */
 import { invariant, unreachable } from "@quipu/core";
+import { sameConfiguration } from "../configuration.ts";
 import type {
   ConsensusCore,
   CoreOptions,
@@ -15,18 +16,25 @@ import type {
   RequestId,
   Role,
 } from "../contract.ts";
-import { sameConfiguration } from "../configuration.ts";
 import { moved } from "../entries.ts";
 import type { LogIndex, MemberId, Term } from "../quantities.ts";
 import { installed, onAccept, onChosen, onHeartbeat, onPrepare, onSnapshotNeeded } from "./acceptor.ts";
 import { ballotLeapMax } from "./ballot.ts";
+import type { MultiPaxosFailpoint } from "./failpoint.ts";
 import { countOwn, onAccepted, onHeartbeatReply, onPeerUnreachable, propose, seal, tickLeader } from "./leader.ts";
 import type { PaxosMessage } from "./messages.ts";
-import type { MultiPaxosFailpoint } from "./failpoint.ts";
-import { concludePhase1, onPromised, onRejected, onTakeOver, takeOver, tickCandidate } from "./proposer.ts";
+import {
+  campaign,
+  concludePhase1,
+  isStuck,
+  onPromised,
+  onRejected,
+  onTakeOver,
+  takeOver,
+  tickCandidate,
+} from "./proposer.ts";
 import { readBarrier } from "./reads.ts";
 import type { Leader } from "./role.ts";
-import { tickElection } from "./rounds.ts";
 import type { MultiPaxosSettings } from "./settings.ts";
 import { PaxosState } from "./state.ts";
 import { startTransfer } from "./transfer.ts";
@@ -259,5 +267,49 @@ function highestBallot(message: PaxosMessage): number {
       return Math.max(message.ballot, message.promised);
     default:
       return message.ballot;
+  }
+}
+
+/** The number of rounds without a quorum after which a proposer steps down. A single round may be an accident. */
+const lonelyRoundsMax = 2;
+
+/** Handles the end of an election round. */
+function tickElection(state: PaxosState): void {
+  const { election, role } = state;
+  if (role.role === "follower" && role.leader !== undefined) {
+    role.silentTicks += 1;
+    if (role.silentTicks >= state.settings.electionTicks) state.becomeFollower(undefined);
+  }
+  if (!state.isVoter) return;
+  // The only voter has no one to ask.
+  if (state.voters.length === 1 && role.role === "follower") {
+    campaign(state);
+    return;
+  }
+  if (election.tick()) endRound(state);
+}
+
+function endRound(state: PaxosState): void {
+  const { election, quorums } = state;
+  if (state.role.role === "candidate" && isStuck(state.role)) {
+    // While this member is happy, no other member takes over.
+    election.rest();
+    state.becomeFollower(undefined);
+  }
+  const { role } = state;
+  const isProposing = role.role !== "follower";
+  const needed = role.role === "leader" ? quorums.phase2 : quorums.phase1;
+  const { takesOver, lonelyRounds } = election.endRound(isProposing, needed, quorums.phase1);
+  if (role.role === "leader") {
+    for (const progress of role.progress.values()) progress.active = false;
+  }
+  if (takesOver) {
+    campaign(state);
+  } else if (isProposing && lonelyRounds >= lonelyRoundsMax) {
+    // A leader without a quorum must not accept proposals that cannot be chosen.
+    state.becomeFollower(undefined);
+  }
+  for (const to of state.voters) {
+    if (to !== state.member) state.send(to, { type: "electionRequest", round: election.round });
   }
 }

@@ -10,10 +10,9 @@ import { Outbox } from "../outbox.ts";
 import type { LogIndex, MemberId, Term } from "../quantities.ts";
 import { noBallot, ordinalsMax, proposerOf } from "./ballot.ts";
 import { Election } from "./election.ts";
+import type { MultiPaxosFailpoint } from "./failpoint.ts";
 import { PaxosLog } from "./log.ts";
 import type { AcceptedBallot, PaxosMessage } from "./messages.ts";
-import type { MultiPaxosFailpoint } from "./failpoint.ts";
-import { type Quorums, quorumsOf } from "./quorums.ts";
 import type { RoleState } from "./role.ts";
 import { checkSettings, type MultiPaxosSettings } from "./settings.ts";
 
@@ -340,4 +339,26 @@ export class PaxosState {
       ...(this.#delivered > 0 ? { chosen: this.#delivered } : {}),
     };
   }
+}
+
+interface Quorums {
+  readonly phase1: number;
+  readonly phase2: number;
+}
+
+/**
+ * Flexible quorums (Howard, Malkhi and Spiegelman 2016): it is enough that every phase-1 quorum overlaps every phase-2
+ * quorum.
+ */
+export function quorumsOf(voters: readonly MemberId[], settings: MultiPaxosSettings): Quorums {
+  const size = voters.length;
+  const majority = Math.floor(size / 2) + 1;
+  const phase1 = settings.phase1Quorum === 0 ? majority : settings.phase1Quorum;
+  const phase2 = settings.phase2Quorum === 0 ? majority : settings.phase2Quorum;
+  if (size === 0) return { phase1, phase2 };
+  invariant(
+    phase1 <= size && phase2 <= size && phase1 + phase2 > size,
+    `quorums of ${phase1} and ${phase2} among ${size} voters may not overlap`,
+  );
+  return { phase1, phase2 };
 }

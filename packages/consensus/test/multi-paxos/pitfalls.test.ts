@@ -4,7 +4,7 @@
  */
 import { logIndex, memberId, type MultiPaxosFailpoint, term } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
-import { quorumsOf } from "../../src/multi-paxos/quorums.ts";
+import { quorumsOf } from "../../src/multi-paxos/state.ts";
 import { defaultMultiPaxosSettings } from "../../src/multi-paxos/settings.ts";
 import { bootstrapState } from "../cluster.ts";
 import { deliveredTexts, elect, leaderOf, newCluster, type PaxosCluster, propose, run } from "./cluster.ts";

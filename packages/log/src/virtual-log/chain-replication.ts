@@ -1,9 +1,8 @@
 /** The replication of a virtual log for the members of a cluster, independent of the engines of its segments. */
 import { type Configuration, emptyConfiguration } from "@quipu/consensus";
-import { type Lsn, lsn, QuipuError } from "@quipu/core";
-import type { LogReplication } from "../loglet.ts";
+import { ByteReader, ByteWriter, DecodeError, type Lsn, lsn, QuipuError } from "@quipu/core";
+import type { LogletName, LogReplication } from "../loglet.ts";
 import type { ChainMembers } from "./chain-members.ts";
-import { decodeLogWords, encodeLogWords } from "./log-words.ts";
 import type { OpenSegment } from "./open-segment.ts";
 
 export interface ChainReplicationOptions {
@@ -84,4 +83,43 @@ function unlessTemporary(error: unknown): void {
   const isTemporary =
     error instanceof QuipuError && ["OVERLOADED", "NOQUORUM", "LOG_APPEND_UNKNOWN"].includes(error.code);
   if (!isTemporary) throw error;
+}
+
+const format = 2;
+
+/**
+ * Describes how a virtual log continues above a state: the segment, and the data of that segment's engine. Stored
+ * beside states and in snapshots, so the first byte is a format number.
+ *
+ * Layout: u8 format, engine and parameters of the segment (length and UTF-8), the engine's data (length and bytes).
+ */
+interface LogWords extends LogletName {
+  readonly words: Uint8Array;
+}
+
+export function encodeLogWords({ engine, parameters, words }: LogWords): Uint8Array {
+  const encoder = new TextEncoder();
+  const writer = new ByteWriter();
+  writer.u8(format);
+  writer.bytesWithLength(encoder.encode(engine));
+  writer.bytesWithLength(encoder.encode(parameters));
+  writer.bytesWithLength(words);
+  return writer.copy();
+}
+
+/** Decodes the result of {@link encodeLogWords}. Returns undefined if the bytes are invalid. */
+export function decodeLogWords(bytes: Uint8Array): LogWords | undefined {
+  const reader = new ByteReader();
+  reader.reset(bytes);
+  const decoder = new TextDecoder("utf8", { fatal: true });
+  try {
+    if (reader.u8() !== format) return undefined;
+    const engine = decoder.decode(reader.bytes());
+    const parameters = decoder.decode(reader.bytes());
+    const words = reader.bytes().slice();
+    return reader.remaining === 0 ? { engine, parameters, words } : undefined;
+  } catch (error) {
+    if (error instanceof DecodeError || error instanceof TypeError) return undefined;
+    throw error;
+  }
 }

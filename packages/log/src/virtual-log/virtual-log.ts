@@ -6,7 +6,6 @@
  * section 4). After the announcement any node can complete the switch, and all arrive at the same chain; so a node that
  * fails midway blocks no other. Appends wait from the seal until this node has adopted the new chain.
  */
-import type { VirtualLogOptions } from "./options.ts";
 import { invariant, lsn, type Lsn, QuipuError } from "@quipu/core";
 import type {
   Appended,
@@ -17,15 +16,39 @@ import type {
   LogletEngine,
   LogletName,
   LogReplication,
+  MetadataStore,
+  Register,
   Subscription,
   Tail,
   VirtualLog,
 } from "../loglet.ts";
-import { announced, decodeChain, encodeChain, extended, isNamed, nameOf, without } from "./chain.ts";
-import { ChainReplication } from "./chain-replication.ts";
+import { announced, bootstrappedChain, decodeChain, encodeChain, extended, isNamed, nameOf, without } from "./chain.ts";
+import type { ChainMembers } from "./chain-members.ts";
 import { ChainReader } from "./chain-reader.ts";
+import { ChainReplication } from "./chain-replication.ts";
+import type { VirtualLogFailpoint } from "./failpoint.ts";
 import { OpenSegment } from "./open-segment.ts";
-import { found, load, unlessBroken } from "./stored-chain.ts";
+
+/** The ports and settings of a virtual log. */
+export interface VirtualLogOptions {
+  readonly metadata: MetadataStore;
+  /** The register that holds the chain. */
+  readonly key: string;
+  readonly engines: Readonly<Record<string, LogletEngine>>;
+  /** Engine of the first segment, if there is no chain yet. */
+  readonly initialEngine: string;
+  /**
+   * For a log that several nodes bootstrap: the first segment, which is the same on all of them and needs no `prepare`.
+   * With "waits", other nodes bootstrap the log, and this one waits until they have.
+   */
+  readonly bootstrap?: LogletName | "waits";
+  /** Set if the members of a cluster store the log, whatever its engines. */
+  readonly members?: ChainMembers;
+  /** Called when this node has adopted a new chain. */
+  readonly onChain?: (chain: Chain) => void;
+  /** Tests only. */
+  readonly failpoint?: VirtualLogFailpoint;
+}
 
 /**
  * Maximum number of seals that one call follows. More mean that the chain cannot be completed, and the caller should
@@ -503,4 +526,51 @@ class ChainedLog implements VirtualLog {
     if (engine === undefined) throw new QuipuError("INVALID_CONFIGURATION", `there is no log engine "${name}"`);
     return engine;
   }
+}
+
+// Loads the chain of a virtual log from its metadata store, or creates it.
+
+/** Loads the newest chain. Returns undefined if the log has not been bootstrapped yet. */
+async function load({ metadata, key }: VirtualLogOptions): Promise<Chain | undefined> {
+  const stored = await metadata.get(key);
+  return stored === undefined ? undefined : decodeChain(key, stored.version, stored.value);
+}
+
+/** Creates the first chain of a log. If several nodes do, the first one wins. */
+export async function found(options: VirtualLogOptions): Promise<Chain> {
+  const { metadata, key, engines, initialEngine, bootstrap } = options;
+  if (bootstrap === "waits") return decodeStored(key, await appears(metadata, key));
+  const engine = engines[initialEngine];
+  if (engine === undefined) throw new QuipuError("INVALID_CONFIGURATION", `there is no log engine "${initialEngine}"`);
+  const first = bootstrap ?? { engine: initialEngine, parameters: await engine.prepare() };
+  const chain = bootstrappedChain(lsn(1), first);
+  if (await metadata.compareAndSet(key, 0, encodeChain(chain))) return chain;
+  const stored = await load(options);
+  invariant(stored !== undefined, `the chain ${key} is missing`);
+  // A metadata store may report its own change as another writer's. So check the chain itself.
+  if (bootstrap === undefined && !isNamed(stored, first)) await engine.discard(first.parameters);
+  return stored;
+}
+
+/** Resolves when other nodes have bootstrapped the log and this node knows its chain. */
+function appears(metadata: MetadataStore, key: string): Promise<Register> {
+  return new Promise((resolve) => {
+    const look = (): void => {
+      const known = metadata.known?.(key);
+      if (known === undefined) return;
+      subscription?.close();
+      resolve(known);
+    };
+    const subscription = metadata.watch?.(look);
+    look();
+  });
+}
+
+function decodeStored(key: string, { version, value }: Register): Chain {
+  return decodeChain(key, version, value);
+}
+
+/** Ignores a QuipuError, after which the caller retries later. Rethrows anything else, such as a broken invariant. */
+function unlessBroken(error: unknown): void {
+  if (!(error instanceof QuipuError)) throw error;
 }

@@ -35,7 +35,7 @@ export interface Recovered {
   readonly unused: UnusedSegment | undefined;
   readonly lastFrameNumber: number;
   readonly lastFrameChecksum: number;
-  /** The last frame as it is on disk, if it is not known to have been synced (found-end.ts). */
+  /** The last frame as it is on disk, if it is not known to have been synced (see `openActive`). */
   readonly unprovenFrame: Uint8Array | undefined;
   /** Size of a torn frame in the active segment, which must be zeroed before the next commit. */
   readonly tornBytes: number;

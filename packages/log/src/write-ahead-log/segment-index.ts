@@ -4,7 +4,7 @@
  * A suffix of the log may be replaced, so a segment can hold several records with the same index; the last one written
  * is live. A *run* is a sequence of live records without overwritten ones in between: replacing a suffix cuts the runs
  * before it, and the new records begin a new run. In the frame where a run begins, overwritten records with the same
- * indexes may precede the live ones; after that frame there are none (record-collector.ts).
+ * indexes may precede the live ones; after that frame there are none (see `RecordCollector`).
  */
 /** A run gets a way-point after this many bytes. This limits how much a read scans before it reaches its record. */
 const wayPointEveryBytes = 64 * 1024;

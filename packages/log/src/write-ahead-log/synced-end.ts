@@ -72,7 +72,7 @@ export class SyncedEndFile {
     const [first, second] = await readSlots(file);
     const isFirstNewer = (first?.frameNumber ?? 0) > (second?.frameNumber ?? 0);
     const opened = new SyncedEndFile(file, clock, isFirstNewer ? 0 : 1);
-    // The newer slot may only be in the page cache (found-end.ts), and the older one is overwritten next. So sync
+    // The newer slot may only be in the page cache (see `openActive`), and the older one is overwritten next. So sync
     // first.
     const newer = isFirstNewer ? first : second;
     if (newer !== undefined) {

@@ -4,13 +4,12 @@
  * Group commit: writes that are queued while a frame is being synced form the next frame, with one write and one sync.
  * At most one frame is ever unsynced; recovery relies on it.
  */
+import { crc32 } from "node:zlib";
 import { type Disk, type DiskFile, invariant, QuipuError, type Random } from "@quipu/core";
-import { FrameBuilder } from "./frame-builder.ts";
-import { frameKind } from "./format.ts";
-import type { GroupWrite } from "./group-write.ts";
-import type { LogTables } from "./log-tables.ts";
 import type { LogFailpoint } from "./failpoint.ts";
-import { writeWithFailpoint } from "./failpoint-write.ts";
+import { entryKind, frameHeaderBytes, frameKind, type GroupWrite, sectorBytes, writeFrameHeader } from "./format.ts";
+import { FrameBuilder } from "./frame-builder.ts";
+import type { GroupState, LogTables } from "./log-tables.ts";
 import {
   checkLimits,
   reserveBytes,
@@ -19,14 +18,11 @@ import {
   type WriteAheadLogOptions,
 } from "./options.ts";
 import { recover, type Recovered } from "./recovery.ts";
-import { openActive } from "./found-end.ts";
-import { diskFull, ensureDirectory, type Segment, writeAllAndSync } from "./segment.ts";
-import { addGroups } from "./segment-head.ts";
+import { diskFull, ensureDirectory, type Segment, segmentPath, writeAllAndSync } from "./segment.ts";
 import { SegmentIndex } from "./segment-index.ts";
-import { removeUnneeded } from "./segment-removal.ts";
-import { SyncedEndFile } from "./synced-end.ts";
 import { makePreparer, type PreparedSegment, type SegmentPreparer } from "./segment-preparer.ts";
 import { readGroups, readRecords } from "./segment-reader.ts";
+import { SyncedEndFile } from "./synced-end.ts";
 import {
   addEntries,
   appendOf,
@@ -505,5 +501,126 @@ export class WriteAheadLog {
     } catch (error) {
       this.fail(error);
     }
+  }
+}
+
+const noPayload = new Uint8Array(0);
+
+/**
+ * The first frame of a segment: everything that a start must know about the groups once earlier segments are removed.
+ */
+function addGroups(head: FrameBuilder, groups: ReadonlyMap<number, GroupState>): void {
+  for (const [group, { firstIndex, nextIndex, hardState }] of groups) {
+    head.add(entryKind.firstIndex, group, firstIndex, noPayload);
+    head.add(entryKind.nextIndex, group, nextIndex, noPayload);
+    if (hardState !== undefined) head.add(entryKind.hardState, group, 0, hardState);
+  }
+}
+
+/**
+ * Removes the oldest segments once no group needs anything in them.
+ *
+ * Removes unneeded segments, oldest first. Never removes the last one, which is being written.
+ */
+async function removeUnneeded(disk: Disk, directory: string, tables: LogTables, onRemoved: () => void): Promise<void> {
+  for (;;) {
+    const { segments } = tables;
+    const oldest = segments[0];
+    if (oldest === undefined || segments.length === 1) return;
+    if (tables.neededBy(oldest).length > 0) return;
+    segments.shift();
+    await disk.remove(segmentPath(directory, oldest.number));
+    // Sync after each removal: if two names were removed and only the later removal reached the disk, a gap would
+    // remain.
+    await disk.syncDirectory(directory);
+    onRemoved();
+  }
+}
+
+/**
+ * Makes the end of the log, as found at start, durable before anything relies on it.
+ *
+ * A start reads through the page cache, which may return bytes that are not on the disk: those of a process that was
+ * killed before its sync returned, and those whose sync failed. After a failed sync the kernel marks the pages as clean
+ * (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020), so another sync writes nothing and
+ * succeeds, and the next power failure loses the bytes. Only writing the bytes again ensures that they reach the disk.
+ *
+ * This concerns every byte written since the last successful sync. At most one frame is unsynced at any time, so these
+ * are the last frame, or the sectors of a torn frame that an earlier start wiped. Nothing before the last frame needs
+ * to be written again.
+ *
+ * Opens the segment that new frames are appended to. Its whole content is on disk when this resolves.
+ */
+async function openActive(
+  disk: Disk,
+  segment: Segment,
+  recovered: Recovered,
+  failpoint: LogFailpoint | undefined,
+): Promise<DiskFile> {
+  const file = await disk.open(segment.path, { create: "no" });
+  if (failpoint === "found-end-only-synced") await file.sync();
+  else if (recovered.tornBytes > 0) await wipeTorn(file, segment, recovered);
+  else await writeAgain(file, segment, recovered.unprovenFrame);
+  return file;
+}
+
+/**
+ * Rewrites the last frame, unless it is known to have been synced, and the sector after it, which {@link wipeTorn}
+ * wipes last.
+ */
+async function writeAgain(file: DiskFile, segment: Segment, frame: Uint8Array = new Uint8Array()): Promise<void> {
+  const { path, endPosition, sizeBytes } = segment;
+  const bytes = new Uint8Array(frame.length + (endPosition < sizeBytes ? sectorBytes : 0));
+  bytes.set(frame);
+  if (bytes.length > 0) await writeAllAndSync(file, path, bytes, endPosition - frame.length);
+}
+
+/**
+ * Zeroes the sectors of a torn frame: otherwise they could mix with those of the next frame, if that is torn too. The
+ * first sector is wiped last: until all others are zero on disk, it holds the header of a frame as long as the torn
+ * one. So if a sync fails here, the next start finds a torn frame again, or only has to wipe one sector again.
+ */
+async function wipeTorn(file: DiskFile, segment: Segment, recovered: Recovered): Promise<void> {
+  const { path, endPosition, sizeBytes, salt } = segment;
+  const { tornBytes } = recovered;
+  if (tornBytes > sectorBytes) {
+    const bytes = new Uint8Array(tornBytes);
+    writeFrameHeader(bytes, new DataView(bytes.buffer), 0, {
+      kind: frameKind.entries,
+      lengthBytes: tornBytes,
+      number: recovered.lastFrameNumber + 1,
+      previousChecksum: recovered.lastFrameChecksum,
+      salt,
+      mask: 0,
+      // The checksum of another body, so that this frame is never valid.
+      bodyChecksum: ~crc32(bytes.subarray(frameHeaderBytes)) >>> 0,
+      segmentBytes: sizeBytes,
+    });
+    await writeAllAndSync(file, path, bytes, endPosition);
+  }
+  await writeAllAndSync(file, path, new Uint8Array(sectorBytes), endPosition);
+}
+
+/**
+ * Tests only: faulty writes for failpoints that break the rules of a commit.
+ *
+ * Like `writeAllAndSync`, but with the failpoint's bug.
+ */
+async function writeWithFailpoint(
+  failpoint: LogFailpoint,
+  file: DiskFile,
+  path: string,
+  bytes: Uint8Array,
+  position: number,
+): Promise<void> {
+  if (failpoint === "acknowledge-before-sync") {
+    for (let at = 0; at < bytes.length;) at += await file.write(bytes.subarray(at), position + at);
+    return;
+  }
+  try {
+    await writeAllAndSync(file, path, bytes, position);
+  } catch (error) {
+    if (failpoint !== "fsync-error-retried") throw error;
+    await file.sync();
   }
 }

@@ -1,8 +1,10 @@
 /** All connections that other nodes opened: unauthenticated ones, and one link for each node name. */
 import type { Socket } from "node:net";
-import { IncomingLink, type IncomingOwner } from "./incoming-link.ts";
+import { decodeHello, encodeHello, type LinkHello, linkKind } from "@quipu/protocol";
+import { agreeVersion, isProof, printable, proofOf, type Transcript } from "./handshake.ts";
 import type { LinkContext } from "./link-context.ts";
-import { linkKind } from "@quipu/protocol";
+import { PeerConnection } from "./peer-connection.ts";
+import { bindingOf } from "./tls.ts";
 
 export class IncomingLinks {
   readonly #owner: IncomingOwner;
@@ -73,5 +75,93 @@ export class IncomingLinks {
     this.#unauthenticated.delete(link);
     const name = link.hello?.name;
     if (name !== undefined && this.#byName.get(name) === link) this.#byName.delete(name);
+  }
+}
+
+interface IncomingOwner extends LinkContext {
+  /**
+   * Called for a node that is authenticated and that {@link LinkContext.refusalOf} accepts. Returns a reason to refuse
+   * it anyway, or undefined.
+   */
+  admitIncoming(link: IncomingLink): string | undefined;
+  incomingClosed(link: IncomingLink): void;
+}
+
+/** A connection that another node opened: authenticates the node, and receives its frames. */
+class IncomingLink {
+  readonly connection: PeerConnection;
+  readonly address: string;
+  /** The identity that the other side claims; verified only once the link is open. */
+  hello: LinkHello | undefined;
+  readonly #owner: IncomingOwner;
+  readonly #own: LinkHello;
+  #transcript: Transcript | undefined;
+
+  constructor(socket: Socket, owner: IncomingOwner) {
+    this.#owner = owner;
+    this.#own = owner.newHello();
+    this.address = socket.remoteAddress ?? "unknown address";
+    this.connection = new PeerConnection(socket, owner, {
+      onFrame: (kind, payload) => this.#onFrame(kind, payload),
+      onFault: (reason) => this.refuse(reason),
+      onClosed: () => owner.incomingClosed(this),
+    });
+  }
+
+  /** Closes the connection, logs the reason, and sends it to the other side. */
+  refuse(reason: string): void {
+    const name = this.hello?.name;
+    this.#owner.refusals.warn("refused a node", { address: this.address, name, reason: printable(reason) });
+    this.connection.refuse(reason);
+  }
+
+  #onFrame(kind: number, payload: Uint8Array): void {
+    switch (kind) {
+      case linkKind.hello:
+        return this.#onHello(payload);
+      case linkKind.proof:
+        return this.#onProof(payload);
+      case linkKind.datagram: {
+        const isGood = this.#owner.onDatagram(this.hello?.member ?? 0, payload);
+        return isGood ? undefined : this.refuse("sent a datagram with a wrong checksum");
+      }
+      case linkKind.control: {
+        const fault = this.#owner.onControl(this.hello?.name ?? "", payload);
+        return fault === undefined ? undefined : this.refuse(`sent ${fault}`);
+      }
+      case linkKind.refusal:
+      case linkKind.renewal:
+        return this.connection.end("the other node closed the link");
+      default:
+        return this.refuse(`sent a frame of kind ${kind} that only an acceptor sends`);
+    }
+  }
+
+  #onHello(payload: Uint8Array): void {
+    if (this.hello !== undefined) return this.refuse("sent a second hello");
+    const hello = decodeHello(payload);
+    if (hello === undefined) return this.refuse("sent an invalid hello");
+    this.hello = hello;
+    const acceptorHello = encodeHello(this.#own);
+    this.connection.post(linkKind.hello, acceptorHello);
+    const version = agreeVersion(this.#own, hello);
+    if (typeof version === "string") return this.refuse(version);
+    this.connection.speak(version);
+    const binding = bindingOf(this.connection.socket);
+    this.#transcript = { diallerHello: payload, acceptorHello, binding };
+  }
+
+  #onProof(payload: Uint8Array): void {
+    const { hello } = this;
+    const transcript = this.#transcript;
+    if (hello === undefined || transcript === undefined) return this.refuse("sent a proof before a hello");
+    if (!isProof(payload, "dialler", this.#owner.secret, transcript)) {
+      return this.refuse(`wrong cluster secret: ${hello.name} and ${this.#own.name} have different ones`);
+    }
+    this.connection.post(linkKind.proof, proofOf("acceptor", this.#owner.secret, transcript));
+    const refusal = this.#owner.refusalOf(this.#own, hello) ?? this.#owner.admitIncoming(this);
+    if (refusal !== undefined) return this.refuse(refusal);
+    this.connection.post(linkKind.welcome);
+    this.connection.open(this.#owner.trafficOf(hello.name));
   }
 }

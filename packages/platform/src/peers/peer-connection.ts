@@ -3,7 +3,7 @@
  * reason why it ended.
  */
 import type { Socket } from "node:net";
-import type { Clock, Traffic } from "@quipu/core";
+import { type Clock, invariant, type Traffic } from "@quipu/core";
 import {
   encodeUtf8,
   hasCheckedHeaders,
@@ -11,9 +11,8 @@ import {
   linkHeaderBytes,
   linkKind,
   refusalBytesMax,
+  writeLinkHeader,
 } from "@quipu/protocol";
-import type { Flusher } from "./flusher.ts";
-import { FrameBatch } from "./frame-batch.ts";
 import { goodbyeMs, type PeerSettings } from "./limits.ts";
 import { beginsTls, describeFailure, onlyOtherUsesTls } from "./tls.ts";
 
@@ -213,4 +212,128 @@ export class PeerConnection {
 
 export function newTraffic(): Traffic {
   return { bytesSent: 0, bytesReceived: 0, framesSent: 0, framesReceived: 0, framesDropped: 0 };
+}
+
+/** Payloads up to this size are copied next to their headers. A larger payload gets its own buffer in the write. */
+const copiedBytesMax = 8 * 1024;
+
+/**
+ * Frames that are sent together. All frames that a callback sends to one node (heartbeats of all groups, entries,
+ * acknowledgements) become one write, and usually one packet.
+ */
+class FrameBatch {
+  readonly #kinds: number[] = [];
+  readonly #payloads: Uint8Array[] = [];
+  #copiedBytes = 0;
+  #bytes = 0;
+  /** True if the headers of new frames have a checksum. May change only while the batch is empty. */
+  #isChecked = false;
+
+  get isChecked(): boolean {
+    return this.#isChecked;
+  }
+
+  set isChecked(isChecked: boolean) {
+    invariant(this.#kinds.length === 0, `${this.#kinds.length} frames wait with other headers`);
+    this.#isChecked = isChecked;
+  }
+
+  /** Size of all frames since the last write, including headers. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  add(kind: number, payload: Uint8Array): void {
+    this.#kinds.push(kind);
+    this.#payloads.push(payload);
+    const headerBytes = linkHeaderBytes(this.#isChecked);
+    this.#copiedBytes += headerBytes + (payload.length <= copiedBytesMax ? payload.length : 0);
+    this.#bytes += headerBytes + payload.length;
+  }
+
+  /** Writes all frames at once. The socket owns their payloads from then on. */
+  writeTo(socket: Socket): void {
+    const count = this.#kinds.length;
+    if (count === 0) return;
+    const headerBytes = linkHeaderBytes(this.#isChecked);
+    const copied = Buffer.allocUnsafe(this.#copiedBytes);
+    // A corked socket sends several buffers in one system call.
+    if (this.#bytes > this.#copiedBytes) socket.cork();
+    let start = 0;
+    let end = 0;
+    for (let index = 0; index < count; index++) {
+      const payload = this.#payloads[index] as Uint8Array;
+      writeLinkHeader(copied, end, payload.length, this.#kinds[index] as number, this.#isChecked);
+      end += headerBytes;
+      if (payload.length <= copiedBytesMax) {
+        copied.set(payload, end);
+        end += payload.length;
+      } else {
+        socket.write(copied.subarray(start, end));
+        socket.write(payload);
+        start = end;
+      }
+    }
+    if (start < end) socket.write(start === 0 ? copied : copied.subarray(start, end));
+    if (this.#bytes > this.#copiedBytes) socket.uncork();
+    this.clear();
+  }
+
+  clear(): void {
+    this.#kinds.length = 0;
+    this.#payloads.length = 0;
+    this.#copiedBytes = 0;
+    this.#bytes = 0;
+  }
+}
+
+/**
+ * Decides when batches of frames are written: one write for each node and turn of the event loop, and another one for
+ * what a completed sync triggers.
+ *
+ * Frames sent while incoming frames are processed wait for the end of the turn, when all readable sockets have been
+ * read. All other frames leave right after the callback that sent them, before any work that this callback started.
+ * This matters because the write-ahead log syncs on the event loop, in a microtask after the callback that appended:
+ * frames sent there must leave before the sync, or every follower would wait for the leader's disk.
+ *
+ * After a callback, Node.js runs ticks before microtasks; after a microtask, it runs the next microtasks in order. So a
+ * flush is scheduled as both, and the first one writes. Waiting for the end of the turn does not delay frames either,
+ * because the log of a cluster also waits for it before it syncs (`gather` in node-wal.ts).
+ */
+export class Flusher {
+  readonly #clock: Pick<Clock, "endOfTurn">;
+  readonly #waiting: { flush(): void }[] = [];
+  #isScheduled = false;
+  #isReading = false;
+  readonly #flush = (): void => {
+    this.#isScheduled = false;
+    for (let next = this.#waiting.pop(); next !== undefined; next = this.#waiting.pop()) next.flush();
+  };
+
+  constructor(clock: Pick<Clock, "endOfTurn">) {
+    this.#clock = clock;
+  }
+
+  /** Frames have arrived; more may be readable on other sockets. */
+  reading(): void {
+    if (this.#isReading) return;
+    this.#isReading = true;
+    this.#clock.endOfTurn(() => {
+      this.#isReading = false;
+      // Flush after all other callbacks at the end of the turn have sent their frames.
+      this.#schedule();
+    });
+  }
+
+  soon(batch: { flush(): void }): void {
+    this.#waiting.push(batch);
+    if (!this.#isReading) this.#schedule();
+  }
+
+  #schedule(): void {
+    if (this.#isScheduled || this.#waiting.length === 0) return;
+    this.#isScheduled = true;
+    process.nextTick(this.#flush);
+    queueMicrotask(this.#flush);
+  }
 }

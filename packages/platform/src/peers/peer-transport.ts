@@ -32,7 +32,6 @@ import { descriptorLimit } from "../connections/client-slots.ts";
 import { UnauthenticatedConnections } from "../connections/unauthenticated.ts";
 import { listenFailure } from "../process/listen-failure.ts";
 import type { Log } from "../process/log.ts";
-import { Flusher } from "./flusher.ts";
 import { mismatchOf } from "./handshake.ts";
 import { IncomingLinks } from "./incoming-links.ts";
 import {
@@ -43,10 +42,9 @@ import {
   type PeerSettings,
   secretBytesMin,
 } from "./limits.ts";
-import type { LinkContext } from "./link-context.ts";
+import { type LinkContext, RefusalLog } from "./link-context.ts";
 import { OutgoingLink, type OutgoingOwner } from "./outgoing-link.ts";
-import { newTraffic } from "./peer-connection.ts";
-import { RefusalLog } from "./refusal-log.ts";
+import { Flusher, newTraffic } from "./peer-connection.ts";
 import { createPeerServer, describeFailure, type PeerTlsSettings } from "./tls.ts";
 
 export type { PeerTlsSettings } from "./tls.ts";

@@ -180,7 +180,7 @@ function refusalText({ name }: User, forbidden: ForbiddenKey | undefined): strin
 
 /**
  * True for commands on a hold. They do not name the counters that they change, so the state machine checks those
- * (holds/writable.ts).
+ * (holds/commands.ts).
  */
 function isOnHold(operation: Operation): operation is HoldOperation {
   const { type } = operation;

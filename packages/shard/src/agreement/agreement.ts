@@ -2,12 +2,11 @@
  * Checks that the replicas of a shard have equal states, and raises the feature level when all of them support a higher
  * one.
  */
-import { type MemberId, nodeOf } from "@quipu/consensus";
-import type { CounterMachine } from "@quipu/state";
+import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { type CounterMachine, firstFeatureLevel } from "@quipu/state";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import type { SnapshotLink } from "../snapshot/settings.ts";
 import { type ComparisonOptions, type DivergenceReport, StateComparison } from "./comparison.ts";
-import { FeatureLevels } from "./feature-levels.ts";
 import type { Difference } from "./recent-hashes.ts";
 
 export type { DivergenceReport } from "./comparison.ts";
@@ -137,5 +136,34 @@ export class Agreement {
     if (configuration === undefined || machine === undefined) return undefined;
     const level = Math.min(this.#levels.common(configuration), machine.featureLevelMax);
     return level > machine.featureLevel ? level : undefined;
+  }
+}
+
+/** Twice the maximum size of a configuration, because members change. */
+const membersRemembered = 64;
+
+/**
+ * The feature levels that the members of a cluster support, as far as this node knows
+ * (docs/design/state-machine.md#feature-levels).
+ */
+class FeatureLevels {
+  readonly #supported: Map<MemberId, number> = new Map();
+
+  /**
+   * Records that `member` understands records up to `level`. The last value counts, because a node may return to an
+   * older version.
+   */
+  supports(member: MemberId, level: number): void {
+    this.#supported.delete(member);
+    this.#supported.set(member, level);
+    const [oldest] = this.#supported.keys();
+    if (this.#supported.size > membersRemembered && oldest !== undefined) this.#supported.delete(oldest);
+  }
+
+  /** The highest level that all members, including learners, have reported. */
+  common(configuration: Configuration): number {
+    const members = membersOf(configuration);
+    if (members.length === 0) return firstFeatureLevel;
+    return Math.min(...members.map((member) => this.#supported.get(member) ?? firstFeatureLevel));
   }
 }

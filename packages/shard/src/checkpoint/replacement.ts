@@ -10,8 +10,7 @@
 import { type KeyValueStore, QuipuError } from "@quipu/core";
 import { putLogStart } from "./log-start.ts";
 import { type SnapshotEntry, SnapshotReader } from "./snapshot-format.ts";
-import { acceptState, putStateHash, rejectedKey, stateRange } from "./state-keys.ts";
-import { readChunks, removeChunks } from "./stored-chunks.ts";
+import { acceptState, putStateHash, readChunks, rejectedKey, removeChunks, stateRange } from "./state-keys.ts";
 
 const replacementKey: Uint8Array = Uint8Array.of(0xff, ...new TextEncoder().encode("replacement"));
 const valueBytes = 4;

@@ -12,12 +12,12 @@ import {
   acceptState,
   afterLastBeside,
   afterLastKey,
+  chunkRange,
   firstKey,
   hashKey,
   rejectedKey,
   stateRange,
 } from "./state-keys.ts";
-import { chunkRange } from "./stored-chunks.ts";
 
 /** Entries hashed at once: about a millisecond. */
 const entriesPerSlice = 10_000;

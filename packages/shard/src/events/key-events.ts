@@ -13,11 +13,25 @@ import { keySlot, type ShardMap } from "@quipu/routing";
 import { type CounterMachine, isWithinShare, OwnerUsage } from "@quipu/state";
 import type { EventFailpoint } from "../common/failpoint.ts";
 import type { BusyKey } from "../replica/key-sampler.ts";
-import { EventReader, type ReaderHost } from "./event-reader.ts";
 import type { EventPosition, EventQuery } from "./event.ts";
+import { EventReader, type ReaderHost } from "./event-reader.ts";
 import { Interest } from "./interest.ts";
-import { readersMax, waitingMaxOf } from "./limits.ts";
 import { ShardEvents } from "./shard-events.ts";
+
+/** The maximum number of readers on one node. Each has a connection. */
+const readersMax = 1_000;
+/**
+ * The maximum number of events that wait for all readers of a node together: some 60 MB. Each reader gets an equal
+ * share.
+ */
+const waitingMax = 1_000_000;
+/** The maximum number of events that wait for one reader. More would be stale by the time it reads them. */
+const waitingMaxOfOne = 20_000;
+
+/** Returns the number of events that may wait for each reader, if there are `readers` of them. */
+function waitingMaxOf(readers: number): number {
+  return Math.min(waitingMaxOfOne, Math.floor(waitingMax / Math.max(1, readers)));
+}
 
 /** The interval between checks for the present replicas, while there are readers. */
 const checkIntervalMs = 50;

@@ -10,22 +10,42 @@
  * make the repetition safe.
  */
 import type { MemberId } from "@quipu/consensus";
-import { type Clock, DecodeError, invariant, type Lsn, lsn, QuipuError, type Random } from "@quipu/core";
+import {
+  ByteReader,
+  type Clock,
+  DecodeError,
+  invariant,
+  InvariantViolation,
+  type Lsn,
+  lsn,
+  QuipuError,
+  type Random,
+} from "@quipu/core";
 import type { Appended } from "@quipu/log";
-import { featureLevelOf, readRecordId } from "@quipu/state";
+import {
+  type CommandPlace,
+  commandWaits,
+  commandWasRun,
+  featureLevelOf,
+  type OutcomeValue,
+  readRecordId,
+  type Resumed,
+  type RunOutcome,
+} from "@quipu/state";
+import type { RemoteShardFailpoint } from "../common/failpoint.ts";
 import type { ReplicaLimits } from "../common/limits.ts";
 import { notInTime } from "../common/log-errors.ts";
-import type { RemoteShardFailpoint } from "../common/failpoint.ts";
 import { Applier } from "../replica/applier.ts";
-import { BatchQueue } from "../replica/batch-queue.ts";
 import type { Batch } from "../replica/batch.ts";
+import { BatchQueue } from "../replica/batch-queue.ts";
+import { Batcher } from "../replica/batcher.ts";
+import { type AppliedCommands, Result, returnedCommand } from "../replica/forwarded-results.ts";
 import {
   defaultRemoteShardLimits,
-  type RemoteShardLimits,
   forwarderRecordsMax,
   forwarderReplicaLimits,
+  type RemoteShardLimits,
 } from "../replica/forwarding-limits.ts";
-import { Batcher } from "../replica/batcher.ts";
 import type { StampClock } from "../replica/log-clock.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import type { TakenBack } from "../replica/taken-back.ts";
@@ -34,13 +54,10 @@ import type { SearchResult, ShardSearch } from "../requests/shard-search.ts";
 import type { WriteGate } from "../requests/write-gate.ts";
 import type { RecordTimes, WriteTimes } from "../requests/write-times.ts";
 import type { SnapshotLink } from "../snapshot/settings.ts";
-import { ServiceLink } from "./service-link.ts";
-import { RemoteState } from "./remote-state.ts";
-import { RemoteCommands } from "./remote-commands.ts";
 import { RemoteReads } from "./remote-reads.ts";
-import { RemoteSummary } from "./remote-summary.ts";
+import { RemoteState, RemoteSummary } from "./remote-summary.ts";
 import type { ForwardedAnswer } from "./requests.ts";
-import { WaitingCommands } from "./waiting-commands.ts";
+import { ServiceLink } from "./service-link.ts";
 
 export interface RemoteShardOptions {
   readonly shard: number;
@@ -434,4 +451,191 @@ function hasPlaces(batch: Batch, count: number): boolean {
 
 function unknown(why: string): QuipuError {
   return new QuipuError("LOG_APPEND_UNKNOWN", why);
+}
+
+/**
+ * Stands in for the state machine in a remote shard: gives the Applier, command by command, the results that a
+ * forwarding service has returned for a record.
+ */
+class RemoteCommands implements AppliedCommands {
+  readonly #reader = new ByteReader();
+  readonly #result = new Result();
+  #remaining = 0;
+  #position: Lsn = lsn(0);
+  #command = 0;
+  /** Commands of the present record whose outcomes come later. */
+  #waiting: CommandPlace[] = [];
+  readonly #resumed: { readonly place: CommandPlace; readonly results: Uint8Array | undefined }[] = [];
+
+  /**
+   * Validates encoded results. Returns their number and the position of their record. Throws DecodeError if they are
+   * malformed.
+   */
+  check(results: Uint8Array): { readonly position: Lsn; readonly count: number } {
+    this.#reader.reset(results);
+    const position = lsn(this.#reader.varint());
+    const count = this.#reader.varint();
+    for (let left = count; left > 0; left--) this.#result.read(this.#reader);
+    if (this.#reader.remaining > 0) throw new DecodeError(`${this.#reader.remaining} bytes behind the results`);
+    return { position, count };
+  }
+
+  /** Starts to read results that passed {@link RemoteCommands.check}. Returns the position of their record. */
+  begin(results: Uint8Array): Lsn {
+    this.#reader.reset(results);
+    this.#position = lsn(this.#reader.varint());
+    this.#remaining = this.#reader.varint();
+    this.#command = 0;
+    return this.#position;
+  }
+
+  get remainingCommands(): number {
+    return this.#remaining;
+  }
+
+  applyNext(): 0 | 1 | 2 {
+    this.#remaining -= 1;
+    const result = this.#result.read(this.#reader);
+    if (result === commandWaits) this.#waiting.push({ lsn: this.#position, command: this.#command });
+    this.#command += 1;
+    return result;
+  }
+
+  get run(): RunOutcome {
+    return this.#result.run;
+  }
+
+  get outcome(): OutcomeValue {
+    return this.#result.outcome;
+  }
+
+  /** Returns the commands that have begun to wait since the last call. */
+  takeWaiting(): readonly CommandPlace[] {
+    const waiting = this.#waiting;
+    if (waiting.length > 0) this.#waiting = [];
+    return waiting;
+  }
+
+  /**
+   * Queues the result of a command that has waited, for the Applier's `endRecord` to deliver. `results` is undefined if
+   * no replica remembers it.
+   */
+  resume(place: CommandPlace, results: Uint8Array | undefined): void {
+    this.#resumed.push({ place, results });
+  }
+
+  resumeNext(): Resumed | undefined {
+    const next = this.#resumed.shift();
+    if (next === undefined) return undefined;
+    const { place, results } = next;
+    if (results === undefined) return { ...place, type: "outcome", outcome: { type: "error", code: "INDOUBT" } };
+    const bytes = returnedCommand(results);
+    if (bytes !== undefined) return { ...place, type: "returned", bytes };
+    this.#reader.reset(results);
+    const result = this.#result.read(this.#reader);
+    invariant(result !== commandWaits, `command ${place.lsn}/${place.command} waits again`);
+    return result === commandWasRun
+      ? { ...place, type: "run", run: this.#result.run }
+      : { ...place, type: "outcome", outcome: this.#result.outcome };
+  }
+
+  endRecord(): void {
+    this.#resumed.length = 0;
+  }
+
+  read(): never {
+    throw new InvariantViolation(
+      "a remote shard has no state to read: its reads are commands of a record, or are forwarded",
+    );
+  }
+
+  lineBefore(): never {
+    throw new InvariantViolation("a remote shard does not know which commands wait");
+  }
+}
+
+interface WaitingCommand {
+  readonly place: CommandPlace;
+  /** The deadline after which the caller no longer waits for the outcome. */
+  readonly untilMs: number;
+  readonly forgottenBy: Set<MemberId>;
+}
+
+const repeatMs = 20;
+/** The maximum number of commands in one request. */
+const placesMax = 4096;
+
+interface WaitingCommandsOptions {
+  readonly link: ServiceLink;
+  readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
+  readonly deadlineMs: number;
+  /** Called with commands that have ended. `results` is undefined if no replica remembers the outcome. */
+  readonly onEnded: (
+    ended: readonly { readonly place: CommandPlace; readonly results: Uint8Array | undefined }[],
+  ) => void;
+}
+
+/**
+ * Fetches the outcomes of a remote shard's commands that wait behind a transaction: their records have been applied,
+ * but their outcomes come later. Asks the present forwarding service, and other services if that one has failed or
+ * forgotten them.
+ */
+class WaitingCommands {
+  readonly #options: WaitingCommandsOptions;
+  #isClosed = false;
+
+  constructor(options: WaitingCommandsOptions) {
+    this.#options = options;
+  }
+
+  add(places: readonly CommandPlace[]): void {
+    const untilMs = this.#options.clock.monotonicMs() + this.#options.deadlineMs;
+    const commands = places.map((place) => ({ place, untilMs, forgottenBy: new Set<MemberId>() }));
+    for (let at = 0; at < commands.length; at += placesMax) void this.#ask(commands.slice(at, at + placesMax));
+  }
+
+  close(): void {
+    this.#isClosed = true;
+  }
+
+  /** Asks for the outcomes until all commands have ended or timed out. */
+  async #ask(commands: readonly WaitingCommand[]): Promise<void> {
+    const { link, clock } = this.#options;
+    for (let left = commands; left.length > 0;) {
+      try {
+        const { answer, host } = await link.ask({ type: "waiting", places: left.map(({ place }) => place) });
+        if (answer.type === "waited") left = this.#end(left, answer.ended, host);
+      } catch {
+        // No command has ended within the timeout of the request, or the service has failed.
+        await new Promise<void>((resolve) => void clock.setTimer(repeatMs, resolve));
+      }
+      const nowMs = clock.monotonicMs();
+      if (this.#isClosed) return;
+      left = left.filter(({ untilMs }) => untilMs > nowMs);
+    }
+  }
+
+  /** Reports the commands that have ended, and returns those that still wait. */
+  #end(
+    commands: readonly WaitingCommand[],
+    answers: readonly { readonly index: number; readonly results: Uint8Array | undefined }[],
+    host: MemberId,
+  ): readonly WaitingCommand[] {
+    const { link, onEnded } = this.#options;
+    const ended = new Map<WaitingCommand, Uint8Array | undefined>();
+    for (const { index, results } of answers) {
+      const command = commands[index];
+      if (command === undefined) continue;
+      if (results === undefined) {
+        command.forgottenBy.add(host);
+        if (!link.candidates.every((candidate) => command.forgottenBy.has(candidate))) {
+          link.avoid(host);
+          continue;
+        }
+      }
+      ended.set(command, results);
+    }
+    onEnded([...ended].map(([{ place }, results]) => ({ place, results })));
+    return commands.filter((command) => !ended.has(command));
+  }
 }

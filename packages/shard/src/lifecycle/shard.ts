@@ -15,29 +15,56 @@ import { type MemberId, membersOf } from "@quipu/consensus";
 import { DiskError, type Lsn, lsn, QuipuError } from "@quipu/core";
 import type { LogReplication } from "@quipu/log";
 import { type ApplyFailure, CounterMachine } from "@quipu/state";
-import { Agreement } from "../agreement/agreement.ts";
-import type { Checkpointer } from "../checkpoint/checkpointer.ts";
+import { Agreement, type AgreementStatus } from "../agreement/agreement.ts";
+import { Checkpointer } from "../checkpoint/checkpointer.ts";
 import { loadLogStart } from "../checkpoint/log-start.ts";
 import { loadMachine, rejectState } from "../checkpoint/state-store.ts";
-import { diverged, isDamage, notYet, replicaStopped, stopping } from "../common/log-errors.ts";
 import type { ReplicaFailpoint } from "../common/failpoint.ts";
+import { diverged, isDamage, notYet, replicaStopped, stopping } from "../common/log-errors.ts";
 import { Room } from "../common/room.ts";
 import { ForwardingService } from "../forwarding/forwarding-service.ts";
-import { drainInTime } from "../replica/drain.ts";
+import { drainInTime, Replica } from "../replica/replica.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
-import { Replica } from "../replica/replica.ts";
 import type { ReplicaHandler } from "../requests/caller.ts";
 import { StableHandler } from "../requests/stable-handler.ts";
-import { type FetchedSnapshot, peerAfter, SnapshotFetcher } from "../snapshot/fetcher.ts";
+import {
+  type FetchedSnapshot,
+  peerAfter,
+  SnapshotFetcher,
+  type SnapshotFetcherStatistics,
+} from "../snapshot/fetcher.ts";
 import { trimLimitOf } from "../snapshot/held-log.ts";
 import { installSnapshot, loadSnapshot, tellLogStart } from "../snapshot/install.ts";
 import { makeSnapshot } from "../snapshot/make.ts";
 import { ReceivedChunks } from "../snapshot/received-chunks.ts";
 import { defaultSnapshotSettings, type SnapshotSettings } from "../snapshot/settings.ts";
 import { type OfferedSnapshot, SnapshotSource } from "../snapshot/source.ts";
-import { shardCheckpointer } from "./shard-checkpointer.ts";
 import type { ShardOptions } from "./shard-options.ts";
-import type { ShardPhase, ShardStatus } from "./shard-status.ts";
+
+/** "failed": applying a record has thrown, and the shard waits for the state of another replica, or for an operator. */
+type ShardPhase = "loading" | "replaying" | "serving" | "fetching" | "failed" | "stopped";
+
+/** The status of a shard on one node. */
+export interface ShardStatus {
+  readonly phase: ShardPhase;
+  /** The number of entries loaded from the store so far, while the phase is "loading". */
+  readonly entriesLoaded: number;
+  readonly appliedLsn: Lsn;
+  readonly identity: WriterIdentity | undefined;
+  /** The number of replicas started so far. */
+  readonly incarnations: number;
+  readonly snapshotsInstalled: number;
+  /** The number of fetched snapshots that could not be decoded, or whose state did not match its hash. */
+  readonly snapshotsRejected: number;
+  /** The number of times that this node's own stored state was found damaged. */
+  readonly storesRejected: number;
+  /** The number of times that applying a record has thrown. */
+  readonly applyFailures: number;
+  readonly agreement: AgreementStatus;
+  readonly fetching: SnapshotFetcherStatistics;
+  readonly snapshotsMade: number;
+  readonly chunksSent: number;
+}
 
 export class Shard {
   readonly handler: ReplicaHandler;
@@ -602,4 +629,37 @@ export class Shard {
       limit: this.#options.trimLimit?.() ?? Number.POSITIVE_INFINITY,
     });
   }
+}
+
+interface ShardCheckpointerParts {
+  readonly machine: CounterMachine;
+  /** The position up to which the store has the state of this machine. */
+  readonly storedUpTo: Lsn;
+  /** Returns undefined if the log is stored on one node only. */
+  readonly replication: () => LogReplication | undefined;
+  /** The log start that belongs to the stored state. */
+  readonly storedLogStart: Uint8Array | undefined;
+  readonly trimLimit: () => number;
+  readonly onFatal: (error: unknown) => void;
+}
+
+/** Creates the checkpointer for one incarnation of a shard's replica. */
+function shardCheckpointer(options: ShardOptions, parts: ShardCheckpointerParts): Checkpointer {
+  const { store, log, clock, link, checkpoints, isStoreMissing, onGivenUp, checkpointerFailpoint, splits } = options;
+  const { replication, storedLogStart, ...own } = parts;
+  const logStart = {
+    member: link.member,
+    at: (position: Lsn): Uint8Array | undefined => replication()?.startAt(position),
+    stored: storedLogStart,
+  };
+  return new Checkpointer({
+    ...own,
+    ...{ store, log, clock },
+    ...(replication() === undefined ? {} : { logStart }),
+    ...(checkpoints === undefined ? {} : { settings: checkpoints }),
+    ...(isStoreMissing === undefined ? {} : { isStoreMissing }),
+    ...(splits === undefined ? {} : { isHeld: splits.isHeld }),
+    ...(onGivenUp === undefined ? {} : { onGivenUp }),
+    ...(checkpointerFailpoint === undefined ? {} : { failpoint: checkpointerFailpoint }),
+  });
 }

@@ -5,8 +5,7 @@
 import { invariant, type Lsn, QuipuError } from "@quipu/core";
 import { ApplyFailure, commandHasOutcome, commandWaits, commandWasRun, type RunOutcome } from "@quipu/state";
 import { replicaStopped } from "../common/log-errors.ts";
-import type { Caller, ReadRequest } from "../requests/caller.ts";
-import { refusal, type RunResult, runResult, valueAt } from "../requests/run-result.ts";
+import { type Caller, type ReadRequest, refusal, type RunResult, runResult, valueAt } from "../requests/caller.ts";
 import type { WriteTimes } from "../requests/write-times.ts";
 import { type Batch, placeFailure, placeRead, placeLocalReply } from "./batch.ts";
 import type { AppliedCommands } from "./forwarded-results.ts";

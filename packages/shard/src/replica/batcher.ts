@@ -4,26 +4,26 @@
  *
  * Both a replica and a remote shard use it. They differ in where the records go, and where the outcomes come from.
  */
-import { type Clock, InternalError, QuipuError } from "@quipu/core";
+import { type Clock, InternalError, invariant, QuipuError } from "@quipu/core";
+import { type Command, type CounterMachine, featureLevelOf } from "@quipu/state";
+import type { ReplicaFailpoint } from "../common/failpoint.ts";
 import type { ReplicaLimits } from "../common/limits.ts";
 import { unknownToMembers } from "../common/log-errors.ts";
-import type { ReplicaFailpoint } from "../common/failpoint.ts";
 import type {
   AddRequest,
   Caller,
+  LocalReplyRequest,
   OnceAddRequest,
   ReadRequest,
-  LocalReplyRequest,
   WriteRequest,
 } from "../requests/caller.ts";
 import type { Admitted, WriteGate } from "../requests/write-gate.ts";
 import type { Applier } from "./applier.ts";
-import type { BatchQueue } from "./batch-queue.ts";
 import { type Batch, placeLocalReply } from "./batch.ts";
+import type { BatchQueue } from "./batch-queue.ts";
 import type { GroupCommit } from "./group-commit.ts";
-import type { KnownLevel } from "./known-level.ts";
-import type { WriterIdentity } from "./replica-options.ts";
 import { Proposer, type ProposerLog } from "./proposer.ts";
+import type { WriterIdentity } from "./replica-options.ts";
 import { requestsOf, type TakenBack } from "./taken-back.ts";
 
 type OrderedRequest = AddRequest | OnceAddRequest | WriteRequest | ReadRequest;
@@ -373,4 +373,38 @@ export class Batcher implements Admitted {
 
 function overloaded(): QuipuError {
   return new QuipuError("OVERLOADED", "too much is waiting for the log; nothing was changed, retry later");
+}
+
+/**
+ * Tracks the feature level that all members of a cluster are known to support
+ * (docs/design/state-machine.md#feature-levels).
+ */
+export class KnownLevel {
+  readonly #machine: CounterMachine;
+  /** The level that new records require of their readers, if it is above the level in force. */
+  #raised: number;
+
+  /**
+   * `awaits` is true if there are other members. Commands that they may not support are then not written before
+   * {@link KnownLevel.raise} allows it.
+   */
+  constructor(machine: CounterMachine, awaits: boolean) {
+    this.#machine = machine;
+    this.#raised = awaits ? 0 : machine.featureLevelMax;
+  }
+
+  get level(): number {
+    return Math.max(this.#machine.featureLevel, this.#raised);
+  }
+
+  raise(level: number): void {
+    const { featureLevelMax } = this.#machine;
+    invariant(level <= featureLevelMax, `feature level ${level} > ${featureLevelMax}`);
+    this.#raised = level;
+  }
+
+  /** True if all members are known to support the command. */
+  knows(command: Command): boolean {
+    return this.level >= this.#machine.featureLevelMax || featureLevelOf(command) <= this.level;
+  }
 }

@@ -14,7 +14,7 @@ import {
   RunOutcome,
   writeOutcome,
 } from "@quipu/state";
-import { refusal } from "../requests/run-result.ts";
+import { refusal } from "../requests/caller.ts";
 
 /**
  * The source of results for an Applier, either the state machine or a forwarding service: first the commands in order,

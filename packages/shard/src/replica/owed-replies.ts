@@ -9,8 +9,7 @@
  */
 import { type Int64, InternalError, invariant, type QuipuError } from "@quipu/core";
 import { commandOf, type CommandPlace, type OutcomeValue, type ReadOperation, type Resumed } from "@quipu/state";
-import type { Caller, ReadRequest } from "../requests/caller.ts";
-import { type RunResult, runResult, valueAt } from "../requests/run-result.ts";
+import { type Caller, type ReadRequest, type RunResult, runResult, valueAt } from "../requests/caller.ts";
 import type { AppliedCommands } from "./forwarded-results.ts";
 import { type HeldReads, reservedError } from "./held-reads.ts";
 import type { TakenBack } from "./taken-back.ts";

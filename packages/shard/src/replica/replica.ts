@@ -7,25 +7,30 @@
  */
 import { type Clock, invariant, type Lsn, lsn, QuipuError } from "@quipu/core";
 import type { LogDelivery, Subscription, VirtualLog } from "@quipu/log";
+import type { ShardSplit } from "@quipu/routing";
 import { ApplyFailure, type CounterMachine, readRecordId } from "@quipu/state";
 import { defaultReplicaLimits, type ReplicaLimits, sharedReplicaLimits, stepsPerTurn } from "../common/limits.ts";
-import { gapWithoutPeers, logTooShort, notInTime, recordNotUnderstood, replicaStopped } from "../common/log-errors.ts";
+import {
+  gapWithoutPeers,
+  isTemporary,
+  logTooShort,
+  notInTime,
+  recordNotUnderstood,
+  replicaStopped,
+} from "../common/log-errors.ts";
 import type { Caller, HandlerRequest, ReplicaHandler } from "../requests/caller.ts";
 import type { RecordTimes } from "../requests/write-times.ts";
 import { Applier } from "./applier.ts";
-import { BatchQueue } from "./batch-queue.ts";
 import type { Batch } from "./batch.ts";
-import { firstTail } from "./first-tail.ts";
+import { BatchQueue } from "./batch-queue.ts";
+import { Batcher, KnownLevel } from "./batcher.ts";
 import { defaultForwardingLimits } from "./forwarding-limits.ts";
 import { HeldReads } from "./held-reads.ts";
-import { Batcher } from "./batcher.ts";
-import { KnownLevel } from "./known-level.ts";
 import { LogClock, type StampClock } from "./log-clock.ts";
 import { ReadQueue } from "./read-queue.ts";
 import { RememberedRecords } from "./remembered-records.ts";
 import type { ReplicaOptions, ReplicaStatistics } from "./replica-options.ts";
-import { SplitPreparer } from "./split-preparer.ts";
-import { splitState, refuseAll } from "./taken-back.ts";
+import { entriesPerTurn, refuseAll, splitState } from "./taken-back.ts";
 import { refusedTickDelayMs, Ticker } from "./ticker.ts";
 
 export class Replica implements ReplicaHandler {
@@ -451,5 +456,98 @@ export class Replica implements ReplicaHandler {
     this.#batcher.stop(error);
     this.#reads.close(error);
     this.#startFailed?.(error);
+  }
+}
+
+/** Wait before a log without a quorum is asked again. */
+const tailRetryMs = 100;
+
+/**
+ * Finds the tail of the log when a replica starts. All records below it are replayed before any client is served.
+ *
+ * Returns the tail, and retries while the log has no quorum. Once the replica is stopped, rejects with the error of
+ * `throwIfStopped`.
+ */
+async function firstTail(
+  log: Pick<VirtualLog, "tail">,
+  clock: Pick<Clock, "setTimer">,
+  throwIfStopped: () => void,
+): Promise<Lsn> {
+  for (;;) {
+    try {
+      const { tail } = await log.tail();
+      throwIfStopped();
+      return tail;
+    } catch (error) {
+      throwIfStopped();
+      if (!isTemporary(error)) throw error;
+    }
+    await new Promise<void>((resolve) => void clock.setTimer(tailRetryMs, resolve));
+    throwIfStopped();
+  }
+}
+
+/** The timeout of a drain. Without a quorum, an orderly stop would wait for ever. */
+const drainMsMax = 5_000;
+/**
+ * The timeout on a single-node cluster, where no other node has the unwritten commands. Longer than a full queue takes
+ * on a slow disk.
+ */
+const drainAloneMsMax = 15_000;
+
+/**
+ * Lets a replica answer its requests in progress before it is closed.
+ *
+ * Resolves when everything that was submitted is answered, or after the timeout.
+ */
+export async function drainInTime(
+  replica: Pick<Replica, "drain">,
+  clock: Pick<Clock, "setTimer">,
+  isAlone: boolean | undefined,
+): Promise<void> {
+  let cancel = (): void => undefined;
+  const timeoutMs = isAlone === true ? drainAloneMsMax : drainMsMax;
+  const timeout = new Promise<void>((resolve) => (cancel = clock.setTimer(timeoutMs, resolve)));
+  await Promise.race([replica.drain(), timeout]);
+  cancel(); // Otherwise, the timer would keep the process from ending.
+}
+
+/** The pause between two slices of the copy, in which clients are served. */
+const pauseMs = 2;
+
+/**
+ * Copies the entries that an announced split will move while the replica serves (docs/design/sharding.md#splits), so
+ * that the split is a short pause.
+ */
+class SplitPreparer {
+  readonly #machine: CounterMachine;
+  readonly #clock: Pick<Clock, "setTimer">;
+  readonly #isStopped: () => boolean;
+  #isWorking = false;
+  /** The epoch of the last split whose copy has caught up with the clients. */
+  #readyFor = 0;
+
+  constructor(machine: CounterMachine, clock: Pick<Clock, "setTimer">, isStopped: () => boolean) {
+    this.#machine = machine;
+    this.#clock = clock;
+    this.#isStopped = isStopped;
+  }
+
+  /**
+   * Starts the copy, or copies what has changed since. Call it repeatedly until the split. Returns true if little is
+   * left to copy.
+   */
+  prepare(split: ShardSplit): boolean {
+    if (!this.#isWorking) this.#work(split);
+    return this.#readyFor === split.epoch;
+  }
+
+  #work(split: ShardSplit): void {
+    const machine = this.#machine;
+    this.#isWorking = false;
+    if (this.#isStopped() || machine.isSplitting || machine.epoch + 1 !== split.epoch) return;
+    this.#isWorking = machine.prepareSplit(split.leaving, entriesPerTurn);
+    if (this.#isWorking) this.#clock.setTimer(pauseMs, () => this.#work(split));
+    else this.#readyFor = split.epoch;
   }
 }

@@ -4,8 +4,7 @@
  */
 import type { Clock, Lsn, QuipuError } from "@quipu/core";
 import { commandsOf, type CounterMachine, isRead, isStep, type SplitCommand } from "@quipu/state";
-import type { Caller, HandlerRequest } from "../requests/caller.ts";
-import { SentBack } from "../requests/sent-back.ts";
+import { type Caller, type HandlerRequest, SentBack } from "../requests/caller.ts";
 import { type Batch, placeFailure, placeRead, placeLocalReply } from "./batch.ts";
 
 export interface TakenBack {

@@ -5,9 +5,9 @@
  * Order: all requests of one caller are answered in the order of submission. So a RESP connection needs no reply queue
  * of its own, provided that it keeps the rules of {@link ReadRequest}.
  */
-import { type Int64, invariant, type Lsn, type QuipuError } from "@quipu/core";
-import type { Command, CounterMachine, OutcomeValue, ReadOperation } from "@quipu/state";
+import { type Int64, int64FromBigInt, invariant, type Lsn, QuipuError } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
+import type { Command, CounterMachine, OutcomeValue, ReadOperation, RunOutcome } from "@quipu/state";
 import type { SearchResult, ShardSearch } from "./shard-search.ts";
 import type { RecordTimes } from "./write-times.ts";
 
@@ -210,4 +210,46 @@ export function machinesOf({
 export function presentMsOf(handler: Pick<RequestHandler, "machine" | "machines">): number {
   const times = machinesOf(handler).map(({ presentMs }) => presentMs);
   return times.length === 0 ? 0 : Math.min(...times);
+}
+
+/** The result of a run of equal additions, from which the reply to each folded addition is computed. */
+export interface RunResult {
+  readonly first: Int64;
+  readonly delta: Int64;
+  readonly admitted: number;
+  /** The ordinal of the next caller to be answered. */
+  next: number;
+  /** The outcome for the callers from ordinal `admitted` on. */
+  readonly rejection: OutcomeValue;
+}
+
+export function runResult(run: RunOutcome, next: number): RunResult {
+  const { first, delta, admitted } = run;
+  return { first, delta, admitted, next, rejection: refusal(run) };
+}
+
+/** Returns `first + ordinal * delta`, exactly. It fits in 64 bits, because the machine has admitted it. */
+export function valueAt(first: Int64, delta: Int64, ordinal: number): Int64 {
+  if (typeof first === "number" && typeof delta === "number") {
+    const value = first + delta * ordinal;
+    if (Number.isSafeInteger(value)) return value === 0 ? 0 : value;
+  }
+  const exact = int64FromBigInt(BigInt(first) + BigInt(delta) * BigInt(ordinal));
+  invariant(exact !== undefined, `the run left int64: ${first} + ${ordinal} * ${delta}`);
+  return exact;
+}
+
+export function refusal({ rejection: code, detail }: Pick<RunOutcome, "rejection" | "detail">): OutcomeValue {
+  return detail === undefined ? { type: "error", code } : { type: "error", code, detail };
+}
+
+/**
+ * The error for commands that were in flight when their shard was split (docs/design/sharding.md#splits). They were
+ * certainly not executed. The router and the transaction coordinators resend them according to the new map, so clients
+ * do not see this error.
+ */
+export class SentBack extends QuipuError {
+  constructor() {
+    super("OVERLOADED", "the shard was split while the command was on its way; nothing was changed, retry");
+  }
 }

@@ -2,8 +2,7 @@
 import { type Int64, InternalError, invariant, type Lsn, QuipuError } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
 import type { OutcomeValue } from "@quipu/state";
-import type { Caller, HandlerRequest } from "../requests/caller.ts";
-import { SentBack } from "../requests/sent-back.ts";
+import { type Caller, type HandlerRequest, SentBack } from "../requests/caller.ts";
 
 export interface ShardAnswer {
   readonly shard: number;

@@ -8,7 +8,7 @@
  *   DBSIZE, SCAN, FLUSHALL …      → to every shard, not atomic
  *
  * A caller gets its replies in the order of its requests (`reply-queue.ts`), and its commands on one key run in that
- * order (`order.ts`, `cross-shard-order.ts`).
+ * order ({@link commutes}, `cross-shard-order.ts`).
  */
 import { type Clock, InternalError, invariant, type Lsn, lsn, QuipuError } from "@quipu/core";
 import { keySlot, type ShardMap, SlotSet } from "@quipu/routing";
@@ -20,6 +20,7 @@ import {
   isStep,
   type KeyName,
   type OnceCommand,
+  type Operation,
   operationsOf,
   type OutcomeValue,
   type ReadOperation,
@@ -29,35 +30,51 @@ import type { TakenBack } from "../replica/taken-back.ts";
 import {
   type AddRequest,
   type Caller,
-  type RequestHandler,
   type HandlerRequest,
   type OnceAddRequest,
-  type ShardHandler,
   type ReadRequest,
+  type RequestHandler,
+  SentBack,
+  type ShardHandler,
   type ShardPositions,
   type ShardSummary,
   summaryOf,
 } from "../requests/caller.ts";
-import { SentBack } from "../requests/sent-back.ts";
 import type { SearchResult, ShardSearch } from "../requests/shard-search.ts";
 import type { ShardSet } from "../requests/shard-set.ts";
 import type { RecordTimes } from "../requests/write-times.ts";
 import { Copier } from "../transactions/flat-transaction.ts";
-import { askHold, isHoldCommand, lastingHold } from "../transactions/hold-shares.ts";
-import type { TransactionRunner } from "../transactions/runner.ts";
-import { askingAgain, joinShares } from "./asking-again.ts";
+import { askHold, isHoldCommand, type KnownHold, lastingHold } from "../transactions/hold-shares.ts";
+import type { TransactionRunner } from "../transactions/coordinator.ts";
 import { placedSlot, slotMany, slotNone, unordered } from "./cross-shard-order.ts";
 import { type AskAgain, Gathering, joinAnswers, type ShardAnswer } from "./gathering.ts";
-import { ReplyQueue, type ReplyQueueOwner } from "./reply-queue.ts";
-import { commutes, holdsLookedAtMax, slotsWithHolds } from "./order.ts";
 import { ParkedCommands } from "./parked-commands.ts";
 import { isOnOneKey, isWhole, onlyShard, type Reach, reachOf, shardOfKey, slotOf, systemShard } from "./reach.ts";
+import { ReplyQueue, type ReplyQueueOwner } from "./reply-queue.ts";
 import { commandOf, type TransactionalCommand } from "./requests.ts";
-import type { RouterOptions, Submit, SubmitRead } from "./router-options.ts";
-import { resend, sendAgain, type Ways } from "./sending-again.ts";
+import { askingAgain, joinShares, resend, sendAgain, type Ways } from "./sending-again.ts";
 import { joinReads, readShares, sessionShares, type Share } from "./shares.ts";
 import { divideMulti, type MultiWays, runDivided, spreadTogether } from "./whole-in-multi.ts";
 import { type Spread, spread } from "./whole-operations.ts";
+
+/**
+ * Submits an operation to a shard, after the caller's earlier commands. `SubmitRead` does so for a read without an
+ * order.
+ */
+type Submit = (shard: number, caller: Caller, operation: Operation) => void;
+type SubmitRead = (shard: number, caller: Caller, tag: number, operation: ReadOperation) => void;
+
+/** The dependencies of a router. */
+interface RouterOptions {
+  readonly shards: ShardSet;
+  readonly transactions: TransactionRunner;
+  readonly clock: Pick<Clock, "endOfTurn">;
+  /**
+   * Returns the shards whose keys DBSIZE, KEYS, SCAN and RANDOMKEY cover. If it is absent or returns none, they cover
+   * all shards.
+   */
+  readonly asked?: () => ReadonlySet<number>;
+}
 
 const severalKeysInBatch =
   "in a cluster with several shards, each operation of a batch names keys of one shard; use a transaction for others";
@@ -174,7 +191,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     }
   }
 
-  /** Routes a command that changes counters which it does not name: see `order.ts`. */
+  /** Routes a command that changes counters which it does not name: see {@link slotsWithHolds}. */
   #writeOnHolds(
     replyQueue: ReplyQueue,
     tag: number,
@@ -642,4 +659,38 @@ function guarded(replyQueue: ReplyQueue, finish: Finish): Finish {
       replyQueue.abort(error);
     }
   };
+}
+
+// Decides which commands of one caller have to keep their order. Usually these are the commands that name keys in the
+// same slot; `cross-shard-order.ts` makes them wait for each other. There are two exceptions:
+//
+// - Additions under an idempotency key need no order.
+// - Q.SETTLE, Q.RELEASE and Q.EXTEND change counters that they do not name, so the router reads the hold first. If that
+//   does not reveal the counters, the command keeps its order with all others.
+
+/**
+ * True for a transaction of additions under an idempotency key. A client that retries under such a key does not rely on
+ * the order of its connection, so these transactions do not wait for each other. Without a key they do, because each
+ * reply has to include the additions before it.
+ */
+function commutes(command: TransactionalCommand): boolean {
+  if (command.type !== "once" || command.command.type !== "transaction") return false;
+  const { watches, conditions, operations } = command.command;
+  return watches.length === 0 && conditions.length === 0 && operations.every(({ type }) => type === "add");
+}
+
+/**
+ * The maximum number of holds that the router reads for one command. It has no budget of steps for this, and a hold may
+ * have long keys.
+ */
+const holdsLookedAtMax = 16;
+
+/** Returns the distinct slots that a command names, and those of the counters of its holds. */
+function slotsWithHolds(named: readonly number[], holds: readonly KnownHold[]): readonly number[] {
+  const slots = new Set(named);
+  for (const { counters, parts } of holds) {
+    for (const { key } of parts) slots.add(keySlot(key));
+    for (const counter of counters) slots.add(keySlot(counter));
+  }
+  return [...slots];
 }

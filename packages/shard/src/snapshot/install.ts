@@ -14,7 +14,7 @@ import type { CounterMachine } from "@quipu/state";
 import type { StoredLogStart } from "../checkpoint/log-start.ts";
 import { replaceState } from "../checkpoint/replacement.ts";
 import { SnapshotReader } from "../checkpoint/snapshot-format.ts";
-import { readChunks, removeChunks } from "../checkpoint/stored-chunks.ts";
+import { readChunks, removeChunks } from "../checkpoint/state-keys.ts";
 import type { ShardFailpoint } from "../common/failpoint.ts";
 import type { Room } from "../common/room.ts";
 import type { FetchedSnapshot } from "./fetcher.ts";

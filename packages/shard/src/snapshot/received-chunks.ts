@@ -1,7 +1,7 @@
 /** Writes the chunks of received snapshots to the state store, one snapshot after another. */
 import { QuipuError } from "@quipu/core";
 import { abandonReplacement } from "../checkpoint/replacement.ts";
-import { type ChunkStore, removeChunks, writeChunks } from "../checkpoint/stored-chunks.ts";
+import { type ChunkStore, removeChunks, writeChunks } from "../checkpoint/state-keys.ts";
 
 /** The destination of the chunks of one snapshot, which a fetcher writes in order. */
 export interface ChunkSink {

@@ -22,7 +22,7 @@ import type { Tidying } from "./tidying.ts";
 export type No =
   /**
    * Make a new attempt: an older transaction was in the way, the shards took too long, a step was lost, or an
-   * assumption of the coordinator was wrong (`assumptions.ts`).
+   * assumption of the coordinator was wrong (see `revise`).
    */
   | { readonly type: "again"; readonly because: "conflict" | "late" | "loss" | "assumption" }
   | { readonly type: "changed" }

@@ -3,7 +3,7 @@
  *
  * For some commands, the work on one shard depends on the data of another: RENAME, MSETNX, Q.SETTLE, Q.RELEASE,
  * Q.EXTEND. Their shares begin with *probes*, operations that change nothing and return that data. The other operations
- * are built for the outcomes that the probes are assumed to have (`assumptions.ts`).
+ * are built for the outcomes that the probes are assumed to have (see `revise`).
  */
 import type { Int64 } from "@quipu/core";
 import { eachKey, type Operation, type OutcomeValue } from "@quipu/state";

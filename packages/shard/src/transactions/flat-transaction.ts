@@ -18,7 +18,7 @@ import { isHoldCommand } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
 import type { ReplyPlan } from "./reply-plan.ts";
 
-/** The coordinator's assumption about one command, until the shards have voted: see `assumptions.ts`. */
+/** The coordinator's assumption about one command, until the shards have voted: see `revise`. */
 export interface Assumption {
   readonly probed: Probed;
   /** For each operation after the probes, true if it must not be executed. Empty if all are executed. */

@@ -6,7 +6,7 @@
  *   Q.HOLD cart:17 600000 ADD stock:7 -2 ADD coupons -1      HOLD cart:17 (no amounts) · HOLD part1 stock:7 -2 · HOLD part2 coupons -1
  *   Q.SETTLE cart:17                                         SETTLE cart:17 · SETTLE part1 · SETTLE part2
  *
- * Parts do not end by themselves: see hold-parts.ts.
+ * Parts do not end by themselves: see `HoldParts`.
  */
 import {
   defaultLimits,

@@ -2,29 +2,36 @@
  * One command over several shards: makes attempts until one succeeds or is refused, and gives exactly one answer, in
  * time.
  */
-import { InternalError, QuipuError } from "@quipu/core";
+import { type ErrorCode, InternalError, QuipuError } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
 import {
   type CommitProtocol,
   exhaustedOfSender,
   type Operation,
   type OutcomeValue,
+  type StepAnswer,
   type TransactionCommand,
   type TransactionId,
   type TransactionOnce,
 } from "@quipu/state";
-import { keySlot } from "@quipu/routing";
 import { Attempt, type AttemptResult, type No } from "./attempt.ts";
+import { type Branch, branchesOf } from "./branches.ts";
 import { carryOn, type CarryOnOptions } from "./carry-on.ts";
-import { hasAssumptions, revise } from "./assumptions.ts";
-import { differInValuesOnly, slotsOf } from "./command-shares.ts";
+import { differInValuesOnly, hasSameShares, type Probed, slotsOf } from "./command-shares.ts";
+import { type Assumption, Copier, flatten, type FlatTransaction, nothingAssumed } from "./flat-transaction.ts";
 import { askHold, type HoldCommand, isHoldCommand, lastingHold } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
-import { type Branch, branchesOf } from "./branches.ts";
-import { isCheckedByKind, isWholeOrNothing, makeReplies, storedOutcomes, storedReply } from "./reply-plan.ts";
-import { type Assumption, Copier, type FlatTransaction, flatten, nothingAssumed } from "./flat-transaction.ts";
+import {
+  isCheckedByKind,
+  isWholeOrNothing,
+  makeReplies,
+  refusalOf,
+  storedOutcomes,
+  storedReply,
+} from "./reply-plan.ts";
+import type { Steps } from "./steps.ts";
 import { threePhase } from "./three-phase.ts";
 import type { Tidying } from "./tidying.ts";
-import { isImpossible, replyToImpossible } from "./impossible.ts";
 import { twoPhase } from "./two-phase.ts";
 
 export interface RequestOptions extends Pick<CarryOnOptions, "steps" | "clock" | "random"> {
@@ -407,4 +414,97 @@ export class Request {
     this.#isAnswered = true;
     this.#options.fail(error);
   }
+}
+
+// Checks the coordinator's assumptions about the commands of a transaction against the votes of the shards.
+//
+// - The operations of a RENAME, for example, are built for the outcomes that its probes are assumed to have
+//   (`command-shares.ts`).
+// - In a MULTI, each command is executed entirely or not at all: an MSET whose second value is out of bounds sets
+//   nothing, and the commands after it are executed. So if a shard refuses an operation, the other operations of the
+//   same command are withheld.
+//
+// All shards vote before anything is decided. If an assumption was wrong, the coordinator begins a new attempt with
+// what it has learned. The first wrong assumption is then correct, unless another client has changed its keys.
+
+/** True if the coordinator has to see the outcomes of all shards before the transaction may commit. */
+function hasAssumptions({ atomicity, replies }: FlatTransaction): boolean {
+  return replies.some((plan) => plan.probes > 0 || (atomicity === "each" && isWholeOrNothing(plan)));
+}
+
+interface Revision {
+  /** The assumptions for the next attempt, one for each command. */
+  readonly assumptions: readonly Assumption[];
+  /** The reason why the attempt must not commit, or undefined if it may. */
+  readonly no: No | undefined;
+}
+
+/**
+ * Compares the votes with the assumptions. `outcomes` are those of the votes, by place, and undefined for successful
+ * additions. `isAtLimit` is true if the user has exhausted a resource.
+ */
+function revise(flat: FlatTransaction, outcomes: readonly (OutcomeValue | undefined)[], isAtLimit: boolean): Revision {
+  const assumptions: Assumption[] = [];
+  let no: No | undefined;
+  let from = 0;
+  for (const [index, plan] of flat.replies.entries()) {
+    const { operation, assumption } = flat.commands[index] as FlatTransaction["commands"][number];
+    const own = outcomes.slice(from, from + plan.count);
+    const probed = own.slice(0, plan.probes) as Probed;
+    const isAsAssumed =
+      plan.probes === 0 || hasSameShares(operation, assumption.probed, probed, assumption.isOnOneShard === true);
+    const refusal = isAsAssumed ? refusalOf(plan, own) : undefined;
+    const isPartly = refusal !== undefined && isWholeOrNothing(plan);
+    // If the other operations were withheld, a full shard would have room for the refused one, so each attempt would
+    // reverse the finding of the last.
+    const isShardFull = isPartly && refusal.code === "OVERLOADED" && !isAtLimit;
+    if (refusal !== undefined && (flat.atomicity === "all" || isShardFull)) {
+      no ??= { ...refusal, type: "refused", place: from };
+    }
+    const withheld = isPartly ? own.slice(plan.probes).map((outcome) => outcome?.type !== "error") : [];
+    if (!isAsAssumed || withheld.join() !== assumption.withheld.join()) no ??= { type: "again", because: "assumption" };
+    assumptions.push({ probed: isAsAssumed ? assumption.probed : probed, withheld });
+    from += plan.count;
+  }
+  return { assumptions, no };
+}
+
+// Finds the original reply to a repeated command that can no longer be executed. It may have been executed while its
+// keys were on one shard. A client that repeats it under its idempotency key must get that reply, and not an error that
+// says that nothing was done.
+
+const lastingCodes: ReadonlySet<ErrorCode> = new Set(["INVALID_ARGUMENT", "CROSS_SLOT", "VALUE_TOO_LARGE"]);
+
+/**
+ * True if every repetition would get this error too. After other errors the client tries again, and finds its reply
+ * then.
+ */
+export function isImpossible({ code }: QuipuError): boolean {
+  return lastingCodes.has(code);
+}
+
+/**
+ * Resolves to the reply or pending transaction that an earlier request left under the idempotency key; to `refusal` if
+ * there was none; or to INDOUBT if its shard does not answer.
+ */
+export async function replyToImpossible(
+  steps: Steps,
+  once: TransactionOnce,
+  transaction: TransactionId,
+  refusal: QuipuError,
+  untilMs: number,
+): Promise<Extract<StepAnswer, { readonly type: "replied" | "pending" }> | QuipuError> {
+  // This step does not replace a reply that is stored already.
+  const reply = { type: "error", code: refusal.code } as const;
+  const result = await steps.insist(transaction.primarySlot, { type: "refuse", transaction, once, reply }, untilMs);
+  if (result.type === "pending") return result;
+  if (result.type !== "replied") return unknownReply(refusal);
+  return result.reply.type === "error" && result.reply.code === refusal.code ? refusal : result;
+}
+
+export function unknownReply({ message }: QuipuError): QuipuError {
+  return new QuipuError(
+    "INDOUBT",
+    `${message}; but an earlier request with this idempotency key may be done, so retry`,
+  );
 }

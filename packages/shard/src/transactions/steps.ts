@@ -9,8 +9,7 @@ import {
   type TransactionCommand,
   type TransactionStep,
 } from "@quipu/state";
-import { type Caller, type ShardHandler, summaryOf } from "../requests/caller.ts";
-import { SentBack } from "../requests/sent-back.ts";
+import { type Caller, SentBack, type ShardHandler, summaryOf } from "../requests/caller.ts";
 import type { ShardSet } from "../requests/shard-set.ts";
 
 export type StepResult =

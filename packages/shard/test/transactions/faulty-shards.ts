@@ -4,7 +4,7 @@
  */
 import { type Clock, type Lsn, QuipuError, type Random } from "@quipu/core";
 import type { Caller, HandlerRequest, ShardHandler, ShardSet } from "../../src/mod.ts";
-import { SentBack } from "../../src/requests/sent-back.ts";
+import { SentBack } from "../../src/requests/caller.ts";
 
 /** For each set of shards and each transaction: the times of its commit that any node has sent in a `finish`. */
 export const commitTimes = new WeakMap<ShardSet, Map<string, Set<number>>>();

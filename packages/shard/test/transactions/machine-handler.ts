@@ -16,7 +16,7 @@ import {
   type SplitCommand,
 } from "@quipu/state";
 import type { Caller, HandlerRequest, ReplicaHandler } from "../../src/mod.ts";
-import { SentBack } from "../../src/requests/sent-back.ts";
+import { SentBack } from "../../src/requests/caller.ts";
 
 export class MachineHandler {
   readonly machine: CounterMachine;

@@ -5,7 +5,13 @@
 import { type ByteReader, DecodeError, type ErrorCode, type Int64 } from "@quipu/core";
 import { databaseCount } from "../common/codec-fields.ts";
 import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
-import { firstFieldDatabase, isFieldDatabase } from "../common/field-name.ts";
+import {
+  clientDatabaseOf,
+  firstFieldDatabase,
+  hashKeyEnd,
+  hashKeyStart,
+  isFieldDatabase,
+} from "../common/field-name.ts";
 import { admittedOf, afterSteps, refusalOf } from "../common/fold.ts";
 import type { KeyName } from "../common/keys.ts";
 import type { RunOutcome } from "../common/outcome.ts";
@@ -13,7 +19,6 @@ import type { EffectiveRule } from "../tables/rules/rule-set.ts";
 import type { State } from "../tables/state.ts";
 import { isOutside } from "./bounds.ts";
 import { detailOfRefusal } from "./hold-refusal.ts";
-import { mayHaveField } from "./may-have-field.ts";
 import { createCounter } from "./windows.ts";
 
 /** Applies the run whose opcode was just read. Takes `count` indexes from state.index + 1. Throws DecodeError. */
@@ -164,4 +169,28 @@ export function refusalOfAdd(
 
 function refuse(run: RunOutcome, code: ErrorCode): void {
   run.rejection = code;
+}
+
+/**
+ * Checks that a field can be created: its hash must exist, or be possible to create.
+ *
+ * False if the key of the hash is a counter or a string, or if a hold has reserved that name for a counter.
+ * `bytes[start, end)` is the key of the field.
+ */
+export function mayHaveField(
+  { counters }: State,
+  database: number,
+  bytes: Uint8Array,
+  start: number = 0,
+  end: number = bytes.length,
+): boolean {
+  const keyEnd = hashKeyEnd(bytes, start, end);
+  const place = counters.lookup(
+    clientDatabaseOf(database),
+    bytes,
+    Math.min(hashKeyStart(bytes, start), keyEnd),
+    keyEnd,
+  );
+  if (place < 0) return true;
+  return counters.isPresent(place) ? counters.fields.isHash(place) : counters.held.holds(place) === 0;
 }

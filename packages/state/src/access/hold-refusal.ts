@@ -2,8 +2,7 @@
 import type { ErrorCode, Int64 } from "@quipu/core";
 import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
 import type { KeyName } from "../common/keys.ts";
-import type { ErrorDetail, OutcomeValue } from "../common/outcome.ts";
-import { failure } from "../common/outcomes.ts";
+import { type ErrorDetail, failure, type OutcomeValue } from "../common/outcome.ts";
 import type { CounterStore } from "../tables/counters/counter-store.ts";
 import { amountHeld } from "../tables/counters/held-counters.ts";
 import type { Amount } from "../tables/holds/hold.ts";

@@ -2,8 +2,7 @@
  * Finds keys of a database for SCAN, KEYS and RANDOMKEY. The results do not depend on the order or layout of tables.
  */
 import { globMatches } from "../common/glob.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import { bytes, itemBytes } from "../common/outcomes.ts";
+import { bytes, itemBytes, type OutcomeValue } from "../common/outcome.ts";
 import { sortBytes } from "../common/sort-bytes.ts";
 import { listKeysMax, positionEnd, type SlotLists } from "../storage/slot-lists.ts";
 import type { State } from "../tables/state.ts";

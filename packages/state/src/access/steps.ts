@@ -2,8 +2,7 @@
 import { type Int64, int64Parse } from "@quipu/core";
 import { type Decimal, type DecimalFailure, parseDecimal, stepsOfDecimal, stepsOfDigits } from "../common/decimal.ts";
 import type { KeyName } from "../common/keys.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import { failure } from "../common/outcomes.ts";
+import { failure, type OutcomeValue } from "../common/outcome.ts";
 import type { State } from "../tables/state.ts";
 import { refusalOfWrite } from "./bounds.ts";
 import { refusalOfValue } from "./hold-refusal.ts";

@@ -1,10 +1,8 @@
 /** Q.BATCH: one numbered batch of a session, applied at most once (RIFL). */
 import type { ErrorCode } from "@quipu/core";
 import { positionText } from "../common/keys.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import { array, failure, textOutcome, zero } from "../common/outcomes.ts";
-import { ownerBytesOf, ownerOf } from "../common/owners.ts";
-import { overUserLimit, resourceBits, type StateResource } from "../common/resources.ts";
+import { array, failure, type OutcomeValue, textOutcome, zero } from "../common/outcome.ts";
+import { overUserLimit, ownerBytesOf, ownerOf, resourceBits, type StateResource } from "../common/owners.ts";
 import { applyOperation, type Operation } from "../operations/operations.ts";
 import type { SessionCommand } from "../record/command.ts";
 import { revoked } from "../tables/sessions/session-store.ts";

@@ -7,8 +7,7 @@ import { ByteReader, ByteWriter } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { itemsMax } from "../common/codec-fields.ts";
 import { readOutcome, writeOutcome } from "../common/codec-outcome.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import { array, bytes, failure, one } from "../common/outcomes.ts";
+import { array, bytes, failure, one, type OutcomeValue } from "../common/outcome.ts";
 import { eachKey, opcodeOf, type Operation } from "../operations/operations.ts";
 
 /** Stands for the slot of an operation without keys. */

@@ -11,8 +11,7 @@ import {
   type ErrorCode,
   unreachable,
 } from "@quipu/core";
-import type { ErrorDetail, OutcomeValue } from "./outcome.ts";
-import { nil, ok } from "./outcomes.ts";
+import { type ErrorDetail, nil, ok, type OutcomeValue } from "./outcome.ts";
 
 /**
  * First byte of a stored outcome. These numbers, and those of errors, never change: new code reads old logs and stores.

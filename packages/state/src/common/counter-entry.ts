@@ -1,8 +1,12 @@
 /** Encodes the content of one counter, for snapshots and checkpoints. */
 import { type ByteReader, type ByteWriter, type Int64, int64Max, int64Min } from "@quipu/core";
 import { positionCodec } from "./codec-fields.ts";
-import { hashValue } from "./hash-value.ts";
 import type { Position } from "./keys.ts";
+
+/**
+ * The placeholder value of a hash. It is compared by identity, so no byte string of a client can be mistaken for it.
+ */
+export const hashValue: Uint8Array = new Uint8Array(0);
 
 /** One end of the bounds, and its field in a column of bounds. */
 export type BoundEnd = 0 | 1;

@@ -4,6 +4,7 @@
  * the name | name | id`. So two users never share an entry, and a table can count the entries of each. The ids of the
  * user admin, and of a server without users, have no owner.
  */
+import { failure, type OutcomeValue } from "./outcome.ts";
 
 const ownedMark = 0;
 const headBytes = 2;
@@ -96,4 +97,36 @@ export class OwnerUsage {
   bytesOf(owner: string | undefined): number {
     return owner === undefined ? 0 : (this.#all.get(owner)?.bytes ?? 0);
   }
+}
+
+// The resources of the replicated state that are limited for each user (docs/design/security.md#user-isolation).
+
+export const stateResources = [
+  "keys",
+  "bytes",
+  "holds",
+  "locks",
+  "sessions",
+  "idempotencyKeys",
+  "replyBytes",
+  "scripts",
+] as const;
+
+export type StateResource = (typeof stateResources)[number];
+
+/** A set of resources is a number with these bits. Records contain such numbers, so the bits never change. */
+export const resourceBits: Readonly<Record<StateResource, number>> = {
+  keys: 1,
+  bytes: 2,
+  holds: 4,
+  locks: 8,
+  sessions: 16,
+  idempotencyKeys: 32,
+  replyBytes: 64,
+  scripts: 128,
+};
+
+/** The refusal of a command that would take more of these resources. */
+export function overUserLimit(resources: number): OutcomeValue {
+  return failure("OVERLOADED", { type: "userLimit", resources });
 }

@@ -4,7 +4,7 @@ import { hashNameOf } from "../common/field-name.ts";
 import type { KeyName } from "../common/keys.ts";
 import { withoutOwner } from "../common/owners.ts";
 import { compareBytes } from "../common/store-key.ts";
-import { transactionText } from "../common/transaction-age.ts";
+import { transactionText } from "../common/transaction-id.ts";
 import { eachKey, isOnDatabase, isRead, type Operation } from "../operations/operations.ts";
 import { type Command, operationsOf, type SessionCommand } from "../record/command.ts";
 import { isStep } from "../record/opcodes.ts";

@@ -2,23 +2,23 @@
  * Finds all changes of one key in a log, by replaying it (docs/design/backup.md#history). It leaves out the commands on
  * keys in other slots, as long as nothing ties them to this one.
  */
-import { ByteReader, DecodeError, type Int64, type Lsn } from "@quipu/core";
+import { ByteReader, DecodeError, type Int64, int64Narrow, type Lsn } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { databaseCount, systemDatabase } from "../common/codec-fields.ts";
+import { hashValue } from "../common/counter-entry.ts";
 import { hashNameOf } from "../common/field-name.ts";
-import { hashValue } from "../common/hash-value.ts";
 import type { KeyName } from "../common/keys.ts";
+import { allTerms, termBorn } from "../common/once-terms.ts";
 import { RecordHeader } from "../common/record-header.ts";
-import { opcodeRun, readRun } from "../common/run-layout.ts";
+import { opcodeRun, readRun, runCountOffset } from "../common/run-layout.ts";
 import { idOf } from "../holds/known-hold.ts";
 import { commandWaits, type CounterMachine } from "../machine/machine.ts";
+import { eachKey, isRead, type Operation } from "../operations/operations.ts";
 import { readCommand } from "../record/codec.ts";
 import { type Command, operationsOf } from "../record/command.ts";
-import { isStep } from "../record/opcodes.ts";
+import { isStep, opcodes } from "../record/opcodes.ts";
 import { nameOfSender, readUsers } from "../record/record-users.ts";
-import { type ChangeCause, causeOf, type HoldName, type KeyChange, ofAddition, ofTime } from "./key-change.ts";
-import { passAdditions } from "./pass-additions.ts";
-import { relationTo } from "./relation.ts";
+import { causeOf, type ChangeCause, type HoldName, type KeyChange, ofAddition, ofTime } from "./key-change.ts";
 
 /** The most open holds that are checked for counters in several slots. */
 const holdsLookedAtMax = 1_000;
@@ -406,4 +406,110 @@ function isSame(left: Int64 | Uint8Array | null, right: Int64 | Uint8Array | nul
 
 function textOf(id: Uint8Array): string {
   return String.fromCharCode(...id);
+}
+
+// The layout of a run with a narrow delta, from its first byte on.
+const databaseOffset = 1;
+const widthOffset = 6;
+const lengthOffset = 11;
+const keyOffset = 12;
+/** A varint of this value or more has several bytes. */
+const longVarint = 128;
+
+/** The result of {@link passAdditions}. Reused. */
+const passed = { commands: 0, /** Can exceed `commands`: a run is one command. */ additions: 0 };
+
+/**
+ * Skips additions to keys in other slots. They are most of a log, so this reads their bytes directly, without an object
+ * for each. Unusual cases (long keys, large numbers, other commands) are left to the caller.
+ *
+ * Leaves the reader at the first command that may concern the slot, or after `commandsMax` commands.
+ */
+function passAdditions(reader: ByteReader, slot: number, commandsMax: number): Readonly<typeof passed> {
+  const { source: bytes, end } = reader;
+  let at = reader.position;
+  let [commands, additions] = [0, 0];
+  while (commands < commandsMax) {
+    const run = bytes[at] === opcodes.once ? afterOnceHead(bytes, at, end) : at;
+    if (run + keyOffset > end || bytes[run] !== opcodeRun || bytes[run + widthOffset] !== int64Narrow) break;
+    const length = bytes[run + lengthOffset] as number;
+    const next = run + keyOffset + length;
+    if (length >= longVarint || next > end || (bytes[run + databaseOffset] as number) >= systemDatabase) break;
+    if (keySlot(bytes, run + keyOffset, next) === slot) break;
+    additions += countOf(bytes, run + runCountOffset);
+    commands++;
+    at = next;
+  }
+  reader.reset(bytes, at, end);
+  passed.commands = commands;
+  passed.additions = additions;
+  return passed;
+}
+
+function countOf(bytes: Uint8Array, at: number): number {
+  const low = (bytes[at] as number) | ((bytes[at + 1] as number) << 8) | ((bytes[at + 2] as number) << 16);
+  return low + (bytes[at + 3] as number) * 2 ** 24;
+}
+
+/** Returns the offset of the command under an idempotency key, or `end` if the head is unusual. */
+function afterOnceHead(bytes: Uint8Array, at: number, end: number): number {
+  const idLength = bytes[at + 1] as number;
+  if (at + 1 >= end || idLength >= longVarint) return end;
+  const terms = afterVarint(bytes, at + 2 + idLength, end);
+  if (terms >= end || (bytes[terms] as number) > allTerms) return end;
+  return ((bytes[terms] as number) & termBorn) === 0 ? terms + 1 : afterVarint(bytes, terms + 1, end);
+}
+
+function afterVarint(bytes: Uint8Array, start: number, end: number): number {
+  let at = start;
+  while (at < end && (bytes[at] as number) >= longVarint) at++;
+  return at + 1;
+}
+
+/** The relation of a command to a slot. "tied" means that its effect on the slot may depend on keys in other slots. */
+type Relation = "none" | "concerns" | "tied";
+
+/**
+ * Decides if a command matters for one slot. A shard can have any set of slots (docs/design/sharding.md#splits), so a
+ * machine with only this slot computes the same values, unless a command ties keys of the slot to keys of other slots.
+ */
+function relationTo(slot: number, command: Command): Relation {
+  switch (command.type) {
+    case "once":
+      return relationTo(slot, command.command);
+    case "session":
+      return strongest(command.operations.map((operation) => relationOfAll(slot, [operation], [])));
+    case "transaction":
+      return relationOfAll(slot, command.operations, [...command.watches, ...command.conditions]);
+    case "split":
+      return "concerns";
+    default:
+      if (!isStep(command)) return relationOfAll(slot, [command], []);
+      // Later steps name no keys, so the machine needs all of them.
+      if (!("work" in command)) return "concerns";
+      const { operations, watches, conditions } = command.work;
+      const relation = relationOfAll(slot, operations, [...watches, ...conditions]);
+      return relation === "none" ? "concerns" : relation;
+  }
+}
+
+function strongest(relations: readonly Relation[]): Relation {
+  if (relations.includes("tied")) return "tied";
+  return relations.includes("concerns") ? "concerns" : "none";
+}
+
+/** Returns the relation of operations that are applied together or not at all. */
+function relationOfAll(slot: number, operations: readonly Operation[], names: readonly KeyName[]): Relation {
+  let [isHere, isElsewhere] = [false, false];
+  const take = (database: number, key: Uint8Array): void => {
+    if (database === systemDatabase || keySlot(key) === slot) isHere = true;
+    else isElsewhere = true;
+  };
+  for (const { database, key } of names) take(database, key);
+  for (const operation of operations) {
+    // Operations on a whole database do the same for each slot.
+    if (!eachKey(operation, take) && !isRead(operation)) isHere = true;
+  }
+  if (isHere && isElsewhere) return "tied";
+  return isHere ? "concerns" : "none";
 }

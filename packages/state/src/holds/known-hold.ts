@@ -1,8 +1,7 @@
 /** Finds the hold that a command names, and builds the errors of commands on holds. */
 import { keySlot } from "@quipu/routing";
 import type { KeyName } from "../common/keys.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import { failure } from "../common/outcomes.ts";
+import { failure, type OutcomeValue } from "../common/outcome.ts";
 import { holdReleased, holdSettled, partMark, partsOf } from "../tables/holds/hold.ts";
 import type { State } from "../tables/state.ts";
 

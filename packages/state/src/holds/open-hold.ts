@@ -7,8 +7,7 @@ import { refusalOfAmount } from "../access/hold-refusal.ts";
 import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
 import { ContentHash } from "../common/hash.ts";
 import type { KeyName } from "../common/keys.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import { array, failure, integer } from "../common/outcomes.ts";
+import { array, failure, integer, type OutcomeValue } from "../common/outcome.ts";
 import { compareBytes } from "../common/store-key.ts";
 import {
   type Amount,

@@ -9,8 +9,7 @@ import { refusalOfAmount } from "../access/hold-refusal.ts";
 import { ensureCounter } from "../access/windows.ts";
 import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
 import { admittedOf, afterSteps } from "../common/fold.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import { array, failure, integer, nil, textOutcome } from "../common/outcomes.ts";
+import { array, failure, integer, nil, type OutcomeValue, textOutcome } from "../common/outcome.ts";
 import { compareBytes } from "../common/store-key.ts";
 import {
   type Amount,
@@ -22,7 +21,7 @@ import {
   sharesOfHold,
 } from "../tables/holds/hold.ts";
 import type { State } from "../tables/state.ts";
-import type { Settle } from "./commands.ts";
+import { mayChangeAll, type Settle } from "./commands.ts";
 import {
   endedHold,
   findHold,
@@ -33,7 +32,6 @@ import {
   unknownHold,
 } from "./known-hold.ts";
 import { areDistinct } from "./open-hold.ts";
-import { mayChangeAll } from "./writable.ts";
 
 /** An addition to a counter. `next` is undefined if the held counter is gone, so that nothing is added. */
 interface Booking extends Amount {

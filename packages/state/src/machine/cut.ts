@@ -6,7 +6,7 @@ import { type ByteReader, DecodeError } from "@quipu/core";
 import { readStep } from "../record/codec.ts";
 import { type Command, operationsOf } from "../record/command.ts";
 import { opcodes } from "../record/opcodes.ts";
-import { commandsOf } from "../record/sent-commands.ts";
+import { commandsOf } from "../record/record.ts";
 import type { FinishCommand } from "../record/step-commands.ts";
 
 /**

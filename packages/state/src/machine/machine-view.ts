@@ -5,25 +5,24 @@ import { findForRead } from "../access/overdue.ts";
 import { versionAt } from "../access/version.ts";
 import { systemDatabase } from "../common/codec-fields.ts";
 import { minimumEnd } from "../common/counter-entry.ts";
+import { databaseEnd } from "../common/field-name.ts";
 import type { KeyName } from "../common/keys.ts";
 import type { DatabaseStatistics } from "../common/keyspace.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import type { CommandPlace } from "../common/resumed.ts";
 import { storeKeySlot } from "../common/store-key.ts";
-import { evaluateRead, type ReadOperation } from "../operations/operations.ts";
-import type { Removal } from "../tables/counters/recent-removals.ts";
+import { evaluateRead, lookupsOf, type ReadOperation } from "../operations/operations.ts";
+import { sizeOf } from "../tables/counters/counter-sizes.ts";
+import type { Removal } from "../tables/counters/removals.ts";
 import type { RuleTable } from "../tables/rules/rule-table.ts";
 import type { State } from "../tables/state.ts";
 import type { WarningStore } from "../tables/warnings/warning-store.ts";
 import { lineBefore } from "../transactions/needs.ts";
-import { hasPreparedChange } from "../transactions/prepared-changes.ts";
-import { type TransactionInProgress, transactionsInProgress } from "../transactions/view.ts";
+import { hasPreparedChange, type TransactionInProgress, transactionsInProgress } from "../transactions/view.ts";
 import type { FoundChange } from "../watch/change-search.ts";
 import { watchedValue } from "../watch/key-watch.ts";
 import { hashChanges, hashPendingCountOf, stateHashOf } from "./checkpoint.ts";
 import { nextTickMs, removeDueKeys } from "./end-due.ts";
-import { KeyLookups } from "./key-lookups.ts";
-import { databasesOf, type MachineStatistics, statisticsOf } from "./machine-statistics.ts";
 
 export abstract class MachineView {
   protected readonly state: State;
@@ -293,4 +292,86 @@ export abstract class MachineView {
   hashChanges(count: number): void {
     hashChanges(this.state, count);
   }
+}
+
+/**
+ * Counts reads that found their key and reads that did not, for INFO. Reads in records do not count, because every
+ * replica executes them.
+ */
+class KeyLookups {
+  hits = 0;
+  misses = 0;
+
+  count(operation: ReadOperation, outcome: OutcomeValue): void {
+    const { hits, keys } = lookupsOf(operation, outcome);
+    this.hits += hits;
+    this.misses += keys - hits;
+  }
+
+  reset(): void {
+    this.hits = 0;
+    this.misses = 0;
+  }
+}
+
+/** Statistics of a shard, for status and metrics. */
+export interface MachineStatistics {
+  readonly keys: number;
+  readonly keysWithExpiry: number;
+  readonly expiredKeys: number;
+  readonly sessions: number;
+  readonly idempotencyEntries: number;
+  readonly openHolds: number;
+  /** Open holds, and ended ones that are remembered. */
+  readonly holds: number;
+  /** Locks with holders or waiters. */
+  readonly locks: number;
+  /** The holders and waiters of all locks. */
+  readonly lockPlaces: number;
+  readonly writers: number;
+  /** Bytes of keys, byte strings and idempotency keys. */
+  readonly storedBytes: number;
+  /**
+   * The keys and bytes that count against the limits of the shard, including the room that holds and prepared
+   * transactions have reserved.
+   */
+  readonly takenKeys: number;
+  readonly takenBytes: number;
+}
+
+function statisticsOf(state: State): MachineStatistics {
+  const { counters, sessions, idempotency, holds, locks, writers, expiredKeys, storedBytes } = state;
+  let departedExpiring = 0;
+  for (let database = 0; database < databaseEnd; database++) {
+    departedExpiring += sizeOf(counters.departed, "expiringKeys", database);
+  }
+  return {
+    keys: counters.size - counters.databaseSize(systemDatabase),
+    keysWithExpiry: counters.expiry.size - departedExpiring,
+    expiredKeys,
+    sessions: sessions.size,
+    idempotencyEntries: idempotency.size,
+    openHolds: holds.openCount,
+    holds: holds.size,
+    locks: locks.size,
+    lockPlaces: locks.places,
+    writers: writers.size,
+    storedBytes,
+    takenKeys: state.takenKeys,
+    takenBytes: state.takenBytes,
+  };
+}
+
+/** Returns statistics of the databases that have keys, except the system database. */
+function databasesOf({ counters }: State): readonly DatabaseStatistics[] {
+  const { expiryMeans, departed } = counters;
+  const numbers = Array.from({ length: systemDatabase }, (_, database) => database);
+  return numbers
+    .filter((database) => counters.databaseSize(database) > 0)
+    .map((database) => {
+      const keysWithExpiry = expiryMeans.count(database) - sizeOf(departed, "expiringKeys", database);
+      const sumMs = expiryMeans.sumMs(database) - sizeOf(departed, "expiriesMs", database);
+      const meanExpiryMs = keysWithExpiry === 0 ? 0 : sumMs / keysWithExpiry;
+      return { database, keys: counters.databaseSize(database), keysWithExpiry, meanExpiryMs };
+    });
 }

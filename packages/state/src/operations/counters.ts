@@ -40,7 +40,6 @@ import {
   zeroDecimal,
 } from "../common/decimal.ts";
 import { type KeyName, type Position, positionText, samePosition } from "../common/keys.ts";
-import { type OutcomeValue, RunOutcome } from "../common/outcome.ts";
 import {
   array,
   bytes,
@@ -50,10 +49,12 @@ import {
   itemBytes,
   nil,
   one,
+  type OutcomeValue,
+  RunOutcome,
   textOutcome,
   valueOutcome,
   zero,
-} from "../common/outcomes.ts";
+} from "../common/outcome.ts";
 import { opcodeRun, readRun, writeRun } from "../common/run-layout.ts";
 import type { CounterStore } from "../tables/counters/counter-store.ts";
 import { amountHeld } from "../tables/counters/held-counters.ts";

@@ -5,11 +5,16 @@ import { listSteps, pageOf, type Room, Search, slotPageKeys } from "../access/ke
 import { isOverdue } from "../access/overdue.ts";
 import { allDatabases, databaseCodec, databaseOrAll, systemDatabase, userNameCodec } from "../common/codec-fields.ts";
 import type { Database } from "../common/keys.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import { array, bytes, failure, integer, nil, ok } from "../common/outcomes.ts";
+import { array, bytes, failure, integer, nil, ok, type OutcomeValue } from "../common/outcome.ts";
 import { sortBytes } from "../common/sort-bytes.ts";
-import { positionOfCursor, scanCursor, slotOfCursor } from "../storage/scan-cursor.ts";
-import { listsTogether, positionEnd, type SlotLists } from "../storage/slot-lists.ts";
+import {
+  listsTogether,
+  positionEnd,
+  positionOfCursor,
+  scanCursor,
+  type SlotLists,
+  slotOfCursor,
+} from "../storage/slot-lists.ts";
 import type { CounterStore } from "../tables/counters/counter-store.ts";
 import type { State } from "../tables/state.ts";
 import type { Kinds, ReadKind, WriteKind } from "./kind.ts";
@@ -81,7 +86,7 @@ const slotSteps = 2;
 const pageKeySteps = 12;
 
 /**
- * SCAN: array [next cursor (integer, 0 = done), array of keys]. Walks slots, in each by position: see scan-cursor.ts.
+ * SCAN: array [next cursor (integer, 0 = done), array of keys]. Walks slots, in each by position: see slot-lists.ts.
  */
 export const scan: ReadKind<Scan> = {
   opcode: 70,

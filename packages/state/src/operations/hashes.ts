@@ -7,8 +7,17 @@ import { bytesOrNull, keyFields } from "../common/codec-fields.ts";
 import { fieldStartOf, hashNameOf } from "../common/field-name.ts";
 import { globMatches } from "../common/glob.ts";
 import type { KeyName } from "../common/keys.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import { array, bytes, failure, integer, isZero, itemBytes, valueOutcome, zero } from "../common/outcomes.ts";
+import {
+  array,
+  bytes,
+  failure,
+  integer,
+  isZero,
+  itemBytes,
+  type OutcomeValue,
+  valueOutcome,
+  zero,
+} from "../common/outcome.ts";
 import { positionEnd } from "../storage/slot-lists.ts";
 import type { CounterStore } from "../tables/counters/counter-store.ts";
 import type { State } from "../tables/state.ts";

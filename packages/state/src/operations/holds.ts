@@ -3,10 +3,20 @@ import { type Codec, codec, type Int64, tableWalkSteps } from "@quipu/core";
 import { bytesList, bytesOrNull, databaseCodec, fingerprintCodec, keyFields, listOf } from "../common/codec-fields.ts";
 import { FirstOf } from "../common/first-of.ts";
 import type { Database, KeyName } from "../common/keys.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import { array, bytes, failure, integer, nil, ok, one, outcomeBytes, zero } from "../common/outcomes.ts";
+import {
+  array,
+  bytes,
+  failure,
+  integer,
+  nil,
+  ok,
+  one,
+  outcomeBytes,
+  type OutcomeValue,
+  zero,
+} from "../common/outcome.ts";
 import { compareBytes } from "../common/store-key.ts";
-import type { Hold, Settle } from "../holds/commands.ts";
+import { type Hold, type LimitedToWritable, mayChangeAll, type Settle, writableFields } from "../holds/commands.ts";
 import {
   endedHold,
   findHold,
@@ -19,7 +29,6 @@ import {
 } from "../holds/known-hold.ts";
 import { openHold } from "../holds/open-hold.ts";
 import { bookAmount, settleHold } from "../holds/settle-hold.ts";
-import { type LimitedToWritable, mayChangeAll, writableFields } from "../holds/writable.ts";
 import { endAt, endIn } from "../tables/holds/hold-ends.ts";
 import type { HoldStore } from "../tables/holds/hold-store.ts";
 import {

@@ -12,8 +12,18 @@ import { int64OrNull, keyFields, type TimedExpiry, timedExpiryCodec } from "../c
 import { isUnbounded, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
 import { fieldOf } from "../common/field-name.ts";
 import { type KeyName, positionText } from "../common/keys.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import { array, failure, integer, isZero, nil, ok, one, textOutcome, zero } from "../common/outcomes.ts";
+import {
+  array,
+  failure,
+  integer,
+  isZero,
+  nil,
+  ok,
+  one,
+  type OutcomeValue,
+  textOutcome,
+  zero,
+} from "../common/outcome.ts";
 import { compareBytes } from "../common/store-key.ts";
 import type { CounterStore } from "../tables/counters/counter-store.ts";
 import { expiresAt } from "../tables/rules/window-entry.ts";

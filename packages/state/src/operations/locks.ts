@@ -7,8 +7,18 @@ import { deadlineIn, isReached } from "../common/deadline.ts";
 import { FirstOf } from "../common/first-of.ts";
 import { globMatches } from "../common/glob.ts";
 import type { Database, KeyName } from "../common/keys.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import { array, bytes, failure, integer, nil, one, outcomeBytes, textOutcome, zero } from "../common/outcomes.ts";
+import {
+  array,
+  bytes,
+  failure,
+  integer,
+  nil,
+  one,
+  outcomeBytes,
+  type OutcomeValue,
+  textOutcome,
+  zero,
+} from "../common/outcome.ts";
 import { compareBytes } from "../common/store-key.ts";
 import { hasPlace, type Holder, type Lock, type Waiter } from "../tables/locks/lock.ts";
 import type { State } from "../tables/state.ts";

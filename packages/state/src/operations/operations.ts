@@ -6,14 +6,13 @@
  * retry has the same bytes.
  */
 import { type ByteReader, type ByteWriter, codec, DecodeError, OutOfSteps } from "@quipu/core";
-import { mayHaveField } from "../access/may-have-field.ts";
+import { mayHaveField } from "../access/apply-run.ts";
 import { findForRead, removeOverdueKey } from "../access/overdue.ts";
 import { systemDatabase } from "../common/codec-fields.ts";
 import { firstFieldDatabase, hashNameOf } from "../common/field-name.ts";
 import type { Database, KeyName } from "../common/keys.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import { failure, isEncodable } from "../common/outcomes.ts";
-import { overUserLimit } from "../common/resources.ts";
+import { failure, isEncodable, type OutcomeValue } from "../common/outcome.ts";
+import { overUserLimit } from "../common/owners.ts";
 import { compareBytes } from "../common/store-key.ts";
 import type { IntentMode } from "../storage/intents.ts";
 import type { State } from "../tables/state.ts";

@@ -5,8 +5,18 @@ import { findForRead } from "../access/overdue.ts";
 import { databaseCodec, databaseOrAll, keyFields, positionCodec, systemDatabase } from "../common/codec-fields.ts";
 import { type BoundEnd, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
 import type { Database, KeyName, Position } from "../common/keys.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import { array, bytes, failure, integer, nil, ok, one, textOutcome, zero } from "../common/outcomes.ts";
+import {
+  array,
+  bytes,
+  failure,
+  integer,
+  nil,
+  ok,
+  one,
+  type OutcomeValue,
+  textOutcome,
+  zero,
+} from "../common/outcome.ts";
 import { compareBytes } from "../common/store-key.ts";
 import { encodeRules, type RuleList, rulesCodec } from "../tables/rules/rule.ts";
 import { encodeWindow } from "../tables/rules/window.ts";

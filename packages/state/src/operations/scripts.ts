@@ -9,7 +9,7 @@ import {
   userNameCodec,
 } from "../common/codec-fields.ts";
 import type { Database } from "../common/keys.ts";
-import { array, failure, ok, one, zero } from "../common/outcomes.ts";
+import { array, failure, ok, one, zero } from "../common/outcome.ts";
 import { hashBytes, type ScriptCall, type ScriptRunner } from "../tables/scripts/script-store.ts";
 import type { State } from "../tables/state.ts";
 import { allKeys, keysFields, type Kinds, type ReadKind, type WriteKind } from "./kind.ts";

@@ -7,12 +7,22 @@ import { findForRead } from "../access/overdue.ts";
 import { storedForm } from "../access/steps.ts";
 import { ensureCounter } from "../access/windows.ts";
 import { databaseCodec, type ExpiryChange, expiryCodec, keyFields, listOf } from "../common/codec-fields.ts";
-import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
+import { hashValue, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
 import { formatDecimal } from "../common/decimal.ts";
-import { hashValue } from "../common/hash-value.ts";
 import type { Database, KeyName } from "../common/keys.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import { array, failure, integer, isZero, nil, ok, one, outcomeBytes, valueOutcome, zero } from "../common/outcomes.ts";
+import {
+  array,
+  failure,
+  integer,
+  isZero,
+  nil,
+  ok,
+  one,
+  outcomeBytes,
+  type OutcomeValue,
+  valueOutcome,
+  zero,
+} from "../common/outcome.ts";
 import { entriesOfNew, type State } from "../tables/state.ts";
 import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
 

@@ -2,15 +2,23 @@
  * Builds records, which a replica appends to the log: a header (record-header.ts), the commands, and their senders
  * (record-users.ts).
  */
-import { ByteWriter, type Int64 } from "@quipu/core";
+import { ByteReader, ByteWriter, DecodeError, type Int64 } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
-import { firstFeatureLevel } from "../common/feature-level.ts";
+import { systemDatabase } from "../common/codec-fields.ts";
+import { featureLevelMax, firstFeatureLevel } from "../common/feature-level.ts";
+import { clientDatabaseOf, clientKeyOf } from "../common/field-name.ts";
 import type { Database } from "../common/keys.ts";
 import { termForgetsRefusals } from "../common/once-terms.ts";
-import { recordHeaderBytes, type RecordOrigin, usersLengthBytes, writeHeader } from "../common/record-header.ts";
-import { opcodeRun, runCountOffset, writeRun } from "../common/run-layout.ts";
-import { levelOf } from "../operations/operations.ts";
-import { writeCommand, writeOnceHead } from "./codec.ts";
+import {
+  RecordHeader,
+  recordHeaderBytes,
+  type RecordOrigin,
+  usersLengthBytes,
+  writeHeader,
+} from "../common/record-header.ts";
+import { opcodeRun, readRun, runCountOffset, writeRun } from "../common/run-layout.ts";
+import { eachKey, levelOf, type Operation } from "../operations/operations.ts";
+import { readCommand, writeCommand, writeOnceHead } from "./codec.ts";
 import { type Command, operationsOf } from "./command.ts";
 import { OpenRuns } from "./open-runs.ts";
 import { UserMarks } from "./record-users.ts";
@@ -171,3 +179,90 @@ export class RecordBuilder {
     return record;
   }
 }
+
+// Reads commands back from records, to send them again after a split (docs/design/sharding.md#splits).
+
+/**
+ * Reads the next command. A run is read as a single addition, because each client in it sends its own again. Byte
+ * strings are views.
+ */
+export function readSent(reader: ByteReader): Command {
+  const start = reader.position;
+  if (reader.u8() === opcodeRun) {
+    const { database, delta, start: from, end } = readRun(reader);
+    return { type: "add", database, key: reader.source.subarray(from, end), delta };
+  }
+  reader.reset(reader.source, start, reader.end);
+  return readCommand(reader);
+}
+
+/** Returns the commands of a record that this node has written, in order. */
+export function commandsOf(record: Uint8Array): readonly Command[] {
+  const [header, reader] = [new RecordHeader(), new ByteReader()];
+  reader.reset(record);
+  if (!header.read(reader, Infinity)) return [];
+  return Array.from({ length: header.commandCount }, () => readSent(reader));
+}
+
+/** Decodes a single command from its bytes in a record. */
+export function commandOf(bytes: Uint8Array): Command {
+  const reader = new ByteReader();
+  reader.reset(bytes);
+  return readSent(reader);
+}
+
+/**
+ * The most keys sampled from operations other than runs. One MSET may have thousands, and other clients wait while the
+ * sample is taken.
+ */
+const keysMax = 256;
+
+/**
+ * Lists the keys that the commands of a record name, for sampling busy keys.
+ *
+ * Calls `take` with each key in the first `operationsMax` operations of a record, and the number of equal additions to
+ * it. `key` is valid only during the call; `isCounter` is false for names of holds and locks. Stops at the first
+ * command that cannot be read.
+ */
+export function eachKeyIn(
+  record: Uint8Array,
+  operationsMax: number,
+  take: (key: Uint8Array, times: number, database: Database, isCounter: boolean) => void,
+): void {
+  const reader = new ByteReader();
+  reader.reset(record);
+  const header = new RecordHeader();
+  if (!header.read(reader, featureLevelMax)) return;
+  let keysLeft = keysMax;
+  try {
+    // One command of an SDK has up to a thousand operations.
+    for (let commands = header.commandCount, left = operationsMax; commands > 0 && left > 0; commands--) {
+      if (reader.source[reader.position] === opcodeRun) {
+        left -= 1;
+        reader.u8();
+        const { database, count, start, end } = readRun(reader);
+        if (database !== systemDatabase) {
+          take(clientKeyOf(database, reader.source, start, end), count, clientDatabaseOf(database), true);
+        }
+        continue;
+      }
+      const operations = operationsOf(readCommand(reader)).slice(0, left);
+      left -= Math.max(1, operations.length);
+      for (const operation of operations) {
+        const otherName = otherNames.has(operation.type) && "key" in operation ? operation.key : undefined;
+        eachKey(operation, (database, key) => {
+          // Skip fields: their hash has been reported just before.
+          if (database < systemDatabase && keysLeft-- > 0) take(key, 1, database, key !== otherName);
+        });
+      }
+    }
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+  }
+}
+
+/** Operations whose own key is the name of a hold or lock. */
+const otherNames: ReadonlySet<string> = new Set<Operation["type"]>([
+  ...(["hold", "extend", "release", "settle"] as const),
+  ...(["lock", "renewLock", "unlock"] as const),
+]);

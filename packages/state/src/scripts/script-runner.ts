@@ -17,8 +17,8 @@ import {
   type Value,
 } from "@quipu/lua";
 import { clientKeyOf } from "../common/field-name.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import { failure, outcomeBytes, textOutcome } from "../common/outcomes.ts";
+import { type Database, type KeyName, keyText } from "../common/keys.ts";
+import { failure, outcomeBytes, type OutcomeValue, textOutcome } from "../common/outcome.ts";
 import { compareBytes } from "../common/store-key.ts";
 import { applyOperation, eachKey, evaluateRead, isRead, type Operation } from "../operations/operations.ts";
 import { Refusal } from "../redis/arguments.ts";
@@ -30,11 +30,9 @@ import {
   type ScriptRunner,
 } from "../tables/scripts/script-store.ts";
 import type { State } from "../tables/state.ts";
-import { NameList } from "./name-list.ts";
 import { redisLibrary } from "./redis-library.ts";
 import { errorReply, ReplyTooLong, ScriptReply } from "./reply.ts";
 import { sha1 } from "./sha1.ts";
-import { readShebang } from "./shebang.ts";
 
 /** The name that Redis gives to every script in its messages. */
 const chunk = "user_script";
@@ -325,4 +323,54 @@ function textOfError(value: Value): string {
   return typeof value === "object" || typeof value === "function"
     ? "ERR the script failed with a value"
     : `ERR ${value === undefined ? "nil" : value}`;
+}
+
+const comparedMax = 8;
+
+/** A set of key names. Most scripts use one or two, which are compared directly; larger sets use a hash set. */
+class NameList {
+  readonly #names: KeyName[] = [];
+  #texts: Set<string> | undefined;
+
+  /** Adds a name. Returns false if it was already there. `key` is not copied. */
+  add(database: Database, key: Uint8Array): boolean {
+    if (this.has(database, key)) return false;
+    this.#names.push({ database, key });
+    if (this.#texts !== undefined) this.#texts.add(keyText(database, key));
+    else if (this.#names.length > comparedMax) {
+      this.#texts = new Set(this.#names.map((name) => keyText(name.database, name.key)));
+    }
+    return true;
+  }
+
+  has(database: Database, key: Uint8Array): boolean {
+    if (this.#texts !== undefined) return this.#texts.has(keyText(database, key));
+    return this.#names.some((name) => name.database === database && compareBytes(name.key, key) === 0);
+  }
+}
+
+/**
+ * The accepted flags: those of Redis, and `allow-key-locking`, which Upstash's scripts use. Only `no-writes` has an
+ * effect here.
+ */
+const flagNames: readonly string[] = [
+  ...["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"],
+  "allow-key-locking",
+];
+
+/** Parses the first line of a script, which may say how to run it: `#!lua flags=no-writes`. */
+function readShebang(source: string): { readonly text: string; readonly isReadOnly: boolean } {
+  if (!source.startsWith("#!")) return { text: source, isReadOnly: false };
+  const end = source.indexOf("\n");
+  if (end < 0) throw new Refusal("ERR Invalid script shebang");
+  const [engine = "", ...options] = source.slice(0, end).trim().split(/\s+/);
+  if (engine !== "#!lua") throw new Refusal(`ERR Unexpected engine in script shebang: ${engine}`);
+  const flags = options.flatMap((option) => {
+    if (!option.startsWith("flags=")) throw new Refusal(`ERR Unknown lua shebang option: ${option}`);
+    return option.slice("flags=".length).split(",").filter(Boolean);
+  });
+  const unknown = flags.find((flag) => !flagNames.includes(flag));
+  if (unknown !== undefined) throw new Refusal(`ERR Unexpected flag in script shebang: ${unknown}`);
+  // Keep the line break, so that the line numbers in messages stay right.
+  return { text: source.slice(end), isReadOnly: flags.includes("no-writes") };
 }

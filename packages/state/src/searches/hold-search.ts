@@ -4,7 +4,7 @@
  */
 import type { KeyName } from "../common/keys.ts";
 import { beginsWith } from "../common/store-key.ts";
-import { mayChangeAll } from "../holds/writable.ts";
+import { mayChangeAll } from "../holds/commands.ts";
 import type { State } from "../tables/state.ts";
 
 /** Entries in one slice: a few milliseconds. */

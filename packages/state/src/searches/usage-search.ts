@@ -5,7 +5,7 @@
  */
 import { systemDatabase } from "../common/codec-fields.ts";
 import { clientKeyOf, firstFieldDatabase, isLeftoverDatabase } from "../common/field-name.ts";
-import { resourceBits, type StateResource } from "../common/resources.ts";
+import { resourceBits, type StateResource } from "../common/owners.ts";
 import { beginsWith } from "../common/store-key.ts";
 import { idOfPart } from "../tables/holds/hold.ts";
 import type { State } from "../tables/state.ts";

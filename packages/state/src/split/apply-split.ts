@@ -2,12 +2,10 @@
  * Splits the shard (docs/design/sharding.md#splits). From this command on it has fewer slots, and records that were
  * sent to it before are void. Its state still has to be divided: see {@link StateSplit}.
  */
-import type { OutcomeValue } from "../common/outcome.ts";
-import { failure, ok } from "../common/outcomes.ts";
+import { failure, ok, type OutcomeValue } from "../common/outcome.ts";
 import type { SplitCommand } from "../common/split-command.ts";
 import type { State } from "../tables/state.ts";
-import { contentToCut, isReplacedPart } from "./table-splitters.ts";
-import { SplitRange } from "./split-range.ts";
+import { contentToCut, isReplacedPart, SplitRange } from "./table-splitters.ts";
 
 /**
  * ok | error, and nothing is done: CONFLICT if the slots have changed, or if a transaction changes a hold that would

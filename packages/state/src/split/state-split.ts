@@ -13,9 +13,8 @@ import type { SplitCommand } from "../common/split-command.ts";
 import { storeKeyHeadBytes, storeKeySlot } from "../common/store-key.ts";
 import { metaEntry } from "../tables/meta-entry.ts";
 import type { State } from "../tables/state.ts";
-import { type TableSplitter, splittersOf, type Put } from "./table-splitters.ts";
+import { type Put, SplitRange, splittersOf, type TableSplitter } from "./table-splitters.ts";
 import { EarlyCopy, lookCost } from "./early-copy.ts";
-import { SplitRange } from "./split-range.ts";
 
 /** The methods by which a machine loads the state of the new shard. */
 interface NewShard {

@@ -3,17 +3,34 @@
  * that belongs to no slot is copied.
  */
 import { ByteWriter } from "@quipu/core";
-import { keySlot } from "@quipu/routing";
+import { keySlot, type SlotSet } from "@quipu/routing";
 import { cutReply } from "../apply/session-reply.ts";
+import { systemDatabase } from "../common/codec-fields.ts";
 import { compareBytes, makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import { IdList } from "../storage/columns.ts";
 import type { StateTable } from "../storage/state-table.ts";
-import { type HoldContent, idOfPart } from "../tables/holds/hold.ts";
+import { type HoldContent, idOfPart, sharesOfHold } from "../tables/holds/hold.ts";
 import type { State } from "../tables/state.ts";
 import type { BranchSlot } from "../tables/transactions/branch.ts";
 import { writeBranchSlot } from "../tables/transactions/codec-entries.ts";
-import type { SplitRange } from "./split-range.ts";
-import { spreadHold } from "./spread-hold.ts";
+
+/** Decides which entries move to the new shard in a split. */
+export class SplitRange {
+  readonly #leaving: SlotSet;
+
+  constructor(leaving: SlotSet) {
+    this.#leaving = leaving;
+  }
+
+  /** True if a key moves. Keys of the system database stay in the first shard, whatever their slots are. */
+  hasKey(database: number, slot: number): boolean {
+    return database !== systemDatabase && this.#leaving.has(slot);
+  }
+
+  hasSlot(slot: number): boolean {
+    return this.#leaving.has(slot);
+  }
+}
 
 export type Put = (key: Uint8Array, value: Uint8Array) => void;
 
@@ -243,4 +260,31 @@ function storeKeyOf(holds: State["holds"], id: number, name: Uint8Array): Uint8A
   const key = makeStoreKey(holds.prefix, keySlot(name), holds.database(id), name.length);
   key.set(name, storeKeyHeadBytes);
   return key;
+}
+
+interface SpreadEntry {
+  readonly name: Uint8Array;
+  readonly content: HoldContent;
+}
+
+/**
+ * Makes parts of a hold whose counters are no longer on one shard, as the coordinator does for a hold on several shards
+ * (docs/design/state-machine.md#holds): one for each slot besides that of the id.
+ *
+ * Returns the entries into which a hold is cut, the primary first.
+ */
+function spreadHold(name: Uint8Array, { owner, amounts }: HoldContent): readonly SpreadEntry[] {
+  const [primary, ...others] = sharesOfHold(name, amounts);
+  const parts = others.map(({ key, places, amounts: own }) => ({
+    key,
+    places,
+    counters: own.map((amount) => amount.key),
+  }));
+  return [
+    { name, content: { owner, amounts: primary.amounts, spread: { type: "primary", places: primary.places, parts } } },
+    ...others.map(({ key, amounts: own }): SpreadEntry => ({
+      name: key,
+      content: { owner, amounts: own, spread: { type: "part", primary: name } },
+    })),
+  ];
 }

@@ -8,8 +8,7 @@
  */
 import type { Int64, Lsn } from "@quipu/core";
 import type { Database, KeyName } from "../common/keys.ts";
-import { type Age, oldestOf } from "../common/transaction-age.ts";
-import type { TransactionId } from "../common/transaction-id.ts";
+import { type Age, oldestOf, type TransactionId } from "../common/transaction-id.ts";
 import { ByteTable } from "./byte-table.ts";
 
 /**

@@ -9,8 +9,7 @@
  * visits more than a few hundred keys.
  */
 import { slotCount, type SlotSet } from "@quipu/routing";
-import type { ByteTable } from "./byte-table.ts";
-import type { EntryChunks } from "./entry-chunks.ts";
+import type { ByteTable, EntryChunks } from "./byte-table.ts";
 
 /** Positions are below this. */
 export const positionEnd = 0x1_0000_0000;
@@ -240,4 +239,24 @@ function reversed(value: number): number {
   bits = ((bits >>> 4) & 0x0f0f_0f0f) | ((bits & 0x0f0f_0f0f) << 4);
   bits = ((bits >>> 8) & 0x00ff_00ff) | ((bits & 0x00ff_00ff) << 8);
   return (bits >>> 16) | (bits << 16);
+}
+
+// Cursors of SCAN: a slot, and the position of the next key in it (see {@link SlotLists}). They depend only on the
+// names of keys, so they are valid on every replica and never expire.
+
+/** The end of all keys. Below 2^53, because clients store cursors as doubles or signed integers. */
+export const scanCursorEnd: number = positionEnd * slotCount;
+
+/** The cursor for the beginning of a slot is the number of the slot. */
+export function scanCursor(slot: number, position: number): number {
+  if (position >= positionEnd) return scanCursor(slot + 1, 0);
+  return slot >= slotCount ? scanCursorEnd : position * slotCount + slot;
+}
+
+export function slotOfCursor(cursor: number): number {
+  return cursor >= scanCursorEnd ? slotCount : cursor % slotCount;
+}
+
+export function positionOfCursor(cursor: number): number {
+  return cursor >= scanCursorEnd ? 0 : Math.floor(cursor / slotCount);
 }

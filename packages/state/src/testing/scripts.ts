@@ -1,7 +1,7 @@
 /** Makes calls of scripts, for tests and benchmarks. */
 import { Budget } from "@quipu/core";
 import { Interpreter, type LuaTable } from "@quipu/lua";
-import { ok } from "../common/outcomes.ts";
+import { ok } from "../common/outcome.ts";
 import { redisLibrary } from "../scripts/redis-library.ts";
 import { sha1 } from "../scripts/sha1.ts";
 import type { ScriptCall } from "../tables/scripts/script-store.ts";

@@ -3,9 +3,8 @@
  */
 import { ByteReader, type Int64 } from "@quipu/core";
 import { systemDatabase } from "../common/codec-fields.ts";
-import { readContent } from "../common/counter-entry.ts";
+import { hashValue, readContent } from "../common/counter-entry.ts";
 import { clientDatabaseOf, clientKeyOf, fieldOf, isFieldDatabase, isLeftoverDatabase } from "../common/field-name.ts";
-import { hashValue } from "../common/hash-value.ts";
 import { storeKeyHeadBytes } from "../common/store-key.ts";
 import type { CounterMachine } from "../machine/machine.ts";
 

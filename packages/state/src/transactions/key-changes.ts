@@ -3,9 +3,8 @@
  * journal, and `finish` redoes them. Nobody else changes the key in between, so redoing them cannot fail.
  */
 import { putContent } from "../access/put-content.ts";
-import type { CounterContent } from "../common/counter-entry.ts";
+import { type CounterContent, hashValue } from "../common/counter-entry.ts";
 import { firstFieldDatabase, hashNameOf, isFieldDatabase, isLeftoverDatabase } from "../common/field-name.ts";
-import { hashValue } from "../common/hash-value.ts";
 import { type KeyName, keyText } from "../common/keys.ts";
 import type { State } from "../tables/state.ts";
 import type { EntryChange, KeyChanges, ReservedRoom } from "../tables/transactions/branch.ts";

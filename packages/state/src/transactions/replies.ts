@@ -2,8 +2,7 @@
  * Handles the idempotency key of a whole transaction. The primary shard stores its reply with those of other commands.
  */
 import { answerOnce, storeOnce } from "../apply/apply-once.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import { failure } from "../common/outcomes.ts";
+import { failure, type OutcomeValue } from "../common/outcome.ts";
 import type { TransactionId, TransactionOnce } from "../common/transaction-id.ts";
 import type { RefuseCommand } from "../record/step-commands.ts";
 import type { State } from "../tables/state.ts";

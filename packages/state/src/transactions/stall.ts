@@ -5,7 +5,7 @@ import { firstFieldDatabase } from "../common/field-name.ts";
 import type { KeyName } from "../common/keys.ts";
 import { readTerms } from "../common/once-terms.ts";
 import { opcodeRun, readRun } from "../common/run-layout.ts";
-import { type Age, isOlder, oldestOf } from "../common/transaction-age.ts";
+import { type Age, isOlder, oldestOf } from "../common/transaction-id.ts";
 import type { TransactionStep } from "../record/step-commands.ts";
 import type { IntentMode, KeyIntents, Need, Needs, Waiting } from "../storage/intents.ts";
 import type { State } from "../tables/state.ts";

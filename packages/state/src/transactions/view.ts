@@ -1,5 +1,7 @@
 /** Lists the transactions in progress that a shard knows, for nodes that complete them and for operators. */
+import { firstFieldDatabase } from "../common/field-name.ts";
 import type { CommitProtocol, TransactionId } from "../common/transaction-id.ts";
+import { eachKey, type ReadOperation } from "../operations/operations.ts";
 import type { State } from "../tables/state.ts";
 
 export interface TransactionInProgress {
@@ -54,4 +56,24 @@ export function* transactionsInProgress({ branches, decisions }: State): Generat
       slot,
     };
   }
+}
+
+/**
+ * Finds the prepared transactions that would change what a read sees. A linearizable read waits for them
+ * (docs/design/transactions.md#reads).
+ *
+ * True if one of the first `count` transactions that this replica has prepared is not finished, and reserves a change
+ * of a key of the read, or of a field of such a key. A read of single fields ignores additions to other fields. Reads
+ * of whole databases name no keys.
+ */
+export function hasPreparedChange({ intents }: State, operation: ReadOperation, count: number): boolean {
+  if (intents.size === 0) return false;
+  const isOfFields = (operation.database ?? 0) >= firstFieldDatabase;
+  let isFound = false;
+  eachKey(operation, (database, key) => {
+    const intent = intents.find(database, key);
+    if (intent === undefined || intent.mode === "read" || (intent.mode === "fields" && isOfFields)) return;
+    isFound ||= intent.firstOwner !== undefined && intent.firstOwner.ordinal <= count;
+  });
+  return isFound;
 }

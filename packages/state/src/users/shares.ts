@@ -2,8 +2,7 @@
  * Decides if an owner may take more of the pools of a shard (docs/design/security.md#user-isolation). `owner` is
  * undefined for entries without one.
  */
-import { isNearlyFull, isWithinShare } from "../common/owners.ts";
-import { resourceBits } from "../common/resources.ts";
+import { isNearlyFull, isWithinShare, resourceBits } from "../common/owners.ts";
 import type { State } from "../tables/state.ts";
 
 export function hasShareOfSessions({ sessions, limits }: State, owner: string | undefined): boolean {

@@ -13,7 +13,7 @@ import { compareBytes } from "../common/store-key.ts";
 import type { CounterStore } from "../tables/counters/counter-store.ts";
 import { isBack, isBeyond, limitOf } from "../tables/rules/warning-level.ts";
 import type { State } from "../tables/state.ts";
-import type { Warning } from "../tables/warnings/warning.ts";
+import type { Warning } from "../tables/warnings/warning-store.ts";
 
 /** Marks of a counter. */
 const warnedBelow = 1;

@@ -6,14 +6,14 @@
  */
 import type { Int64, Lsn } from "@quipu/core";
 import { systemDatabase } from "../common/codec-fields.ts";
-import { hashValue } from "../common/hash-value.ts";
+import { hashValue } from "../common/counter-entry.ts";
 import { type KeyName, keyText } from "../common/keys.ts";
 import type { SplitCommand } from "../common/split-command.ts";
 import type { Operation } from "../operations/operations.ts";
 import type { StateScriptRunner } from "../scripts/script-runner.ts";
 import type { CounterStore } from "../tables/counters/counter-store.ts";
 import type { State } from "../tables/state.ts";
-import { warnedName, type Warning } from "../tables/warnings/warning.ts";
+import { warnedName, type Warning } from "../tables/warnings/warning-store.ts";
 import { type ChangedBy, eachChange } from "./last-operations.ts";
 
 /**

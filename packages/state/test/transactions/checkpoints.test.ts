@@ -5,7 +5,7 @@
 import { expect, test } from "vitest";
 import type { TransactionId } from "../../src/common/transaction-id.ts";
 import { bytesTie } from "../../src/storage/kept-entries.ts";
-import { transactionStoreKey, transactionStoreKeyTie } from "../../src/tables/transactions/store-keys.ts";
+import { transactionStoreKey, transactionStoreKeyTie } from "../../src/tables/transactions/codec-entries.ts";
 import { MemoryStore, restoreFrom } from "../support/memory-store.ts";
 import { add, finish, id, prepare, ShardBench } from "./shard-bench.ts";
 

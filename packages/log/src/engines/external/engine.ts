@@ -2,11 +2,10 @@
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { Loglet, LogletEngine } from "../../loglet.ts";
 import { drawId } from "./batch.ts";
+import type { ExternalFailpoint } from "./failpoint.ts";
 import { isUnreachable } from "./follower.ts";
 import { ExternalLoglet } from "./loglet.ts";
-import type { ExternalFailpoint } from "./failpoint.ts";
 import { backOffMs, Pauses } from "./pauses.ts";
-import { parseParameters } from "./parameters.ts";
 import type { ExternalService } from "./service.ts";
 import { type ExternalEngineSettings, externalEngineSettings } from "./settings.ts";
 
@@ -90,4 +89,25 @@ async function claimPrefix({ registers, description }: ExternalService, owner: s
   if (other === owner) return;
   const how = "choose another prefix (quipu engine switch --prefix, quipu start --engine-prefix)";
   throw new QuipuError("INVALID_CONFIGURATION", `${description} belongs to ${other}, this is ${owner}: ${how}`);
+}
+
+/** Every service accepts these names as part of a key. */
+const namePattern = /^[0-9A-Za-z-]{1,64}$/;
+
+/**
+ * The parameters that a chain stores for a segment on an external engine.
+ *
+ * Returns the name of the log. Throws LOG_CORRUPT for parameters that {@link externalEngine} did not write.
+ */
+function parseParameters(parameters: string): string {
+  try {
+    const { log } = JSON.parse(parameters) as { readonly log?: unknown };
+    if (typeof log === "string" && namePattern.test(log)) return log;
+  } catch {
+    // Reported below.
+  }
+  throw new QuipuError(
+    "LOG_CORRUPT",
+    `invalid parameters of a log on an external service: ${parameters.slice(0, 200)}`,
+  );
 }

@@ -2,21 +2,25 @@
  * The interface that hides the differences between the consensus cores from a group, including features that only one
  * core has.
  */
-import type {
-  ConsensusCore,
-  LogIndex,
-  MemberId,
-  MultiPaxosFailpoint,
-  PaxosMessage,
-  RaftMessage,
-  RestoredState,
+import {
+  type ConsensusCore,
+  type Entry,
+  type LogIndex,
+  type MemberId,
+  MultiPaxos,
+  type MultiPaxosFailpoint,
+  type PaxosMessage,
+  Raft,
+  type RaftFailpoint,
+  type RaftMessage,
+  type RestoredState,
 } from "@quipu/consensus";
 import type { Random } from "@quipu/core";
 import type { GroupEngine, PaxosPeerMessage, RaftPeerMessage } from "@quipu/protocol";
-import type { RaftFailpoint } from "@quipu/consensus";
-import type { LogLayout } from "./log-layout.ts";
+import { JournalLayout } from "./journal.ts";
+import { DenseLayout, type LogLayout } from "./log-layout.ts";
 import type { RestoredGroup } from "./restore.ts";
-import type { GroupSettings } from "./settings.ts";
+import { type GroupSettings, multiPaxosSettings, raftSettings } from "./settings.ts";
 
 export type CoreMessage = RaftMessage | PaxosMessage;
 export type CorePeerMessage = RaftPeerMessage | PaxosPeerMessage;
@@ -63,3 +67,64 @@ export interface CoreAdapter<Message extends CoreMessage> {
   /** True if the later of two acknowledgements to the same member tells no more than the earlier one. */
   repeats(later: Message, earlier: Message): boolean;
 }
+
+export const raftAdapter: CoreAdapter<RaftMessage> = {
+  engine: "raft",
+  membersChange: true,
+  hasHoles: false,
+  makeCore: (member, random, settings, restored, { raft }) =>
+    new Raft({
+      member,
+      random,
+      settings: raftSettings(settings),
+      restored,
+      ...(raft !== undefined && { failpoint: raft }),
+    }),
+  layoutOf: (restored, keepsHardState) => new DenseLayout(restored, keepsHardState),
+  messageBytesMax: (settings) => raftSettings(settings).messageBytesMax,
+  toPeer: (group, message) => ({ type: "raft", group, message }),
+  fromPeer: (message) => (message.type === "raft" ? message.message : undefined),
+  dataBytes: (message) => (message.type === "appendEntries" ? recordBytes(message.entries) : 0),
+  commitSaid: (message): LogIndex | undefined => (message.type === "appendEntries" ? message.commit : undefined),
+  saysOnlyCommit: (message) => message.type === "appendEntries" && message.entries.length === 0,
+  isAcknowledgement: (message) => message.type === "appendAccepted",
+  repeats: (later, earlier) =>
+    later.type === "appendAccepted" &&
+    earlier.type === "appendAccepted" &&
+    later.term === earlier.term &&
+    later.barrier === earlier.barrier &&
+    later.match <= earlier.match,
+};
+
+/** The adapter of the Raft core: a log without gaps, and members that can change. */
+function recordBytes(entries: readonly Entry[]): number {
+  let bytes = 0;
+  for (const entry of entries) if (entry.kind === "record") bytes += entry.data.length;
+  return bytes;
+}
+
+/** The adapter of the Multi-Paxos core: slots are accepted in any order, and the members are fixed. */
+export const multiPaxosAdapter: CoreAdapter<PaxosMessage> = {
+  engine: "multi-paxos",
+  membersChange: false,
+  hasHoles: true,
+  makeCore: (member, random, settings, restored, { multiPaxos }) =>
+    new MultiPaxos({
+      member,
+      random,
+      settings: multiPaxosSettings(settings),
+      restored,
+      ...(multiPaxos !== undefined && { failpoint: multiPaxos }),
+    }),
+  layoutOf: (restored, keepsHardState) => new JournalLayout(restored, keepsHardState),
+  messageBytesMax: (settings) => multiPaxosSettings(settings).messageBytesMax,
+  toPeer: (group, message) => ({ type: "paxos", group, message }),
+  fromPeer: (message) => (message.type === "paxos" ? message.message : undefined),
+  dataBytes: (message) => (message.type === "accept" || message.type === "promised" ? recordBytes(message.entries) : 0),
+  commitSaid: (message): LogIndex | undefined =>
+    message.type === "accept" || message.type === "chosen" ? message.chosen : undefined,
+  saysOnlyCommit: (message) => message.type === "chosen",
+  // Members do not answer Chosen.
+  isAcknowledgement: () => false,
+  repeats: () => false,
+};

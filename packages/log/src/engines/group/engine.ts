@@ -2,16 +2,16 @@
  * The engines of a cluster: loglets that are groups of a consensus core. All groups of a node share its write-ahead
  * log, its peer hub and one tick timer.
  */
-import type { GroupEnginesOptions } from "./options.ts";
+import type { Clock } from "@quipu/core";
 import type { GroupEngine } from "@quipu/protocol";
 import type { LogletEngine } from "../../loglet.ts";
 import type { ConsensusGroup } from "./group.ts";
 import type { GroupMessage } from "./group-host.ts";
 import { NodeGroups } from "./node-groups.ts";
+import type { GroupEnginesOptions } from "./options.ts";
 import { decodeGroupParameters } from "./parameters.ts";
 import { Preparations } from "./preparations.ts";
 import { checkedSettings, raftSettings } from "./settings.ts";
-import { startTicks } from "./ticks.ts";
 
 /**
  * The engines `raft` and `multi-paxos` of one node. `prepare` rejects with NOQUORUM if the group elects no leader in
@@ -93,5 +93,52 @@ export function groupEngines(options: GroupEnginesOptions): GroupEngines {
       groups.close();
       return Promise.resolve();
     },
+  };
+}
+
+export interface TickSettings {
+  readonly tickMs: number;
+  /** If a timer is this late, its tick is skipped: the process was suspended. */
+  readonly pauseMs: number;
+}
+
+/**
+ * The clock of all cores: one tick per timer, never two to catch up. After a process was suspended, its timers fire
+ * before it has read the messages that its peers sent meanwhile; this must not start elections.
+ */
+export function startTicks(
+  clock: Clock,
+  { tickMs, pauseMs }: TickSettings,
+  onTick: () => void,
+): { readonly stop: () => void; readonly pauses: () => number } {
+  let pauses = 0;
+  let isStopped = false;
+  let wasPause = false;
+  let lastMs = clock.monotonicMs();
+  let cancel = clock.setTimer(tickMs, onTimer);
+
+  function onTimer(): void {
+    // Run after all input that is already waiting.
+    clock.endOfTurn(() => {
+      if (isStopped) return;
+      const nowMs = clock.monotonicMs();
+      // Never skip two ticks in a row: for a process that is always late, time would stop, and its callers would wait
+      // forever.
+      const isPause = !wasPause && nowMs - lastMs > tickMs + pauseMs;
+      wasPause = isPause;
+      lastMs = nowMs;
+      cancel = clock.setTimer(tickMs, onTimer);
+      // Skip one tick, so that the core waits one more: a message may be about to arrive.
+      if (isPause) pauses++;
+      else onTick();
+    });
+  }
+
+  return {
+    stop: () => {
+      isStopped = true;
+      cancel();
+    },
+    pauses: () => pauses,
   };
 }

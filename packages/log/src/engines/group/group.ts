@@ -3,15 +3,15 @@
  * before the next input; new ones wait. The parts around it (appends, barriers, trimming, ...) hold everything that is
  * not consensus itself.
  */
-import type { Answer, GroupHost, GroupMessage, Leadership, LocalInput, PersistEffect } from "./group-host.ts";
 import {
   type Configuration,
   type ConsensusCore,
   type CoreView,
-  type Entry,
   type Effect,
+  type Entry,
   type Envelope,
   type Input,
+  isJoint,
   type LogIndex,
   type LogStart,
   type MemberId,
@@ -19,26 +19,27 @@ import {
   type RaftMessage,
   type RequestId,
   type RestoredState,
+  type Term,
 } from "@quipu/consensus";
 import { type Clock, invariant, NumberMap, QuipuError, type Random, unreachable } from "@quipu/core";
 import type { GroupEngine } from "@quipu/protocol";
 import type { PeerHub } from "../../peer/peer-hub.ts";
 import { Appends } from "./appends.ts";
 import { Barriers } from "./barriers.ts";
-import { Changes } from "./changes.ts";
-import { CommitNotices } from "./commit-notices.ts";
+import { CommitNotices, RepeatedAnswers } from "./commit-notices.ts";
 import type { CoreAdapter, CoreMessage } from "./core-adapter.ts";
 import { Delivery } from "./delivery.ts";
+import type { GroupFailpoint } from "./failpoint.ts";
 import { ForwardReceiver } from "./forward-receiver.ts";
-import { MembershipController } from "./membership-controller.ts";
+import type { Answer, GroupHost, GroupMessage, Leadership, LocalInput, PersistEffect } from "./group-host.ts";
 import type { LogLayout } from "./log-layout.ts";
 import { LogSizes } from "./log-sizes.ts";
-import type { GroupFailpoint } from "./failpoint.ts";
-import { type GroupWriter, Persister } from "./persister.ts";
+import { MembershipController } from "./membership-controller.ts";
 import type { NodeHeartbeats } from "./node-heartbeats.ts";
-import { RepeatedAnswers } from "./repeated-answers.ts";
-import type { GroupSettings } from "./settings.ts";
+import { noLeaderError } from "./operation.ts";
+import { type GroupWriter, Persister } from "./persister.ts";
 import { Quiescence } from "./quiescence.ts";
+import type { GroupSettings } from "./settings.ts";
 import { Trimming } from "./trimming.ts";
 
 /** A group as seen by status pages, membership policy and the simulator. */
@@ -500,4 +501,112 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     this.#onFatal(error);
     this.close();
   }
+}
+
+interface Change {
+  readonly voters: readonly MemberId[];
+  readonly learners: readonly MemberId[];
+  readonly deadlineTicks: number;
+  readonly resolve: () => void;
+  readonly reject: (error: QuipuError) => void;
+  /** Position of the first configuration entry of the change. */
+  place: { readonly term: Term; readonly index: LogIndex } | undefined;
+}
+
+/**
+ * Tracks membership changes that this node requested from its own core as leader, until the final configuration is
+ * committed.
+ */
+class Changes {
+  readonly #host: GroupHost;
+  /** Changes passed to the core but not accepted yet. */
+  readonly #asked: Set<Change> = new Set();
+  #open: Change[] = [];
+  #isClosed = false;
+
+  constructor(host: GroupHost) {
+    this.#host = host;
+  }
+
+  get isIdle(): boolean {
+    return this.#asked.size === 0 && this.#open.length === 0;
+  }
+
+  change(voters: readonly MemberId[], learners: readonly MemberId[]): Promise<void> {
+    if (this.#isClosed) return Promise.reject(new QuipuError("SHUTTING_DOWN", "the log is closed"));
+    return new Promise((resolve, reject) => {
+      const deadlineTicks = this.#host.nowTicks + this.#host.settings.changeDeadlineTicks;
+      const change: Change = { voters, learners, deadlineTicks, resolve, reject, place: undefined };
+      this.#asked.add(change);
+      this.#host.run(() => this.#begin(change));
+    });
+  }
+
+  /** Settles finished changes. Called when more of the log was delivered, or the leader changed. */
+  check(): void {
+    if (this.#open.length === 0) return;
+    const { configuration, configurationIndex, delivered, term } = this.#host.inspect();
+    const isFinal = !isJoint(configuration) && configurationIndex <= delivered;
+    this.#open = this.#open.filter((change) => {
+      if (change.place === undefined) return true;
+      const reached = isFinal && configurationIndex >= change.place.index && isTarget(configuration, change);
+      if (reached) {
+        change.resolve();
+        return false;
+      }
+      // The next leader completes the changes that it finds in its log; this member does not know whether it found this
+      // one.
+      const isLost = isFinal && term > change.place.term && configurationIndex > change.place.index;
+      if (isLost) change.reject(unknownChange("another configuration replaced it"));
+      return !isLost;
+    });
+  }
+
+  tick(): void {
+    this.#open = this.#open.filter((change) => {
+      const isLate = change.deadlineTicks <= this.#host.nowTicks;
+      if (isLate) change.reject(unknownChange("it was not committed in time"));
+      return !isLate;
+    });
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    for (const { reject } of this.#asked) reject(new QuipuError("SHUTTING_DOWN", "the log is closed"));
+    this.#asked.clear();
+    for (const { reject } of this.#open.splice(0)) {
+      reject(new QuipuError("SHUTTING_DOWN", "the log is closed", { outcome: "unknown" }));
+    }
+  }
+
+  #begin(change: Change): void {
+    const { voters, learners } = change;
+    this.#host.ask(
+      (request) => ({ type: "changeMembers", request, voters, learners }),
+      (answer) => {
+        this.#asked.delete(change);
+        if (answer.type === "proposed") {
+          change.place = { term: answer.term, index: answer.first };
+          this.#open.push(change);
+          return;
+        }
+        const why = answer.type === "reply" ? answer.reason : "refused";
+        const isLeaderless = this.#host.leadership.leader === undefined;
+        const text = `the members were not changed: ${why}`;
+        change.reject(isLeaderless ? noLeaderError(text) : new QuipuError("OVERLOADED", text));
+      },
+    );
+  }
+}
+
+function isTarget({ voters, learners }: Configuration, change: Change): boolean {
+  return sameMembers(voters, change.voters) && sameMembers(learners, change.learners);
+}
+
+function sameMembers(left: readonly MemberId[], right: readonly MemberId[]): boolean {
+  return left.length === right.length && left.every((member) => right.includes(member));
+}
+
+function unknownChange(why: string): QuipuError {
+  return new QuipuError("LOG_APPEND_UNKNOWN", `the members may still change: ${why}`);
 }

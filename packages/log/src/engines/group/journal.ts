@@ -13,7 +13,7 @@ import {
   type GroupState,
   type JournalRecord,
 } from "@quipu/protocol";
-import type { GroupWrite } from "../../write-ahead-log/group-write.ts";
+import type { GroupWrite } from "../../write-ahead-log/format.ts";
 import type { PersistContent } from "./group-host.ts";
 import { type LogLayout, type PlannedWrite, stateAfter } from "./log-layout.ts";
 

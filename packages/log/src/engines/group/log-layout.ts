@@ -4,7 +4,7 @@
  */
 import type { Entry, HardState, LogStart } from "@quipu/consensus";
 import { encodeEntry, encodeGroupState, type GroupState } from "@quipu/protocol";
-import type { GroupWrite } from "../../write-ahead-log/group-write.ts";
+import type { GroupWrite } from "../../write-ahead-log/format.ts";
 import type { PersistContent } from "./group-host.ts";
 
 /** One planned write. Only one is open at a time; it is applied completely or not at all. */

@@ -8,8 +8,7 @@
  */
 import { type CoreView, isJoint, isLearner, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import type { GroupHost } from "./group-host.ts";
-import { type GroupPlacement, nextMembers } from "./next-members.ts";
-import { learnersToPromote } from "./promotion.ts";
+import { type GroupPlacement, learnersToPromote, nextMembers } from "./next-members.ts";
 import type { NodeHeartbeats } from "./node-heartbeats.ts";
 
 export type ChangeMembers = (voters: readonly MemberId[], learners: readonly MemberId[]) => Promise<void>;

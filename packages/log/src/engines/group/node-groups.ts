@@ -2,21 +2,19 @@
  * Creates, restores, drives and discards the groups with a replica on this node. Operations on one group run one at a
  * time, in call order.
  */
-import type { Configuration, LogStart, MemberId } from "@quipu/consensus";
-import { invariant, QuipuError, SeededRandom } from "@quipu/core";
+import { type Configuration, isVoter, type LogStart, type MemberId, membersOf } from "@quipu/consensus";
+import { type Clock, invariant, QuipuError, SeededRandom } from "@quipu/core";
 import type { GroupEngine } from "@quipu/protocol";
-import type { GroupHost } from "./group-host.ts";
-import type { GroupEnginesOptions } from "./options.ts";
-import type { CoreAdapter, CoreMessage } from "./core-adapter.ts";
+import type { PeerHub } from "../../peer/peer-hub.ts";
+import { type CoreAdapter, type CoreMessage, multiPaxosAdapter, raftAdapter } from "./core-adapter.ts";
 import { type AnyGroup, DrivenGroup } from "./group.ts";
+import type { GroupHost } from "./group-host.ts";
 import { GroupLoglet } from "./loglet.ts";
-import { multiPaxosAdapter } from "./multi-paxos-adapter.ts";
-import { nearMembers } from "../../peer/near-members.ts";
+import { NodeHeartbeats } from "./node-heartbeats.ts";
+import type { GroupEnginesOptions } from "./options.ts";
 import type { GroupParameters } from "./parameters.ts";
-import { raftAdapter } from "./raft-adapter.ts";
-import { corrupt, bootstrapStart, initialWrite, joiningStart, type RestoredGroup, restoreGroup } from "./restore.ts";
-import type { GroupSettings } from "./settings.ts";
-import { QuiescedGroups } from "./quiesced-groups.ts";
+import { bootstrapStart, corrupt, initialWrite, joiningStart, type RestoredGroup, restoreGroup } from "./restore.ts";
+import { type GroupSettings, raftSettings } from "./settings.ts";
 
 /**
  * The number of discarded groups that are remembered. Group numbers only grow, so the oldest are no longer requested.
@@ -265,4 +263,74 @@ function leadIfAlone(group: Pick<GroupHost, "member" | "configuration" | "leader
 
 function isOnlyVoter({ voters, outgoing }: Configuration, member: MemberId): boolean {
   return outgoing.length === 0 && voters.length === 1 && voters[0] === member;
+}
+
+/** Number of node heartbeats that may be lost before a node counts as dead. */
+const nodeHeartbeatsPerSilence = 4;
+
+/**
+ * Wakes the quiesced groups of a node when other nodes fail or return. Groups whose leader's node has failed wake a few
+ * at a time: if all woke at once, hundreds of elections would delay the groups that have work to do.
+ */
+class QuiescedGroups {
+  readonly nodeHeartbeats: NodeHeartbeats;
+  readonly #settings: GroupSettings;
+  readonly #groups: () => readonly AnyGroup[];
+  /** Groups to wake, in order. The order is the same on all nodes, so that replicas of a group wake together. */
+  #due: Set<AnyGroup> = new Set();
+
+  constructor(hub: PeerHub, clock: Clock, settings: GroupSettings, groups: () => readonly AnyGroup[]) {
+    const silenceTicks = raftSettings(settings).electionTicks;
+    this.#settings = settings;
+    this.#groups = groups;
+    this.nodeHeartbeats = new NodeHeartbeats({
+      hub,
+      clock,
+      everyTicks: Math.max(1, Math.floor(silenceTicks / nodeHeartbeatsPerSilence)),
+      silenceTicks,
+      onGone: (member) => this.#wakeLater((group) => group.quiesce.needs(member)),
+      onBack: (member) => this.#wakeLater((group) => group.quiesce.missed(member)),
+    });
+  }
+
+  tick(): void {
+    this.nodeHeartbeats.tick();
+    let count = 0;
+    for (const group of this.#due) {
+      this.#due.delete(group);
+      if (!group.quiesce.isQuiesced) continue;
+      group.wake();
+      count++;
+      if (count >= this.#settings.wakesPerTick) return;
+    }
+  }
+
+  #wakeLater(which: (group: AnyGroup) => boolean): void {
+    for (const group of this.#groups()) if (which(group)) this.#due.add(group);
+  }
+}
+
+/** In a cluster of up to this many nodes, all are near each other, and a node can find a relay to any other. */
+const closeNodesMax = 9;
+
+/**
+ * Chooses the near members: those with which a node constantly exchanges node heartbeats, link reports, clocks and
+ * hashes. In a small cluster all members are near. In a large one, two nodes are near only if they share a group in
+ * which one of them votes. So the traffic of an idle cluster grows with the number of nodes, not of pairs: five nodes
+ * vote on the metadata, and each shard has a few replicas.
+ *
+ * Returns the members that are near `own`, or undefined if all are. `configurations` are those of the groups with a
+ * replica on this node.
+ */
+function nearMembers(own: MemberId, configurations: Iterable<Configuration>): ReadonlySet<MemberId> | undefined {
+  const all = new Set<MemberId>();
+  const near = new Set<MemberId>();
+  for (const configuration of configurations) {
+    const isVoting = isVoter(configuration, own);
+    for (const member of membersOf(configuration)) {
+      all.add(member);
+      if (isVoting || isVoter(configuration, member)) near.add(member);
+    }
+  }
+  return all.size <= closeNodesMax ? undefined : near;
 }

@@ -6,7 +6,7 @@
  */
 import type { Entry, Envelope } from "@quipu/consensus";
 import { type ErrorCode, QuipuError } from "@quipu/core";
-import type { GroupWrite } from "../../write-ahead-log/group-write.ts";
+import type { GroupWrite } from "../../write-ahead-log/format.ts";
 import type { Completion } from "../../write-ahead-log/write-ahead-log.ts";
 import type { GroupHost, PersistContent, PersistEffect } from "./group-host.ts";
 import type { LogLayout, PlannedWrite } from "./log-layout.ts";

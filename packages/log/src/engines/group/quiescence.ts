@@ -19,7 +19,7 @@ import {
 import { unreachable } from "@quipu/core";
 import type { Quiescence as QuiesceMessage, QuiesceReply } from "@quipu/protocol";
 import type { GroupHost, GroupMessage, Leadership } from "./group-host.ts";
-import { learnersToPromote } from "./promotion.ts";
+import { learnersToPromote } from "./next-members.ts";
 import type { NodeHeartbeats } from "./node-heartbeats.ts";
 import { raftSettings } from "./settings.ts";
 

@@ -17,7 +17,7 @@ import {
   type GroupEngine,
 } from "@quipu/protocol";
 import type { GroupParameters } from "./parameters.ts";
-import type { GroupWrite } from "../../write-ahead-log/group-write.ts";
+import type { GroupWrite } from "../../write-ahead-log/format.ts";
 import type { WriteAheadLog } from "../../write-ahead-log/write-ahead-log.ts";
 import { type Journal, JournalReplay } from "./journal.ts";
 

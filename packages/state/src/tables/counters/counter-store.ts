@@ -5,25 +5,28 @@
  * that few entries have (integers beyond 2^53, byte strings, bounds, expiry) is in columns and maps that are allocated
  * on first use.
  */
-import { type ByteReader, type ByteWriter, type Int64, invariant } from "@quipu/core";
+import { type ByteReader, type ByteWriter, DecodeError, type Int64, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
+import { isDatabase } from "../../common/codec-fields.ts";
 import {
   type BoundEnd,
   type CounterContent,
+  hashValue,
   isUnbounded,
   maximumEnd,
   minimumEnd,
+  readContent,
   writeContent,
 } from "../../common/counter-entry.ts";
-import { databaseEnd, databasesBehind, firstFieldDatabase } from "../../common/field-name.ts";
-import { hashValue } from "../../common/hash-value.ts";
+import type { CounterFailpoint } from "../../common/failpoint.ts";
+import { databaseEnd, databasesBehind, firstFieldDatabase, isLeftoverDatabase } from "../../common/field-name.ts";
 import type { ContentHash, HashSum } from "../../common/hash.ts";
 import type { Position } from "../../common/keys.ts";
 import { ExpiryMeans } from "../../common/keyspace.ts";
-import type { CounterFailpoint } from "../../common/failpoint.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
-import { ByteTable } from "../../storage/byte-table.ts";
+import { ByteTable, type EntryChunks, shapeField, tableKeyBytesMax } from "../../storage/byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "../../storage/change-tracker.ts";
+import { Float64Column } from "../../storage/columns.ts";
 import { CopiedEntries, endDeparted, type LargeTable } from "../../storage/copied-entries.ts";
 import {
   counterWords,
@@ -48,7 +51,6 @@ import {
   slotMask,
   warnedShift,
 } from "../../storage/counter-fields.ts";
-import type { EntryChunks } from "../../storage/entry-chunks.ts";
 import { ExpiryHeap } from "../../storage/expiry-heap.ts";
 import { FlushedDatabases } from "../../storage/flushed-databases.ts";
 import { SlotLists } from "../../storage/slot-lists.ts";
@@ -56,16 +58,11 @@ import type { EndContext, EndingTable } from "../../storage/state-table.ts";
 import { HashFields, type HashLink } from "../hashes/hash-fields.ts";
 import type { EffectiveRule } from "../rules/rule-set.ts";
 import { RuleTable } from "../rules/rule-table.ts";
+import { enterWindow, hasEnded } from "../rules/window-entry.ts";
 import { addCounterSizes, setDatabaseSizes, sizeOf } from "./counter-sizes.ts";
-import { endCounter } from "./end-counter.ts";
-import { hashCounter } from "./hash-counter.ts";
-import { HeldCounters, HeldTotals } from "./held-counters.ts";
-import { HeldNames } from "./held-names.ts";
-import { loadCounter } from "./load-counter.ts";
+import { HeldCounters, HeldNames, HeldTotals, ReservedSums } from "./held-counters.ts";
 import type { Lookahead } from "./lookahead.ts";
-import { OwnBounds } from "./own-bounds.ts";
 import { Removals } from "./removals.ts";
-import { ReservedSums } from "./reserved-sums.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x63; // c
@@ -594,5 +591,123 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     if (this.isLimitedItself(id)) return;
     this.rules.forgetCounter(id);
     this.#table.remove(id);
+  }
+}
+
+/** The methods of the counter table that this module uses. */
+type Counters = Parameters<typeof hasEnded>[0]["counters"] & {
+  readonly expiry: ExpiryHeap;
+  readonly fields: Pick<HashFields, "endNext">;
+  database(id: number): number;
+  remove(id: number, lsn: number, index: number): void;
+};
+
+/** Ends a due key. A key with an intent stays until its transaction is complete (transactions/finish.ts). */
+function endCounter(counters: Counters, id: number, context: EndContext): void {
+  if (isLeftoverDatabase(counters.database(id))) return counters.fields.endNext(id);
+  if (context.hasIntent(id)) {
+    context.stayed++;
+    return counters.expiry.setAside(id);
+  }
+  const now = { counters, logTimeMs: context.logTimeMs };
+  if (!hasEnded(now, id)) return enterWindow(now, id);
+  counters.remove(id, context.lsn, 0);
+  context.expiredKeys++;
+}
+
+/** The methods of the counter table that this module uses. */
+interface Store {
+  find(database: number, key: Uint8Array): number;
+  ensure(database: number, key: Uint8Array): number;
+  write(id: number, value: Int64 | Uint8Array, lsn: number, index: number): void;
+  setBound(id: number, end: BoundEnd, bound: Int64 | null): void;
+  setExpiry(id: number, timeMs: number): void;
+  setHeldMark(id: number, mark: Position | null): void;
+  setWarned(id: number, marks: number): void;
+}
+
+/**
+ * Adds a counter, or a hash, of a snapshot or checkpoint to the store.
+ *
+ * Throws DecodeError.
+ */
+function loadCounter(store: Store, slot: number, storeKey: Uint8Array, reader: ByteReader): void {
+  const database = storeKey[3] as number;
+  const key = storeKey.subarray(storeKeyHeadBytes);
+  if (!isDatabase(database) && !isLeftoverDatabase(database)) throw new DecodeError(`no database ${database}`);
+  const keysOwn = keySlot(key);
+  if (keysOwn !== slot) throw new DecodeError(`key of slot ${keysOwn} filed under ${slot}`);
+  if (key.length > tableKeyBytesMax) throw new DecodeError(`key of ${key.length} bytes`);
+  if (store.find(database, key) >= 0) throw new DecodeError("key twice");
+  const content = readContent(reader);
+  const id = store.ensure(database, key);
+  store.write(id, content.value, content.versionLsn, content.versionIndex);
+  if (content.minimum !== null) store.setBound(id, minimumEnd, content.minimum);
+  if (content.maximum !== null) store.setBound(id, maximumEnd, content.maximum);
+  if (content.expiresAtMs >= 0) store.setExpiry(id, content.expiresAtMs);
+  if (content.heldMark !== null) store.setHeldMark(id, content.heldMark);
+  if (content.warned !== 0) store.setWarned(id, content.warned);
+}
+
+/** The methods of the counter table that this module uses. */
+interface HashedStore {
+  readonly prefix: number;
+  value(id: number): CounterContent["value"];
+  expiresAt(id: number): number;
+  ownBound(id: number, end: BoundEnd): CounterContent["minimum"];
+  heldMark(id: number): CounterContent["heldMark"];
+}
+
+/** Computes the contribution of a counter, or a hash, to the state hash. */
+function hashCounter(store: HashedStore, table: ByteTable, id: number, hash: ContentHash): void {
+  const chunk = table.entries.chunk(id);
+  const offset = table.entries.offset(id);
+  hash.start(store.prefix);
+  const flags = (chunk[offset + fieldFlags] as number) & ~hasReserved;
+  hash.words(chunk, offset + shapeField, offset + fieldFlags);
+  hash.word(flags);
+  hash.words(chunk, offset + fieldValue, offset + table.inlineField + table.inlineKeyWords(id));
+  const plain = (flags & (kindMask | hasBounds | hasExpiry | hasHeldMark)) === kindNumber;
+  if (plain && table.keyLength(id) <= inlineKeyWords * 4) return;
+  table.hashOutlyingKey(id, hash);
+  const value = store.value(id);
+  if (typeof value === "bigint") hash.bigint(value);
+  else if (typeof value === "object") hash.bytes(value);
+  hash.double(store.expiresAt(id));
+  for (const end of [minimumEnd, maximumEnd] as const) {
+    const bound = store.ownBound(id, end);
+    if (typeof bound === "bigint") hash.bigint(bound);
+    else if (bound !== null) hash.double(bound);
+  }
+  const mark = store.heldMark(id);
+  if (mark === null) return;
+  hash.double(mark.lsn);
+  hash.double(mark.index);
+}
+
+/** The own bounds of counters, which override their rules, by counter id. Few counters have any. */
+class OwnBounds {
+  /** The bounds as doubles. NaN means that the bound is in #bigs. */
+  readonly #bounds = new Float64Column(2);
+  readonly #bigs = new Map<number, bigint>();
+
+  /** Returns the bound. The counter must have one at this end. */
+  get(id: number, end: BoundEnd): Int64 {
+    const bound = this.#bounds.get(id, end);
+    return Number.isNaN(bound) ? (this.#bigs.get(id * 2 + end) as bigint) : bound;
+  }
+
+  set(id: number, end: BoundEnd, bound: Int64 | null): void {
+    this.#bigs.delete(id * 2 + end);
+    if (bound === null) return;
+    this.#bounds.ensure(id);
+    this.#bounds.set(id, typeof bound === "number" ? bound : Number.NaN, end);
+    if (typeof bound === "bigint") this.#bigs.set(id * 2 + end, bound);
+  }
+
+  forget(id: number): void {
+    if (this.#bigs.size === 0) return;
+    this.#bigs.delete(id * 2 + minimumEnd);
+    this.#bigs.delete(id * 2 + maximumEnd);
   }
 }

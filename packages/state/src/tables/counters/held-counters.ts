@@ -8,11 +8,11 @@
  * A hold on a missing key has no counter to belong to. It reserves under the name: until it ends, it affects whichever
  * counter has that key. So it creates no counter, and leaves none behind.
  */
-import { type Int64, int64Saturate } from "@quipu/core";
-import type { BoundEnd } from "../../common/counter-entry.ts";
-import type { Position } from "../../common/keys.ts";
-import { Float64Column } from "../../storage/columns.ts";
-import { ReservedSums } from "./reserved-sums.ts";
+import { type Int64, int64Max, int64Min, int64Saturate, NumberMap } from "@quipu/core";
+import { databaseCount } from "../../common/codec-fields.ts";
+import { type BoundEnd, maximumEnd, minimumEnd } from "../../common/counter-entry.ts";
+import type { KeyName, Position } from "../../common/keys.ts";
+import { Float64Column, Int32Column } from "../../storage/columns.ts";
 
 // Fields of a counter that has a mark.
 const fieldMarkLsn = 0;
@@ -153,5 +153,136 @@ export class HeldTotals {
     const ofCounter = this.#ofCounters.sum(id, end);
     if (ofName === 0) return ofCounter;
     return ofCounter === 0 ? ofName : BigInt(ofName) + BigInt(ofCounter);
+  }
+}
+
+/** The methods of the counter table that this module uses. */
+interface Places {
+  database(id: number): number;
+  lookup(database: number, bytes: Uint8Array, start: number, end: number): number;
+  reserve(database: number, key: Uint8Array, delta: Int64, sign: 1 | -1): void;
+}
+
+/**
+ * The amounts that open holds have reserved under the names of missing keys: see held-counters.ts. They are not stored,
+ * because they are derived from the holds.
+ */
+export class HeldNames {
+  readonly #counters: Places;
+  /** The held amounts by the key's id in the counter table, whether or not the key has been created since. */
+  readonly amounts: HeldCounters = new HeldCounters();
+  /** Room for the counters that these holds may create: their number, and the length of their keys. */
+  keys = 0;
+  bytes = 0;
+  /**
+   * The number of amounts that a flush has ended, but that are still recorded at their ids. The next lookup of the key
+   * drops them.
+   */
+  lost = 0;
+  /** By database: its share of `keys` and `bytes`, and how often it was flushed. */
+  readonly #databases = Array.from({ length: databaseCount }, () => ({ keys: 0, bytes: 0, flushes: 0 }));
+  /** By id: the number of flushes that its database had when its amounts were reserved. */
+  readonly #flushes = new Int32Column();
+
+  constructor(counters: Places) {
+    this.#counters = counters;
+  }
+
+  /** Adds (`sign` 1) or removes (-1) a hold of `delta`. */
+  change({ database, key }: KeyName, delta: Int64, sign: 1 | -1, endsAtMs: number): void {
+    const share = this.#shareOf(database);
+    share.keys += sign;
+    share.bytes += sign * key.length;
+    // The reservation keeps an entry in the table for a key that does not exist.
+    if (sign === 1) this.#counters.reserve(database, key, delta, 1);
+    const id = this.#counters.lookup(database, key, 0, key.length);
+    this.amounts.change(id, delta, sign);
+    this.#flushes.ensure(id);
+    this.#flushes.set(id, share.flushes);
+    this.keys += sign;
+    this.bytes += sign * key.length;
+    if (sign === 1) this.amounts.noteEnd(id, endsAtMs);
+    else this.#counters.reserve(database, key, delta, -1);
+  }
+
+  #shareOf(database: number): { keys: number; bytes: number; flushes: number } {
+    return this.#databases[database] as { keys: number; bytes: number; flushes: number };
+  }
+
+  /** Ends all amounts held under the names of this database. */
+  flush(database: number): void {
+    const share = this.#shareOf(database);
+    this.lost += share.keys;
+    this.keys -= share.keys;
+    this.bytes -= share.bytes;
+    this.#databases[database] = { keys: 0, bytes: 0, flushes: share.flushes + 1 };
+  }
+
+  hasLost(id: number): boolean {
+    return this.amounts.holds(id) > 0 && this.#flushes.get(id) !== this.#shareOf(this.#counters.database(id)).flushes;
+  }
+
+  /**
+   * Forgets the amounts at an id that a flush has ended. Returns their sums towards both ends, which are still
+   * reserved.
+   */
+  dropLost(id: number): readonly (number | bigint)[] {
+    const sums = [this.amounts.sum(id, minimumEnd), this.amounts.sum(id, maximumEnd)];
+    this.lost -= this.amounts.holds(id);
+    this.amounts.clear(id);
+    return sums;
+  }
+
+  /** Records the new end of a hold on the key. */
+  noteEnd({ database, key }: KeyName, endsAtMs: number): void {
+    this.amounts.noteEnd(this.#counters.lookup(database, key, 0, key.length), endsAtMs);
+  }
+}
+
+/**
+ * Escrow (O'Neil, 1986): the amounts that transactions and holds will add to a counter or subtract. Other commands can
+ * use the rest of the range between the bounds. So additions that fit never wait, and reserved amounts always fit.
+ *
+ * Only counters with reservations use memory here. The sums are not stored, because they follow from the reservations.
+ */
+export class ReservedSums {
+  /**
+   * By counter and end: the sum of amounts towards that end. Never 0. May have more than 64 bits. A safe integer is a
+   * number.
+   */
+  readonly #sums = new NumberMap<number | bigint>();
+
+  /** Adds (`sign` 1) or removes (-1) a reservation of `delta`, which may also be a sum of several. */
+  change(id: number, delta: number | bigint, sign: 1 | -1): void {
+    const place = id * 2 + (delta > 0 ? maximumEnd : minimumEnd);
+    const before = this.#sums.get(place) ?? 0;
+    const sum = typeof before === "number" && typeof delta === "number" ? before + sign * delta : Number.NaN;
+    const next = Number.isSafeInteger(sum) ? sum : BigInt(before) + BigInt(sign) * BigInt(delta);
+    if (Number(next) === 0) this.#sums.delete(place);
+    else this.#sums.set(place, Number.isSafeInteger(Number(next)) ? Number(next) : next);
+  }
+
+  has(id: number): boolean {
+    return this.#sums.has(id * 2) || this.#sums.has(id * 2 + 1);
+  }
+
+  /**
+   * Returns the sum of amounts towards one end. It may have more than 64 bits, so it cannot go into an outcome
+   * unchanged.
+   */
+  sum(id: number, end: BoundEnd): number | bigint {
+    return this.#sums.get(id * 2 + end) ?? 0;
+  }
+
+  clear(id: number): void {
+    this.#sums.delete(id * 2);
+    this.#sums.delete(id * 2 + 1);
+  }
+
+  /** Returns the furthest value towards `bound` that leaves room for all reservations in this direction. */
+  limit(id: number, end: BoundEnd, bound: Int64 | null): Int64 | null {
+    const sum = this.#sums.get(id * 2 + end);
+    if (sum === undefined) return bound;
+    return int64Saturate(BigInt(bound ?? (end === minimumEnd ? int64Min : int64Max)) - BigInt(sum));
   }
 }

@@ -4,7 +4,7 @@
  * 16,384 places, chosen by a hash of database and key. Two keys seldom share a place. If they do, removing one makes
  * the other look changed, and its watcher has to try again.
  */
-import { type ByteReader, type ByteWriter, type Lsn } from "@quipu/core";
+import type { ByteReader, ByteWriter, Lsn } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import { ContentHash, type HashSum } from "../../common/hash.ts";
 import type { KeyName, Position } from "../../common/keys.ts";
@@ -12,7 +12,6 @@ import { makeStoreKey } from "../../common/store-key.ts";
 import { ChangeTracker, type TrackedEntries } from "../../storage/change-tracker.ts";
 import { Float64Column } from "../../storage/columns.ts";
 import type { StateTable } from "../../storage/state-table.ts";
-import { RecentRemovals } from "./recent-removals.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x72; // r
@@ -104,4 +103,34 @@ export class Removals implements StateTable, TrackedEntries {
 
   /** Removals are only overwritten. */
   forget(): void {}
+}
+
+export interface Removal extends KeyName {
+  readonly lsn: Lsn;
+}
+
+/** The fewest recent removals that are remembered. At most twice as many are. */
+export const removalsRemembered = 4_096;
+
+/**
+ * The names of recently removed keys, for watchers that missed the removal (docs/design/interfaces.md#events). This is
+ * not part of the state: each replica remembers what it has applied since it started.
+ */
+class RecentRemovals {
+  #removals: Removal[] = [];
+  /** All removals after this position are remembered. */
+  since = 0;
+
+  add(removal: Removal): void {
+    if (this.#removals.length === 2 * removalsRemembered) {
+      this.since = Math.max(this.since, (this.#removals[removalsRemembered - 1] as Removal).lsn);
+      this.#removals = this.#removals.slice(removalsRemembered);
+    }
+    this.#removals.push(removal);
+  }
+
+  /** Returns the removals after `lsn`, the oldest first. */
+  after(lsn: number): readonly Removal[] {
+    return this.#removals.filter((removal) => removal.lsn > lsn);
+  }
 }

@@ -18,7 +18,7 @@ import {
   isLeftoverDatabase,
   leftoverName,
 } from "../../common/field-name.ts";
-import { hashValue } from "../../common/hash-value.ts";
+import { hashValue } from "../../common/counter-entry.ts";
 import { keyText, type Position } from "../../common/keys.ts";
 import type { ByteTable } from "../../storage/byte-table.ts";
 import { Float64Column, Int32Column } from "../../storage/columns.ts";

@@ -9,17 +9,16 @@ import { keySlot } from "@quipu/routing";
 import { databaseCount } from "../../common/codec-fields.ts";
 import type { CounterFailpoint } from "../../common/failpoint.ts";
 import type { ContentHash, HashSum } from "../../common/hash.ts";
-import { type KeyName, samePosition } from "../../common/keys.ts";
+import { type KeyName, type Position, samePosition } from "../../common/keys.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
 import { ByteColumn } from "../../storage/byte-column.ts";
-import { ByteTable, ownerField, shapeField } from "../../storage/byte-table.ts";
+import { ByteTable, type EntryChunks, ownerField, shapeField } from "../../storage/byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "../../storage/change-tracker.ts";
-import type { EntryChunks } from "../../storage/entry-chunks.ts";
+import { Int32Column } from "../../storage/columns.ts";
+import { skipCost } from "../../storage/copied-entries.ts";
 import type { ExpiryHeap } from "../../storage/expiry-heap.ts";
 import type { EndContext, EndingTable } from "../../storage/state-table.ts";
 import type { CounterStore } from "../counters/counter-store.ts";
-import { endAt, type HoldEnd, HoldEnds, readHoldEnd } from "./hold-ends.ts";
-import { HoldSummaries } from "./hold-summaries.ts";
 import {
   type HeldAmount,
   type HoldContent,
@@ -29,7 +28,7 @@ import {
   type HoldState,
   holdStateOf,
 } from "./hold.ts";
-import { LostNames, withoutNames } from "./lost-names.ts";
+import { endAt, type HoldEnd, HoldEnds, readHoldEnd } from "./hold-ends.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x68; // h
@@ -491,5 +490,133 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   forget(id: number): void {
     this.#table.remove(id);
+  }
+}
+
+/** FNV-1a. */
+function hashOf(bytes: Uint8Array): number {
+  let hash = 0x811c9dc5 | 0;
+  for (let at = 0; at < bytes.length; at++) hash = Math.imul(hash ^ (bytes[at] as number), 0x01000193);
+  return hash;
+}
+
+/** Three bits of a Bloom filter. */
+function bitsOf(key: Uint8Array): number {
+  const hash = Math.imul(hashOf(key), 0x9e3779b1);
+  return (1 << (hash >>> 27)) | (1 << (hash >>> 22)) | (1 << (hash >>> 17));
+}
+
+/**
+ * Summarizes the owner and the counters of each hold in two words, so that Q.HOLDS decodes only the holds that may be
+ * wanted. The words are not stored. They are the same on every replica, because the steps of a search depend on them.
+ */
+class HoldSummaries {
+  readonly #owners = new Int32Column();
+  readonly #counters = new Int32Column();
+
+  set(id: number, { owner, amounts }: HoldContent): void {
+    let bits = 0;
+    for (const { key } of amounts) bits |= bitsOf(key);
+    this.#owners.ensure(id);
+    this.#owners.set(id, owner === null ? 0 : hashOf(owner));
+    this.#counters.ensure(id);
+    this.#counters.set(id, bits);
+  }
+
+  /** Returns a test that all holds with this counter and owner pass, and few others. A null argument matches all. */
+  filter(counter: Uint8Array | null, owner: Uint8Array | null): (id: number) => boolean {
+    const bits = counter === null ? 0 : bitsOf(counter);
+    const hash = owner === null ? undefined : hashOf(owner);
+    return (id) => (this.#counters.get(id) & bits) === bits && (hash === undefined || this.#owners.get(id) === hash);
+  }
+}
+
+/**
+ * No counter has this mark. It takes as many bytes as no mark, so the size of a hold does not show whether it was
+ * rewritten.
+ */
+const lostMark: Position = { lsn: 0 as Position["lsn"], index: 1 };
+
+/** Returns the content with every amount that was reserved under a name marked as gone. */
+function withoutNames(content: HoldContent): HoldContent {
+  return {
+    ...content,
+    amounts: content.amounts.map(({ key, delta, mark }) => ({ key, delta, mark: mark ?? lostMark })),
+  };
+}
+
+/** The methods of the hold table that this module uses. */
+interface Holds {
+  database(id: number): number;
+  /** Stores the outdated hold without its names. */
+  rewrite(id: number): void;
+}
+
+/**
+ * Tracks the holds that have reserved under names (held-counters.ts), and those among them that FLUSHDB has outdated
+ * (docs/design/state-machine.md#flush).
+ *
+ * FLUSHDB deletes all counters, so these holds lose their amounts, as other holds do. There may be millions, so a flush
+ * only increments a generation number. A reader of an outdated hold gets it without the names, and each replica
+ * rewrites such holds at its own pace.
+ */
+class LostNames {
+  /** The number of outdated holds. */
+  count = 0;
+  readonly #holds: Holds;
+  /** The generation of each database. It begins at 1, and grows with each flush. */
+  readonly #generations = new Int32Array(databaseCount).fill(1);
+  /** By database: the number of holds that have reserved under names in the current generation. */
+  readonly #named = new Int32Array(databaseCount);
+  /** By hold: the generation in which it reserved under names, or 0 if it did not. */
+  readonly #takenIn = new Int32Column();
+  /** No id below it is outdated. */
+  #sweptBelow = 0;
+
+  constructor(holds: Holds) {
+    this.#holds = holds;
+  }
+
+  /** Registers the new content of a hold. */
+  add(id: number, { amounts }: HoldContent): void {
+    if (amounts.every(({ mark }) => mark !== null)) return;
+    const database = this.#holds.database(id);
+    this.#takenIn.ensure(id);
+    this.#takenIn.set(id, this.#generations[database] as number);
+    this.#named[database] = (this.#named[database] as number) + 1;
+  }
+
+  /** Unregisters a hold whose content is dropped. */
+  delete(id: number): void {
+    if (this.#takenIn.get(id) === 0) return;
+    const database = this.#holds.database(id);
+    if (this.has(id)) this.count--;
+    else this.#named[database] = (this.#named[database] as number) - 1;
+    this.#takenIn.set(id, 0);
+  }
+
+  flush(database: number): void {
+    if (this.#named[database] === 0) return;
+    this.count += this.#named[database] as number;
+    this.#named[database] = 0;
+    this.#generations[database] = (this.#generations[database] as number) + 1;
+    this.#sweptBelow = 0;
+  }
+
+  /** True if the hold is outdated. */
+  has(id: number): boolean {
+    const generation = this.count === 0 ? 0 : this.#takenIn.get(id);
+    return generation !== 0 && generation !== this.#generations[this.#holds.database(id)];
+  }
+
+  /** Rewrites up to `count` outdated holds. Returns how many of `count` are left. */
+  sweep(count: number): number {
+    let left = count;
+    for (; left > 0 && this.count > 0; this.#sweptBelow++) {
+      const isOutdated = this.has(this.#sweptBelow);
+      if (isOutdated) this.#holds.rewrite(this.#sweptBelow);
+      left -= isOutdated ? 1 : skipCost;
+    }
+    return Math.max(0, left);
   }
 }

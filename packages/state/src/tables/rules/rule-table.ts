@@ -14,8 +14,6 @@ import type { ByteTable } from "../../storage/byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "../../storage/change-tracker.ts";
 import { Uint8Column } from "../../storage/columns.ts";
 import type { StateTable } from "../../storage/state-table.ts";
-import { type EarlierRetention, earlierRetention } from "./earlier-retention.ts";
-import { type EffectiveRule, haveSameEnds, noRule, RuleSet } from "./rule-set.ts";
 import {
   decodeRules,
   encodeRules,
@@ -26,6 +24,7 @@ import {
   rulesCodec,
   rulesMax,
 } from "./rule.ts";
+import { type EffectiveRule, haveSameEnds, noRule, RuleSet } from "./rule-set.ts";
 import { isWarningLevel } from "./warning-level.ts";
 
 const knownMax = 255;
@@ -221,4 +220,25 @@ export class RuleTable implements StateTable, TrackedEntries {
 
   /** The list is only replaced. */
   forget(): void {}
+}
+
+interface EarlierRetention {
+  /**
+   * `shortestMs` applies to idempotency keys whose time is before this one. 0 if retention has never depended on rules.
+   */
+  readonly untilMs: number;
+  readonly shortestMs: number;
+}
+
+/**
+ * A longer retention must not bring back idempotency keys that were forgotten under a shorter one: their requests would
+ * be applied again. So for keys from before a change, the shortest retention of earlier rules counts, too. Such a
+ * request is refused, unless its reply is still stored.
+ *
+ * Returns the earlier retention after a change of rules. `present` are the rules that are being replaced.
+ */
+function earlierRetention(before: EarlierRetention, present: RuleSet, untilMs: number): EarlierRetention {
+  const retentions = present.effective.map(({ retentionMs }) => retentionMs).filter((ms) => ms !== null);
+  if (before.untilMs > 0) retentions.push(before.shortestMs);
+  return { untilMs, shortestMs: Math.min(Number.MAX_SAFE_INTEGER, ...retentions) };
 }

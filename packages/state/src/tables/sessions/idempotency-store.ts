@@ -7,15 +7,13 @@
 import { ByteReader, type ByteWriter, codec, DecodeError, invariant } from "@quipu/core";
 import { errorCodesByNumber, errorNumbers, readOutcome, writeOutcome } from "../../common/codec-outcome.ts";
 import type { ContentHash, HashSum } from "../../common/hash.ts";
-import type { OutcomeValue } from "../../common/outcome.ts";
-import { failure, integer, nil, ok } from "../../common/outcomes.ts";
+import { failure, integer, nil, ok, type OutcomeValue } from "../../common/outcome.ts";
 import { ownerOf, OwnerUsage } from "../../common/owners.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
 import { ByteColumn } from "../../storage/byte-column.ts";
-import { ByteTable, ownerField, shapeField } from "../../storage/byte-table.ts";
+import { ByteTable, type EntryChunks, ownerField, shapeField } from "../../storage/byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "../../storage/change-tracker.ts";
 import { type CopiedEntries, endDeparted, type LargeTable } from "../../storage/copied-entries.ts";
-import type { EntryChunks } from "../../storage/entry-chunks.ts";
 import { ExpiryHeap } from "../../storage/expiry-heap.ts";
 import type { EndContext, EndingTable } from "../../storage/state-table.ts";
 

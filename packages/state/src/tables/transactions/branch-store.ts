@@ -1,7 +1,7 @@
 /** The branches that this shard has prepared and not forgotten, with their intents on keys. */
 import { type ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
 import type { HashSum } from "../../common/hash.ts";
-import { outcomeBytes } from "../../common/outcomes.ts";
+import { outcomeBytes } from "../../common/outcome.ts";
 import type { TransactionId } from "../../common/transaction-id.ts";
 import type { IntentTable, KeyIntents } from "../../storage/intents.ts";
 import type { ExpiryHeap } from "../../storage/expiry-heap.ts";
@@ -10,9 +10,14 @@ import type { EndContext, EndingTable } from "../../storage/state-table.ts";
 import type { CounterStore } from "../counters/counter-store.ts";
 import type { PlacedOutcome } from "./answers.ts";
 import type { Branch, BranchSlot, Reservation } from "./branch.ts";
-import { readBranchSlot, writeBranchSlot } from "./codec-entries.ts";
+import {
+  readBranchSlot,
+  transactionOfKey,
+  transactionStoreKey,
+  transactionStoreKeyTie,
+  writeBranchSlot,
+} from "./codec-entries.ts";
 import { isPendingReply, type PendingReplies } from "./pending-replies.ts";
-import { transactionOfKey, transactionStoreKey, transactionStoreKeyTie } from "./store-keys.ts";
 import { TransactionMap } from "./transaction-map.ts";
 
 /** First byte of its keys in the store. */

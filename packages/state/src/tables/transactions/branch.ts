@@ -7,8 +7,7 @@
 import type { Int64 } from "@quipu/core";
 import type { CounterContent } from "../../common/counter-entry.ts";
 import type { KeyName } from "../../common/keys.ts";
-import type { Age } from "../../common/transaction-age.ts";
-import type { CommitProtocol, TransactionId, TransactionOnce } from "../../common/transaction-id.ts";
+import type { Age, CommitProtocol, TransactionId, TransactionOnce } from "../../common/transaction-id.ts";
 import type { Accepted, PlacedOutcome } from "./answers.ts";
 import type { OfTransaction } from "./transaction-map.ts";
 

@@ -1,7 +1,6 @@
 /** Converts the answers of steps to outcomes and back: an array whose first item is the number of the kind. */
 import { InvariantViolation, unreachable } from "@quipu/core";
-import type { OutcomeValue } from "../../common/outcome.ts";
-import { array, failure, integer, nil, one, zero } from "../../common/outcomes.ts";
+import { array, failure, integer, nil, one, type OutcomeValue, zero } from "../../common/outcome.ts";
 import type { Accepted, PlacedOutcome, StepAnswer } from "./answers.ts";
 
 /** The number of each kind of answer. These never change, because answers travel between nodes. */

@@ -8,15 +8,20 @@
  */
 import { type ByteReader, type ByteWriter, DecodeError, invariant, NumberMap } from "@quipu/core";
 import type { HashSum } from "../../common/hash.ts";
-import { outcomeBytes } from "../../common/outcomes.ts";
+import { outcomeBytes } from "../../common/outcome.ts";
 import { onceCodec, slotsCodec, type TransactionId, type TransactionOnce } from "../../common/transaction-id.ts";
 import type { ExpiryHeap } from "../../storage/expiry-heap.ts";
 import { type EntryKind, KeptEntries } from "../../storage/kept-entries.ts";
 import type { EndingTable } from "../../storage/state-table.ts";
 import type { PlacedOutcome } from "./answers.ts";
-import { copiedOnceCodec, placedOutcomesCodec } from "./codec-entries.ts";
+import {
+  copiedOnceCodec,
+  placedOutcomesCodec,
+  transactionOfKey,
+  transactionStoreKey,
+  transactionStoreKeyTie,
+} from "./codec-entries.ts";
 import { isPendingReply, type PendingReplies } from "./pending-replies.ts";
-import { transactionOfKey, transactionStoreKey, transactionStoreKeyTie } from "./store-keys.ts";
 import { type OfTransaction, TransactionMap } from "./transaction-map.ts";
 
 /** First byte of its keys in the store. */

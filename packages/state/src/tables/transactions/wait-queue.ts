@@ -8,12 +8,15 @@ import { keySlot } from "@quipu/routing";
 import { databaseCodec } from "../../common/codec-fields.ts";
 import type { HashSum } from "../../common/hash.ts";
 import type { KeyName } from "../../common/keys.ts";
-import type { OutcomeValue } from "../../common/outcome.ts";
-import { failure } from "../../common/outcomes.ts";
+import { failure, type OutcomeValue } from "../../common/outcome.ts";
 import type { Resumed } from "../../common/resumed.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
-import { optionalAgeCodec, transactionText } from "../../common/transaction-age.ts";
-import { type TransactionId, transactionIdCodec } from "../../common/transaction-id.ts";
+import {
+  optionalAgeCodec,
+  type TransactionId,
+  transactionIdCodec,
+  transactionText,
+} from "../../common/transaction-id.ts";
 import type { ExpiryHeap } from "../../storage/expiry-heap.ts";
 import {
   type IntentMode,

@@ -3,14 +3,62 @@
  * (docs/design/state-machine.md#warnings). They are part of the replicated state, so no warning is lost when the leader
  * changes.
  */
-import { type ByteReader, type ByteWriter, DecodeError, type Lsn } from "@quipu/core";
-import { positionCodec } from "../../common/codec-fields.ts";
+import { type ByteReader, type ByteWriter, type Codec, codec, DecodeError, type Int64, type Lsn } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { copiedKeyFields, positionCodec } from "../../common/codec-fields.ts";
+import { clientDatabaseOf, clientKeyOf, fieldOf, firstFieldDatabase } from "../../common/field-name.ts";
 import type { HashSum } from "../../common/hash.ts";
-import type { Position } from "../../common/keys.ts";
+import type { KeyName, Position } from "../../common/keys.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../../storage/kept-entries.ts";
 import type { StateTable } from "../../storage/state-table.ts";
-import { comparePositions, noPosition, type Warning, warningCodec, warningSlot } from "./warning.ts";
+import type { WarningEnd } from "../rules/warning-level.ts";
+
+/**
+ * A warning that a rule has raised, and its encoding (docs/design/state-machine.md#warnings).
+ *
+ * A report that a counter, or a field of a hash, was beyond a threshold of its rule after a record.
+ */
+export interface Warning extends KeyName {
+  /** The record, and a number among the warnings of that record. */
+  readonly position: Position;
+  /** Log time. */
+  readonly atMs: number;
+  readonly end: WarningEnd;
+  readonly limit: Int64;
+  /** The value after the record. */
+  readonly value: Int64;
+}
+
+/** The name in a warning, as clients know it. `field` is null for a counter. */
+export interface WarnedName extends KeyName {
+  readonly field: Uint8Array | null;
+}
+
+export function warnedName({ database, key }: KeyName): WarnedName {
+  const field = database < firstFieldDatabase ? null : fieldOf(key);
+  return { database: clientDatabaseOf(database), key: clientKeyOf(database, key), field };
+}
+
+function warningSlot({ key }: Warning): number {
+  return keySlot(key);
+}
+
+/** A warning without its position, which is in the store key. */
+const warningCodec: Codec<Omit<Warning, "position">> = codec.struct<Omit<Warning, "position">>({
+  ...copiedKeyFields,
+  atMs: codec.varint,
+  end: codec.oneOf(["below", "above"]),
+  limit: codec.int64,
+  value: codec.int64,
+});
+
+/** Compares two positions; negative if `left` comes first. */
+function comparePositions(left: Position, right: Position): number {
+  return left.lsn - right.lsn || left.index - right.index;
+}
+
+const noPosition: Position = { lsn: 0 as Lsn, index: 0 };
 
 /** First byte of its keys in the store. */
 const prefix = 0x61; // a
