@@ -37,6 +37,10 @@ test.each([
     ],
   },
   {
+    name: "a hold of missing keys that is repeated in a transaction over shards holds nothing more",
+    steps: [send("Q.HOLD a 60000 ADD e 2 ADD a 1"), multi("Q.HOLD a 60000 ADD e 2 ADD a 1", "INCR b")],
+  },
+  {
     name: "a hold from a transaction over shards that is repeated alone gets its whole reply",
     steps: [multi("Q.HOLD a 60000 ADD e -2 ADD a -1", "INCR b"), send("Q.HOLD a 60000 ADD e -2 ADD a -1")],
   },

@@ -1,7 +1,7 @@
 /** Runs a scenario on a node with one shard, on a node with several, and on Redis, and checks every step. */
 import { QuipuError } from "@quipu/core";
 import { CounterMachine, type CounterFailpoint } from "@quipu/state";
-import type { StoredEntry, StoredKey } from "@quipu/state/testing";
+import { heldUnderNames, type StoredEntry, type StoredKey } from "@quipu/state/testing";
 import { type Answered, type Difference, differences, differingKey, innermost, isFailedScript } from "./comparison.ts";
 import type { Coverage } from "./coverage.ts";
 import { Failure } from "./failure.ts";
@@ -357,11 +357,17 @@ class Run {
     const ms = step.type === "sleep" ? step.ms : 0;
     if (ms > tidyingMs) await this.#sleep(tidyingMs);
     await this.#sleep(ms > tidyingMs ? ms - tidyingMs : ms);
-    const key = this.#areNodesAlike
-      ? differingKey(storedKeysOf(this.#sharded.node), storedKeysOf(this.#single.node), 0)
-      : undefined;
+    if (this.#areNodesAlike) this.#compareStates();
+  }
+
+  #compareStates(): void {
+    const key = differingKey(storedKeysOf(this.#sharded.node), storedKeysOf(this.#single.node), 0);
     if (key !== undefined)
       throw new Failure("shards", "the keys differ", [`one shard: ${key[1]}`, `several:   ${key[0]}`]);
+    const [one = "", several = ""] = this.#both.map(({ node }) => node.machines.flatMap(heldUnderNames).sort().join());
+    if (one === several) return;
+    const details = [`one shard: ${abridged(one)}`, `several:   ${abridged(several)}`];
+    throw new Failure("shards", "the amounts held of missing keys differ", details);
   }
 
   /**

@@ -3,7 +3,7 @@
  */
 import { ByteReader, type Int64 } from "@quipu/core";
 import { systemDatabase } from "../common/codec-fields.ts";
-import { readContent } from "../common/counter-entry.ts";
+import { maximumEnd, minimumEnd, readContent } from "../common/counter-entry.ts";
 import { clientDatabaseOf, clientKeyOf, fieldOf, isFieldDatabase, isLeftoverDatabase } from "../common/field-name.ts";
 import { hashValue } from "../common/hash-value.ts";
 import { storeKeyHeadBytes } from "../common/store-key.ts";
@@ -82,4 +82,20 @@ export function storedEntries(machine: CounterMachine): readonly StoredEntry[] {
     }
   }
   return all;
+}
+
+/**
+ * Returns a line for each key under whose name amounts are held because it was missing when a hold was opened. These
+ * sums are in no stored entry.
+ */
+export function heldUnderNames(machine: CounterMachine): readonly string[] {
+  const { counters } = machine["state"];
+  const { heldNames, entries } = counters;
+  const lines: string[] = [];
+  for (let id = 0; heldNames.keys > 0 && id < entries.idLimit; id++) {
+    if (heldNames.amounts.holds(id) === 0 || heldNames.hasLost(id)) continue;
+    const sums = `${heldNames.amounts.sum(id, minimumEnd)} and ${heldNames.amounts.sum(id, maximumEnd)}`;
+    lines.push(`${sums} under ${latin1(counters.key(id))} in database ${counters.database(id)}`);
+  }
+  return lines;
 }
