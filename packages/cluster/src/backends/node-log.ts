@@ -21,7 +21,7 @@ import { type ClusterChainOptions, openClusterChain, type OpeningChain } from ".
 import { clusterWalDirectory, isDamage, isUsed, openWal, type WalOptions } from "../logs/node-wal.ts";
 import { hasOnlyCopy, onlyVoterDamage, OnlyVoterRegister, onlyVoterSetBack } from "../logs/only-voter.ts";
 import { isClusterEngine, metadataGroup } from "../metadata/group-numbers.ts";
-import { type ClusterIdentity, IdentityRegister, newGeneration } from "../metadata/identity.ts";
+import { IdentityRegister, newGeneration } from "../metadata/identity.ts";
 import { KnownClusterRegister } from "../metadata/known-cluster.ts";
 import type { LogBackend, SnapshotPlaces } from "./log-backend.ts";
 
@@ -162,7 +162,6 @@ async function openMember(
   closers: Closers,
 ): Promise<Pick<ClusterLog, "hub" | "opening" | "rollbackCheck" | "suspend"> | string> {
   const isNew = identity.present.state === "new";
-  if (!isNew) await requireMetadataGroup(metadata, identity.present);
   const wal = await openWal(options, identity);
   if (typeof wal === "string") return wal;
   const closersBefore = closers.length;
@@ -215,22 +214,6 @@ const noNetwork: Network = { listen: () => undefined, send: () => undefined, pee
 /** Tests only. */
 function believesDisk({ failpoints }: ClusterLogOptions): boolean {
   return failpoints?.cluster === "rolled-back-disk-trusted" || failpoints?.cluster === "rejoin-under-old-identity";
-}
-
-/**
- * Rejects a data directory in the first format, which has no metadata group and keeps the chain in the node's own file.
- */
-async function requireMetadataGroup(file: MetadataStore, identity: ClusterIdentity): Promise<void> {
-  if ((await file.get(formerChainKey(identity))) === undefined) return;
-  const what = "the data directory is that of a cluster made by an earlier version, which had no metadata group";
-  const advice =
-    "make it the first node of a new cluster (quipu cluster recover --data DIR --yes), and let empty ones join";
-  throw new QuipuError("INVALID_CONFIGURATION", `${what}. Stop all nodes, then ${advice}.`);
-}
-
-/** Returns the key under which the first format keeps the chain in a node's own metadata file. */
-export function formerChainKey({ generation, attempt }: ClusterIdentity): string {
-  return `chain/0/${generation}.${attempt}`;
 }
 
 /**

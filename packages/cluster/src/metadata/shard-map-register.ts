@@ -1,11 +1,10 @@
 /**
  * The register of the cluster's metadata with the shard map, which assigns slots to shards. The first initial member
- * creates it before any shard has a chain, and splits change it. A cluster that has a chain but no map has one shard.
+ * creates it before any shard has a chain, and splits change it.
  */
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore, Register } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
-import { chainKey } from "./register-names.ts";
 import { fromStoredMap, type StoredMap, toStoredMap } from "./stored-map.ts";
 
 export interface ShardMapOptions {
@@ -36,15 +35,12 @@ export async function openShardMap(options: ShardMapOptions): Promise<ShardMap> 
 /** Returns this node's copy of the map, without asking a quorum. Undefined if it has none. */
 export function knownMap(metadata: MetadataStore): ShardMap | undefined {
   const stored = metadata.known?.(mapKey);
-  if (stored !== undefined) return decode(stored);
-  return metadata.known?.(chainKey(0)) === undefined ? undefined : ShardMap.even(1);
+  return stored === undefined ? undefined : decode(stored);
 }
 
 async function storedMap({ metadata, shards, mayFound, given }: ShardMapOptions): Promise<ShardMap> {
   const stored = await metadata.get(mapKey);
-  // The read above has brought this node up to date, so a chain without a map would be known too.
-  const known = stored === undefined ? knownMap(metadata) : decode(stored);
-  if (known !== undefined) return known;
+  if (stored !== undefined) return decode(stored);
   if (!mayFound) return await appears(metadata);
   if (given?.epoch === 1 && shards !== undefined && shards !== given.shards.length) {
     const text = `the data that are there make a cluster of ${count(given.shards.length)}, not of ${shards}`;

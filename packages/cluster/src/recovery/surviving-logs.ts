@@ -4,19 +4,11 @@
  */
 import { type LogIndex, type MemberId, memberOf, membersOf } from "@quipu/consensus";
 import { type Clock, type Disk, type KeyValueStore, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
-import {
-  type Chain,
-  decodeChain,
-  decodeGroupParameters,
-  type MetadataStore,
-  restoreGroup,
-  WriteAheadLog,
-  type WriteAheadLogLimits,
-} from "@quipu/log";
+import { type MetadataStore, restoreGroup, WriteAheadLog, type WriteAheadLogLimits } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
 import { loadMachine, recordNotUnderstood, ShardStores, VoidedCommands } from "@quipu/shard";
 import { CounterMachine, readRecordId } from "@quipu/state";
-import { clusterMetadataDirectory, formerChainKey } from "../backends/node-log.ts";
+import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import { clusterWal, clusterWalDirectory, isUsed } from "../logs/node-wal.ts";
 import { groupOf, metadataGroup, onlyMemberOf } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity } from "../metadata/identity.ts";
@@ -100,10 +92,10 @@ export async function replayLeftLogs(
   present: ClusterIdentity,
 ): Promise<SurvivingLogs> {
   if (!(await isUsed(options.disk, clusterWalDirectory))) throw damaged(`${clusterWalDirectory}/ is gone`);
-  const { map: stored, segmentsOf, placementOf, decidingGroup, voided } = await chainsOf(metadata, present);
+  const { map: stored, segmentsOf, placementOf, voided } = await chainsOf(metadata, present);
   const wal = await WriteAheadLog.open(clusterWal(options));
   try {
-    const { voters, isMember, isAlone } = await decidersOf(wal, decidingGroup, present);
+    const { voters, isMember, isAlone } = await decidersOf(wal, present);
     if (!isMember) throw outsider(voters);
     let map = stored;
     const stores = new ShardStores(options.store);
@@ -185,14 +177,13 @@ async function replayShard(
   return { keptRecords, missing: undefined };
 }
 
-/** Returns the cluster's voters according to the last configuration in the group's log, committed or not. */
+/** Returns the cluster's voters according to the last configuration in the metadata group's log, committed or not. */
 async function decidersOf(
   wal: WriteAheadLog,
-  group: number,
   present: ClusterIdentity,
 ): Promise<{ readonly voters: readonly MemberId[]; readonly isMember: boolean; readonly isAlone: boolean }> {
-  if (wal.hardState(group) === undefined) throw damaged(`${clusterWalDirectory}/ lacks group ${group}`);
-  const { start, entries } = await restoreGroup(wal, group);
+  if (wal.hardState(metadataGroup) === undefined) throw damaged(`${clusterWalDirectory}/ lacks group ${metadataGroup}`);
+  const { start, entries } = await restoreGroup(wal, metadataGroup);
   const changes = entries.filter((entry) => entry.kind === "configuration");
   const configuration = changes.at(-1)?.configuration ?? start.configuration;
   const self = memberOf(present.node, present.generation);
@@ -284,15 +275,11 @@ interface LeftChains {
   readonly segmentsOf: (shard: number) => readonly RecoverableSegment[] | undefined;
   /** Returns the shard's placement, or undefined if it has a replica on every node. */
   readonly placementOf: (shard: number) => Placement | undefined;
-  /** The group whose configuration names the cluster's voters. */
-  readonly decidingGroup: number;
 }
 
 async function chainsOf(metadata: MetadataStore, present: ClusterIdentity): Promise<LeftChains> {
   const key = metadataKey(present);
   const stored = await metadata.get(key);
-  const former = await metadata.get(formerChainKey(present));
-  if (former !== undefined) return formerChainOf(decodeChain(formerChainKey(present), former.version, former.value));
   const registers = stored === undefined ? new Map() : decodeState(`the register ${key}`, stored.value).registers;
   const chains = chainsIn(registers);
   const self = memberOf(present.node, present.generation);
@@ -307,19 +294,7 @@ async function chainsOf(metadata: MetadataStore, present: ClusterIdentity): Prom
     return register === undefined ? undefined : decodePlacement(placementKey(shard), register.value);
   };
   const voided = new VoidedCommands({ known: (name) => registers.get(name) });
-  return { map: mapIn(registers), segmentsOf, placementOf, decidingGroup: metadataGroup, voided };
-}
-
-/** Reads a chain in the first format: one Raft group, with the chain in the node's own file. */
-function formerChainOf({ segments }: Chain): LeftChains {
-  const [segment] = segments;
-  if (segments.length !== 1 || segment?.engine !== "raft") throw damaged("the chain is not that of one Raft group");
-  // In that format, the parameters are either a bare group number or encoded group parameters.
-  const { base, parameters } = segment;
-  const group = /^\d+$/.test(parameters) ? Number(parameters) : decodeGroupParameters(parameters).group;
-  const segmentsOf = (): readonly RecoverableSegment[] => [{ base, end: undefined, engine: "raft", group }];
-  const voided = new VoidedCommands(undefined);
-  return { map: ShardMap.even(1), segmentsOf, placementOf: () => undefined, decidingGroup: group, voided };
+  return { map: mapIn(registers), segmentsOf, placementOf, voided };
 }
 
 function damaged(what: string): QuipuError {
