@@ -32,7 +32,7 @@ export type ClusterBootstrap =
 
 export interface ClusterLogOptions extends ClusterChainOptions, WalOptions {
   /** The network to other nodes. Undefined if this node is alone and no other can join while this process runs. */
-  readonly network: Network | undefined;
+  network?: Network | undefined;
   readonly cluster: number;
   readonly node: number;
   /** Used only if the disk has no identity. An initial member that lost its disk has to join. */

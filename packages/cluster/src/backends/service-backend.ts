@@ -18,7 +18,7 @@ import {
 import { ShardMap } from "@quipu/routing";
 import {
   Controller,
-  type ControllerMonitor,
+  type ControllerContext,
   isBeyondRetry,
   isTemporary,
   type ReplicaLimits,
@@ -39,17 +39,15 @@ export interface ServiceBackendOptions extends ExternalLogBackend {
   readonly metadata: MetadataStore;
 }
 
-interface Surroundings {
+interface Surroundings extends ControllerContext {
   /** The engines by name, including that of the backend's service. */
   readonly engines: Readonly<Record<string, LogletEngine>>;
   readonly clock: Clock;
   readonly random: Random;
   readonly isStopped: () => boolean;
   /** Called before each retry while the service is unreachable or full. */
-  readonly onWaiting?: (cause: QuipuError) => void;
+  readonly onWaiting?: ((cause: QuipuError) => void) | undefined;
   readonly onFatal: (error: unknown) => void;
-  /** Gets the failures of the background work. */
-  readonly monitor?: ControllerMonitor | undefined;
 }
 
 /**

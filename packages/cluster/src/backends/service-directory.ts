@@ -5,6 +5,7 @@
 import { type KeyValueStore, QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { stateRange } from "@quipu/shard";
+import { decodeOwnRegister } from "../metadata/own-register.ts";
 
 /** The key of the identity in the node's metadata file. */
 export const externalLogKey = "front";
@@ -36,14 +37,7 @@ export async function loadExternalLog(
 ): Promise<{ readonly version: number; readonly identity: ExternalLogIdentity } | undefined> {
   const stored = await metadata.get(externalLogKey);
   if (stored === undefined) return undefined;
-  let found: unknown;
-  try {
-    found = JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(stored.value));
-  } catch (cause) {
-    throw new QuipuError("STORE_CORRUPT", "the identity of the node does not decode", { cause });
-  }
-  if (!isIdentity(found)) throw new QuipuError("STORE_CORRUPT", "the identity of the node is not one");
-  return { version: stored.version, identity: found };
+  return { version: stored.version, identity: decodeOwnRegister(externalLogKey, stored.value, isIdentity) };
 }
 
 /** Stores the identity durably. `version` is the version of the register that it replaces, or 0 if there is none. */
@@ -87,9 +81,7 @@ export async function requireSameService(
   throw new QuipuError("INVALID_CONFIGURATION", `the data directory ${describeExternalLog(identity)}`);
 }
 
-function isIdentity(value: unknown): value is ExternalLogIdentity {
-  if (typeof value !== "object" || value === null) return false;
-  const { engine, prefix, log, node, incarnation } = value as Partial<ExternalLogIdentity>;
+function isIdentity({ engine, prefix, log, node, incarnation }: Partial<ExternalLogIdentity>): boolean {
   const isText = [engine, prefix, log].every((each) => typeof each === "string");
   return isText && Number.isSafeInteger(node) && Number.isSafeInteger(incarnation);
 }

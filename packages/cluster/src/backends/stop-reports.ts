@@ -3,20 +3,15 @@
  * other, so a node whose replica has stopped reports this in a register of the service, and polls the service for the
  * operator's decision.
  */
-import type { Clock, Random } from "@quipu/core";
 import type { MetadataStore, Register, Subscription } from "@quipu/log";
-import { Controller, type ControllerMonitor, isBeyondRetry, voidedKey } from "@quipu/shard";
+import { Controller, type ControllerContext, isBeyondRetry, voidedKey } from "@quipu/shard";
 import { type ApplyFailure, commandPlaceText } from "@quipu/state";
 import type { NodeNumbers } from "./node-numbers.ts";
 
-export interface StopReportsOptions {
+export interface StopReportsOptions extends ControllerContext {
   readonly registers: MetadataStore;
   readonly numbers: NodeNumbers;
-  readonly clock: Pick<Clock, "setTimer">;
-  readonly random: Random;
   readonly onFatal: (error: unknown) => void;
-  /** Gets the failures of the background work. */
-  readonly monitor?: ControllerMonitor | undefined;
 }
 
 /** The interval at which a stopped node polls the service. Other nodes do not poll. */

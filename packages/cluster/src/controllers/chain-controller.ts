@@ -8,29 +8,22 @@
  * log, its leader is also made the leader of the metadata group, so that operators' requests find both on one node.
  */
 import { type Configuration, isJoint, isVoter, nodeOf } from "@quipu/consensus";
-import type { Clock, Random } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
-import { Controller, type ControllerMonitor } from "@quipu/shard";
+import { Controller, type ControllerContext } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
 import { isClusterEngine, onlyMemberOf, staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
 
-export interface ChainControllerOptions {
+export interface ChainControllerOptions extends ControllerContext {
   /** The logs, by shard. */
   readonly logs: ReadonlyMap<number, LogView>;
   /** True if the shard has a placement. {@link PlacementController} then starts its new segments. */
   readonly isPlaced: (shard: number) => boolean;
   /** True if the node is being drained, and so must not become the leader of the metadata group. */
   readonly isDraining: (node: number) => boolean;
-  readonly clock: Pick<Clock, "setTimer">;
-  readonly random: Random;
   /** Returns the metadata group. The function is undefined on external-log nodes, which form no cluster. */
   readonly metadataGroup: (() => ConsensusGroup | undefined) | undefined;
   /** The engine to which a single node's log switches when the cluster gets more nodes. */
   readonly engineOfSeveral: string;
-  /** Called with an unexpected error, such as a broken invariant. */
-  readonly onFatal: (error: unknown) => void;
-  /** Gets the failures of the background work. */
-  readonly monitor?: ControllerMonitor | undefined;
 }
 
 /** The interval between two passes. */
@@ -71,7 +64,7 @@ export class ChainController {
     const { logs } = this.#options;
     for (const [shard, log] of [...logs]) {
       if (this.#loop.isClosed) return;
-      const kept = this.#kept.get(shard) ?? new ChainMaintenance(shard, log, this.#options, () => logs.size === 1);
+      const kept = this.#kept.get(shard) ?? new ChainMaintenance(shard, log, this.#options);
       this.#kept.set(shard, kept);
       await this.#loop.attempt(() => kept.reconcile(), shard);
     }
@@ -81,29 +74,20 @@ export class ChainController {
 class ChainMaintenance {
   readonly #shard: number;
   readonly #view: LogView;
-  readonly #metadataGroup: ChainControllerOptions["metadataGroup"];
-  readonly #isPlaced: ChainControllerOptions["isPlaced"];
-  readonly #isDraining: ChainControllerOptions["isDraining"];
-  readonly #engineOfSeveral: string;
-  readonly #isOnly: () => boolean;
+  readonly #options: ChainControllerOptions;
   /** The members that should replace the current ones, as text. `#wantedPasses` counts the passes that wanted them. */
   #wanted = "";
   #wantedPasses = 0;
   #passes = 0;
 
-  constructor(
-    shard: number,
-    view: LogView,
-    { metadataGroup, isPlaced, isDraining, engineOfSeveral }: ChainControllerOptions,
-    isOnly: () => boolean,
-  ) {
+  constructor(shard: number, view: LogView, options: ChainControllerOptions) {
     this.#shard = shard;
     this.#view = view;
-    this.#isPlaced = isPlaced;
-    this.#isDraining = isDraining;
-    this.#metadataGroup = metadataGroup;
-    this.#engineOfSeveral = engineOfSeveral;
-    this.#isOnly = isOnly;
+    this.#options = options;
+  }
+
+  get #isOnlyLog(): boolean {
+    return this.#options.logs.size === 1;
   }
 
   async reconcile(): Promise<void> {
@@ -111,8 +95,8 @@ class ChainMaintenance {
     this.#passes += 1;
     if (log.chain().next !== undefined || this.#mayAskTail()) await log.finishSealedChain();
     await log.dropTrimmed();
-    if (this.#isOnly()) this.#alignLeaders();
-    if (!this.#isPlaced(this.#shard)) await this.#renewSegment();
+    if (this.#isOnlyLog) this.#alignLeaders();
+    if (!this.#options.isPlaced(this.#shard)) await this.#renewSegment();
   }
 
   /**
@@ -121,32 +105,33 @@ class ChainMaintenance {
    * never checks those in groups: the next caller notices the switch.
    */
   #mayAskTail(): boolean {
-    if (this.#metadataGroup === undefined) return true;
+    if (this.#options.metadataGroup === undefined) return true;
     const { segment } = this.#view;
     const isGroup = segment !== undefined && isClusterEngine(segment.engine);
-    return this.#passes % passesPerTail === 0 && (this.#isOnly() || !isGroup);
+    return this.#passes % passesPerTail === 0 && (this.#isOnlyLog || !isGroup);
   }
 
   #alignLeaders(): void {
-    const metadata = this.#metadataGroup?.();
+    const metadata = this.#options.metadataGroup?.();
     const { segment, group } = this.#view;
     // If the log is on a single node, that node counts as its leader.
     const only = segment === undefined ? undefined : onlyMemberOf(segment);
     const leader = only ?? group?.inspect().leader;
     const view = metadata?.inspect();
     if (leader === undefined || view?.role !== "leader" || view.leader === leader) return;
-    if (isVoter(view.configuration, leader) && !this.#isDraining(nodeOf(leader))) metadata?.transferLeadership(leader);
+    if (isVoter(view.configuration, leader) && !this.#options.isDraining(nodeOf(leader)))
+      metadata?.transferLeadership(leader);
   }
 
   async #renewSegment(): Promise<void> {
     const { log, segment } = this.#view;
     if (segment === undefined) return;
-    if (this.#metadataGroup === undefined) {
+    if (this.#options.metadataGroup === undefined) {
       // Any external-log node may do this. If another one was faster, its segment is kept.
       if (log.wearsOut()) await log.reconfigure(segment.engine, undefined, segment);
       return;
     }
-    const view = this.#metadataGroup()?.inspect();
+    const view = this.#options.metadataGroup()?.inspect();
     if (view?.role !== "leader") return;
     const wanted = this.#membersInstead(view.configuration);
     this.#wantedPasses = wanted === this.#wanted ? this.#wantedPasses + 1 : 1;
@@ -154,7 +139,7 @@ class ChainMaintenance {
     const isSettled = !isJoint(view.configuration) && view.configurationIndex <= view.committed;
     const membersChange = wanted !== "" && isSettled && this.#wantedPasses >= passesBeforeChange;
     // Passing `segment` makes this a no-op if the log has just been switched to another segment.
-    const engine = membersChange && segment.engine === "local" ? this.#engineOfSeveral : segment.engine;
+    const engine = membersChange && segment.engine === "local" ? this.#options.engineOfSeveral : segment.engine;
     if (membersChange || log.wearsOut()) await log.reconfigure(engine, undefined, segment);
   }
 

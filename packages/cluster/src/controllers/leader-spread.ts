@@ -11,19 +11,16 @@
  * - A node transfers only a few leaderships at a time.
  */
 import { type Configuration, type CoreView, isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import type { Clock, Random } from "@quipu/core";
+import type { Clock } from "@quipu/core";
 import type { PeerHub } from "@quipu/log";
-import { Controller, type ControllerMonitor } from "@quipu/shard";
+import { Controller, type ControllerContext } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
 import type { Placement } from "../placement/placement.ts";
 
-export interface LeaderSpreadOptions {
+export interface LeaderSpreadOptions extends ControllerContext {
   /** The logs, by shard. */
   readonly logs: ReadonlyMap<number, LogView>;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
-  readonly random: Random;
-  /** Called with an unexpected error, such as a broken invariant. */
-  readonly onFatal: (error: unknown) => void;
   readonly hub: Pick<PeerHub, "member" | "peers" | "isLinkedWithAll">;
   /**
    * Returns the members of the cluster, or undefined if they are not known. A member that is leaving gets no
@@ -34,8 +31,6 @@ export interface LeaderSpreadOptions {
   readonly placementOf: (shard: number) => Placement | undefined;
   /** True if the node is being drained, and so gives up its leaderships. */
   readonly isDraining: (node: number) => boolean;
-  /** Gets the failures of the background work. */
-  readonly monitor?: ControllerMonitor | undefined;
 }
 
 const checkIntervalMs = 1_000;

@@ -6,9 +6,9 @@
  * new segment if the current group cannot add or remove a member: the groups of some engines have fixed members, and a
  * node never returns to a group that it has left for good ("renounced").
  */
-import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import type { Clock, Random } from "@quipu/core";
-import { type ClusterFailpoint, Controller, type ControllerMonitor } from "@quipu/shard";
+import { type Configuration, emptyConfiguration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import type { Clock } from "@quipu/core";
+import { type ClusterFailpoint, Controller, type ControllerContext } from "@quipu/shard";
 import type { SegmentMembers, LogView } from "../logs/log-view.ts";
 import { nextInitialMembers } from "../logs/placed-members.ts";
 import { leadsLog, type ShardChain } from "../logs/shard-chain.ts";
@@ -16,7 +16,7 @@ import { groupOf, isClusterEngine } from "../metadata/group-numbers.ts";
 import { ascending, drain, type Placement, replicaNodes, type SettledAt } from "../placement/placement.ts";
 import type { Placements } from "../placement/placements.ts";
 
-export interface PlacementControllerOptions {
+export interface PlacementControllerOptions extends ControllerContext {
   readonly member: MemberId;
   readonly placements: Placements;
   /** The logs, by shard. */
@@ -25,15 +25,10 @@ export interface PlacementControllerOptions {
   /** Returns the members of the cluster, or undefined if they are not known. */
   readonly cluster: () => Configuration | undefined;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
-  readonly random: Random;
   /** The engine to which a single node's log switches when it gets other replicas. */
   readonly engineOfSeveral: string;
-  /** Called with an unexpected error, such as a broken invariant. */
-  readonly onFatal: (error: unknown) => void;
   /** Tests only. */
   readonly failpoint?: ClusterFailpoint | undefined;
-  /** Gets the failures of the background work. */
-  readonly monitor?: ControllerMonitor | undefined;
 }
 
 const checkIntervalMs = 200;
@@ -124,7 +119,7 @@ export class PlacementController {
 
   #leads(shard: number, placement: Placement, view: LogView): boolean {
     const { member, chainOf, cluster } = this.#options;
-    const members = membersOf(cluster() ?? { voters: [], outgoing: [], learners: [], learnersNext: [] });
+    const members = membersOf(cluster() ?? emptyConfiguration);
     const nodes = [...placement.nodes, ...placement.leaving];
     return leadsLog({ member, members, view, chain: chainOf(shard), nodes });
   }

@@ -2,15 +2,15 @@
  * Executes the planner's steps. Runs on the leader of the metadata group: every second it observes the cluster, makes a
  * plan, and stores the new placements. All work in progress is in the metadata, so the next leader can continue it.
  */
-import { type Clock, QuipuError, type Random } from "@quipu/core";
+import { type Clock, QuipuError } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
-import { Controller, type ControllerMonitor } from "@quipu/shard";
+import { Controller, type ControllerContext } from "@quipu/shard";
 import { place, type Placement, replicaNodes } from "../placement/placement.ts";
 import type { Placements } from "../placement/placements.ts";
 import type { ClusterPicture, PlannedNode, PlannedShard, SlotSpan } from "../planner/cluster-picture.ts";
-import { defaultPlannerSettings, type PlannerSettings } from "../planner/planner-settings.ts";
-import { planCluster } from "../planner/planner.ts";
 import type { PlannerStep } from "../planner/draft.ts";
+import { planCluster } from "../planner/planner.ts";
+import { defaultPlannerSettings, type PlannerSettings } from "../planner/planner-settings.ts";
 
 /** The facts about a shard that come from the nodes' reports rather than from the metadata. */
 export interface SeenShard extends Pick<
@@ -26,7 +26,7 @@ export interface SeenCluster {
   readonly shards: ReadonlyMap<number, SeenShard>;
 }
 
-export interface PlannerDriverOptions {
+export interface PlannerDriverOptions extends ControllerContext {
   readonly placements: Pick<Placements, "of" | "change" | "replicas">;
   readonly map: () => ShardMap;
   /** True if this node leads the metadata group and the planner is not paused. */
@@ -38,7 +38,6 @@ export interface PlannerDriverOptions {
   /** Requests a split that moves `slots` to a new shard. Absent if shards cannot be split. */
   readonly split?: (shard: number, slots: readonly SlotSpan[]) => Promise<void>;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs" | "wallMs">;
-  readonly random: Random;
   readonly settings?: PlannerSettings;
   /** The time for which a new leader collects reports from the other nodes before it plans. */
   readonly listenMs?: number;
@@ -46,10 +45,6 @@ export interface PlannerDriverOptions {
   readonly checkIntervalMs?: number;
   readonly onStep?: (step: PlannerStep) => void;
   readonly onFailure?: (step: PlannerStep, error: QuipuError) => void;
-  /** Called with an unexpected error, such as a broken invariant. */
-  readonly onFatal: (error: unknown) => void;
-  /** Gets the failures of the background work. */
-  readonly monitor?: ControllerMonitor | undefined;
 }
 
 const lookMsDefault = 1_000;

@@ -8,9 +8,8 @@
  *            delete the state → delete the groups
  */
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import type { Clock, Random } from "@quipu/core";
-import type { GroupEngines, VirtualLog } from "@quipu/log";
-import { type ClusterFailpoint, Controller, type ControllerMonitor } from "@quipu/shard";
+import type { GroupEngines } from "@quipu/log";
+import { type ClusterFailpoint, Controller, type ControllerContext } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
 import type { ShardChain } from "../logs/shard-chain.ts";
 import { storedUpTo } from "../logs/stored-positions.ts";
@@ -19,7 +18,7 @@ import { drain, isMoving, type Placement, replicaNodes } from "../placement/plac
 import type { Placements } from "../placement/placements.ts";
 import type { NodeShards } from "../shards/node-shards.ts";
 
-export interface ReplicaControllerOptions {
+export interface ReplicaControllerOptions extends ControllerContext {
   readonly member: MemberId;
   readonly placements: Placements;
   readonly chainOf: (shard: number) => ShardChain;
@@ -27,16 +26,8 @@ export interface ReplicaControllerOptions {
   readonly shards: NodeShards;
   /** The logs, by shard. */
   readonly logs: ReadonlyMap<number, LogView>;
-  /** Called when the log of a shard was reopened. */
-  readonly onLog: (shard: number, log: VirtualLog) => void;
-  readonly clock: Pick<Clock, "setTimer">;
-  readonly random: Random;
-  /** Called with an unexpected error, such as a broken invariant or a failed disk. */
-  readonly onFatal: (error: unknown) => void;
   /** Tests only. */
   readonly failpoint?: ClusterFailpoint | undefined;
-  /** Gets the failures of the background work. */
-  readonly monitor?: ControllerMonitor | undefined;
 }
 
 /** The interval at which failed steps are retried. A change of a placement is handled immediately. */
@@ -162,13 +153,13 @@ export class ReplicaController {
   }
 
   async #take(shard: number, chain: ShardChain): Promise<void> {
-    const { shards, onLog } = this.#options;
+    const { shards, logs } = this.#options;
     // Delete an incomplete state left by an earlier replica. A complete state of the same log can be reused.
     if (chain.hasRenounced || (await shards.isStateRejected(shard))) await shards.removeState(shard);
     await chain.discardRenounced();
     this.#cleared.delete(shard);
     const log = await chain.reopen(true);
-    onLog(shard, log);
+    logs.get(shard)?.reopened(log);
     if (this.#loop.isClosed) return;
     shards.open(shard, log, () => {
       chain.follow(shards.find(shard));
@@ -226,13 +217,14 @@ export class ReplicaController {
   }
 
   async #giveUp(shard: number, chain: ShardChain): Promise<void> {
-    const { shards, onLog } = this.#options;
+    const { shards, logs } = this.#options;
     // Read this before closing, which can take long. If the shard is placed here again meanwhile, a newer group relies
     // on this node's vote.
     const { newestGroup } = chain;
     await shards.close(shard);
     await chain.renounce(newestGroup);
-    onLog(shard, await chain.reopen(false));
+    const log = await chain.reopen(false);
+    logs.get(shard)?.reopened(log);
     await shards.removeState(shard);
     await chain.discardRenounced();
     this.#cleared.add(shard);

@@ -7,7 +7,7 @@ import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { LogletName } from "@quipu/log";
 import {
   Controller,
-  type ControllerMonitor,
+  type ControllerContext,
   type PublisherSettings,
   type Shard,
   SnapshotPublisher,
@@ -16,7 +16,7 @@ import {
 import type { SnapshotPlaces } from "../backends/log-backend.ts";
 import type { LogView } from "../logs/log-view.ts";
 
-export interface ServiceSnapshotsOptions {
+export interface ServiceSnapshotsOptions extends ControllerContext {
   readonly places: SnapshotPlaces;
   readonly number: number;
   /** Returns this node's replica of the shard, or undefined if it has none at present. */
@@ -27,9 +27,7 @@ export interface ServiceSnapshotsOptions {
   /** Called if a snapshot could not be published. The log is not trimmed until one is. */
   readonly onFailure: (error: QuipuError) => void;
   readonly onFatal: (error: unknown) => void;
-  readonly settings?: Partial<PublisherSettings>;
-  /** Gets the failures of the background work. */
-  readonly monitor?: ControllerMonitor | undefined;
+  readonly settings?: Partial<PublisherSettings> | undefined;
 }
 
 interface Publishing {
@@ -130,7 +128,7 @@ export class ServiceSnapshots {
       onFailure,
       onFatal,
       monitor,
-      ...(settings === undefined ? {} : { settings }),
+      settings,
     });
   }
 }

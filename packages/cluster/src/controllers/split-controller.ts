@@ -12,11 +12,11 @@
  * Every node opens the logs of new shards, learns the map, and copies in advance the data that will move to the new
  * shard. The leader of the shard's log does the rest.
  */
-import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import { type Clock, QuipuError, type Random } from "@quipu/core";
+import { type Configuration, emptyConfiguration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { type Clock, QuipuError } from "@quipu/core";
 import type { MetadataStore, VirtualLog } from "@quipu/log";
 import type { ShardMap, ShardSplit } from "@quipu/routing";
-import { Controller, type ControllerMonitor } from "@quipu/shard";
+import { Controller, type ControllerContext } from "@quipu/shard";
 import type { OutcomeValue, SplitCommand } from "@quipu/state";
 import { firstPositionAbove } from "../logs/log-beginning.ts";
 import type { LogView } from "../logs/log-view.ts";
@@ -26,7 +26,7 @@ import { isMoving, type Placement } from "../placement/placement.ts";
 import type { Placements } from "../placement/placements.ts";
 import type { NodeShards } from "../shards/node-shards.ts";
 
-export interface SplitControllerOptions {
+export interface SplitControllerOptions extends ControllerContext {
   readonly member: MemberId;
   readonly metadata: MetadataStore;
   readonly placements: Placements;
@@ -45,11 +45,8 @@ export interface SplitControllerOptions {
   /** Returns the members of the cluster, or undefined if they are not known. */
   readonly cluster: () => Configuration | undefined;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
-  readonly random: Random;
   /** Called with an unexpected error, such as a broken invariant. */
   readonly onFatal: (error: unknown) => void;
-  /** Gets the failures of the background work. */
-  readonly monitor?: ControllerMonitor | undefined;
 }
 
 const checkIntervalMs = 100;
@@ -154,7 +151,7 @@ export class SplitController {
   #leads(shard: number): boolean {
     const { member, logs, chainOf, cluster, placements } = this.#options;
     const view = logs.get(shard);
-    const members = membersOf(cluster() ?? { voters: [], outgoing: [], learners: [], learnersNext: [] });
+    const members = membersOf(cluster() ?? emptyConfiguration);
     const nodes = placements.of(shard)?.nodes ?? members.map(nodeOf);
     return view !== undefined && leadsLog({ member, members, view, chain: chainOf(shard), nodes });
   }

@@ -5,6 +5,7 @@
 import type { MemberId } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
+import { decodeOwnRegister } from "../metadata/own-register.ts";
 
 // Disk watermarks: counters that only grow on a disk, and so reveal when it was rolled back to an earlier state.
 
@@ -84,7 +85,7 @@ export class WatermarkRegister {
     const found = await this.#metadata.get(key);
     if (found === undefined) return;
     this.#version = found.version;
-    const { starts, recent, seen } = decode(found.value);
+    const { starts, recent, seen } = decodeOwnRegister(key, found.value, isStored);
     this.#history = { starts, recent };
     for (const [member, watermark] of seen) this.#seen.set(member, watermark);
     this.#stored = new Map(this.#seen);
@@ -153,18 +154,9 @@ interface StoredWatermarks extends DiskHistory {
   readonly seen: readonly (readonly [MemberId, DiskWatermark])[];
 }
 
-function decode(value: Uint8Array): StoredWatermarks {
-  let found: Partial<StoredWatermarks> | null = null;
-  try {
-    found = JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(value)) as Partial<StoredWatermarks> | null;
-  } catch (cause) {
-    throw new QuipuError("STORE_CORRUPT", `the register ${key} does not decode`, { cause });
-  }
-  const { starts, recent, seen } = found ?? {};
+function isStored({ starts, recent, seen }: Partial<StoredWatermarks>): boolean {
   const areStarts = Number.isSafeInteger(starts) && Array.isArray(recent) && recent.every(isStart);
-  const isWhole = areStarts && Array.isArray(seen) && seen.every(isSeen);
-  if (!isWhole) throw new QuipuError("STORE_CORRUPT", `the register ${key} does not hold ages of disks`);
-  return found as StoredWatermarks;
+  return areStarts && Array.isArray(seen) && seen.every(isSeen);
 }
 
 function isStart(start: Partial<DiskStart> | null): boolean {

@@ -35,6 +35,7 @@ import {
   localEngine,
   type LogletEngine,
   type MetadataStore,
+  type NewGroup,
   type PeerHub,
   type VirtualLog,
   type VirtualLogFailpoint,
@@ -61,7 +62,7 @@ export interface ClusterChainOptions {
   readonly mayDrop?: (shard: number, upTo: number) => boolean;
   readonly clock: Clock;
   readonly random: Random;
-  readonly settings?: Partial<GroupSettings>;
+  readonly settings?: Partial<GroupSettings> | undefined;
   /**
    * The first engine of the logs, if the cluster is bootstrapped now. If its nodes disagree, the first to store its
    * choice wins.
@@ -156,7 +157,7 @@ export async function openClusterChain(
     const link = links.of(metadataShard);
     const metadata = await ClusterMetadata.open({ log, file, key, link, clock, random, onFatal });
     chain.metadata = metadata;
-    const placements = new Placements({ metadata });
+    const placements = new Placements(metadata);
     chain.placements = placements;
     const map = knownMap(metadata);
     return {
@@ -202,12 +203,6 @@ function givenMap({ shards, startsAfter }: ClusterIdentity): ShardMap | undefine
 interface GroupNumbers {
   readonly floors: GroupFloors;
   readonly givenUp: GroupFloors;
-}
-
-interface NewGroup {
-  readonly group: number;
-  readonly members: readonly MemberId[];
-  readonly learners?: readonly MemberId[];
 }
 
 class ClusterChain {
@@ -258,17 +253,17 @@ class ClusterChain {
         onlyVoter.onConfiguration(identity.present, configuration, group);
       },
       settings: { ...settings, ...this.#membership(settings) },
-      ...(failpoints?.engine === undefined ? {} : { failpoint: failpoints.engine }),
-      ...(failpoints?.core === undefined ? {} : { coreFailpoint: failpoints.core }),
-      ...(failpoints?.multiPaxos === undefined ? {} : { multiPaxosFailpoint: failpoints.multiPaxos }),
-      ...(observeGroup === undefined ? {} : { observe: observeGroup }),
+      failpoint: failpoints?.engine,
+      coreFailpoint: failpoints?.core,
+      multiPaxosFailpoint: failpoints?.multiPaxos,
+      observe: observeGroup,
     });
     const writer = new OneWriter({ hub, clock, random, leader: () => this.#metadataView().leader });
     this.#services = Object.fromEntries(
       Object.entries(options.engines ?? {}).map(([name, engine]) => [name, writer.over(this.#outside(engine))]),
     );
     wal.onSegmentBegun = (): void => this.engines.rewritePinned();
-    this.#local = localInCluster({ wal: wal.wal, member: hub.member, plan: (shard) => this.#plan("local", shard) });
+    this.#local = localInCluster(wal.wal, hub.member, (shard) => this.#plan("local", shard));
   }
 
   get configuration(): Configuration {
@@ -497,20 +492,17 @@ class ClusterChain {
   }
 }
 
-interface LocalInClusterOptions {
-  readonly wal: WriteAheadLog;
-  readonly member: MemberId;
-  /** Chooses the number and members of a new group. `request` is the argument of {@link LogletEngine.prepare}. */
-  readonly plan: (
-    request: string | undefined,
-  ) => Promise<{ readonly group: number; readonly members: readonly MemberId[] }>;
-}
-
 /**
  * Adapts the engine `local` to a cluster: it keeps the log on one node's disk while the cluster has only that node.
  * Nodes that join later cannot read these segments. They get a snapshot and continue after them.
+ *
+ * `plan` chooses the number and members of a new group. `request` is the argument of {@link LogletEngine.prepare}.
  */
-function localInCluster({ wal, member, plan }: LocalInClusterOptions): LogletEngine {
+function localInCluster(
+  wal: WriteAheadLog,
+  member: MemberId,
+  plan: (request: string | undefined) => Promise<NewGroup>,
+): LogletEngine {
   const inner = localEngine(wal);
   const numberOf = (parameters: string): string => String(decodeGroupParameters(parameters).group);
   return {

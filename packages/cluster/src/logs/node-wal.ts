@@ -17,7 +17,7 @@ export interface WalOptions {
   readonly disk: Disk;
   readonly clock: Clock;
   readonly random: Random;
-  readonly wal?: Partial<WriteAheadLogLimits>;
+  readonly wal?: Partial<WriteAheadLogLimits> | undefined;
   readonly onFatal: (error: unknown) => void;
   readonly onTornTail?: (torn: TornTail) => void;
   /** Tests only. */
@@ -51,7 +51,7 @@ export async function openWal(options: WalOptions, identity: IdentityRegister): 
     const wal = await WriteAheadLog.open({
       ...clusterWal(options),
       onSegmentBegun: () => holder.onSegmentBegun(),
-      ...(failpoints?.log === undefined ? {} : { failpoint: failpoints.log }),
+      failpoint: failpoints?.log,
     });
     if (isNew || wal.groups().length > 0) return Object.assign(holder, { wal });
     await wal.close();
@@ -67,8 +67,7 @@ export function clusterWal({ disk, clock, random, onFatal, onTornTail, wal }: Wa
   const limits = { hardStateBytesMax: groupStateBytesMax, ...wal };
   // Writes of all groups in one turn of the event loop share one fsync, which costs more than the rest of the turn.
   const gather = (): Promise<void> => new Promise((resolve) => clock.endOfTurn(resolve));
-  const observer = onTornTail === undefined ? {} : { onTornTail };
-  return { disk, directory: clusterWalDirectory, clock, random, onFatal, limits, gather, ...observer };
+  return { disk, directory: clusterWalDirectory, clock, random, onFatal, limits, gather, onTornTail };
 }
 
 /** Resolves to true if the directory exists and is not empty. */

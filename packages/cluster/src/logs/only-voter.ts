@@ -17,6 +17,7 @@ import { QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { onlyMemberOf } from "../metadata/group-numbers.ts";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
+import { decodeOwnRegister } from "../metadata/own-register.ts";
 import { chainsIn, metadataKey } from "../metadata/register-names.ts";
 import { decodeState } from "../metadata/registers.ts";
 
@@ -24,6 +25,10 @@ interface StoredVoter {
   /** The member to which the value applies. It says nothing about other members, even earlier ones on the same disk. */
   readonly member: MemberId;
   readonly isOnly: boolean;
+}
+
+function isStoredVoter({ member, isOnly }: Partial<StoredVoter>): boolean {
+  return Number.isSafeInteger(member) && typeof isOnly === "boolean";
 }
 
 const onlyVoterKey = "only-voter";
@@ -45,7 +50,7 @@ export class OnlyVoterRegister {
     const stored = await this.#metadata.get(onlyVoterKey);
     if (stored === undefined) return;
     this.#version = stored.version;
-    this.#stored = decode(stored.value);
+    this.#stored = decodeOwnRegister(onlyVoterKey, stored.value, isStoredVoter);
   }
 
   /**
@@ -119,16 +124,6 @@ export function onlyVoterSetBack(text: string): QuipuError {
   const advice =
     "Put the newer disk back. If it is gone, make the node that has most a new cluster (quipu cluster recover)";
   return new QuipuError("LOG_CORRUPT", `${text}. ${what}. ${advice}`);
-}
-
-function decode(value: Uint8Array): StoredVoter {
-  try {
-    const stored = JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(value)) as Partial<StoredVoter> | null;
-    if (Number.isSafeInteger(stored?.member) && typeof stored?.isOnly === "boolean") return stored as StoredVoter;
-  } catch (cause) {
-    throw new QuipuError("STORE_CORRUPT", "whether the node is the only voter does not decode", { cause });
-  }
-  throw new QuipuError("STORE_CORRUPT", "whether the node is the only voter is not said");
 }
 
 /**

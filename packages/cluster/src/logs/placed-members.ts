@@ -1,6 +1,6 @@
 /** Computes the members on which a shard is placed, and the initial members of the next group of its log. */
 import { type Configuration, bootstrapConfiguration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import { type Placement, replicaNodes } from "../placement/placement.ts";
+import { ascending, type Placement, replicaNodes } from "../placement/placement.ts";
 import type { SegmentMembers } from "./log-view.ts";
 
 /**
@@ -57,8 +57,4 @@ export function nextInitialMembers({
   };
   const kept = present.filter((member) => !mayGo(member) || !wanted.every(serves));
   return ascending([...new Set([...kept, ...wanted])]);
-}
-
-function ascending(members: readonly MemberId[]): readonly MemberId[] {
-  return members.toSorted((left, right) => left - right);
 }

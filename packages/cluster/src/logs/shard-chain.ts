@@ -300,7 +300,7 @@ export class ShardChain {
       key: chainKey(shard),
       engines: Object.fromEntries([...ofCluster, ...outside]),
       initialEngine,
-      ...(bootstrap === undefined ? {} : { bootstrap }),
+      bootstrap,
       members: {
         configuration: () => this.configuration,
         agreed: (upTo) => this.#stored.agreed(upTo),
@@ -311,7 +311,7 @@ export class ShardChain {
         mayKeep: (next) => this.#mayKeep(next),
       },
       onChain: (chain) => this.#adopted(chain),
-      ...(failpoint === undefined ? {} : { failpoint }),
+      failpoint,
     });
     this.#log = log;
     if (this.#isClosed) await log.close();

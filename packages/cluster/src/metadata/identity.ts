@@ -9,6 +9,7 @@
 import { type MemberId, memberOf, generationMax } from "@quipu/consensus";
 import { QuipuError, type Random } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
+import { OwnRegister } from "./own-register.ts";
 import type { StoredMap } from "./stored-map.ts";
 
 /** The durable identity of a cluster node. */
@@ -44,45 +45,22 @@ export function startOf({ startsAfter, shards }: ClusterIdentity, shard: number)
   return shard === 0 ? startsAfter : (shards?.startAfter.find(([of]) => of === shard)?.[1] ?? 0);
 }
 
-const identityKey = "identity";
 const incarnationMax = 0xffff_ffff;
 
-export class IdentityRegister {
-  readonly #metadata: MetadataStore;
-  #identity: ClusterIdentity | undefined;
-  #version = 0;
+export class IdentityRegister extends OwnRegister<ClusterIdentity> {
   #raising: Promise<number> | undefined;
 
-  constructor(metadata: MetadataStore) {
-    this.#metadata = metadata;
-  }
-
-  /** Loads the identity. Resolves to undefined if the disk has none. */
-  async load(): Promise<ClusterIdentity | undefined> {
-    const stored = await this.#metadata.get(identityKey);
-    if (stored === undefined) return undefined;
-    this.#version = stored.version;
-    this.#identity = decode(stored.value);
-    return this.#identity;
+  constructor(file: MetadataStore) {
+    super(file, "identity", isIdentity);
   }
 
   get present(): ClusterIdentity {
-    if (this.#identity === undefined) throw new QuipuError("LOG_CORRUPT", "the node has no identity yet");
-    return this.#identity;
+    if (this.value === undefined) throw new QuipuError("LOG_CORRUPT", "the node has no identity yet");
+    return this.value;
   }
 
   get member(): MemberId {
     return memberOf(this.present.node, this.present.generation);
-  }
-
-  /** Stores the identity. It is durable when the promise resolves. */
-  async store(identity: ClusterIdentity): Promise<void> {
-    const value = new TextEncoder().encode(JSON.stringify(identity));
-    if (!(await this.#metadata.compareAndSet(identityKey, this.#version, value))) {
-      throw new QuipuError("DATA_DIRECTORY_IN_USE", "another process changed the node's identity at the same time");
-    }
-    this.#version += 1;
-    this.#identity = identity;
   }
 
   /**
@@ -116,21 +94,8 @@ export function newGeneration(random: Random, last: number | undefined): number 
   }
 }
 
-function decode(value: Uint8Array): ClusterIdentity {
-  let stored: unknown;
-  try {
-    stored = JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(value));
-  } catch (cause) {
-    throw new QuipuError("STORE_CORRUPT", "the identity of the node does not decode", { cause });
-  }
-  if (!isIdentity(stored)) throw new QuipuError("STORE_CORRUPT", "the identity of the node is not one");
-  return stored;
-}
-
-function isIdentity(value: unknown): value is ClusterIdentity {
-  if (typeof value !== "object" || value === null) return false;
-  const { cluster, node, generation, incarnation, state, attempt, initialMembers, startsAfter } =
-    value as Partial<ClusterIdentity>;
+function isIdentity(value: Partial<ClusterIdentity>): boolean {
+  const { cluster, node, generation, incarnation, state, attempt, initialMembers, startsAfter } = value;
   const numbers = [cluster, node, generation, incarnation, attempt, startsAfter];
   const isNumbers = numbers.every((number) => Number.isSafeInteger(number));
   return isNumbers && (state === "new" || state === "member") && Array.isArray(initialMembers);

@@ -7,6 +7,7 @@
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import type { ClusterIdentity } from "./identity.ts";
+import { OwnRegister } from "./own-register.ts";
 
 export interface Recovery {
   /** The id of the old cluster, which has lost its quorum. */
@@ -18,38 +19,14 @@ export interface Recovery {
   readonly atMs: number;
 }
 
-const recoveryKey = "recovery";
-
-export class RecoveryRegister {
-  readonly #metadata: MetadataStore;
-  #recovery: Recovery | undefined;
-  #version = 0;
-
-  constructor(metadata: MetadataStore) {
-    this.#metadata = metadata;
-  }
-
-  async load(): Promise<Recovery | undefined> {
-    const stored = await this.#metadata.get(recoveryKey);
-    if (stored === undefined) return undefined;
-    this.#version = stored.version;
-    this.#recovery = decode(stored.value);
-    return this.#recovery;
+export class RecoveryRegister extends OwnRegister<Recovery> {
+  constructor(file: MetadataStore) {
+    super(file, "recovery", isRecovery);
   }
 
   /** Returns the unfinished recovery of this identity, or undefined if there is none. */
   pendingFor(identity: ClusterIdentity): Recovery | undefined {
-    return this.#recovery?.from === identity.cluster ? this.#recovery : undefined;
-  }
-
-  /** Stores the recovery. It is durable when the promise resolves. */
-  async store(recovery: Recovery): Promise<void> {
-    const value = new TextEncoder().encode(JSON.stringify(recovery));
-    if (!(await this.#metadata.compareAndSet(recoveryKey, this.#version, value))) {
-      throw new QuipuError("DATA_DIRECTORY_IN_USE", "another process recovers this node at the same time");
-    }
-    this.#version += 1;
-    this.#recovery = recovery;
+    return this.value?.from === identity.cluster ? this.value : undefined;
   }
 }
 
@@ -63,14 +40,6 @@ export async function requireNoRecovery(metadata: MetadataStore, identity: Clust
   throw new QuipuError("INVALID_CONFIGURATION", `${what}. Finish it: quipu cluster recover --data DIR --yes`);
 }
 
-function decode(value: Uint8Array): Recovery {
-  try {
-    const stored = JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(value)) as Partial<Recovery> | null;
-    const { from, cluster, generation, atMs } = stored ?? {};
-    const isWhole = [from, cluster, generation].every((number) => Number.isSafeInteger(number));
-    if (isWhole && typeof atMs === "number") return stored as Recovery;
-  } catch (cause) {
-    throw new QuipuError("STORE_CORRUPT", "the recovery of the node does not decode", { cause });
-  }
-  throw new QuipuError("STORE_CORRUPT", "the recovery of the node is not one");
+function isRecovery({ from, cluster, generation, atMs }: Partial<Recovery>): boolean {
+  return [from, cluster, generation].every((number) => Number.isSafeInteger(number)) && typeof atMs === "number";
 }

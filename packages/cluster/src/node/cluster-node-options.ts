@@ -22,14 +22,13 @@ import type {
   PublisherSettings,
   ReplicaFailpoint,
   ReplicaLimits,
-  ShardFailpoint,
   ShardOptions,
   SnapshotSettings,
   WriteGate,
   WriteTimes,
 } from "@quipu/shard";
 import type { ApplyFailure, CounterFailpoint, MachineOptions } from "@quipu/state";
-import type { ClusterBootstrap, ClusterLogOptions, ServiceOf } from "../backends/node-log.ts";
+import type { ClusterBootstrap, ServiceOf } from "../backends/node-log.ts";
 import { type ServiceBackendOptions, serviceReplicaLimits } from "../backends/service-backend.ts";
 
 /** Tests only: the failpoints of every layer. */
@@ -156,20 +155,10 @@ export interface NodeOptions {
 
 /** Derives the options that all shards of a node share from the node's options. */
 export function shardExtras(options: ClusterNodeOptions): Partial<ShardOptions> {
-  const {
-    settings,
-    failpoints,
-    featureLevelMax,
-    onDivergence,
-    recovered,
-    isStoreMissing,
-    onGivenUp,
-    writeTimes,
-    gate,
-  } = options;
+  const { settings, failpoints, featureLevelMax } = options;
+  const { onDivergence, recovered, isStoreMissing, onGivenUp, writeTimes, gate } = options;
   const isInCluster = options.backend === undefined;
   const cluster = failpoints?.cluster;
-  const isShards = cluster !== undefined && !isNodes(cluster);
   const drifts = cluster === "state-drifts-on-one-node" && isInCluster && options.node === 1;
   const counters = drifts ? "bounds-lost-on-set" : failpoints?.counters;
   return {
@@ -179,63 +168,12 @@ export function shardExtras(options: ClusterNodeOptions): Partial<ShardOptions> 
       ...(featureLevelMax === undefined ? {} : { featureLevelMax }),
     },
     onApplyFailure: options.onApplyFailure ?? ((_, failure): void => options.onFatal(failure)),
-    ...(onDivergence === undefined ? {} : { onDivergence }),
-    ...(recovered === undefined ? {} : { recovered }),
-    ...(isStoreMissing === undefined ? {} : { isStoreMissing }),
-    ...(onGivenUp === undefined ? {} : { onGivenUp }),
-    ...(writeTimes === undefined ? {} : { writeTimes }),
-    ...(gate === undefined ? {} : { gate }),
+    ...{ onDivergence, recovered, isStoreMissing, onGivenUp, writeTimes, gate },
     replica: { ...(isInCluster ? {} : serviceReplicaLimits), ...settings?.replica },
-    ...(settings?.checkpoints === undefined ? {} : { checkpoints: settings.checkpoints }),
-    ...(settings?.snapshots === undefined ? {} : { snapshots: settings.snapshots }),
-    ...(isShards ? { failpoint: cluster } : {}),
-    ...(failpoints?.replica === undefined ? {} : { replicaFailpoint: failpoints.replica }),
-    ...(failpoints?.checkpointer === undefined ? {} : { checkpointerFailpoint: failpoints.checkpointer }),
-  };
-}
-
-function isNodes(failpoint: ClusterFailpoint): failpoint is Exclude<ClusterFailpoint, ShardFailpoint> {
-  return (
-    failpoint === "rejoin-under-old-identity" ||
-    failpoint === "rolled-back-disk-trusted" ||
-    failpoint === "incarnation-not-raised" ||
-    failpoint === "forgets-while-it-votes" ||
-    failpoint === "comes-back-without-memory" ||
-    failpoint === "settles-too-early" ||
-    failpoint === "moves-before-copied" ||
-    failpoint === "drops-what-is-not-copied" ||
-    failpoint === "old-half-stored-first" ||
-    failpoint === "state-drifts-on-one-node"
-  );
-}
-
-/** Derives the options of a cluster node's log backend from the node's options. */
-export function clusterLogOptions(
-  options: ClusterNodeOptions & ClusterMember,
-  isStopped: () => boolean,
-): ClusterLogOptions {
-  const { disk, network, clock, random, cluster, node, bootstrap, settings, onFatal, failpoints } = options;
-  const { observeGroup, onTornTail, onWaiting, initialEngine, engines, serviceOf, shards, replicas } = options;
-  return {
-    disk,
-    network,
-    clock,
-    random,
-    cluster,
-    node,
-    bootstrap,
-    onFatal,
-    isStopped,
-    ...(onTornTail === undefined ? {} : { onTornTail }),
-    ...(onWaiting === undefined ? {} : { onWaiting }),
-    ...(settings?.wal === undefined ? {} : { wal: settings.wal }),
-    ...(settings?.raft === undefined ? {} : { settings: settings.raft }),
-    ...(initialEngine === undefined ? {} : { initialEngine }),
-    ...(shards === undefined ? {} : { shards }),
-    ...(replicas === undefined ? {} : { replicas }),
-    ...(engines === undefined ? {} : { engines }),
-    ...(serviceOf === undefined ? {} : { serviceOf }),
-    ...(observeGroup === undefined ? {} : { observeGroup }),
-    ...(failpoints === undefined ? {} : { failpoints }),
+    checkpoints: settings?.checkpoints,
+    snapshots: settings?.snapshots,
+    failpoint: cluster,
+    replicaFailpoint: failpoints?.replica,
+    checkpointerFailpoint: failpoints?.checkpointer,
   };
 }

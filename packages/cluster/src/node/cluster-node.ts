@@ -25,14 +25,15 @@ import { openServiceBackend } from "../backends/service-backend.ts";
 import type { StopReports } from "../backends/stop-reports.ts";
 import { ChainController } from "../controllers/chain-controller.ts";
 import { LeaderSpread } from "../controllers/leader-spread.ts";
-import { NodePlacement } from "../controllers/node-placement.ts";
+import { PlacementController } from "../controllers/placement-controller.ts";
+import { ReplicaController } from "../controllers/replica-controller.ts";
 import { ServiceSnapshots } from "../controllers/service-snapshots.ts";
 import { SplitController } from "../controllers/split-controller.ts";
 import { WallClocks } from "../controllers/wall-clocks.ts";
 import type { Rollback } from "../disk-rollback/rollback-check.ts";
 import type { ShardLogs } from "../logs/cluster-chain.ts";
-import { leadsLog } from "../logs/shard-chain.ts";
 import { LogView, unopenedLog } from "../logs/log-view.ts";
+import { leadsLog } from "../logs/shard-chain.ts";
 import { metadataGroup } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity } from "../metadata/identity.ts";
 import type { KnownCluster } from "../metadata/known-cluster.ts";
@@ -40,7 +41,7 @@ import { type Placement, replicaNodes, servesFromStart } from "../placement/plac
 import type { Placements } from "../placement/placements.ts";
 import { NodeShards } from "../shards/node-shards.ts";
 import { RemoteShards } from "../shards/remote-shards.ts";
-import { clusterLogOptions, type ClusterMember, type ClusterNodeOptions, shardExtras } from "./cluster-node-options.ts";
+import { type ClusterMember, type ClusterNodeOptions, shardExtras } from "./cluster-node-options.ts";
 
 export interface ClusterNodeStatus {
   readonly member: MemberId;
@@ -87,7 +88,8 @@ export class ClusterNode {
   #controller: ChainController | undefined;
   #spread: LeaderSpread | undefined;
   #clocks: WallClocks | undefined;
-  #placement: NodePlacement | undefined;
+  #moves: PlacementController | undefined;
+  #replicas: ReplicaController | undefined;
   #splits: SplitController | undefined;
   #shards: NodeShards | undefined;
   /** The request handlers for shards whose replicas are on other nodes. */
@@ -109,18 +111,13 @@ export class ClusterNode {
   async start(): Promise<void> {
     const options = this.#options;
     if (options.backend === undefined) return this.#startInCluster(options);
-    const { clock, random, engines = {}, onFatal, onWaiting } = options;
-    const isStopped = (): boolean => this.#isStopped;
-    const surroundings = {
+    const { backend: service, engines = {}, onWaiting } = options;
+    const opening = openServiceBackend(service, {
+      ...this.#context,
       engines,
-      clock,
-      random,
-      isStopped,
-      onFatal,
-      monitor: this.monitor,
-      ...(onWaiting === undefined ? {} : { onWaiting }),
-    };
-    const opening = openServiceBackend(options.backend, surroundings);
+      onWaiting,
+      isStopped: () => this.#isStopped,
+    });
     this.#opening = opening;
     const backend = await opening;
     this.#backend = backend;
@@ -131,7 +128,13 @@ export class ClusterNode {
     for (let rollback: Rollback | undefined; ;) {
       const mayDrop = (shard: number, upTo: number): boolean =>
         this.#shards?.mayDrop(shard, upTo) ?? options.isArchived?.() !== true;
-      const opening = openClusterLog({ ...clusterLogOptions(options, () => this.#isStopped), mayDrop });
+      const opening = openClusterLog({
+        ...options,
+        wal: options.settings?.wal,
+        settings: options.settings?.raft,
+        isStopped: () => this.#isStopped,
+        mayDrop,
+      });
       this.#opening = opening;
       const log = await opening;
       this.#backend = this.#log = log;
@@ -180,22 +183,15 @@ export class ClusterNode {
    * undefined.
    */
   async #serve(backend: LogBackend, { map, logs }: ShardLogs, clusterLog?: ClusterLog): Promise<void> {
-    const { store, clock, random, onFatal, observeLog, initialEngine } = this.#options;
+    const { store, clock, random, onFatal, observeLog } = this.#options;
     const groups = clusterLog?.opening.engines ?? noGroups;
     this.#logs = new Map([...logs].map(([shard, opened]) => [shard, new LogView(opened, groups)]));
     this.#controller = new ChainController({
-      logs: this.#logs,
+      ...this.#context,
       isPlaced: (shard) => this.placements?.of(shard) !== undefined,
-      isDraining: this.#isDraining,
-      clock,
-      random,
       metadataGroup: clusterLog === undefined ? undefined : (): ConsensusGroup | undefined => this.metadataGroup,
-      engineOfSeveral: engineOfSeveral(initialEngine),
-      onFatal,
-      monitor: this.monitor,
     });
     if (clusterLog !== undefined) this.#followCluster(clusterLog);
-    const clocks = this.#clocks;
     const remoteShards = new RemoteShards({ backend, node: this.#options, shards: () => this.#shards });
     this.#remoteShards = remoteShards;
     const extras = shardExtras(this.#options);
@@ -218,7 +214,7 @@ export class ClusterNode {
       common: {
         clock,
         random,
-        ...(clocks === undefined ? {} : { votersClocks: clocks }),
+        votersClocks: this.#clocks,
         nextIdentity: (above) => backend.nextIdentity(above),
         onFatal,
         isAlone: backend.isAlone,
@@ -231,7 +227,7 @@ export class ClusterNode {
         },
       },
       trimLimitOf: (shard) => this.#snapshots.get(shard)?.trimLimit ?? Number.POSITIVE_INFINITY,
-      ...(observeLog === undefined ? {} : { observeLog }),
+      observeLog,
       failpoint: this.#options.failpoints?.cluster,
     });
     this.#shards = shards;
@@ -240,7 +236,7 @@ export class ClusterNode {
     if (this.#isStopped) await this.stop();
     const started = shards.start();
     if (clusterLog !== undefined) {
-      this.#placement = this.#followPlacements(clusterLog, shards);
+      this.#followPlacements(clusterLog, shards);
       this.#splits = this.#followSplits(clusterLog, shards, groups);
     }
     await started;
@@ -261,54 +257,46 @@ export class ClusterNode {
     return this.#options.monitor;
   }
 
-  readonly #isDraining = (node: number): boolean => this.placements?.draining.includes(node) === true;
-
-  /** Starts the tasks that only cluster nodes have: exchanging clock readings and spreading leaders. */
-  #followCluster({ hub, opening }: ClusterLog): void {
-    const { clock, random, onFatal, monitor } = this.#options;
-    const cluster = (): Configuration | undefined => this.metadataGroup?.inspect().configuration;
-    const onTold = (): void => this.#shards?.all().forEach(({ parts }) => parts.replica?.stampNowMs());
-    opening.singleNode.onFirst = (): void => this.#shards?.share();
-    const { network } = this.#options as ClusterMember;
-    // Without a network, there are no other clocks.
-    if (network !== undefined) this.#clocks = new WallClocks({ hub, clock, cluster, onTold });
-    const placementOf = (shard: number): Placement | undefined => this.placements?.of(shard);
-    const isDraining = this.#isDraining;
-    this.#spread = new LeaderSpread({
-      logs: this.#logs,
+  /** The ports, settings and views of the cluster that the node's controllers share. */
+  get #context() {
+    const { clock, random, onFatal, monitor, initialEngine, failpoints } = this.#options;
+    return {
       clock,
       random,
       onFatal,
       monitor,
-      hub,
-      cluster,
-      placementOf,
-      isDraining,
-    });
+      logs: this.#logs,
+      cluster: (): Configuration | undefined => this.metadataGroup?.inspect().configuration,
+      isDraining: (node: number): boolean => this.placements?.draining.includes(node) === true,
+      engineOfSeveral: initialEngine === "multi-paxos" ? initialEngine : "raft",
+      failpoint: failpoints?.cluster,
+    };
   }
 
-  #followPlacements(log: ClusterLog, shards: NodeShards): NodePlacement {
-    const { clock, random, onFatal, initialEngine, failpoints } = this.#options;
-    return new NodePlacement({
-      log,
-      logs: this.#logs,
-      shards,
-      cluster: () => this.metadataGroup?.inspect().configuration,
-      clock,
-      random,
-      engineOfSeveral: engineOfSeveral(initialEngine),
-      onFatal,
-      monitor: this.monitor,
-      failpoint: failpoints?.cluster,
-    });
+  /** Starts the tasks that only cluster nodes have: exchanging clock readings and spreading leaders. */
+  #followCluster({ hub, opening }: ClusterLog): void {
+    const onTold = (): void => this.#shards?.all().forEach(({ parts }) => parts.replica?.stampNowMs());
+    opening.singleNode.onFirst = (): void => this.#shards?.share();
+    const { network } = this.#options as ClusterMember;
+    // Without a network, there are no other clocks.
+    if (network !== undefined) this.#clocks = new WallClocks({ ...this.#context, hub, onTold });
+    const placementOf = (shard: number): Placement | undefined => this.placements?.of(shard);
+    this.#spread = new LeaderSpread({ ...this.#context, hub, placementOf });
+  }
+
+  /** Starts the controllers for the moves of the shards that this node leads, and for its own replicas. */
+  #followPlacements({ opening, member }: ClusterLog, shards: NodeShards): void {
+    const { placements, chainOf, engines: groups } = opening;
+    for (const [shard, replica] of shards.entries()) chainOf(shard).follow(replica);
+    this.#moves = new PlacementController({ ...this.#context, member, placements, chainOf });
+    this.#replicas = new ReplicaController({ ...this.#context, member, placements, chainOf, groups, shards });
   }
 
   #followSplits({ opening, member }: ClusterLog, shards: NodeShards, groups: GroupsOfLogs): SplitController {
-    const { clock, random, onFatal } = this.#options;
     const { metadata, placements, chainOf } = opening;
     return new SplitController({
-      ...{ member, metadata, placements, chainOf, shards, clock, random, onFatal, monitor: this.monitor },
-      logs: this.#logs,
+      ...this.#context,
+      ...{ member, metadata, placements, chainOf, shards },
       found: async (shard, engine, base) => {
         const [first] = (await opening.found(shard, engine, base)).segments;
         invariant(first !== undefined, "a chain has a segment");
@@ -320,17 +308,15 @@ export class ClusterNode {
         this.#logs.set(shard, view);
         if (this.#backend !== undefined) this.#snapshotsOf(this.#backend, shards, shard, view);
       },
-      cluster: () => this.metadataGroup?.inspect().configuration,
     });
   }
 
   #snapshotsOf({ snapshots: places }: LogBackend, shards: NodeShards, number: number, view: LogView): void {
-    const { clock, random, onFatal, onPublishFailure: onFailure = (): void => undefined, settings } = this.#options;
+    const { onPublishFailure: onFailure = (): void => undefined, settings } = this.#options;
     if (places === undefined) return;
-    const publisher = settings?.publisher === undefined ? {} : { settings: settings.publisher };
     const shard = (): Shard | undefined => shards.find(number);
-    const common = { places, clock, random, onFailure, onFatal, monitor: this.monitor };
-    this.#snapshots.set(number, new ServiceSnapshots({ ...common, ...publisher, number, view, shard }));
+    const options = { ...this.#context, places, onFailure, number, view, shard, settings: settings?.publisher };
+    this.#snapshots.set(number, new ServiceSnapshots(options));
   }
 
   async #stopShards(): Promise<void> {
@@ -338,7 +324,8 @@ export class ClusterNode {
     this.#spread?.close();
     this.#clocks?.close();
     this.#splits?.close();
-    const moving = this.#placement?.close();
+    this.#moves?.close();
+    const moving = this.#replicas?.close();
     const publishing = [...this.#snapshots.values()].map((snapshots) => snapshots.close());
     await Promise.all([this.#shards?.stop(), this.#remoteShards?.close()]);
     await Promise.all([...publishing, moving]);
@@ -439,7 +426,9 @@ export class ClusterNode {
    * shards are left out, because they move by themselves when the cluster's members change.
    */
   get chainVersions(): number {
-    return versionsOf(this.#everywhere);
+    let sum = 0;
+    for (const { log } of this.#everywhere.values()) sum += log.chain().version;
+    return sum;
   }
 
   get #everywhere(): ReadonlyMap<number, LogView> {
@@ -451,17 +440,39 @@ export class ClusterNode {
    * current segment. A node that has reached the leader's sum needs no earlier segment any more.
    */
   get chainVersionsReached(): number {
-    return versionsReached(this.#everywhere, this.#shards);
+    let sum = 0;
+    for (const [shard, { log }] of this.#everywhere) {
+      const { version, segments } = log.chain();
+      const replica = this.#shards?.find(shard);
+      // A replica that has stopped on a record counts too: an operator must be able to remove a lost node before
+      // voiding the command.
+      const applied = replica?.applied?.position ?? (replica?.failure?.position ?? 0) - 1;
+      if (applied >= (segments.at(-1)?.base ?? 1) - 1) sum += version;
+    }
+    return sum;
   }
 
-  /** True if this node knows a leader for every log that a consensus group stores. */
+  /**
+   * True if a leader is known for every log that a consensus group stores and that this node serves from its own
+   * replica. For a log without a group on this node, the leader of the metadata group counts.
+   */
   get knowsLeaders(): boolean {
-    return areLeadersKnown(this.#logs, this.#shards, this.metadataGroup);
+    const { metadataGroup: metadata } = this;
+    for (const [shard, log] of this.#logs) {
+      if (this.#shards?.hasReplica(shard) === false) continue;
+      const { leader } = (log.group ?? metadata)?.leadership ?? {};
+      if (leader === undefined && log.members !== undefined) return false;
+    }
+    return true;
   }
 
-  /** See {@link problemOf}. */
+  /** The reason why an external service with a log has been unreachable for some time. Undefined if none has. */
   get logProblem(): string | undefined {
-    return problemOf(this.#logs);
+    for (const { log } of this.#logs.values()) {
+      const problem = log.problem?.();
+      if (problem !== undefined) return problem;
+    }
+    return undefined;
   }
 
   // The first shard. It holds the system database, and is the only shard in many clusters.
@@ -494,14 +505,6 @@ export class ClusterNode {
    */
   get logGroup(): ConsensusGroup | undefined {
     return this.#logs.get(0)?.group;
-  }
-
-  /**
-   * The members that store the current segment of the first shard's log. Undefined if no consensus group stores it, or
-   * if this node does not know them.
-   */
-  get logMembers(): readonly MemberId[] | undefined {
-    return this.#logs.get(0)?.members;
   }
 
   // The node
@@ -577,66 +580,4 @@ function rolledBackWhileServing(text: string): QuipuError {
     "LOG_CORRUPT",
     `${text}. This process ends; at its next start the node joins its cluster anew.`,
   );
-}
-
-/** Returns the engine to which a single node's log switches when other nodes replicate it. */
-function engineOfSeveral(initialEngine: string | undefined): string {
-  return initialEngine === "multi-paxos" ? initialEngine : "raft";
-}
-
-// Summaries over the logs of all shards of a node.
-
-/** The logs, by shard. */
-type Logs = ReadonlyMap<number, LogView>;
-
-/** Returns the sum of the logs' chain versions. It grows with each switch of a log. */
-function versionsOf(logs: Logs): number {
-  let sum = 0;
-  for (const { log } of logs.values()) sum += log.chain().version;
-  return sum;
-}
-
-/**
- * Like {@link versionsOf}, but leaves out shards whose state on this node has not reached the log's current segment.
- */
-function versionsReached(logs: Logs, shards: Pick<NodeShards, "find"> | undefined): number {
-  let sum = 0;
-  for (const [shard, { log }] of logs) {
-    const { version, segments } = log.chain();
-    const replica = shards?.find(shard);
-    // A replica that has stopped on a record counts too: an operator must be able to remove a lost node before voiding
-    // the command.
-    const applied = replica?.applied?.position ?? (replica?.failure?.position ?? 0) - 1;
-    if (applied >= (segments.at(-1)?.base ?? 1) - 1) sum += version;
-  }
-  return sum;
-}
-
-/**
- * True if a leader is known for every log that a consensus group stores and that this node serves from its own replica.
- * For a log without a group on this node, the leader of `metadata` counts.
- */
-function areLeadersKnown(
-  logs: Logs,
-  shards: Pick<NodeShards, "hasReplica"> | undefined,
-  metadata: ConsensusGroup | undefined,
-): boolean {
-  for (const [shard, log] of logs) {
-    if (shards?.hasReplica(shard) === false) continue;
-    const { leader } = (log.group ?? metadata)?.leadership ?? {};
-    if (leader === undefined && log.members !== undefined) return false;
-  }
-  return true;
-}
-
-/**
- * Returns the reason why an external service with a log has been unreachable for some time. Undefined if there is no
- * such service.
- */
-function problemOf(logs: Logs): string | undefined {
-  for (const { log } of logs.values()) {
-    const problem = log.problem?.();
-    if (problem !== undefined) return problem;
-  }
-  return undefined;
 }

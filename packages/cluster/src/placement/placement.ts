@@ -181,8 +181,8 @@ function isSame(left: readonly number[], right: readonly number[]): boolean {
   return left.length === right.length && left.every((node, i) => node === right[i]);
 }
 
-export function ascending(nodes: readonly number[]): readonly number[] {
-  return nodes.toSorted((left, right) => left - right);
+export function ascending<Id extends number>(ids: readonly Id[]): readonly Id[] {
+  return ids.toSorted((left, right) => left - right);
 }
 
 interface DrainRequest {

@@ -17,22 +17,17 @@ const replicasDefault = 3;
 /** The limit on compare-and-set attempts while other nodes also change the register. */
 const attemptsMax = 20;
 
-export interface PlacementsOptions {
-  /** The cluster's metadata. It has no `known` on external-log nodes, where every node has all shards. */
-  readonly metadata: Pick<MetadataStore, "get" | "compareAndSet" | "known" | "watch">;
-}
-
 interface Decoded {
   readonly version: number;
   readonly placement: Placement;
 }
 
 export class Placements {
-  readonly #metadata: PlacementsOptions["metadata"];
+  #metadata: MetadataStore;
   /** A cache of the decoded registers, by shard. */
   readonly #decoded: Map<number, Decoded> = new Map();
 
-  constructor({ metadata }: PlacementsOptions) {
+  constructor(metadata: MetadataStore) {
     this.#metadata = metadata;
   }
 

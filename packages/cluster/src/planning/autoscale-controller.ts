@@ -3,14 +3,14 @@
  * cluster, if an operator has turned autoscaling on. The result and the learned daily load pattern are stored in the
  * replicated state whenever the result changes, and at regular intervals.
  */
-import type { Clock, Logger, Random } from "@quipu/core";
-import { Controller, type ControllerMonitor, type RequestHandler } from "@quipu/shard";
+import type { Clock, Logger } from "@quipu/core";
+import { Controller, type ControllerContext, type RequestHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import { defaultAutoscaleSettings, type Wish, wish } from "../autoscaler/autoscaler.ts";
 import type { NodeReport } from "../peers/node-report.ts";
 import { type AutoscaleOrder, changePlanning, planningOf } from "../registry/planning-entry.ts";
 
-export interface AutoscaleControllerOptions {
+export interface AutoscaleControllerOptions extends ControllerContext {
   readonly handler: () => RequestHandler;
   readonly machine: () => CounterMachine;
   readonly isInCharge: () => boolean;
@@ -18,10 +18,7 @@ export interface AutoscaleControllerOptions {
   /** Returns the number of nodes beyond which more would have nothing to do. */
   readonly usefulNodes: () => number;
   readonly clock: Pick<Clock, "setTimer" | "wallMs">;
-  readonly random: Random;
   readonly log: Logger;
-  /** Gets the failures of the background work. */
-  readonly monitor?: ControllerMonitor | undefined;
 }
 
 const checkIntervalMs = 2_000;

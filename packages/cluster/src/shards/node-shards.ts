@@ -50,7 +50,7 @@ export interface NodeShardsOptions {
   readonly remoteShards: Pick<RemoteShards, "of" | "find" | "commandsAnswered">;
   /** True if an archiver may be started once the node serves. Until then, all logs are kept for it. */
   readonly isArchived?: (() => boolean) | undefined;
-  readonly observeLog?: (log: VirtualLog, shard: number) => VirtualLog;
+  readonly observeLog?: ((log: VirtualLog, shard: number) => VirtualLog) | undefined;
   /** Tests only. */
   readonly failpoint?: ClusterFailpoint | undefined;
 }

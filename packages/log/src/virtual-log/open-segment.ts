@@ -61,7 +61,7 @@ export class OpenSegment {
     if (this.#loglet === undefined) return Promise.reject(this.#elsewhere());
     const appended = this.#loglet.append(records);
     if (this.#offset === 0) return appended;
-    return appended.then(({ first, last }) => ({ first: this.#toLog(first), last: this.#toLog(last) }));
+    return appended.then(({ first, last }) => ({ first: this.toLog(first), last: this.toLog(last) }));
   }
 
   /** Call before an append, and {@link OpenSegment.appendEnded} once it has its outcome. */
@@ -95,8 +95,8 @@ export class OpenSegment {
     invariant(this.#loglet !== undefined, `this node has no replica of the segment at ${this.base}`);
     return this.#loglet.read(lsn(from - this.#offset), (delivery) => {
       if (this.#offset === 0) onDelivery(delivery);
-      else if (delivery.type === "records") onDelivery({ ...delivery, first: this.#toLog(delivery.first) });
-      else onDelivery({ ...delivery, trimmedUpTo: this.#toLog(delivery.trimmedUpTo) });
+      else if (delivery.type === "records") onDelivery({ ...delivery, first: this.toLog(delivery.first) });
+      else onDelivery({ ...delivery, trimmedUpTo: this.toLog(delivery.trimmedUpTo) });
     });
   }
 
@@ -128,7 +128,7 @@ export class OpenSegment {
     if (members?.haveAll?.(lsn(this.end - 1)) === true) return true;
     if (this.#loglet === undefined) return false;
     const { replication } = this.#loglet;
-    return replication === undefined ? this.isTrimmed : this.#toLog(replication.agreedUpTo()) >= this.end - 1;
+    return replication === undefined ? this.isTrimmed : this.toLog(replication.agreedUpTo()) >= this.end - 1;
   }
 
   /** The engine's replication, in positions of the loglet. */
@@ -146,7 +146,7 @@ export class OpenSegment {
   }
 
   toLog(position: number): Lsn {
-    return this.#toLog(position);
+    return lsn(position + this.#offset);
   }
 
   async close(): Promise<void> {
@@ -157,11 +157,7 @@ export class OpenSegment {
     return new QuipuError("OVERLOADED", "this node has no replica of the log yet; it is about to join");
   }
 
-  #toLog(position: number): Lsn {
-    return lsn(position + this.#offset);
-  }
-
   #tailToLog(tail: Tail): Tail {
-    return this.#offset === 0 ? tail : { tail: this.#toLog(tail.tail), sealed: tail.sealed };
+    return this.#offset === 0 ? tail : { tail: this.toLog(tail.tail), sealed: tail.sealed };
   }
 }

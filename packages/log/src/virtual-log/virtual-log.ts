@@ -41,13 +41,13 @@ export interface VirtualLogOptions {
    * For a log that several nodes bootstrap: the first segment, which is the same on all of them and needs no `prepare`.
    * With "waits", other nodes bootstrap the log, and this one waits until they have.
    */
-  readonly bootstrap?: LogletName | "waits";
+  readonly bootstrap?: LogletName | "waits" | undefined;
   /** Set if the members of a cluster store the log, whatever its engines. */
   readonly members?: ChainMembers;
   /** Called when this node has adopted a new chain. */
   readonly onChain?: (chain: Chain) => void;
   /** Tests only. */
-  readonly failpoint?: VirtualLogFailpoint;
+  readonly failpoint?: VirtualLogFailpoint | undefined;
 }
 
 /**
@@ -527,8 +527,6 @@ class ChainedLog implements VirtualLog {
     return engine;
   }
 }
-
-// Loads the chain of a virtual log from its metadata store, or creates it.
 
 /** Loads the newest chain. Returns undefined if the log has not been bootstrapped yet. */
 async function load({ metadata, key }: VirtualLogOptions): Promise<Chain | undefined> {

@@ -60,14 +60,14 @@ export interface WriteAheadLogOptions {
    * Called at start if the log ends with an incomplete frame, which was being written when the process or the machine
    * stopped.
    */
-  readonly onTornTail?: (torn: TornTail) => void;
+  readonly onTornTail?: ((torn: TornTail) => void) | undefined;
   /**
    * Called after the first commit in a new segment: the time to check which groups pin the oldest ones
    * (`pinningGroups`, `pinnedBytes`) and to checkpoint, trim or rewrite them.
    */
   readonly onSegmentBegun?: () => void;
   /** Tests only. */
-  readonly failpoint?: LogFailpoint;
+  readonly failpoint?: LogFailpoint | undefined;
 }
 
 /** Asserts that a segment can hold its head, the largest frame and the reserve; otherwise an append might never fit. */

@@ -34,28 +34,30 @@ export interface CheckpointerOptions {
    * Returns true while the store's files are not where the next start would look for them. No checkpoint starts
    * automatically then.
    */
-  readonly isStoreMissing?: () => boolean;
+  readonly isStoreMissing?: (() => boolean) | undefined;
   /** Returns true while no newer state may be written: after a split, until the split child is in the store. */
-  readonly isHeld?: () => boolean;
+  readonly isHeld?: (() => boolean) | undefined;
   /**
    * Called when a checkpoint is given up because the disk is full or the data directory is lost. The next one tries
    * again.
    */
-  readonly onGivenUp?: (error: QuipuError) => void;
-  readonly settings?: Partial<CheckpointSettings>;
+  readonly onGivenUp?: ((error: QuipuError) => void) | undefined;
+  readonly settings?: Partial<CheckpointSettings> | undefined;
   /** The position of the state in the store. Default: the machine's applied position. */
   readonly storedUpTo?: Lsn;
   /** Returns the highest position to which the log may be trimmed at present, even if the checkpoint is further. */
   readonly trimLimit?: () => number;
   /** For a replicated log: the log start (log-start.ts), which is written beside each state. */
-  readonly logStart?: {
-    readonly member: number;
-    readonly at: (position: Lsn) => Uint8Array | undefined;
-    /** The log start that is in the store at present. */
-    readonly stored: Uint8Array | undefined;
-  };
+  readonly logStart?:
+    | {
+        readonly member: number;
+        readonly at: (position: Lsn) => Uint8Array | undefined;
+        /** The log start that is in the store at present. */
+        readonly stored: Uint8Array | undefined;
+      }
+    | undefined;
   /** Tests only. */
-  readonly failpoint?: CheckpointerFailpoint;
+  readonly failpoint?: CheckpointerFailpoint | undefined;
 }
 
 export interface CheckpointSettings {

@@ -27,7 +27,7 @@ export interface ForwardingServiceOptions {
   readonly random: Random;
   /** Returns the leader of a shard's log, as far as this node knows. */
   readonly leaderOf?: (shard: number) => MemberId | undefined;
-  readonly host?: Partial<ForwardingLimits>;
+  readonly forwardingLimits?: Partial<ForwardingLimits>;
   readonly forwardingFailpoint?: ForwardingFailpoint;
 }
 
@@ -60,7 +60,7 @@ export class ForwardingService implements RememberedListener {
     this.#options = options;
     this.#handler = handler;
     this.#remembered = remembered;
-    this.#limits = { ...defaultForwardingLimits, ...options.host };
+    this.#limits = { ...defaultForwardingLimits, ...options.forwardingLimits };
     this.#forwarders = new KnownForwarders(options.random, this.#limits.forwardersMax);
     options.link.handle("shardRequest", (from, message) => this.#onRequest(from, message));
   }

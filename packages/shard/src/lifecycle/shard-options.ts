@@ -5,13 +5,13 @@ import type { VirtualLog } from "@quipu/log";
 import type { ApplyFailure, CounterMachine, MachineOptions } from "@quipu/state";
 import type { DivergenceReport } from "../agreement/agreement.ts";
 import type { CheckpointSettings } from "../checkpoint/checkpointer.ts";
-import type { ReplicaLimits } from "../common/limits.ts";
 import type {
   CheckpointerFailpoint,
+  ClusterFailpoint,
   ForwardingFailpoint,
   ReplicaFailpoint,
-  ShardFailpoint,
 } from "../common/failpoint.ts";
+import type { ReplicaLimits } from "../common/limits.ts";
 import type { ForwardingLimits } from "../replica/forwarding-limits.ts";
 import type { GroupCommit } from "../replica/group-commit.ts";
 import type { VotersClocks } from "../replica/log-clock.ts";
@@ -59,30 +59,30 @@ export interface ShardOptions {
   readonly isAlone?: () => boolean;
   readonly machine?: MachineOptions;
   /** Called for logs and metrics when replicas are found to differ. The shard repairs its state by itself. */
-  readonly onDivergence?: (report: DivergenceReport) => void;
+  readonly onDivergence?: ((report: DivergenceReport) => void) | undefined;
   readonly replica?: Partial<ReplicaLimits>;
   /** The group commit that all shards of the node share. */
   readonly groupCommit?: GroupCommit;
-  readonly gate?: WriteGate;
+  readonly gate?: WriteGate | undefined;
   /** The write latency metrics that all shards of the node share. */
-  readonly writeTimes?: WriteTimes;
+  readonly writeTimes?: WriteTimes | undefined;
   /** Called with each record that this replica has applied. */
   readonly onRecord?: (record: Uint8Array) => unknown;
   /** The wall clocks of the voters of the node's cluster. */
-  readonly votersClocks?: VotersClocks;
-  readonly checkpoints?: Partial<CheckpointSettings>;
+  readonly votersClocks?: VotersClocks | undefined;
+  readonly checkpoints?: Partial<CheckpointSettings> | undefined;
   /** See {@link CheckpointerOptions}. */
-  readonly isStoreMissing?: () => boolean;
-  readonly onGivenUp?: (error: QuipuError) => void;
+  readonly isStoreMissing?: (() => boolean) | undefined;
+  readonly onGivenUp?: ((error: QuipuError) => void) | undefined;
   /** Returns the highest position to which the log may be trimmed at present, whatever the nodes have stored. */
   readonly trimLimit?: () => number;
-  readonly snapshots?: Partial<SnapshotSettings>;
+  readonly snapshots?: Partial<SnapshotSettings> | undefined;
   /** Returns the leader of a shard's log, as far as this node knows. */
   readonly leaderOf?: (shard: number) => MemberId | undefined;
   /** The limits of the forwarding service, which serves nodes without a replica of the shard. */
-  readonly host?: Partial<ForwardingLimits>;
+  readonly forwardingLimits?: Partial<ForwardingLimits>;
   /** Called in each incarnation when the state is loaded and the log replayed, before any client is served. */
-  readonly recovered?: (shard: number) => void;
+  readonly recovered?: ((shard: number) => void) | undefined;
   /** Absent if the shard is never split, and was not created by a split. */
   readonly splits?: ShardSplits;
   /** The commands that operators have voided in the cluster. Absent if there are none. */
@@ -94,8 +94,8 @@ export interface ShardOptions {
   /** Called for a broken invariant or a failed disk. The shard has already stopped, and the owner ends the process. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
-  readonly failpoint?: ShardFailpoint;
-  readonly replicaFailpoint?: ReplicaFailpoint;
-  readonly checkpointerFailpoint?: CheckpointerFailpoint;
+  readonly failpoint?: ClusterFailpoint | undefined;
+  readonly replicaFailpoint?: ReplicaFailpoint | undefined;
+  readonly checkpointerFailpoint?: CheckpointerFailpoint | undefined;
   readonly forwardingFailpoint?: ForwardingFailpoint;
 }

@@ -385,11 +385,19 @@ export class Shard {
 
   #newCheckpointer(): Checkpointer {
     const { machine } = this;
-    return shardCheckpointer(this.#options, {
-      machine,
+    const { store, log, clock, link, isStoreMissing, onGivenUp } = this.#options;
+    const logStart = {
+      member: link.member,
+      at: (position: Lsn): Uint8Array | undefined => this.#replication?.startAt(position),
+      stored: this.#storedLogStart,
+    };
+    return new Checkpointer({
+      ...{ machine, store, log, clock, isStoreMissing, onGivenUp },
+      settings: this.#options.checkpoints,
+      isHeld: this.#options.splits?.isHeld,
+      failpoint: this.#options.checkpointerFailpoint,
       storedUpTo: this.#isBorn ? lsn(0) : machine.appliedLsn,
-      replication: () => this.#replication,
-      storedLogStart: this.#storedLogStart,
+      logStart: this.#replication === undefined ? undefined : logStart,
       trimLimit: () => this.#trimLimit,
       onFatal: (error) => {
         // Ignore the error of a checkpoint that was in progress when applying broke the state.
@@ -399,17 +407,19 @@ export class Shard {
   }
 
   #newReplica(identity: WriterIdentity, isAboveSnapshot: boolean): Replica {
-    const { log, clock, random, nextIdentity, replica: limits, groupCommit, replicaFailpoint } = this.#options;
     const {
-      votersClocks,
-      writeTimes,
-      gate,
-      onRecord,
-      host: forwardingLimits,
-      forwardingFailpoint,
+      shard,
+      log,
+      clock,
+      random,
+      nextIdentity,
+      replica: limits,
+      voided,
       splits,
+      replicaFailpoint,
     } = this.#options;
-    const { shard, voided } = this.#options;
+    const { votersClocks, writeTimes, gate, groupCommit, onRecord, forwardingLimits, forwardingFailpoint } =
+      this.#options;
     const offByOne: ReplicaFailpoint = "snapshot-position-off-by-one";
     const failpoint = this.#options.failpoint === offByOne && isAboveSnapshot ? offByOne : replicaFailpoint;
     return new Replica({
@@ -417,7 +427,18 @@ export class Shard {
       machine: this.machine,
       clock,
       identity,
-      ...{ votersClocks, writeTimes, gate, onRecord, forwardingLimits, forwardingFailpoint, onSplit: splits?.applied },
+      ...{
+        limits,
+        votersClocks,
+        writeTimes,
+        gate,
+        groupCommit,
+        onRecord,
+        forwardingLimits,
+        forwardingFailpoint,
+        failpoint,
+      },
+      onSplit: splits?.applied,
       seed: random.uint32(),
       isShared: this.#isShared,
       awaitsFeatureLevel: this.#isShared,
@@ -428,9 +449,6 @@ export class Shard {
       onApplied: (position) => this.#agreement.applied(position),
       onFatal: (error) => this.#fail(error),
       ...(this.#isOnlyCopy ? {} : { onGap: (upTo) => this.#lacks(undefined, upTo) }),
-      ...(limits === undefined ? {} : { limits }),
-      ...(groupCommit === undefined ? {} : { groupCommit }),
-      ...(failpoint === undefined ? {} : { failpoint }),
     });
   }
 
@@ -629,37 +647,4 @@ export class Shard {
       limit: this.#options.trimLimit?.() ?? Number.POSITIVE_INFINITY,
     });
   }
-}
-
-interface ShardCheckpointerParts {
-  readonly machine: CounterMachine;
-  /** The position up to which the store has the state of this machine. */
-  readonly storedUpTo: Lsn;
-  /** Returns undefined if the log is stored on one node only. */
-  readonly replication: () => LogReplication | undefined;
-  /** The log start that belongs to the stored state. */
-  readonly storedLogStart: Uint8Array | undefined;
-  readonly trimLimit: () => number;
-  readonly onFatal: (error: unknown) => void;
-}
-
-/** Creates the checkpointer for one incarnation of a shard's replica. */
-function shardCheckpointer(options: ShardOptions, parts: ShardCheckpointerParts): Checkpointer {
-  const { store, log, clock, link, checkpoints, isStoreMissing, onGivenUp, checkpointerFailpoint, splits } = options;
-  const { replication, storedLogStart, ...own } = parts;
-  const logStart = {
-    member: link.member,
-    at: (position: Lsn): Uint8Array | undefined => replication()?.startAt(position),
-    stored: storedLogStart,
-  };
-  return new Checkpointer({
-    ...own,
-    ...{ store, log, clock },
-    ...(replication() === undefined ? {} : { logStart }),
-    ...(checkpoints === undefined ? {} : { settings: checkpoints }),
-    ...(isStoreMissing === undefined ? {} : { isStoreMissing }),
-    ...(splits === undefined ? {} : { isHeld: splits.isHeld }),
-    ...(onGivenUp === undefined ? {} : { onGivenUp }),
-    ...(checkpointerFailpoint === undefined ? {} : { failpoint: checkpointerFailpoint }),
-  });
 }

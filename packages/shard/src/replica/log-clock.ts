@@ -86,7 +86,7 @@ export interface VotersClocks {
 export interface LogClockOptions {
   readonly clock: Clock;
   readonly votersClocks?: VotersClocks | undefined;
-  readonly failpoint?: ReplicaFailpoint;
+  readonly failpoint?: ReplicaFailpoint | undefined;
 }
 
 /** The part of {@link LogClock} that is needed to timestamp a record. */

@@ -34,7 +34,7 @@ export interface ReplicaOptions {
    * If absent, that case is a broken invariant.
    */
   readonly raiseIncarnation?: (above: number) => Promise<WriterIdentity>;
-  readonly limits?: Partial<ReplicaLimits>;
+  readonly limits?: Partial<ReplicaLimits> | undefined;
   /** The limits on the outcomes that the replica remembers for nodes without a replica. */
   readonly forwardingLimits?: Partial<ForwardingLimits> | undefined;
   readonly forwardingFailpoint?: ForwardingFailpoint | undefined;
@@ -44,7 +44,7 @@ export interface ReplicaOptions {
    * Decides when records are appended, for all shards of the node. If absent, they are appended at the end of each
    * turn.
    */
-  readonly groupCommit?: GroupCommit;
+  readonly groupCommit?: GroupCommit | undefined;
   /** The node's write gate. If absent, writes are always admitted. */
   readonly gate?: WriteGate | undefined;
   /** The write latency metrics that all shards of the node share. If absent, writes are not timed. */
@@ -85,7 +85,7 @@ export interface ReplicaOptions {
   /** Called for a broken invariant or a lost log. The replica has already stopped, and the owner ends the process. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
-  readonly failpoint?: ReplicaFailpoint;
+  readonly failpoint?: ReplicaFailpoint | undefined;
 }
 
 export interface ReplicaStatistics {

@@ -15,7 +15,7 @@ import type { StoredLogStart } from "../checkpoint/log-start.ts";
 import { replaceState } from "../checkpoint/replacement.ts";
 import { SnapshotReader } from "../checkpoint/snapshot-format.ts";
 import { readChunks, removeChunks } from "../checkpoint/state-keys.ts";
-import type { ShardFailpoint } from "../common/failpoint.ts";
+import type { ClusterFailpoint } from "../common/failpoint.ts";
 import type { Room } from "../common/room.ts";
 import type { FetchedSnapshot } from "./fetcher.ts";
 import type { SnapshotSettings } from "./settings.ts";
@@ -32,7 +32,7 @@ export interface InstallOptions {
   /** If it returns true, the remaining work is left to the next start. */
   readonly isStopped?: () => boolean;
   /** For tests only. */
-  readonly failpoint?: ShardFailpoint | undefined;
+  readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 /**

@@ -48,7 +48,7 @@ export interface PublisherOptions {
   readonly onFailure?: (error: QuipuError) => void;
   /** Called for a broken invariant. */
   readonly onFatal: (error: unknown) => void;
-  readonly settings?: Partial<PublisherSettings>;
+  readonly settings?: Partial<PublisherSettings> | undefined;
   /** Gets the failures of the background work. */
   readonly monitor?: ControllerMonitor | undefined;
 }

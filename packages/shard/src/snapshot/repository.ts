@@ -87,12 +87,6 @@ export class SnapshotRepository {
     return all;
   }
 
-  /** Position of the newest published snapshot; 0 if there is none. */
-  async newestPosition(): Promise<Lsn> {
-    const newest = (await this.survey()).findLast(({ isPublished }) => isPublished);
-    return newest?.position ?? lsn(0);
-  }
-
   /** True while another node seems to be writing this snapshot. */
   isGrowing({ id, isPublished }: StoredSnapshot): boolean {
     const seen = this.#growing.get(id);

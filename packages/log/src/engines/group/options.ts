@@ -35,11 +35,11 @@ export interface GroupEnginesOptions {
   /** Called when a group or the disk has failed: production ends the process. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
-  readonly failpoint?: GroupFailpoint;
-  readonly coreFailpoint?: RaftFailpoint;
-  readonly multiPaxosFailpoint?: MultiPaxosFailpoint;
+  readonly failpoint?: GroupFailpoint | undefined;
+  readonly coreFailpoint?: RaftFailpoint | undefined;
+  readonly multiPaxosFailpoint?: MultiPaxosFailpoint | undefined;
   /** Called after every step of a core, before its effects are carried out: for the simulator's invariants. */
-  readonly observe?: (group: number, group_: ConsensusGroup) => void;
+  readonly observe?: ((group: number, group_: ConsensusGroup) => void) | undefined;
   /**
    * Called with the configuration of a group when it is restored from disk, and whenever its log gets another one,
    * committed or not.

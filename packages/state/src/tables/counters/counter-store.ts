@@ -594,16 +594,8 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   }
 }
 
-/** The methods of the counter table that this module uses. */
-type Counters = Parameters<typeof hasEnded>[0]["counters"] & {
-  readonly expiry: ExpiryHeap;
-  readonly fields: Pick<HashFields, "endNext">;
-  database(id: number): number;
-  remove(id: number, lsn: number, index: number): void;
-};
-
 /** Ends a due key. A key with an intent stays until its transaction is complete (transactions/finish.ts). */
-function endCounter(counters: Counters, id: number, context: EndContext): void {
+function endCounter(counters: CounterStore, id: number, context: EndContext): void {
   if (isLeftoverDatabase(counters.database(id))) return counters.fields.endNext(id);
   if (context.hasIntent(id)) {
     context.stayed++;
@@ -615,23 +607,12 @@ function endCounter(counters: Counters, id: number, context: EndContext): void {
   context.expiredKeys++;
 }
 
-/** The methods of the counter table that this module uses. */
-interface Store {
-  find(database: number, key: Uint8Array): number;
-  ensure(database: number, key: Uint8Array): number;
-  write(id: number, value: Int64 | Uint8Array, lsn: number, index: number): void;
-  setBound(id: number, end: BoundEnd, bound: Int64 | null): void;
-  setExpiry(id: number, timeMs: number): void;
-  setHeldMark(id: number, mark: Position | null): void;
-  setWarned(id: number, marks: number): void;
-}
-
 /**
  * Adds a counter, or a hash, of a snapshot or checkpoint to the store.
  *
  * Throws DecodeError.
  */
-function loadCounter(store: Store, slot: number, storeKey: Uint8Array, reader: ByteReader): void {
+function loadCounter(store: CounterStore, slot: number, storeKey: Uint8Array, reader: ByteReader): void {
   const database = storeKey[3] as number;
   const key = storeKey.subarray(storeKeyHeadBytes);
   if (!isDatabase(database) && !isLeftoverDatabase(database)) throw new DecodeError(`no database ${database}`);
@@ -649,17 +630,8 @@ function loadCounter(store: Store, slot: number, storeKey: Uint8Array, reader: B
   if (content.warned !== 0) store.setWarned(id, content.warned);
 }
 
-/** The methods of the counter table that this module uses. */
-interface HashedStore {
-  readonly prefix: number;
-  value(id: number): CounterContent["value"];
-  expiresAt(id: number): number;
-  ownBound(id: number, end: BoundEnd): CounterContent["minimum"];
-  heldMark(id: number): CounterContent["heldMark"];
-}
-
 /** Computes the contribution of a counter, or a hash, to the state hash. */
-function hashCounter(store: HashedStore, table: ByteTable, id: number, hash: ContentHash): void {
+function hashCounter(store: CounterStore, table: ByteTable, id: number, hash: ContentHash): void {
   const chunk = table.entries.chunk(id);
   const offset = table.entries.offset(id);
   hash.start(store.prefix);

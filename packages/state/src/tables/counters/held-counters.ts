@@ -156,7 +156,7 @@ export class HeldTotals {
   }
 }
 
-/** The methods of the counter table that this module uses. */
+/** The methods of the counter table that {@link HeldNames} uses. */
 interface Places {
   database(id: number): number;
   lookup(database: number, bytes: Uint8Array, start: number, end: number): number;
@@ -164,7 +164,7 @@ interface Places {
 }
 
 /**
- * The amounts that open holds have reserved under the names of missing keys: see held-counters.ts. They are not stored,
+ * The amounts that open holds have reserved under the names of missing keys. They are not stored,
  * because they are derived from the holds.
  */
 export class HeldNames {

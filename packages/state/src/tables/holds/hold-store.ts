@@ -545,7 +545,7 @@ function withoutNames(content: HoldContent): HoldContent {
   };
 }
 
-/** The methods of the hold table that this module uses. */
+/** The methods of the hold table that {@link LostNames} uses. */
 interface Holds {
   database(id: number): number;
   /** Stores the outdated hold without its names. */
