@@ -43,8 +43,6 @@ export interface StandbyOptions extends NoticeOptions, Pick<StandbyFollowerOptio
   readonly openNode: () => Promise<RequestHandler>;
   /** Called if the standby cannot go on. The owner must end the process. */
   readonly onFatal: (error: unknown) => void;
-  /** Tests only: replaces {@link logBytesMin}. */
-  readonly logBytesMin?: number;
 }
 
 /**
@@ -190,7 +188,7 @@ export class Standby {
    * old copy and its log stay valid.
    */
   async #renew(follower: StandbyFollower, cluster: string): Promise<void> {
-    const dueBytes = Math.max(this.#options.logBytesMin ?? logBytesMin, this.#stateBytes);
+    const dueBytes = Math.max(logBytesMin, this.#stateBytes);
     if (follower.storedBytes - this.#copiedAtBytes < dueBytes) return;
     this.#stateBytes = await this.#files.copy(this.#options.link.ofCluster(cluster));
     this.#copiedAtBytes = follower.storedBytes;

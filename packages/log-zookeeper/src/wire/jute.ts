@@ -75,10 +75,6 @@ export class JuteReader {
     this.#bytes = bytes;
   }
 
-  get isAtEnd(): boolean {
-    return this.#position === this.#bytes.length;
-  }
-
   int(): number {
     return this.#bytes.readInt32BE(this.#advance(4));
   }

@@ -97,11 +97,6 @@ export class ServiceLink {
     options.link.handle("shardReply", (from, message) => this.#onReply(from, message));
   }
 
-  /** The node whose service gets the requests at present. Undefined until it has issued a ticket. */
-  get host(): MemberId | undefined {
-    return this.#host?.ticket === undefined ? undefined : this.#host.member;
-  }
-
   /** The reachable nodes that have a replica of the shard. */
   get candidates(): readonly MemberId[] {
     const { hosts, link } = this.#options;

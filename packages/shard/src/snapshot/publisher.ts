@@ -62,7 +62,6 @@ export class SnapshotPublisher {
   #recordBytesThen = 0;
   /** Size of the last snapshot that this node created. */
   #snapshotBytes = 0;
-  #published = 0;
   readonly #loop: Controller;
 
   constructor(options: PublisherOptions) {
@@ -77,11 +76,6 @@ export class SnapshotPublisher {
 
   get publishedUpTo(): Lsn {
     return this.#publishedUpTo;
-  }
-
-  /** Number of snapshots published by this node. */
-  get published(): number {
-    return this.#published;
   }
 
   close(): Promise<void> {
@@ -122,7 +116,6 @@ export class SnapshotPublisher {
     } finally {
       await snapshot.bytes.close();
     }
-    this.#published += 1;
     await this.#seen(snapshot.bytes.position);
     await repository.tidy();
   }

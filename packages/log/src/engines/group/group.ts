@@ -127,7 +127,6 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   #nowTicks = 0;
   #leadership: Leadership;
   #configuration: Configuration;
-  #droppedInputs = 0;
   /**
    * The maximum size of the entries that a leader sends at once. A message is written to the write-ahead log in one
    * frame, so it must fit.
@@ -200,11 +199,6 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
 
   get isOpen(): boolean {
     return this.#isOpen;
-  }
-
-  /** Number of messages dropped because too many inputs were waiting. */
-  get droppedInputs(): number {
-    return this.#droppedInputs;
   }
 
   inspect(): CoreView {
@@ -318,8 +312,8 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
       if (this.failpoint === "sleeps-deaf") return;
       if (this.quiesce.isEndedBy(message)) this.wake(from);
     }
-    if (this.#jobs.length >= this.settings.waitingInputsMax) this.#droppedInputs++;
-    else this.runWithoutWaking(() => this.#receive(from, message));
+    if (this.#jobs.length >= this.settings.waitingInputsMax) return;
+    this.runWithoutWaking(() => this.#receive(from, message));
   }
 
   changeMembers(voters: readonly MemberId[], learners: readonly MemberId[]): Promise<void> {
@@ -399,8 +393,8 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
       case "raft":
       case "paxos": {
         const inner = this.#adapter.fromPeer(message);
-        if (inner === undefined || this.#adapter.dataBytes(inner) > this.#messageBytesMax) this.#droppedInputs++;
-        else this.#step({ type: "receive", from, message: inner });
+        if (inner === undefined || this.#adapter.dataBytes(inner) > this.#messageBytesMax) return;
+        this.#step({ type: "receive", from, message: inner });
         return;
       }
       case "forward":
