@@ -1,10 +1,16 @@
 /** The replicated state machine: exact counters, bounds, expiry, exactly-once. Pure. */
 export { firstKeyOf, scopeOf } from "./apply/apply-once.ts";
-export type { ChangeSink } from "./storage/change-tracker.ts";
+export type { ChangeSink } from "@quipu/tables/storage/change-tracker";
 export type { FrozenChanges, StoreEntry } from "./machine/checkpoint.ts";
 export { readCommand, writeCommand } from "./record/codec.ts";
-export { databaseCount, type ExpiryChange, itemsMax, lsnCodec, systemDatabase } from "./common/codec-fields.ts";
-export { outcomeCodec, readOutcome, writeOutcome } from "./common/codec-outcome.ts";
+export {
+  databaseCount,
+  type ExpiryChange,
+  itemsMax,
+  lsnCodec,
+  systemDatabase,
+} from "@quipu/tables/common/codec-fields";
+export { outcomeCodec, readOutcome, writeOutcome } from "@quipu/tables/common/codec-outcome";
 export {
   type Command,
   costOf,
@@ -15,7 +21,7 @@ export {
   type TransactionCommand,
 } from "./record/command.ts";
 export { compareDecimals, type Decimal, type DecimalFailure, formatDecimal, parseDecimal } from "./common/decimal.ts";
-export { featureLevelMax, firstFeatureLevel } from "./common/feature-level.ts";
+export { featureLevelMax, firstFeatureLevel } from "@quipu/tables/common/feature-level";
 export { globMatches } from "./common/glob.ts";
 export {
   clientDatabaseOf,
@@ -24,10 +30,10 @@ export {
   fieldNameBytes,
   firstFieldDatabase,
   writeFieldKey,
-} from "./common/field-name.ts";
-export { hashValue } from "./common/counter-entry.ts";
-export type { Database, KeyName, Position } from "./common/keys.ts";
-export { defaultLimits, type MachineLimits } from "./common/limits.ts";
+} from "@quipu/tables/common/field-name";
+export { hashValue } from "@quipu/tables/common/counter-entry";
+export type { Database, KeyName, Position } from "@quipu/tables/common/keys";
+export { defaultLimits, type MachineLimits } from "@quipu/tables/common/limits";
 export {
   commandHasOutcome,
   commandWaits,
@@ -43,8 +49,8 @@ export type {
   SplitFailpoint,
   TransactionFailpoint,
   UserFailpoint,
-} from "./common/failpoint.ts";
-export type { DatabaseStatistics } from "./common/keyspace.ts";
+} from "@quipu/tables/common/failpoint";
+export type { DatabaseStatistics } from "@quipu/tables/common/keyspace";
 export { isStep } from "./record/opcodes.ts";
 export {
   type DatabaseOperation,
@@ -60,7 +66,7 @@ export {
 } from "./operations/operations.ts";
 export type { ExpireConditions } from "./operations/keys.ts";
 export { isThrottleRate, type ThrottleRate } from "./operations/counters.ts";
-export { type OutcomeValue, RunOutcome } from "./common/outcome.ts";
+export { type OutcomeValue, RunOutcome } from "@quipu/tables/common/outcome";
 export { commandOf, commandsOf, eachKeyIn, featureLevelOf, RecordBuilder } from "./record/record.ts";
 export {
   readRecordId,
@@ -69,18 +75,18 @@ export {
   type RecordId,
   withoutCommands,
   withVoided,
-} from "./common/record-header.ts";
+} from "@quipu/tables/common/record-header";
 export { ApplyFailure, commandPlaceText } from "./apply/apply-failure.ts";
-export { removalPlace } from "./tables/counters/removals.ts";
+export { removalPlace } from "@quipu/tables/counters/removals";
 export { hasSplit, readBehindCut } from "./machine/cut.ts";
 export { type Breach, BreachSearch, firstBreaches } from "./searches/breach-search.ts";
 export { LeastLeftSearch, type LeftOfCounter } from "./searches/least-left.ts";
 export { OldestHoldsSearch, type OldHold } from "./searches/oldest-holds.ts";
 export { type OnlyUpCounter, OnlyUpSearch } from "./searches/only-up-search.ts";
 export { WindowSearch } from "./searches/window-search.ts";
-export { decodeWindow, type Window, WindowTimes, type ZoneOffset } from "./tables/rules/window.ts";
-export { isWarningLevel, type WarningEnd, type WarningLevel } from "./tables/rules/warning-level.ts";
-export { RuleSet } from "./tables/rules/rule-set.ts";
+export { decodeWindow, type Window, WindowTimes, type ZoneOffset } from "@quipu/tables/rules/window";
+export { isWarningLevel, type WarningEnd, type WarningLevel } from "@quipu/tables/rules/warning-level";
+export { RuleSet } from "@quipu/tables/rules/rule-set";
 export {
   decodeRules,
   prefixBytesMax,
@@ -89,15 +95,15 @@ export {
   type RuleList,
   type RuleProperties,
   rulesMax,
-} from "./tables/rules/rule.ts";
-export { sharesOfHold } from "./tables/holds/hold.ts";
+} from "@quipu/tables/rules/rule";
+export { sharesOfHold } from "@quipu/tables/holds/hold";
 export { holdFingerprint } from "./holds/open-hold.ts";
-export { type CommandPlace, commandPlaceCodec, type Resumed } from "./common/resumed.ts";
-export type { SplitCommand } from "./common/split-command.ts";
-export { scriptBytesMax, scriptName } from "./tables/scripts/script-store.ts";
-export { scanCursor, scanCursorEnd, slotOfCursor } from "./storage/slot-lists.ts";
-export type { PlacedOutcome, StepAnswer } from "./tables/transactions/answers.ts";
-export { decodeStepAnswer } from "./tables/transactions/codec-answer.ts";
+export { type CommandPlace, commandPlaceCodec, type Resumed } from "@quipu/tables/common/resumed";
+export type { SplitCommand } from "@quipu/tables/common/split-command";
+export { scriptBytesMax, scriptName } from "@quipu/tables/scripts/script-store";
+export { scanCursor, scanCursorEnd, slotOfCursor } from "@quipu/tables/storage/slot-lists";
+export type { PlacedOutcome, StepAnswer } from "@quipu/tables/transactions/answers";
+export { decodeStepAnswer } from "@quipu/tables/transactions/codec-answer";
 export type {
   AttemptCommand,
   BranchWork,
@@ -113,14 +119,14 @@ export type {
   TransactionStep,
   Watch,
 } from "./record/step-commands.ts";
-export type { CommitProtocol, TransactionId, TransactionOnce } from "./common/transaction-id.ts";
+export type { CommitProtocol, TransactionId, TransactionOnce } from "@quipu/tables/common/transaction-id";
 export type { TransactionInProgress } from "./transactions/view.ts";
 export { fingerprintOf } from "./apply/fingerprint.ts";
 export { ChangeSearch, type FoundChange } from "./watch/change-search.ts";
 export { type ChangedBy, lastOperations } from "./watch/last-operations.ts";
 export type { KeyWatcher, WatchedChange, WatchedRecord, WatchedValue } from "./watch/key-watch.ts";
-export { warnedName, type WarnedName, type Warning } from "./tables/warnings/warning-store.ts";
-export type { Admission } from "./tables/sessions/writers.ts";
+export { warnedName, type WarnedName, type Warning } from "@quipu/tables/warnings/warning-store";
+export type { Admission } from "@quipu/tables/sessions/writers";
 export { type ChangeCause, type HoldName, type KeyChange, ofGap } from "./history/key-change.ts";
 export { KeyHistory } from "./history/key-history.ts";
 export {
@@ -130,7 +136,7 @@ export {
   resourceBits,
   type StateResource,
   stateResources,
-} from "./common/owners.ts";
+} from "@quipu/tables/common/owners";
 export { HoldSearch } from "./searches/hold-search.ts";
 export { type CountedUser, type Usage, UsageSearch } from "./searches/usage-search.ts";
 export { exhaustedOfSender, senderOf } from "./record/record-users.ts";

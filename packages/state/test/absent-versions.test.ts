@@ -2,11 +2,11 @@
  * Tests watches of missing keys: every removal of the key breaks the watch, and removals of other keys hardly ever do.
  */
 import { lsn } from "@quipu/core";
+import type { Position } from "@quipu/tables/common/keys";
+import { removalPlace } from "@quipu/tables/counters/removals";
 import { describe, expect, test } from "vitest";
-import type { Position } from "../src/common/keys.ts";
 import type { Operation } from "../src/operations/operations.ts";
 import type { TransactionCommand } from "../src/record/command.ts";
-import { removalPlace } from "../src/tables/counters/removals.ts";
 import { Bench, bytes } from "./bench.ts";
 import { restoreFrom } from "./support/memory-store.ts";
 

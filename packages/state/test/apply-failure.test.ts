@@ -4,9 +4,9 @@
  */
 import { lsn } from "@quipu/core";
 import { replyText } from "@quipu/state/testing";
+import { withVoided } from "@quipu/tables/common/record-header";
 import { expect, test } from "vitest";
 import { ApplyFailure } from "../src/apply/apply-failure.ts";
-import { withVoided } from "../src/common/record-header.ts";
 import type { KeyChange } from "../src/history/key-change.ts";
 import { KeyHistory } from "../src/history/key-history.ts";
 import { CounterMachine } from "../src/machine/machine.ts";

@@ -1,6 +1,6 @@
 /** A machine on a test bench: commands in, outcomes as plain values out. */
 import type { Lsn } from "@quipu/core";
-import type { OutcomeValue } from "../src/common/outcome.ts";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import { commandWaits, commandWasRun, CounterMachine, type MachineOptions } from "../src/machine/machine.ts";
 import type { ReadOperation } from "../src/operations/operations.ts";
 import type { Command } from "../src/record/command.ts";

@@ -3,8 +3,8 @@
  * (docs/design/state-machine.md#step-budget).
  */
 import { keySlot } from "@quipu/routing";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import { describe, expect, test } from "vitest";
-import type { OutcomeValue } from "../src/common/outcome.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
 import type { Operation } from "../src/operations/operations.ts";
 import type { Command } from "../src/record/command.ts";

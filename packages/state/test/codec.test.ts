@@ -5,23 +5,23 @@
 import { readFileSync } from "node:fs";
 import { ByteReader, ByteWriter, DecodeError, type Int64, int64Max, int64Min } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
-import { describe, expect, test } from "vitest";
 import {
   errorCodesByNumber,
   errorNumbers,
   outcomeTags,
   readOutcome,
   writeOutcome,
-} from "../src/common/codec-outcome.ts";
-import type { OutcomeValue } from "../src/common/outcome.ts";
-import { opcodeRun, runCountOffset, writeRun } from "../src/common/run-layout.ts";
+} from "@quipu/tables/common/codec-outcome";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import { opcodeRun, runCountOffset, writeRun } from "@quipu/tables/common/run-layout";
+import { describe, expect, test } from "vitest";
+import fc from "fast-check";
 import { deleteKeys, exists } from "../src/operations/keys.ts";
 import { operationOpcodes, readOperation } from "../src/operations/operations.ts";
 import { get as getKey, getMany, setMany } from "../src/operations/strings.ts";
 import { readCommand, writeCommand } from "../src/record/codec.ts";
 import { opcodes } from "../src/record/opcodes.ts";
 import { anyCommand, anyInt64, anyOutcome, bytesOf } from "./support/arbitraries.ts";
-import fc from "fast-check";
 
 function written(write: (writer: ByteWriter) => void): Uint8Array {
   const writer = new ByteWriter(1); // Starts at one byte, so that it has to grow often.

@@ -1,7 +1,7 @@
 /** Tests records whose writer's clock is ahead of log time and not trusted yet: lifetimes count from that clock. */
 import { beforeEach, describe, expect, test } from "vitest";
-import { firstFeatureLevel } from "../src/common/feature-level.ts";
-import { readRecordId, recordHeaderBytes, withoutCommands } from "../src/common/record-header.ts";
+import { firstFeatureLevel } from "@quipu/tables/common/feature-level";
+import { readRecordId, recordHeaderBytes, withoutCommands } from "@quipu/tables/common/record-header";
 import type { Command } from "../src/record/command.ts";
 import { bytes, type Plain } from "./bench.ts";
 import { hold, release, settle } from "./support/hold-commands.ts";

@@ -1,9 +1,9 @@
 /** Expiry: the heap, and removal in log time at the start of records. */
 import fc from "fast-check";
 import type { Lsn } from "@quipu/core";
+import { ExpiryHeap } from "@quipu/tables/storage/expiry-heap";
 import { describe, expect, test } from "vitest";
 import { CounterMachine } from "../src/machine/machine.ts";
-import { ExpiryHeap } from "../src/storage/expiry-heap.ts";
 import { Bench, bytes } from "./bench.ts";
 
 /** Every two entries have equal ties, so that keys decide now and then. */

@@ -7,7 +7,6 @@
 import fc from "fast-check";
 import { lsn } from "@quipu/core";
 import { agrees, type Expected, Model } from "@quipu/state/testing";
-import { expect, test } from "vitest";
 import type {
   CounterFailpoint,
   HoldFailpoint,
@@ -16,7 +15,8 @@ import type {
   SplitFailpoint,
   TransactionFailpoint,
   UserFailpoint,
-} from "../src/common/failpoint.ts";
+} from "@quipu/tables/common/failpoint";
+import { expect, test } from "vitest";
 import { CounterMachine, type MachineOptions } from "../src/machine/machine.ts";
 import { epochMs, tameCommand, tameOnce, tameOperation, tameRules, tameSession } from "./support/arbitraries.ts";
 import {

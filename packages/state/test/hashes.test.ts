@@ -4,8 +4,8 @@
  */
 import { keySlot, slotCount, tagOfSlot, slot } from "@quipu/routing";
 import { replyText } from "@quipu/state/testing";
+import { fieldName, fieldNameBytes } from "@quipu/tables/common/field-name";
 import { expect, test } from "vitest";
-import { fieldName, fieldNameBytes } from "../src/common/field-name.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
 import type { Command } from "../src/record/command.ts";
 import { sha1 } from "../src/scripts/sha1.ts";

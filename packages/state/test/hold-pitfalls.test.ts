@@ -1,8 +1,8 @@
 /** Regression tests for commands on holds that could crash every replica, again at each replay of the log. */
 import { describe, expect, test, vi } from "vitest";
+import { CounterStore } from "@quipu/tables/counters/counter-store";
 import type { Operation } from "../src/operations/operations.ts";
 import type { Command } from "../src/record/command.ts";
-import { CounterStore } from "../src/tables/counters/counter-store.ts";
 import { Bench, bytes, type Plain } from "./bench.ts";
 import { hold, release, settle } from "./support/hold-commands.ts";
 import { set } from "./transactions/shard-bench.ts";

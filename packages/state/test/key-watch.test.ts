@@ -1,10 +1,10 @@
 /** Compares the changes that a watch reports for a record with the reads of clients before and after it. */
 import fc from "fast-check";
 import { lsn } from "@quipu/core";
+import { removalsRemembered } from "@quipu/tables/counters/removals";
 import { expect, test } from "vitest";
 import { CounterMachine } from "../src/machine/machine.ts";
 import type { Command } from "../src/record/command.ts";
-import { removalsRemembered } from "../src/tables/counters/removals.ts";
 import { ChangeSearch } from "../src/watch/change-search.ts";
 import { watchedKeysMax, type WatchedRecord, type WatchedValue } from "../src/watch/key-watch.ts";
 import { bytesOf, keyNames, tameCommand, tameOnce, tameSession, textOf } from "./support/arbitraries.ts";

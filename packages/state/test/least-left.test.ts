@@ -1,9 +1,9 @@
 /** Tests the search for the counters of a shard that are closest to a bound. */
 import { expect, test } from "vitest";
+import type { RuleProperties } from "@quipu/tables/rules/rule";
 import type { Operation } from "../src/operations/operations.ts";
 import { LeastLeftSearch, type LeftOfCounter } from "../src/searches/least-left.ts";
 import { OldestHoldsSearch } from "../src/searches/oldest-holds.ts";
-import type { RuleProperties } from "../src/tables/rules/rule.ts";
 import { Bench, bytes, plain } from "./bench.ts";
 import { hold } from "./support/hold-commands.ts";
 

@@ -3,8 +3,8 @@
  * model.
  */
 import { keySlot, SlotSet, slotCount } from "@quipu/routing";
+import type { SplitCommand } from "@quipu/tables/common/split-command";
 import { describe, expect, test } from "vitest";
-import type { SplitCommand } from "../src/common/split-command.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
 import type { ReadOperation } from "../src/operations/operations.ts";
 import type { Command } from "../src/record/command.ts";

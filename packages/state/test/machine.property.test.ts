@@ -6,8 +6,8 @@
 import fc from "fast-check";
 import { lsn } from "@quipu/core";
 import { type Expected, Model, replyText } from "@quipu/state/testing";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import { describe, expect, test } from "vitest";
-import type { OutcomeValue } from "../src/common/outcome.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
 import type { Operation } from "../src/operations/operations.ts";
 import { tameCommand, tameFlush, tameInt64, tameOperation, tameRetries } from "./support/arbitraries.ts";

@@ -1,7 +1,7 @@
 /** The machine end to end: records built, applied, read back; positions, folding, hostile bytes. */
 import type { Lsn } from "@quipu/core";
+import { recordHeaderBytes } from "@quipu/tables/common/record-header";
 import { describe, expect, test } from "vitest";
-import { recordHeaderBytes } from "../src/common/record-header.ts";
 import { Bench, bytes } from "./bench.ts";
 
 describe("runs", () => {

@@ -1,13 +1,13 @@
 /** The users in a record: their bytes, that the state machine passes over them, and which of them a history shows. */
 import fc from "fast-check";
 import { ByteReader, lsn } from "@quipu/core";
+import { readRecordId, RecordHeader, recordHeaderBytes, withoutCommands } from "@quipu/tables/common/record-header";
 import { describe, expect, test } from "vitest";
-import { readRecordId, RecordHeader, recordHeaderBytes, withoutCommands } from "../src/common/record-header.ts";
 import { KeyHistory } from "../src/history/key-history.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
 import type { Command } from "../src/record/command.ts";
-import { readUsers } from "../src/record/record-users.ts";
 import { commandsOf, RecordBuilder } from "../src/record/record.ts";
+import { readUsers } from "../src/record/record-users.ts";
 import { bytesOf, tameCommand } from "./support/arbitraries.ts";
 import { runs } from "./support/harness.ts";
 import { add, decide, finish, get, prepare, set } from "./transactions/shard-bench.ts";

@@ -5,9 +5,9 @@
  */
 import fc from "fast-check";
 import { type Lsn, lsn, QuipuError } from "@quipu/core";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import { recordHeaderBytes } from "@quipu/tables/common/record-header";
 import { describe, expect, test } from "vitest";
-import type { OutcomeValue } from "../src/common/outcome.ts";
-import { recordHeaderBytes } from "../src/common/record-header.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
 import { epochMs } from "./support/arbitraries.ts";
 import { applyRecord, buildRecord, Feed, runs, schedule } from "./support/harness.ts";

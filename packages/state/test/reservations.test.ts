@@ -1,9 +1,9 @@
 /** Tests that an addition reserved by a transaction narrows the bounds of its counter, and affects no other key. */
 import { ByteWriter, type Int64, int64Max, int64Min } from "@quipu/core";
+import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import { HashSum } from "@quipu/tables/common/hash";
+import { CounterStore } from "@quipu/tables/counters/counter-store";
 import { expect, test } from "vitest";
-import { maximumEnd, minimumEnd } from "../src/common/counter-entry.ts";
-import { HashSum } from "../src/common/hash.ts";
-import { CounterStore } from "../src/tables/counters/counter-store.ts";
 import { bytes } from "./bench.ts";
 import { add, bound, finish, prepare, ShardBench } from "./transactions/shard-bench.ts";
 

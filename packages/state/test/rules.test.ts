@@ -1,13 +1,13 @@
 /** Tests rules: each property comes from the longest prefix, for existing, new and recreated counters. */
 import fc from "fast-check";
 import type { Int64 } from "@quipu/core";
+import { prefixBytesMax, type Rule, type RuleList, type RuleProperties, rulesMax } from "@quipu/tables/rules/rule";
+import { RuleSet } from "@quipu/tables/rules/rule-set";
 import { describe, expect, test } from "vitest";
 import { CounterMachine } from "../src/machine/machine.ts";
 import type { Operation } from "../src/operations/operations.ts";
 import type { Command } from "../src/record/command.ts";
 import { BreachSearch } from "../src/searches/breach-search.ts";
-import { RuleSet } from "../src/tables/rules/rule-set.ts";
-import { prefixBytesMax, type Rule, type RuleList, type RuleProperties, rulesMax } from "../src/tables/rules/rule.ts";
 import { Bench, bytes, type Plain } from "./bench.ts";
 import { add, finish, prepare, set, ShardBench } from "./transactions/shard-bench.ts";
 

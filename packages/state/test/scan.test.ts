@@ -4,13 +4,13 @@
 import { SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
 import { keySlot } from "@quipu/routing";
+import { scanCursor, scanCursorEnd, slotOfCursor } from "@quipu/tables/storage/slot-lists";
 import { describe, expect, test } from "vitest";
 import { slotPageKeys } from "../src/access/key-search.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
-import type { ReadOperation } from "../src/operations/operations.ts";
 import { pageBytesMax } from "../src/operations/databases.ts";
+import type { ReadOperation } from "../src/operations/operations.ts";
 import type { Command } from "../src/record/command.ts";
-import { scanCursor, scanCursorEnd, slotOfCursor } from "../src/storage/slot-lists.ts";
 import { bytes, plain, type Plain } from "./bench.ts";
 import { Feed } from "./support/harness.ts";
 

@@ -1,8 +1,8 @@
 /** Scripts in the state machine: what is replicated, and the hash that names them. */
 import { createHash } from "node:crypto";
 import { expect, test } from "vitest";
+import { hashText } from "@quipu/tables/scripts/script-store";
 import { sha1 } from "../src/scripts/sha1.ts";
-import { hashText } from "../src/tables/scripts/script-store.ts";
 
 test("SHA-1 is that of Node.js, for every length around a block", () => {
   for (let length = 0; length <= 200; length++) {

@@ -4,9 +4,9 @@
  */
 import fc from "fast-check";
 import { effort } from "@quipu/processes/testing";
+import { compareBytes } from "@quipu/tables/common/store-key";
 import { expect, test } from "vitest";
 import { sortBytes } from "../src/common/sort-bytes.ts";
-import { compareBytes } from "../src/common/store-key.ts";
 
 /**
  * Few different bytes, the lowest and the highest among them: many strings begin alike, end within each other, or are

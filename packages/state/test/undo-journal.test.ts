@@ -4,8 +4,8 @@
  */
 import { SeededRandom } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
+import { fieldName } from "@quipu/tables/common/field-name";
 import { expect, test } from "vitest";
-import { fieldName } from "../src/common/field-name.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
 import type { Operation } from "../src/operations/operations.ts";
 import type { TransactionCommand } from "../src/record/command.ts";

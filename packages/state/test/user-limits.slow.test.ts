@@ -6,11 +6,12 @@ import { createHash } from "node:crypto";
 import { lsn } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import { keySlot, SlotSet, slotCount } from "@quipu/routing";
+import { fieldName } from "@quipu/tables/common/field-name";
+import { defaultLimits } from "@quipu/tables/common/limits";
+import type { TransactionOnce } from "@quipu/tables/common/transaction-id";
+import { State } from "@quipu/tables/state";
 import { describe, expect, test } from "vitest";
 import { answerOnce, storeOnce } from "../src/apply/apply-once.ts";
-import { fieldName } from "../src/common/field-name.ts";
-import { defaultLimits } from "../src/common/limits.ts";
-import type { TransactionOnce } from "../src/common/transaction-id.ts";
 import {
   type Command,
   CounterMachine,
@@ -25,7 +26,6 @@ import {
   type Usage,
   UsageSearch,
 } from "../src/mod.ts";
-import { State } from "../src/tables/state.ts";
 import { bytesOf } from "./support/arbitraries.ts";
 import { epochMs } from "./support/fields.ts";
 import { Feed } from "./support/harness.ts";

@@ -1,13 +1,13 @@
 /** Windows: quotas that begin anew at midnight, on the 17th, every 90 seconds. */
 import fc from "fast-check";
 import { type Expected, Model, replyText } from "@quipu/state/testing";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import type { Rule, RuleList } from "@quipu/tables/rules/rule";
+import { dateOf, dayNumber, type Window, WindowTimes } from "@quipu/tables/rules/window";
 import { describe, expect, test } from "vitest";
-import type { OutcomeValue } from "../src/common/outcome.ts";
 import type { Operation } from "../src/operations/operations.ts";
 import type { Command } from "../src/record/command.ts";
 import { WindowSearch } from "../src/searches/window-search.ts";
-import type { Rule, RuleList } from "../src/tables/rules/rule.ts";
-import { dateOf, dayNumber, type Window, WindowTimes } from "../src/tables/rules/window.ts";
 import { Bench, bytes } from "./bench.ts";
 import { epochMs, tameCommand } from "./support/arbitraries.ts";
 import {

@@ -1,7 +1,7 @@
 /** Changes the expiry of a key. */
-import type { ExpiryChange } from "../common/codec-fields.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import type { State } from "../tables/state.ts";
+import type { ExpiryChange } from "@quipu/tables/common/codec-fields";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import type { State } from "@quipu/tables/state";
 import { refusalOfRemoval } from "./hold-refusal.ts";
 import { isInWindow } from "./windows.ts";
 

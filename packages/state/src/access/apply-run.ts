@@ -3,20 +3,20 @@
  * command.
  */
 import { type ByteReader, DecodeError, type ErrorCode, type Int64 } from "@quipu/core";
-import { databaseCount } from "../common/codec-fields.ts";
-import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
+import { databaseCount } from "@quipu/tables/common/codec-fields";
+import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import {
   clientDatabaseOf,
   firstFieldDatabase,
   hashKeyEnd,
   hashKeyStart,
   isFieldDatabase,
-} from "../common/field-name.ts";
+} from "@quipu/tables/common/field-name";
+import type { KeyName } from "@quipu/tables/common/keys";
+import type { RunOutcome } from "@quipu/tables/common/outcome";
+import type { EffectiveRule } from "@quipu/tables/rules/rule-set";
+import type { State } from "@quipu/tables/state";
 import { admittedOf, afterSteps, refusalOf } from "../common/fold.ts";
-import type { KeyName } from "../common/keys.ts";
-import type { RunOutcome } from "../common/outcome.ts";
-import type { EffectiveRule } from "../tables/rules/rule-set.ts";
-import type { State } from "../tables/state.ts";
 import { isOutside } from "./bounds.ts";
 import { detailOfRefusal } from "./hold-refusal.ts";
 import { createCounter } from "./windows.ts";

@@ -6,11 +6,17 @@
  * them. A new counter is always within its bounds.
  */
 import type { ErrorCode, Int64 } from "@quipu/core";
-import { type BoundEnd, type CounterContent, isUnbounded, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
-import type { KeyName } from "../common/keys.ts";
-import type { CounterStore } from "../tables/counters/counter-store.ts";
-import type { EffectiveRule } from "../tables/rules/rule-set.ts";
-import type { State } from "../tables/state.ts";
+import {
+  type BoundEnd,
+  type CounterContent,
+  isUnbounded,
+  maximumEnd,
+  minimumEnd,
+} from "@quipu/tables/common/counter-entry";
+import type { KeyName } from "@quipu/tables/common/keys";
+import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import type { EffectiveRule } from "@quipu/tables/rules/rule-set";
+import type { State } from "@quipu/tables/state";
 
 export function isOutside(value: Int64, minimum: Int64 | null, maximum: Int64 | null): boolean {
   return (minimum !== null && value < minimum) || (maximum !== null && value > maximum);

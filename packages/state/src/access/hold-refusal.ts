@@ -1,12 +1,12 @@
 /** Builds error outcomes with details about a counter and its holds. */
 import type { ErrorCode, Int64 } from "@quipu/core";
-import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
-import type { KeyName } from "../common/keys.ts";
-import { type ErrorDetail, failure, type OutcomeValue } from "../common/outcome.ts";
-import type { CounterStore } from "../tables/counters/counter-store.ts";
-import { amountHeld } from "../tables/counters/held-counters.ts";
-import type { Amount } from "../tables/holds/hold.ts";
-import type { State } from "../tables/state.ts";
+import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import type { KeyName } from "@quipu/tables/common/keys";
+import { type ErrorDetail, failure, type OutcomeValue } from "@quipu/tables/common/outcome";
+import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import { amountHeld } from "@quipu/tables/counters/held-counters";
+import type { Amount } from "@quipu/tables/holds/hold";
+import type { State } from "@quipu/tables/state";
 
 /** Returns the error outcome for a refused addition of `delta`. `id` is the id of the counter, live or not, or -1. */
 export function refusalOfAmount(state: State, id: number, { key, delta }: Amount, code: ErrorCode): OutcomeValue {

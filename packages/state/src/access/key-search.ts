@@ -1,11 +1,11 @@
 /**
  * Finds keys of a database for SCAN, KEYS and RANDOMKEY. The results do not depend on the order or layout of tables.
  */
+import { bytes, itemBytes, type OutcomeValue } from "@quipu/tables/common/outcome";
+import type { State } from "@quipu/tables/state";
+import { listKeysMax, positionEnd, type SlotLists } from "@quipu/tables/storage/slot-lists";
 import { globMatches } from "../common/glob.ts";
-import { bytes, itemBytes, type OutcomeValue } from "../common/outcome.ts";
 import { sortBytes } from "../common/sort-bytes.ts";
-import { listKeysMax, positionEnd, type SlotLists } from "../storage/slot-lists.ts";
-import type { State } from "../tables/state.ts";
 import { isOverdue } from "./overdue.ts";
 
 /**

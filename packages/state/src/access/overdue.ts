@@ -9,10 +9,10 @@
  * wait (stall.ts).
  */
 import type { ByteReader } from "@quipu/core";
-import { clientDatabaseOf, clientKeyOf, firstFieldDatabase } from "../common/field-name.ts";
-import { readRun } from "../common/run-layout.ts";
-import { enterWindow, hasEnded } from "../tables/rules/window-entry.ts";
-import type { State } from "../tables/state.ts";
+import { clientDatabaseOf, clientKeyOf, firstFieldDatabase } from "@quipu/tables/common/field-name";
+import { readRun } from "@quipu/tables/common/run-layout";
+import { enterWindow, hasEnded } from "@quipu/tables/rules/window-entry";
+import type { State } from "@quipu/tables/state";
 
 /**
  * True if the live key `id` has expired and has no intent. A field is overdue if its hash is overdue or was deleted.

@@ -1,8 +1,8 @@
 /** Finds the lock that a command names, as it is at the log time of the command. */
-import type { KeyName } from "../common/keys.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import type { Holder, Lock } from "../tables/locks/lock.ts";
-import type { State } from "../tables/state.ts";
+import type { KeyName } from "@quipu/tables/common/keys";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import type { Holder, Lock } from "@quipu/tables/locks/lock";
+import type { State } from "@quipu/tables/state";
 
 /**
  * The number of holders and waiters up to which a lock costs no steps, so that requests for ordinary locks are never

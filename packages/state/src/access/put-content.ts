@@ -1,6 +1,6 @@
 /** Writes whole entries, with bounds and expiry. */
-import { type CounterContent, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
-import type { State } from "../tables/state.ts";
+import { type CounterContent, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import type { State } from "@quipu/tables/state";
 import { expiryOfNew } from "./windows.ts";
 
 /** Gives the key this value, bounds and expiry. Its version is the present position. */

@@ -2,9 +2,9 @@
  * The fields of a hash in alphabetical order. Their names share one buffer, because creating an object for each would
  * cost more than sorting.
  */
-import { fieldStartOf } from "../common/field-name.ts";
+import { fieldStartOf } from "@quipu/tables/common/field-name";
+import type { CounterStore } from "@quipu/tables/counters/counter-store";
 import { orderOf, type PackedStrings } from "../common/sort-bytes.ts";
-import type { CounterStore } from "../tables/counters/counter-store.ts";
 
 export class SortedFields {
   readonly #ids: Int32Array;

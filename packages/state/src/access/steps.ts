@@ -1,9 +1,9 @@
 /** One step of INCREX and INCRBYFLOAT: the next value, and the outcome. */
 import { type Int64, int64Parse } from "@quipu/core";
+import type { KeyName } from "@quipu/tables/common/keys";
+import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
+import type { State } from "@quipu/tables/state";
 import { type Decimal, type DecimalFailure, parseDecimal, stepsOfDecimal, stepsOfDigits } from "../common/decimal.ts";
-import type { KeyName } from "../common/keys.ts";
-import { failure, type OutcomeValue } from "../common/outcome.ts";
-import type { State } from "../tables/state.ts";
 import { refusalOfWrite } from "./bounds.ts";
 import { refusalOfValue } from "./hold-refusal.ts";
 import { ensureCounter } from "./windows.ts";

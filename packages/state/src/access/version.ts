@@ -1,8 +1,8 @@
 /** Versions of keys, whether they exist or not. */
 import type { Lsn } from "@quipu/core";
-import type { KeyName, Position } from "../common/keys.ts";
-import { removalPlace } from "../tables/counters/removals.ts";
-import type { State } from "../tables/state.ts";
+import type { KeyName, Position } from "@quipu/tables/common/keys";
+import { removalPlace } from "@quipu/tables/counters/removals";
+import type { State } from "@quipu/tables/state";
 import { findForRead } from "./overdue.ts";
 
 /**

@@ -7,7 +7,7 @@
  * before a command uses it, and nodes list the remaining ones in `enterWindows`. When all are done, the rules are
  * settled, and commands skip this check.
  */
-import type { State } from "../tables/state.ts";
+import type { State } from "@quipu/tables/state";
 
 /**
  * Returns the expiry of a key that is created or moved: the end of its window, or `otherwise` if its rule has no

@@ -1,7 +1,7 @@
 /** Describes an exception while a record is applied. It is always a bug, and leaves a state that must not be used. */
 import type { Lsn } from "@quipu/core";
-import { shownKey } from "../common/field-name.ts";
-import type { CommandPlace } from "../common/resumed.ts";
+import { shownKey } from "@quipu/tables/common/field-name";
+import type { CommandPlace } from "@quipu/tables/common/resumed";
 import { eachKey } from "../operations/operations.ts";
 import { type Command, operationsOf } from "../record/command.ts";
 import { isStep } from "../record/opcodes.ts";

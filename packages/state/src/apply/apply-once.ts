@@ -4,19 +4,19 @@
  */
 import { type ByteReader, DecodeError, type ErrorCode } from "@quipu/core";
 import { keySlot, slotCount } from "@quipu/routing";
+import { ContentHash } from "@quipu/tables/common/hash";
+import type { KeyName } from "@quipu/tables/common/keys";
+import { readTerms, termDescribes, termForgetsRefusals, termsOf } from "@quipu/tables/common/once-terms";
+import { array, failure, integer, nil, one, type OutcomeValue, RunOutcome, zero } from "@quipu/tables/common/outcome";
+import { overUserLimit, ownerBytesOf, ownerOf, resourceBits } from "@quipu/tables/common/owners";
+import { opcodeRun, readRun } from "@quipu/tables/common/run-layout";
+import type { TransactionOnce } from "@quipu/tables/common/transaction-id";
+import type { State } from "@quipu/tables/state";
 import { applyEncodedRun } from "../access/apply-run.ts";
 import { removeOverdueOfRun } from "../access/overdue.ts";
-import { ContentHash } from "../common/hash.ts";
-import type { KeyName } from "../common/keys.ts";
-import { readTerms, termDescribes, termForgetsRefusals, termsOf } from "../common/once-terms.ts";
-import { array, failure, integer, nil, one, type OutcomeValue, RunOutcome, zero } from "../common/outcome.ts";
-import { overUserLimit, ownerBytesOf, ownerOf, resourceBits } from "../common/owners.ts";
-import { opcodeRun, readRun } from "../common/run-layout.ts";
-import type { TransactionOnce } from "../common/transaction-id.ts";
 import { applyOperation, eachKey, evaluateRead, isRefusedOperation } from "../operations/operations.ts";
 import { readOnceCommand } from "../record/codec.ts";
 import { type OnceCommand, operationsOf } from "../record/command.ts";
-import type { State } from "../tables/state.ts";
 import { hasRoomForLateReply, usedUpForOnce } from "../users/shares.ts";
 import { applyTransaction } from "./apply-transaction.ts";
 import { fingerprintOf, hasIgnoredParts } from "./fingerprint.ts";

@@ -1,12 +1,12 @@
 /** Q.BATCH: one numbered batch of a session, applied at most once (RIFL). */
 import type { ErrorCode } from "@quipu/core";
-import { positionText } from "../common/keys.ts";
-import { array, failure, type OutcomeValue, textOutcome, zero } from "../common/outcome.ts";
-import { overUserLimit, ownerBytesOf, ownerOf, resourceBits, type StateResource } from "../common/owners.ts";
+import { positionText } from "@quipu/tables/common/keys";
+import { array, failure, type OutcomeValue, textOutcome, zero } from "@quipu/tables/common/outcome";
+import { overUserLimit, ownerBytesOf, ownerOf, resourceBits, type StateResource } from "@quipu/tables/common/owners";
+import { revoked } from "@quipu/tables/sessions/session-store";
+import type { State } from "@quipu/tables/state";
 import { applyOperation, type Operation } from "../operations/operations.ts";
 import type { SessionCommand } from "../record/command.ts";
-import { revoked } from "../tables/sessions/session-store.ts";
-import type { State } from "../tables/state.ts";
 import { hasShareOfSessionReplies, hasShareOfSessions } from "../users/shares.ts";
 import { encodeReply, repeatReply } from "./session-reply.ts";
 

@@ -3,16 +3,16 @@
  * undo the other operations, unless the transaction is all or nothing.
  */
 import { type Int64, int64Compare, unreachable } from "@quipu/core";
+import { samePosition } from "@quipu/tables/common/keys";
+import { array, failure, nil, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { scriptName } from "@quipu/tables/scripts/script-store";
+import type { State } from "@quipu/tables/state";
 import { removeOverdueKey } from "../access/overdue.ts";
 import { fenced } from "../access/present-lock.ts";
 import { versionAt } from "../access/version.ts";
-import { samePosition } from "../common/keys.ts";
-import { array, failure, nil, type OutcomeValue } from "../common/outcome.ts";
 import { applyOperation, canBeUndone, type Operation, removeOverdueOf } from "../operations/operations.ts";
 import type { TransactionCommand } from "../record/command.ts";
 import type { Condition, Watch } from "../record/step-commands.ts";
-import { scriptName } from "../tables/scripts/script-store.ts";
-import type { State } from "../tables/state.ts";
 
 export function applyTransaction(state: State, command: TransactionCommand): OutcomeValue {
   const { operations } = command;

@@ -3,8 +3,8 @@
  * never changes.
  */
 import { ByteWriter } from "@quipu/core";
-import { ContentHash } from "../common/hash.ts";
-import type { TransactionOnce } from "../common/transaction-id.ts";
+import { ContentHash } from "@quipu/tables/common/hash";
+import type { TransactionOnce } from "@quipu/tables/common/transaction-id";
 import type { Operation } from "../operations/operations.ts";
 import { writeCommand } from "../record/codec.ts";
 import { type OnceCommand, operationsOf } from "../record/command.ts";

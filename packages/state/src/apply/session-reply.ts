@@ -5,9 +5,9 @@
  */
 import { ByteReader, ByteWriter } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import { itemsMax } from "../common/codec-fields.ts";
-import { readOutcome, writeOutcome } from "../common/codec-outcome.ts";
-import { array, bytes, failure, one, type OutcomeValue } from "../common/outcome.ts";
+import { itemsMax } from "@quipu/tables/common/codec-fields";
+import { readOutcome, writeOutcome } from "@quipu/tables/common/codec-outcome";
+import { array, bytes, failure, one, type OutcomeValue } from "@quipu/tables/common/outcome";
 import { eachKey, opcodeOf, type Operation } from "../operations/operations.ts";
 
 /** Stands for the slot of an operation without keys. */

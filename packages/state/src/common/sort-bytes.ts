@@ -4,7 +4,7 @@
  * each string into one number. Numbers sort without a comparison function, which is many times faster. Only strings
  * that are equal in these bytes are compared again.
  */
-import { compareBytes } from "./store-key.ts";
+import { compareBytes } from "@quipu/tables/common/store-key";
 
 /** Lists with fewer strings than this are sorted by direct comparison. */
 const numberedMin = 24;

@@ -1,10 +1,10 @@
 /** A change of one key, and what the log says about who made it. */
 import type { Int64, Lsn } from "@quipu/core";
-import { hashNameOf } from "../common/field-name.ts";
-import type { KeyName } from "../common/keys.ts";
-import { withoutOwner } from "../common/owners.ts";
-import { compareBytes } from "../common/store-key.ts";
-import { transactionText } from "../common/transaction-id.ts";
+import { hashNameOf } from "@quipu/tables/common/field-name";
+import type { KeyName } from "@quipu/tables/common/keys";
+import { withoutOwner } from "@quipu/tables/common/owners";
+import { compareBytes } from "@quipu/tables/common/store-key";
+import { transactionText } from "@quipu/tables/common/transaction-id";
 import { eachKey, isOnDatabase, isRead, type Operation } from "../operations/operations.ts";
 import { type Command, operationsOf, type SessionCommand } from "../record/command.ts";
 import { isStep } from "../record/opcodes.ts";

@@ -4,13 +4,13 @@
  */
 import { ByteReader, DecodeError, type Int64, int64Narrow, type Lsn } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import { databaseCount, systemDatabase } from "../common/codec-fields.ts";
-import { hashValue } from "../common/counter-entry.ts";
-import { hashNameOf } from "../common/field-name.ts";
-import type { KeyName } from "../common/keys.ts";
-import { allTerms, termBorn } from "../common/once-terms.ts";
-import { RecordHeader } from "../common/record-header.ts";
-import { opcodeRun, readRun, runCountOffset } from "../common/run-layout.ts";
+import { databaseCount, systemDatabase } from "@quipu/tables/common/codec-fields";
+import { hashValue } from "@quipu/tables/common/counter-entry";
+import { hashNameOf } from "@quipu/tables/common/field-name";
+import type { KeyName } from "@quipu/tables/common/keys";
+import { allTerms, termBorn } from "@quipu/tables/common/once-terms";
+import { RecordHeader } from "@quipu/tables/common/record-header";
+import { opcodeRun, readRun, runCountOffset } from "@quipu/tables/common/run-layout";
 import { idOf } from "../holds/known-hold.ts";
 import { commandWaits, type CounterMachine } from "../machine/machine.ts";
 import { eachKey, isRead, type Operation } from "../operations/operations.ts";

@@ -1,10 +1,10 @@
 /** The operations that open and settle a hold; their encodings are in `operations/`. */
 import { codec } from "@quipu/core";
-import { bytesList } from "../common/codec-fields.ts";
-import type { KeyName } from "../common/keys.ts";
-import { beginsWith } from "../common/store-key.ts";
-import type { Amount, SharedRequest, Spread } from "../tables/holds/hold.ts";
-import type { State } from "../tables/state.ts";
+import { bytesList } from "@quipu/tables/common/codec-fields";
+import type { KeyName } from "@quipu/tables/common/keys";
+import { beginsWith } from "@quipu/tables/common/store-key";
+import type { Amount, SharedRequest, Spread } from "@quipu/tables/holds/hold";
+import type { State } from "@quipu/tables/state";
 import type { MayBeInBatch } from "./known-hold.ts";
 
 /** Opens a hold. `key` is the id of the hold. */

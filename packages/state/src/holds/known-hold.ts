@@ -1,9 +1,9 @@
 /** Finds the hold that a command names, and builds the errors of commands on holds. */
 import { keySlot } from "@quipu/routing";
-import type { KeyName } from "../common/keys.ts";
-import { failure, type OutcomeValue } from "../common/outcome.ts";
-import { holdReleased, holdSettled, partMark, partsOf } from "../tables/holds/hold.ts";
-import type { State } from "../tables/state.ts";
+import type { KeyName } from "@quipu/tables/common/keys";
+import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { holdReleased, holdSettled, partMark, partsOf } from "@quipu/tables/holds/hold";
+import type { State } from "@quipu/tables/state";
 
 /**
  * Returns the entry id of a hold, open or ended, or -1. First ends the hold if it is due, which can be left over if

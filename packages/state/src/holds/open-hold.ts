@@ -1,14 +1,11 @@
 /** Opens a hold: takes amounts of one or more counters, all or nothing. */
 import { type Int64, int64FromBigInt, int64Max, int64Min } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import { refusalOfAdd } from "../access/apply-run.ts";
-import { effectiveBound } from "../access/bounds.ts";
-import { refusalOfAmount } from "../access/hold-refusal.ts";
-import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
-import { ContentHash } from "../common/hash.ts";
-import type { KeyName } from "../common/keys.ts";
-import { array, failure, integer, type OutcomeValue } from "../common/outcome.ts";
-import { compareBytes } from "../common/store-key.ts";
+import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import { ContentHash } from "@quipu/tables/common/hash";
+import type { KeyName } from "@quipu/tables/common/keys";
+import { array, failure, integer, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { compareBytes } from "@quipu/tables/common/store-key";
 import {
   type Amount,
   type HeldAmount,
@@ -16,9 +13,12 @@ import {
   partMark,
   type SharedRequest,
   sharesOfHold,
-} from "../tables/holds/hold.ts";
-import { endIn } from "../tables/holds/hold-ends.ts";
-import type { State } from "../tables/state.ts";
+} from "@quipu/tables/holds/hold";
+import { endIn } from "@quipu/tables/holds/hold-ends";
+import type { State } from "@quipu/tables/state";
+import { refusalOfAdd } from "../access/apply-run.ts";
+import { effectiveBound } from "../access/bounds.ts";
+import { refusalOfAmount } from "../access/hold-refusal.ts";
 import type { Hold } from "./commands.ts";
 import { endedHold, findHold, goneCounter, mismatchedHold } from "./known-hold.ts";
 

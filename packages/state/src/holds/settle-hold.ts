@@ -4,13 +4,9 @@
  * amounts of an expired hold.
  */
 import type { ErrorCode, Int64 } from "@quipu/core";
-import { refusalOfAdd } from "../access/apply-run.ts";
-import { refusalOfAmount } from "../access/hold-refusal.ts";
-import { ensureCounter } from "../access/windows.ts";
-import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
-import { admittedOf, afterSteps } from "../common/fold.ts";
-import { array, failure, integer, nil, type OutcomeValue, textOutcome } from "../common/outcome.ts";
-import { compareBytes } from "../common/store-key.ts";
+import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import { array, failure, integer, nil, type OutcomeValue, textOutcome } from "@quipu/tables/common/outcome";
+import { compareBytes } from "@quipu/tables/common/store-key";
 import {
   type Amount,
   type HeldAmount,
@@ -19,8 +15,12 @@ import {
   holdSettled,
   partsOf,
   sharesOfHold,
-} from "../tables/holds/hold.ts";
-import type { State } from "../tables/state.ts";
+} from "@quipu/tables/holds/hold";
+import type { State } from "@quipu/tables/state";
+import { refusalOfAdd } from "../access/apply-run.ts";
+import { refusalOfAmount } from "../access/hold-refusal.ts";
+import { ensureCounter } from "../access/windows.ts";
+import { admittedOf, afterSteps } from "../common/fold.ts";
 import { mayChangeAll, type Settle } from "./commands.ts";
 import {
   endedHold,

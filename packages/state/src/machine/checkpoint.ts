@@ -7,13 +7,13 @@
  */
 import { type ByteReader, DecodeError, invariant, type Lsn, QuipuError } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
-import { ContentHash, HashSum } from "../common/hash.ts";
-import type { CounterFailpoint } from "../common/failpoint.ts";
-import { compareBytes, storeKeyHeadBytes, storeKeySlot } from "../common/store-key.ts";
-import type { ChangeSink, ChangeTracker } from "../storage/change-tracker.ts";
-import type { StateTable } from "../storage/state-table.ts";
-import { hashMeta, loadMeta, metaEntry, metaPrefix } from "../tables/meta-entry.ts";
-import type { State } from "../tables/state.ts";
+import type { CounterFailpoint } from "@quipu/tables/common/failpoint";
+import { ContentHash, HashSum } from "@quipu/tables/common/hash";
+import { compareBytes, storeKeyHeadBytes, storeKeySlot } from "@quipu/tables/common/store-key";
+import { hashMeta, loadMeta, metaEntry, metaPrefix } from "@quipu/tables/meta-entry";
+import type { State } from "@quipu/tables/state";
+import type { ChangeSink, ChangeTracker } from "@quipu/tables/storage/change-tracker";
+import type { StateTable } from "@quipu/tables/storage/state-table";
 import { needsOfBytes } from "../transactions/needs.ts";
 
 export interface StoreEntry {

@@ -1,7 +1,7 @@
 /** Ends the entries that are due, at the start of each record, so that all replicas do it at the same position. */
-import { isLeftoverDatabase } from "../common/field-name.ts";
-import type { Ending } from "../storage/state-table.ts";
-import type { State } from "../tables/state.ts";
+import { isLeftoverDatabase } from "@quipu/tables/common/field-name";
+import type { State } from "@quipu/tables/state";
+import type { Ending } from "@quipu/tables/storage/state-table";
 import { applyFinish } from "../transactions/finish.ts";
 
 /**

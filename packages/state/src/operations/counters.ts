@@ -11,14 +11,6 @@ import {
   int64Saturate,
   unreachable,
 } from "@quipu/core";
-import { changeExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
-import { applyRun } from "../access/apply-run.ts";
-import { effectiveBound, goesPast, refusalOfWrite } from "../access/bounds.ts";
-import { refusalOfValue } from "../access/hold-refusal.ts";
-import { findForRead } from "../access/overdue.ts";
-import { decimalOf, failureOf, spendOnDecimals, stay, type Step, storedForm, takeStep } from "../access/steps.ts";
-import { versionAt } from "../access/version.ts";
-import { ensureCounter } from "../access/windows.ts";
 import {
   bytesOrNull,
   type ExpiryChange,
@@ -26,20 +18,9 @@ import {
   int64OrNull,
   keyFields,
   positionCodec,
-} from "../common/codec-fields.ts";
-import { type BoundEnd, maximumEnd, minimumEnd, unbounded } from "../common/counter-entry.ts";
-import {
-  addDecimals,
-  compareDecimals,
-  type Decimal,
-  decimalStepsMax,
-  formatDecimal,
-  parseDecimal,
-  roundDecimal,
-  subtractDecimals,
-  zeroDecimal,
-} from "../common/decimal.ts";
-import { type KeyName, type Position, positionText, samePosition } from "../common/keys.ts";
+} from "@quipu/tables/common/codec-fields";
+import { type BoundEnd, maximumEnd, minimumEnd, unbounded } from "@quipu/tables/common/counter-entry";
+import { type KeyName, type Position, positionText, samePosition } from "@quipu/tables/common/keys";
 import {
   array,
   bytes,
@@ -54,13 +35,32 @@ import {
   textOutcome,
   valueOutcome,
   zero,
-} from "../common/outcome.ts";
-import { opcodeRun, readRun, writeRun } from "../common/run-layout.ts";
-import type { CounterStore } from "../tables/counters/counter-store.ts";
-import { amountHeld } from "../tables/counters/held-counters.ts";
-import type { EffectiveRule } from "../tables/rules/rule-set.ts";
-import { expiresAt } from "../tables/rules/window-entry.ts";
-import type { State } from "../tables/state.ts";
+} from "@quipu/tables/common/outcome";
+import { opcodeRun, readRun, writeRun } from "@quipu/tables/common/run-layout";
+import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import { amountHeld } from "@quipu/tables/counters/held-counters";
+import type { EffectiveRule } from "@quipu/tables/rules/rule-set";
+import { expiresAt } from "@quipu/tables/rules/window-entry";
+import type { State } from "@quipu/tables/state";
+import { changeExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
+import { applyRun } from "../access/apply-run.ts";
+import { effectiveBound, goesPast, refusalOfWrite } from "../access/bounds.ts";
+import { refusalOfValue } from "../access/hold-refusal.ts";
+import { findForRead } from "../access/overdue.ts";
+import { decimalOf, failureOf, spendOnDecimals, stay, type Step, storedForm, takeStep } from "../access/steps.ts";
+import { versionAt } from "../access/version.ts";
+import { ensureCounter } from "../access/windows.ts";
+import {
+  addDecimals,
+  compareDecimals,
+  type Decimal,
+  decimalStepsMax,
+  formatDecimal,
+  parseDecimal,
+  roundDecimal,
+  subtractDecimals,
+  zeroDecimal,
+} from "../common/decimal.ts";
 import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
 
 export interface Add extends KeyName {

@@ -1,12 +1,17 @@
 /** The operations on whole databases: counting, listing and flushing keys, and ending sessions. */
 import { codec, DecodeError, tableWalkSteps } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
-import { listSteps, pageOf, type Room, Search, slotPageKeys } from "../access/key-search.ts";
-import { isOverdue } from "../access/overdue.ts";
-import { allDatabases, databaseCodec, databaseOrAll, systemDatabase, userNameCodec } from "../common/codec-fields.ts";
-import type { Database } from "../common/keys.ts";
-import { array, bytes, failure, integer, nil, ok, type OutcomeValue } from "../common/outcome.ts";
-import { sortBytes } from "../common/sort-bytes.ts";
+import {
+  allDatabases,
+  databaseCodec,
+  databaseOrAll,
+  systemDatabase,
+  userNameCodec,
+} from "@quipu/tables/common/codec-fields";
+import type { Database } from "@quipu/tables/common/keys";
+import { array, bytes, failure, integer, nil, ok, type OutcomeValue } from "@quipu/tables/common/outcome";
+import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import type { State } from "@quipu/tables/state";
 import {
   listsTogether,
   positionEnd,
@@ -14,9 +19,10 @@ import {
   scanCursor,
   type SlotLists,
   slotOfCursor,
-} from "../storage/slot-lists.ts";
-import type { CounterStore } from "../tables/counters/counter-store.ts";
-import type { State } from "../tables/state.ts";
+} from "@quipu/tables/storage/slot-lists";
+import { listSteps, pageOf, type Room, Search, slotPageKeys } from "../access/key-search.ts";
+import { isOverdue } from "../access/overdue.ts";
+import { sortBytes } from "../common/sort-bytes.ts";
 import type { Kinds, ReadKind, WriteKind } from "./kind.ts";
 
 export interface DatabaseSize {

@@ -1,12 +1,8 @@
 /** The operations on whole hashes. A single field uses those of counters and strings, under its own name. */
 import { codec } from "@quipu/core";
-import { listSteps, lookSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
-import { findForRead } from "../access/overdue.ts";
-import { SortedFields } from "../access/sorted-fields.ts";
-import { bytesOrNull, keyFields } from "../common/codec-fields.ts";
-import { fieldStartOf, hashNameOf } from "../common/field-name.ts";
-import { globMatches } from "../common/glob.ts";
-import type { KeyName } from "../common/keys.ts";
+import { bytesOrNull, keyFields } from "@quipu/tables/common/codec-fields";
+import { fieldStartOf, hashNameOf } from "@quipu/tables/common/field-name";
+import type { KeyName } from "@quipu/tables/common/keys";
 import {
   array,
   bytes,
@@ -17,10 +13,14 @@ import {
   type OutcomeValue,
   valueOutcome,
   zero,
-} from "../common/outcome.ts";
-import { positionEnd } from "../storage/slot-lists.ts";
-import type { CounterStore } from "../tables/counters/counter-store.ts";
-import type { State } from "../tables/state.ts";
+} from "@quipu/tables/common/outcome";
+import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import type { State } from "@quipu/tables/state";
+import { positionEnd } from "@quipu/tables/storage/slot-lists";
+import { listSteps, lookSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
+import { findForRead } from "../access/overdue.ts";
+import { SortedFields } from "../access/sorted-fields.ts";
+import { globMatches } from "../common/glob.ts";
 import { pageBytesMax } from "./databases.ts";
 import { type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
 import { type SetMany, setMany } from "./strings.ts";

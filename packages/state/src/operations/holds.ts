@@ -1,8 +1,14 @@
 /** The operations on holds. `holds/` has the work of opening and settling one. */
 import { type Codec, codec, type Int64, tableWalkSteps } from "@quipu/core";
-import { bytesList, bytesOrNull, databaseCodec, fingerprintCodec, keyFields, listOf } from "../common/codec-fields.ts";
-import { FirstOf } from "../common/first-of.ts";
-import type { Database, KeyName } from "../common/keys.ts";
+import {
+  bytesList,
+  bytesOrNull,
+  databaseCodec,
+  fingerprintCodec,
+  keyFields,
+  listOf,
+} from "@quipu/tables/common/codec-fields";
+import type { Database, KeyName } from "@quipu/tables/common/keys";
 import {
   array,
   bytes,
@@ -14,8 +20,24 @@ import {
   outcomeBytes,
   type OutcomeValue,
   zero,
-} from "../common/outcome.ts";
-import { compareBytes } from "../common/store-key.ts";
+} from "@quipu/tables/common/outcome";
+import { compareBytes } from "@quipu/tables/common/store-key";
+import {
+  type Amount,
+  amountFields,
+  type HoldContent,
+  holdExpired,
+  holdOpen,
+  holdReleased,
+  idOfPart,
+  indexesCodec,
+  partsOf,
+  spreadCodec,
+} from "@quipu/tables/holds/hold";
+import { endAt, endIn } from "@quipu/tables/holds/hold-ends";
+import type { HoldStore } from "@quipu/tables/holds/hold-store";
+import type { State } from "@quipu/tables/state";
+import { FirstOf } from "../common/first-of.ts";
 import { type Hold, type LimitedToWritable, mayChangeAll, type Settle, writableFields } from "../holds/commands.ts";
 import {
   endedHold,
@@ -29,21 +51,6 @@ import {
 } from "../holds/known-hold.ts";
 import { openHold } from "../holds/open-hold.ts";
 import { bookAmount, settleHold } from "../holds/settle-hold.ts";
-import { endAt, endIn } from "../tables/holds/hold-ends.ts";
-import type { HoldStore } from "../tables/holds/hold-store.ts";
-import {
-  type Amount,
-  amountFields,
-  type HoldContent,
-  holdExpired,
-  holdOpen,
-  holdReleased,
-  idOfPart,
-  indexesCodec,
-  partsOf,
-  spreadCodec,
-} from "../tables/holds/hold.ts";
-import type { State } from "../tables/state.ts";
 import { type Kinds, oneKey, type ReadKind, type TakeKey, type WriteKind } from "./kind.ts";
 
 export const amountsCodec: Codec<readonly Amount[]> = listOf(codec.struct(amountFields));

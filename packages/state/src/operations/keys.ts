@@ -1,17 +1,9 @@
 /** The operations on keys with any value: existence, expiry, deletion, renaming, size. */
 import { codec, type Codec, type Int64, int64Compare, int64Parse } from "@quipu/core";
-import { changeExpiry, clearExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
-import { ownBoundsAt, refusalOfEntry } from "../access/bounds.ts";
-import { refusalOfRemoval } from "../access/hold-refusal.ts";
-import { listSteps, pageEndSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
-import { findForRead } from "../access/overdue.ts";
-import { putEntryIn } from "../access/put-content.ts";
-import { storedForm } from "../access/steps.ts";
-import { versionAt } from "../access/version.ts";
-import { int64OrNull, keyFields, type TimedExpiry, timedExpiryCodec } from "../common/codec-fields.ts";
-import { isUnbounded, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
-import { fieldOf } from "../common/field-name.ts";
-import { type KeyName, positionText } from "../common/keys.ts";
+import { int64OrNull, keyFields, type TimedExpiry, timedExpiryCodec } from "@quipu/tables/common/codec-fields";
+import { isUnbounded, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import { fieldOf } from "@quipu/tables/common/field-name";
+import { type KeyName, positionText } from "@quipu/tables/common/keys";
 import {
   array,
   failure,
@@ -23,10 +15,18 @@ import {
   type OutcomeValue,
   textOutcome,
   zero,
-} from "../common/outcome.ts";
-import { compareBytes } from "../common/store-key.ts";
-import type { CounterStore } from "../tables/counters/counter-store.ts";
-import { expiresAt } from "../tables/rules/window-entry.ts";
+} from "@quipu/tables/common/outcome";
+import { compareBytes } from "@quipu/tables/common/store-key";
+import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import { expiresAt } from "@quipu/tables/rules/window-entry";
+import { changeExpiry, clearExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
+import { ownBoundsAt, refusalOfEntry } from "../access/bounds.ts";
+import { refusalOfRemoval } from "../access/hold-refusal.ts";
+import { listSteps, pageEndSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
+import { findForRead } from "../access/overdue.ts";
+import { putEntryIn } from "../access/put-content.ts";
+import { storedForm } from "../access/steps.ts";
+import { versionAt } from "../access/version.ts";
 import { exemptionsOfRename } from "../users/shares.ts";
 import { pageBytesMax } from "./databases.ts";
 import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";

@@ -3,11 +3,11 @@
  * feature level of a record) is derived from the table in `operations.ts`.
  */
 import { codec } from "@quipu/core";
-import { bytesList, databaseCodec } from "../common/codec-fields.ts";
-import type { Database, KeyName } from "../common/keys.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import type { IntentMode } from "../storage/intents.ts";
-import type { State } from "../tables/state.ts";
+import { bytesList, databaseCodec } from "@quipu/tables/common/codec-fields";
+import type { Database, KeyName } from "@quipu/tables/common/keys";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import type { State } from "@quipu/tables/state";
+import type { IntentMode } from "@quipu/tables/storage/intents";
 
 /**
  * Receives one key of an operation. `mode` is set if the key is used differently from the `mode` of the operation's

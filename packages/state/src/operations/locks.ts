@@ -1,12 +1,9 @@
 /** The operations on locks. */
 import { codec, tableWalkSteps } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import { fenced, holderOf, lockOfCommand } from "../access/present-lock.ts";
-import { bytesOrNull, databaseCodec, keyFields } from "../common/codec-fields.ts";
-import { deadlineIn, isReached } from "../common/deadline.ts";
-import { FirstOf } from "../common/first-of.ts";
-import { globMatches } from "../common/glob.ts";
-import type { Database, KeyName } from "../common/keys.ts";
+import { bytesOrNull, databaseCodec, keyFields } from "@quipu/tables/common/codec-fields";
+import { deadlineIn, isReached } from "@quipu/tables/common/deadline";
+import type { Database, KeyName } from "@quipu/tables/common/keys";
 import {
   array,
   bytes,
@@ -18,10 +15,13 @@ import {
   type OutcomeValue,
   textOutcome,
   zero,
-} from "../common/outcome.ts";
-import { compareBytes } from "../common/store-key.ts";
-import { hasPlace, type Holder, type Lock, type Waiter } from "../tables/locks/lock.ts";
-import type { State } from "../tables/state.ts";
+} from "@quipu/tables/common/outcome";
+import { compareBytes } from "@quipu/tables/common/store-key";
+import { hasPlace, type Holder, type Lock, type Waiter } from "@quipu/tables/locks/lock";
+import type { State } from "@quipu/tables/state";
+import { fenced, holderOf, lockOfCommand } from "../access/present-lock.ts";
+import { FirstOf } from "../common/first-of.ts";
+import { globMatches } from "../common/glob.ts";
 import { type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
 
 /** `key` is the name of the lock. A lock is not a counter, and a counter may have the same name. */

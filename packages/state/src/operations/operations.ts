@@ -6,16 +6,16 @@
  * retry has the same bytes.
  */
 import { type ByteReader, type ByteWriter, codec, DecodeError, OutOfSteps } from "@quipu/core";
+import { systemDatabase } from "@quipu/tables/common/codec-fields";
+import { firstFieldDatabase, hashNameOf } from "@quipu/tables/common/field-name";
+import type { Database, KeyName } from "@quipu/tables/common/keys";
+import { failure, isEncodable, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { overUserLimit } from "@quipu/tables/common/owners";
+import { compareBytes } from "@quipu/tables/common/store-key";
+import type { State } from "@quipu/tables/state";
+import type { IntentMode } from "@quipu/tables/storage/intents";
 import { mayHaveField } from "../access/apply-run.ts";
 import { findForRead, removeOverdueKey } from "../access/overdue.ts";
-import { systemDatabase } from "../common/codec-fields.ts";
-import { firstFieldDatabase, hashNameOf } from "../common/field-name.ts";
-import type { Database, KeyName } from "../common/keys.ts";
-import { failure, isEncodable, type OutcomeValue } from "../common/outcome.ts";
-import { overUserLimit } from "../common/owners.ts";
-import { compareBytes } from "../common/store-key.ts";
-import type { IntentMode } from "../storage/intents.ts";
-import type { State } from "../tables/state.ts";
 import { type CounterKind, counterKinds } from "./counters.ts";
 import { type DatabaseKind, databaseKinds } from "./databases.ts";
 import { type HashKind, hashKinds } from "./hashes.ts";

@@ -1,10 +1,14 @@
 /** The operations on rules, and on the windows and warnings that follow from them. */
 import { codec, int64Format } from "@quipu/core";
-import { effectiveBound } from "../access/bounds.ts";
-import { findForRead } from "../access/overdue.ts";
-import { databaseCodec, databaseOrAll, keyFields, positionCodec, systemDatabase } from "../common/codec-fields.ts";
-import { type BoundEnd, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
-import type { Database, KeyName, Position } from "../common/keys.ts";
+import {
+  databaseCodec,
+  databaseOrAll,
+  keyFields,
+  positionCodec,
+  systemDatabase,
+} from "@quipu/tables/common/codec-fields";
+import { type BoundEnd, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import type { Database, KeyName, Position } from "@quipu/tables/common/keys";
 import {
   array,
   bytes,
@@ -16,10 +20,12 @@ import {
   type OutcomeValue,
   textOutcome,
   zero,
-} from "../common/outcome.ts";
-import { compareBytes } from "../common/store-key.ts";
-import { encodeRules, type RuleList, rulesCodec } from "../tables/rules/rule.ts";
-import { encodeWindow } from "../tables/rules/window.ts";
+} from "@quipu/tables/common/outcome";
+import { compareBytes } from "@quipu/tables/common/store-key";
+import { encodeRules, type RuleList, rulesCodec } from "@quipu/tables/rules/rule";
+import { encodeWindow } from "@quipu/tables/rules/window";
+import { effectiveBound } from "../access/bounds.ts";
+import { findForRead } from "../access/overdue.ts";
 import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
 
 export interface AdoptRules {

@@ -7,11 +7,11 @@ import {
   databaseCodec,
   readUserName,
   userNameCodec,
-} from "../common/codec-fields.ts";
-import type { Database } from "../common/keys.ts";
-import { array, failure, ok, one, zero } from "../common/outcome.ts";
-import { hashBytes, type ScriptCall, type ScriptRunner } from "../tables/scripts/script-store.ts";
-import type { State } from "../tables/state.ts";
+} from "@quipu/tables/common/codec-fields";
+import type { Database } from "@quipu/tables/common/keys";
+import { array, failure, ok, one, zero } from "@quipu/tables/common/outcome";
+import { hashBytes, type ScriptCall, type ScriptRunner } from "@quipu/tables/scripts/script-store";
+import type { State } from "@quipu/tables/state";
 import { allKeys, keysFields, type Kinds, type ReadKind, type WriteKind } from "./kind.ts";
 
 export interface RunScript extends ScriptCall {

@@ -1,15 +1,8 @@
 /** The operations that read and write whole values. */
 import { codec } from "@quipu/core";
-import { changeExpiry, clearExpiry, keepExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
-import { refusalOfStep, refusalOfWrite } from "../access/bounds.ts";
-import { refusalOfRemoval, refusalOfValue } from "../access/hold-refusal.ts";
-import { findForRead } from "../access/overdue.ts";
-import { storedForm } from "../access/steps.ts";
-import { ensureCounter } from "../access/windows.ts";
-import { databaseCodec, type ExpiryChange, expiryCodec, keyFields, listOf } from "../common/codec-fields.ts";
-import { hashValue, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
-import { formatDecimal } from "../common/decimal.ts";
-import type { Database, KeyName } from "../common/keys.ts";
+import { databaseCodec, type ExpiryChange, expiryCodec, keyFields, listOf } from "@quipu/tables/common/codec-fields";
+import { hashValue, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import type { Database, KeyName } from "@quipu/tables/common/keys";
 import {
   array,
   failure,
@@ -22,8 +15,15 @@ import {
   type OutcomeValue,
   valueOutcome,
   zero,
-} from "../common/outcome.ts";
-import { entriesOfNew, type State } from "../tables/state.ts";
+} from "@quipu/tables/common/outcome";
+import { entriesOfNew, type State } from "@quipu/tables/state";
+import { changeExpiry, clearExpiry, keepExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
+import { refusalOfStep, refusalOfWrite } from "../access/bounds.ts";
+import { refusalOfRemoval, refusalOfValue } from "../access/hold-refusal.ts";
+import { findForRead } from "../access/overdue.ts";
+import { storedForm } from "../access/steps.ts";
+import { ensureCounter } from "../access/windows.ts";
+import { formatDecimal } from "../common/decimal.ts";
 import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
 
 export interface Get extends KeyName {

@@ -6,17 +6,17 @@
  * write it without objects: `u8 opcode | id with length | terms (once-terms.ts) | command`.
  */
 import { type ByteReader, type ByteWriter, type Codec, codec, invariant } from "@quipu/core";
-import { keyFields, listOf, positionCodec } from "../common/codec-fields.ts";
-import { outcomeCodec } from "../common/codec-outcome.ts";
-import { readTermFields, termsOf, writeTerms } from "../common/once-terms.ts";
-import { splitCodec } from "../common/split-command.ts";
+import { keyFields, listOf, positionCodec } from "@quipu/tables/common/codec-fields";
+import { outcomeCodec } from "@quipu/tables/common/codec-outcome";
+import { readTermFields, termsOf, writeTerms } from "@quipu/tables/common/once-terms";
+import { splitCodec } from "@quipu/tables/common/split-command";
 import {
   onceCodec,
   protocolCodec,
   slotsCodec,
   transactionIdCodec,
   type TransactionOnce,
-} from "../common/transaction-id.ts";
+} from "@quipu/tables/common/transaction-id";
 import { type Operation, operationCodec, readOperation, writeOperation } from "../operations/operations.ts";
 import type { Command, OnceCommand, TransactionCommand } from "./command.ts";
 import { isStep, opcodes } from "./opcodes.ts";

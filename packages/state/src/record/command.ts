@@ -2,9 +2,9 @@
  * Commands that a record contains: single operations, commands that contain operations, and steps of transactions over
  * shards.
  */
-import { defaultLimits } from "../common/limits.ts";
-import type { SplitCommand } from "../common/split-command.ts";
-import type { CommitProtocol } from "../common/transaction-id.ts";
+import { defaultLimits } from "@quipu/tables/common/limits";
+import type { SplitCommand } from "@quipu/tables/common/split-command";
+import type { CommitProtocol } from "@quipu/tables/common/transaction-id";
 import { type Operation, stepsMaxOf } from "../operations/operations.ts";
 import { isStep } from "./opcodes.ts";
 import type { Condition, TransactionStep, Watch } from "./step-commands.ts";

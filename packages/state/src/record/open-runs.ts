@@ -4,7 +4,7 @@
  * To end all runs, it increments a generation number. Places of older generations count as empty.
  */
 import type { Int64 } from "@quipu/core";
-import { KeyHasher, shortKeyBytesMax } from "../common/hash.ts";
+import { KeyHasher, shortKeyBytesMax } from "@quipu/tables/common/hash";
 
 /**
  * The initial number of places. The table grows quickly for busy batches, but starts small because a node may have

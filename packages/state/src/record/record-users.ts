@@ -8,7 +8,7 @@
  * its {@link senderOf}, in ASCII with its length.
  */
 import { ByteReader, ByteWriter, DecodeError, invariant } from "@quipu/core";
-import { readUserName, userNameCodec } from "../common/codec-fields.ts";
+import { readUserName, userNameCodec } from "@quipu/tables/common/codec-fields";
 
 const nobody = 0;
 /** Printable ASCII, because a history prints names to terminals. The names of users are no longer than this. */

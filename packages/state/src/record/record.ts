@@ -4,19 +4,19 @@
  */
 import { ByteReader, ByteWriter, DecodeError, type Int64 } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
-import { systemDatabase } from "../common/codec-fields.ts";
-import { featureLevelMax, firstFeatureLevel } from "../common/feature-level.ts";
-import { clientDatabaseOf, clientKeyOf } from "../common/field-name.ts";
-import type { Database } from "../common/keys.ts";
-import { termForgetsRefusals } from "../common/once-terms.ts";
+import { systemDatabase } from "@quipu/tables/common/codec-fields";
+import { featureLevelMax, firstFeatureLevel } from "@quipu/tables/common/feature-level";
+import { clientDatabaseOf, clientKeyOf } from "@quipu/tables/common/field-name";
+import type { Database } from "@quipu/tables/common/keys";
+import { termForgetsRefusals } from "@quipu/tables/common/once-terms";
 import {
   RecordHeader,
   recordHeaderBytes,
   type RecordOrigin,
   usersLengthBytes,
   writeHeader,
-} from "../common/record-header.ts";
-import { opcodeRun, readRun, runCountOffset, writeRun } from "../common/run-layout.ts";
+} from "@quipu/tables/common/record-header";
+import { opcodeRun, readRun, runCountOffset, writeRun } from "@quipu/tables/common/run-layout";
 import { eachKey, levelOf, type Operation } from "../operations/operations.ts";
 import { readCommand, writeCommand, writeOnceHead } from "./codec.ts";
 import { type Command, operationsOf } from "./command.ts";

@@ -11,9 +11,9 @@
  *                  (the primary shard is one)  attempt, preCommit: by a new coordinator
  */
 import type { Int64 } from "@quipu/core";
-import type { KeyName, Position } from "../common/keys.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import type { CommitProtocol, TransactionId, TransactionOnce } from "../common/transaction-id.ts";
+import type { KeyName, Position } from "@quipu/tables/common/keys";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import type { CommitProtocol, TransactionId, TransactionOnce } from "@quipu/tables/common/transaction-id";
 import type { Operation } from "../operations/operations.ts";
 
 /** A watched key and the version that it must still have (WATCH). */

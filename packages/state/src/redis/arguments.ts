@@ -1,6 +1,6 @@
 /** Reads the arguments of a command: numbers, keywords, keys and expiries. Errors have the same texts as in Redis. */
 import { type Int64, int64Parse, redisErrorText } from "@quipu/core";
-import type { ExpiryChange, TimedExpiry } from "../common/codec-fields.ts";
+import type { ExpiryChange, TimedExpiry } from "@quipu/tables/common/codec-fields";
 import { expiryMsMax, keyBytesMax, valueBytesMax } from "./limits.ts";
 
 /** The words of a command, starting with its name. The bytes do not change while the command exists. */

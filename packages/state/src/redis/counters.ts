@@ -3,7 +3,7 @@
  * own `Q.BOUND` and `Q.CAS`.
  */
 import { type Int64, int64Compare, int64Negate } from "@quipu/core";
-import type { ExpiryChange } from "../common/codec-fields.ts";
+import type { ExpiryChange } from "@quipu/tables/common/codec-fields";
 import { type AddWithin, type CompareAndSet, isThrottleRate } from "../operations/counters.ts";
 import type { WriteOperation } from "../operations/operations.ts";
 import {

@@ -3,9 +3,9 @@
  * so its operations are those of counters and strings, under the name of the field.
  */
 import type { Int64 } from "@quipu/core";
-import type { ExpiryChange } from "../common/codec-fields.ts";
-import { fieldName, fieldNameBytes } from "../common/field-name.ts";
-import type { KeyName } from "../common/keys.ts";
+import type { ExpiryChange } from "@quipu/tables/common/codec-fields";
+import { fieldName, fieldNameBytes } from "@quipu/tables/common/field-name";
+import type { KeyName } from "@quipu/tables/common/keys";
 import type { Operation } from "../operations/operations.ts";
 import {
   type CommandArguments,

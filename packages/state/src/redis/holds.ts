@@ -5,9 +5,9 @@
  *   Q.HOLD cart:17:a 600000 ADD stock:7 -2      Q.SETTLE cart:17:a      Q.RELEASE cart:17:a
  */
 import { stringOfBytes } from "@quipu/core";
-import { defaultLimits } from "../common/limits.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
-import type { Amount } from "../tables/holds/hold.ts";
+import { defaultLimits } from "@quipu/tables/common/limits";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import type { Amount } from "@quipu/tables/holds/hold";
 import {
   type CommandArguments,
   int64At,

@@ -1,5 +1,5 @@
 /** Commands on keys with any value: existence, deletion, listing. */
-import { scanCursorEnd } from "../storage/slot-lists.ts";
+import { scanCursorEnd } from "@quipu/tables/storage/slot-lists";
 import {
   type CommandArguments,
   int64At,

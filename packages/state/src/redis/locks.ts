@@ -3,7 +3,7 @@
  *
  *   Q.LOCK job:7 30000 WAIT 5000      the fencing token, or null       Q.RENEW job:7 12 30000      Q.UNLOCK job:7 12
  */
-import { defaultLimits } from "../common/limits.ts";
+import { defaultLimits } from "@quipu/tables/common/limits";
 import { type CommandArguments, integerAt, keywordAt, Refusal, syntaxError, textAt } from "./arguments.ts";
 import { formatInteger } from "./reply-format.ts";
 import { type OperationCommand, operationRows, type Plan, type PlanContext } from "./rows.ts";

@@ -3,7 +3,7 @@
  * created for a command.
  */
 import { type Int64, redisErrorText, stringOfBytes, unreachable } from "@quipu/core";
-import type { OutcomeValue } from "../common/outcome.ts";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
 
 /** Receives a reply, in the terms of RESP. For a client it writes bytes, and for a script it builds a Lua value. */
 export interface ReplyWriter {

@@ -3,7 +3,7 @@
  * data also has a plan: how its words become one operation, and how the outcome becomes its reply.
  */
 import type { Random } from "@quipu/core";
-import type { OutcomeValue } from "../common/outcome.ts";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import type { Operation } from "../operations/operations.ts";
 import type { CommandArguments } from "./arguments.ts";
 import { type CommandArgument, leastWords, readSyntax } from "./command-syntax.ts";

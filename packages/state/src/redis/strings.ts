@@ -1,5 +1,5 @@
 /** Commands on strings: `GET`, `SET` and similar ones (https://redis.io/docs/latest/commands/?group=string). */
-import type { ExpiryChange } from "../common/codec-fields.ts";
+import type { ExpiryChange } from "@quipu/tables/common/codec-fields";
 import type { WriteOperation } from "../operations/operations.ts";
 import {
   type CommandArguments,

@@ -4,7 +4,7 @@
  */
 import { type Int64, SeededRandom, stringOfBytes } from "@quipu/core";
 import { bytesOfString, LuaTable, type Runtime, type Value } from "@quipu/lua";
-import type { OutcomeValue } from "../common/outcome.ts";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import type { Operation } from "../operations/operations.ts";
 import { Refusal } from "../redis/arguments.ts";
 import { keyRepetitions } from "../redis/hashes.ts";

@@ -13,8 +13,8 @@ import {
   textOfC,
   type Value,
 } from "@quipu/lua";
+import { hashText } from "@quipu/tables/scripts/script-store";
 import { Refusal, wrongArity } from "../redis/arguments.ts";
-import { hashText } from "../tables/scripts/script-store.ts";
 import { type CallContext, field, runCall, wrongCount } from "./calls.ts";
 import { sha1 } from "./sha1.ts";
 

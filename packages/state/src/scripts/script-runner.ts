@@ -16,20 +16,20 @@ import {
   textOfC,
   type Value,
 } from "@quipu/lua";
-import { clientKeyOf } from "../common/field-name.ts";
-import { type Database, type KeyName, keyText } from "../common/keys.ts";
-import { failure, outcomeBytes, type OutcomeValue, textOutcome } from "../common/outcome.ts";
-import { compareBytes } from "../common/store-key.ts";
-import { applyOperation, eachKey, evaluateRead, isRead, type Operation } from "../operations/operations.ts";
-import { Refusal } from "../redis/arguments.ts";
+import { clientKeyOf } from "@quipu/tables/common/field-name";
+import { type Database, type KeyName, keyText } from "@quipu/tables/common/keys";
+import { failure, outcomeBytes, type OutcomeValue, textOutcome } from "@quipu/tables/common/outcome";
+import { compareBytes } from "@quipu/tables/common/store-key";
 import {
   hashText,
   scriptBytesMax,
   type ScriptCall,
   scriptName,
   type ScriptRunner,
-} from "../tables/scripts/script-store.ts";
-import type { State } from "../tables/state.ts";
+} from "@quipu/tables/scripts/script-store";
+import type { State } from "@quipu/tables/state";
+import { applyOperation, eachKey, evaluateRead, isRead, type Operation } from "../operations/operations.ts";
+import { Refusal } from "../redis/arguments.ts";
 import { redisLibrary } from "./redis-library.ts";
 import { errorReply, ReplyTooLong, ScriptReply } from "./reply.ts";
 import { sha1 } from "./sha1.ts";

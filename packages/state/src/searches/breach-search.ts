@@ -4,14 +4,14 @@
  * replica in slices, outside the log, because a record must not visit all keys.
  */
 import type { Int64 } from "@quipu/core";
-import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
-import { clientDatabaseOf, isLeftoverDatabase, shownKey } from "../common/field-name.ts";
-import type { KeyName } from "../common/keys.ts";
-import { compareBytes } from "../common/store-key.ts";
-import type { CounterStore } from "../tables/counters/counter-store.ts";
-import { RuleSet } from "../tables/rules/rule-set.ts";
-import type { RuleList } from "../tables/rules/rule.ts";
-import type { State } from "../tables/state.ts";
+import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import { clientDatabaseOf, isLeftoverDatabase, shownKey } from "@quipu/tables/common/field-name";
+import type { KeyName } from "@quipu/tables/common/keys";
+import { compareBytes } from "@quipu/tables/common/store-key";
+import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import type { RuleList } from "@quipu/tables/rules/rule";
+import { RuleSet } from "@quipu/tables/rules/rule-set";
+import type { State } from "@quipu/tables/state";
 
 export interface Breach {
   readonly key: Uint8Array;

@@ -2,10 +2,10 @@
  * Finds the open holds of a user by the prefixes of their ids and counters, so that an admin can release them. It works
  * in slices, outside the log.
  */
-import type { KeyName } from "../common/keys.ts";
-import { beginsWith } from "../common/store-key.ts";
+import type { KeyName } from "@quipu/tables/common/keys";
+import { beginsWith } from "@quipu/tables/common/store-key";
+import type { State } from "@quipu/tables/state";
 import { mayChangeAll } from "../holds/commands.ts";
-import type { State } from "../tables/state.ts";
 
 /** Entries in one slice: a few milliseconds. */
 const sliceEntries = 50_000;

@@ -3,12 +3,12 @@
  * how much fits below the maximum. It reads one replica in slices, outside the log.
  */
 import { type Int64, int64Compare } from "@quipu/core";
-import { type BoundEnd, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
-import { firstFieldDatabase } from "../common/field-name.ts";
-import type { KeyName } from "../common/keys.ts";
+import { type BoundEnd, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import { firstFieldDatabase } from "@quipu/tables/common/field-name";
+import type { KeyName } from "@quipu/tables/common/keys";
+import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import type { State } from "@quipu/tables/state";
 import { availableOf, roomOf } from "../operations/counters.ts";
-import type { CounterStore } from "../tables/counters/counter-store.ts";
-import type { State } from "../tables/state.ts";
 
 export interface LeftOfCounter extends KeyName {
   readonly left: Int64;

@@ -2,10 +2,10 @@
  * Finds the holds that have been open for the longest. Like Q.HOLDS, but it reads one replica in slices, so that
  * clients need not wait.
  */
-import type { Database } from "../common/keys.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
+import type { Database } from "@quipu/tables/common/keys";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import type { State } from "@quipu/tables/state";
 import { describeHold } from "../operations/holds.ts";
-import type { State } from "../tables/state.ts";
 
 export interface OldHold {
   readonly database: Database;

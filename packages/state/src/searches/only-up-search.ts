@@ -1,8 +1,8 @@
 /** Finds the counters that may only grow, in slices. A restore moves them ahead (docs/design/backup.md#backups). */
 import type { Int64 } from "@quipu/core";
-import { maximumEnd } from "../common/counter-entry.ts";
-import type { KeyName } from "../common/keys.ts";
-import type { State } from "../tables/state.ts";
+import { maximumEnd } from "@quipu/tables/common/counter-entry";
+import type { KeyName } from "@quipu/tables/common/keys";
+import type { State } from "@quipu/tables/state";
 
 export interface OnlyUpCounter extends KeyName {
   readonly value: Int64;

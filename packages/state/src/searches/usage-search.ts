@@ -3,12 +3,12 @@
  * have no owner, so they count for every user who may write their names. This means visiting each of them, which is
  * done in slices, outside the log.
  */
-import { systemDatabase } from "../common/codec-fields.ts";
-import { clientKeyOf, firstFieldDatabase, isLeftoverDatabase } from "../common/field-name.ts";
-import { resourceBits, type StateResource } from "../common/owners.ts";
-import { beginsWith } from "../common/store-key.ts";
-import { idOfPart } from "../tables/holds/hold.ts";
-import type { State } from "../tables/state.ts";
+import { systemDatabase } from "@quipu/tables/common/codec-fields";
+import { clientKeyOf, firstFieldDatabase, isLeftoverDatabase } from "@quipu/tables/common/field-name";
+import { resourceBits, type StateResource } from "@quipu/tables/common/owners";
+import { beginsWith } from "@quipu/tables/common/store-key";
+import { idOfPart } from "@quipu/tables/holds/hold";
+import type { State } from "@quipu/tables/state";
 import { usedUpShares } from "../users/shares.ts";
 
 export interface CountedUser {

@@ -2,9 +2,9 @@
  * Finds the counters that have not got the windows of their rules yet, in slices, so that a node can name them in
  * `enterWindows`.
  */
-import type { KeyName } from "../common/keys.ts";
-import { lacksWindow } from "../tables/rules/window-entry.ts";
-import type { State } from "../tables/state.ts";
+import type { KeyName } from "@quipu/tables/common/keys";
+import { lacksWindow } from "@quipu/tables/rules/window-entry";
+import type { State } from "@quipu/tables/state";
 
 /** Entries in one slice: about a millisecond, and at most as many keys in one command. */
 const sliceEntries = 2_000;

@@ -2,9 +2,9 @@
  * Splits the shard (docs/design/sharding.md#splits). From this command on it has fewer slots, and records that were
  * sent to it before are void. Its state still has to be divided: see {@link StateSplit}.
  */
-import { failure, ok, type OutcomeValue } from "../common/outcome.ts";
-import type { SplitCommand } from "../common/split-command.ts";
-import type { State } from "../tables/state.ts";
+import { failure, ok, type OutcomeValue } from "@quipu/tables/common/outcome";
+import type { SplitCommand } from "@quipu/tables/common/split-command";
+import type { State } from "@quipu/tables/state";
 import { contentToCut, isReplacedPart, SplitRange } from "./table-splitters.ts";
 
 /**

@@ -3,9 +3,9 @@
  * (docs/design/sharding.md#splits). An entry that changes loses its copy, and is copied again. So at the split, only
  * the last changes are left to copy.
  */
-import { IdList, Uint8Column } from "../storage/columns.ts";
-import { CopiedEntries, type LargeTable } from "../storage/copied-entries.ts";
-import type { StateTable } from "../storage/state-table.ts";
+import { IdList, Uint8Column } from "@quipu/tables/storage/columns";
+import { CopiedEntries, type LargeTable } from "@quipu/tables/storage/copied-entries";
+import type { StateTable } from "@quipu/tables/storage/state-table";
 
 export interface EarlyCopyOptions {
   readonly table: StateTable & LargeTable;

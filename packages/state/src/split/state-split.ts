@@ -8,13 +8,13 @@
  */
 import { invariant } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
-import { systemDatabase } from "../common/codec-fields.ts";
-import type { SplitCommand } from "../common/split-command.ts";
-import { storeKeyHeadBytes, storeKeySlot } from "../common/store-key.ts";
-import { metaEntry } from "../tables/meta-entry.ts";
-import type { State } from "../tables/state.ts";
-import { type Put, SplitRange, splittersOf, type TableSplitter } from "./table-splitters.ts";
+import { systemDatabase } from "@quipu/tables/common/codec-fields";
+import type { SplitCommand } from "@quipu/tables/common/split-command";
+import { storeKeyHeadBytes, storeKeySlot } from "@quipu/tables/common/store-key";
+import { metaEntry } from "@quipu/tables/meta-entry";
+import type { State } from "@quipu/tables/state";
 import { EarlyCopy, lookCost } from "./early-copy.ts";
+import { type Put, SplitRange, splittersOf, type TableSplitter } from "./table-splitters.ts";
 
 /** The methods by which a machine loads the state of the new shard. */
 interface NewShard {

@@ -4,15 +4,15 @@
  */
 import { ByteWriter } from "@quipu/core";
 import { keySlot, type SlotSet } from "@quipu/routing";
+import { systemDatabase } from "@quipu/tables/common/codec-fields";
+import { compareBytes, makeStoreKey, storeKeyHeadBytes } from "@quipu/tables/common/store-key";
+import { type HoldContent, idOfPart, sharesOfHold } from "@quipu/tables/holds/hold";
+import type { State } from "@quipu/tables/state";
+import { IdList } from "@quipu/tables/storage/columns";
+import type { StateTable } from "@quipu/tables/storage/state-table";
+import type { BranchSlot } from "@quipu/tables/transactions/branch";
+import { writeBranchSlot } from "@quipu/tables/transactions/codec-entries";
 import { cutReply } from "../apply/session-reply.ts";
-import { systemDatabase } from "../common/codec-fields.ts";
-import { compareBytes, makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
-import { IdList } from "../storage/columns.ts";
-import type { StateTable } from "../storage/state-table.ts";
-import { type HoldContent, idOfPart, sharesOfHold } from "../tables/holds/hold.ts";
-import type { State } from "../tables/state.ts";
-import type { BranchSlot } from "../tables/transactions/branch.ts";
-import { writeBranchSlot } from "../tables/transactions/codec-entries.ts";
 
 /** Decides which entries move to the new shard in a split. */
 export class SplitRange {

@@ -1,5 +1,5 @@
 /** Models the effect of a new list of rules on existing counters. */
-import type { RuleList } from "../tables/rules/rule.ts";
+import type { RuleList } from "@quipu/tables/rules/rule";
 import { ruled } from "./model-rules.ts";
 import type { ModelState } from "./model-state.ts";
 import { error, type Expected, integer } from "./replies.ts";

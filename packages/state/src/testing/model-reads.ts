@@ -1,10 +1,10 @@
 /** Models the reply to each read. */
 import { int64Max, int64Min, unreachable } from "@quipu/core";
-import { fieldOf } from "../common/field-name.ts";
+import { fieldOf } from "@quipu/tables/common/field-name";
+import { encodeRules, type Rule, type RuleList } from "@quipu/tables/rules/rule";
+import { encodeWindow } from "@quipu/tables/rules/window";
+import { hashText } from "@quipu/tables/scripts/script-store";
 import type { ReadOperation } from "../operations/operations.ts";
-import { encodeRules, type Rule, type RuleList } from "../tables/rules/rule.ts";
-import { encodeWindow } from "../tables/rules/window.ts";
-import { hashText } from "../tables/scripts/script-store.ts";
 import { available, headOf, info, listHolds } from "./model-holds.ts";
 import { listLocks } from "./model-locks.ts";
 import { longestWith } from "./model-rules.ts";

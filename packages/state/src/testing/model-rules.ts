@@ -1,5 +1,5 @@
 /** The rules as the documentation describes them: each property from the longest prefix that has it. */
-import type { Rule, RuleList, RuleProperties } from "../tables/rules/rule.ts";
+import type { Rule, RuleList, RuleProperties } from "@quipu/tables/rules/rule";
 import { hashOf, textOf } from "./text.ts";
 
 /** The value of a property for a key, or undefined. */

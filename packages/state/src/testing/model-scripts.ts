@@ -1,8 +1,8 @@
 /** Models a few fixed scripts as functions, because the model has no interpreter. */
 import { type ErrorCode, redisErrorText } from "@quipu/core";
+import { hashText, type ScriptCall } from "@quipu/tables/scripts/script-store";
 import type { Operation, ReadOperation, WriteOperation } from "../operations/operations.ts";
 import { sha1 } from "../scripts/sha1.ts";
-import { hashText, type ScriptCall } from "../tables/scripts/script-store.ts";
 import type { ModelState } from "./model-state.ts";
 import { error, type Expected, text } from "./replies.ts";
 import { bytesOf, textOf } from "./text.ts";

@@ -1,9 +1,9 @@
 /** The state of the model: plain maps, BigInt, copies. Written for the reader, not for speed. */
 import { type ErrorCode, int64Max, int64Min } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import { removalPlace } from "../tables/counters/removals.ts";
-import type { RuleList } from "../tables/rules/rule.ts";
-import { WindowTimes } from "../tables/rules/window.ts";
+import { removalPlace } from "@quipu/tables/counters/removals";
+import type { RuleList } from "@quipu/tables/rules/rule";
+import { WindowTimes } from "@quipu/tables/rules/window";
 import { heldOf, isIn, type ModelHold, openHoldsOn, partsOf } from "./model-held.ts";
 import { type Bounds, boundsOf, type Exceptions, isOutside, ruled } from "./model-rules.ts";
 import type { Value } from "./replies.ts";

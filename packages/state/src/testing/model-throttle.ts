@@ -1,6 +1,6 @@
 /** CL.THROTTLE as a debt of time that the clock pays back. */
 import type { ErrorCode } from "@quipu/core";
-import type { ExpiryChange } from "../common/codec-fields.ts";
+import type { ExpiryChange } from "@quipu/tables/common/codec-fields";
 import type { Throttle } from "../operations/counters.ts";
 import { type Counter, fits, type ModelState } from "./model-state.ts";
 import { array, error, type Expected, integer } from "./replies.ts";

@@ -2,7 +2,7 @@
  * Warnings as the documentation describes them: one for each crossing, the next only after the value was back by a
  * tenth.
  */
-import type { RuleList } from "../tables/rules/rule.ts";
+import type { RuleList } from "@quipu/tables/rules/rule";
 import { boundsOf, ruled } from "./model-rules.ts";
 import type { Counter, ModelState } from "./model-state.ts";
 

@@ -1,6 +1,6 @@
 /** The effect and the reply of each write, one function per operation, as simply as possible. */
 import { type ErrorCode, type Int64, int64Max, int64Min, unreachable } from "@quipu/core";
-import type { ExpiryChange } from "../common/codec-fields.ts";
+import type { ExpiryChange } from "@quipu/tables/common/codec-fields";
 import type { WriteOperation } from "../operations/operations.ts";
 import {
   add as addDecimals,

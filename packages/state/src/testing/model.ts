@@ -4,8 +4,8 @@
  * Written from the documentation (operations.ts, docs/), not from the machine, so that tests compare two readings of
  * it.
  */
-import { ownedId } from "../common/owners.ts";
-import type { SplitCommand } from "../common/split-command.ts";
+import { ownedId } from "@quipu/tables/common/owners";
+import type { SplitCommand } from "@quipu/tables/common/split-command";
 import type { Operation, ReadOperation } from "../operations/operations.ts";
 import type { Command as AnyCommand, OnceCommand, SessionCommand, TransactionCommand } from "../record/command.ts";
 import type { Condition, TransactionStep } from "../record/step-commands.ts";

@@ -1,6 +1,6 @@
 /** Replies of the model. */
 import { type ErrorCode, int64FromBigInt, unreachable } from "@quipu/core";
-import type { OutcomeValue } from "../common/outcome.ts";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import { bytesOf, textOf } from "./text.ts";
 
 /** An integer, or text in Latin-1: one character per byte. */

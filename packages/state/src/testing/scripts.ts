@@ -1,10 +1,10 @@
 /** Makes calls of scripts, for tests and benchmarks. */
 import { Budget } from "@quipu/core";
 import { Interpreter, type LuaTable } from "@quipu/lua";
-import { ok } from "../common/outcome.ts";
+import { ok } from "@quipu/tables/common/outcome";
+import type { ScriptCall } from "@quipu/tables/scripts/script-store";
 import { redisLibrary } from "../scripts/redis-library.ts";
 import { sha1 } from "../scripts/sha1.ts";
-import type { ScriptCall } from "../tables/scripts/script-store.ts";
 import { bytesOf } from "./text.ts";
 
 /** The fields of EVAL and EVAL_RO. */

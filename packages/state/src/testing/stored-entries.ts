@@ -2,10 +2,16 @@
  * The stored entries of a machine as texts, for tests that compare states of different moments or of different shards.
  */
 import { ByteReader, type Int64 } from "@quipu/core";
-import { systemDatabase } from "../common/codec-fields.ts";
-import { hashValue, maximumEnd, minimumEnd, readContent } from "../common/counter-entry.ts";
-import { clientDatabaseOf, clientKeyOf, fieldOf, isFieldDatabase, isLeftoverDatabase } from "../common/field-name.ts";
-import { storeKeyHeadBytes } from "../common/store-key.ts";
+import { systemDatabase } from "@quipu/tables/common/codec-fields";
+import { hashValue, maximumEnd, minimumEnd, readContent } from "@quipu/tables/common/counter-entry";
+import {
+  clientDatabaseOf,
+  clientKeyOf,
+  fieldOf,
+  isFieldDatabase,
+  isLeftoverDatabase,
+} from "@quipu/tables/common/field-name";
+import { storeKeyHeadBytes } from "@quipu/tables/common/store-key";
 import type { CounterMachine } from "../machine/machine.ts";
 
 /** A counter, a string, a hash, or a field of a hash, without its version. Texts have one character for each byte. */

@@ -1,5 +1,5 @@
 /** Bytes and commands as text. */
-import { hashNameOf } from "../common/field-name.ts";
+import { hashNameOf } from "@quipu/tables/common/field-name";
 import type { Operation, ReadOperation } from "../operations/operations.ts";
 import type { Command } from "../record/command.ts";
 import type { Condition } from "../record/step-commands.ts";

@@ -3,9 +3,9 @@
  * what is left to do.
  */
 import { unreachable } from "@quipu/core";
+import type { State } from "@quipu/tables/state";
+import type { StepAnswer } from "@quipu/tables/transactions/answers";
 import type { TransactionStep } from "../record/step-commands.ts";
-import type { State } from "../tables/state.ts";
-import type { StepAnswer } from "../tables/transactions/answers.ts";
 import { applyDecide, applyResolve } from "./decide.ts";
 import { applyComplete, applyForget, applyFinish } from "./finish.ts";
 import { applyPrepare } from "./prepare.ts";

@@ -2,12 +2,12 @@
  * Applies the primary shard's work and the decision in one record (the last participant's vote is the decision: Gray,
  * 1978), and answers later questions about the decision.
  */
+import type { State } from "@quipu/tables/state";
+import type { StepAnswer } from "@quipu/tables/transactions/answers";
+import { copied } from "@quipu/tables/transactions/codec-entries";
+import type { Decision } from "@quipu/tables/transactions/decisions";
 import { removeOverdueOfAll, runOrUndo } from "../apply/apply-transaction.ts";
 import type { DecideCommand, ResolveCommand } from "../record/step-commands.ts";
-import type { State } from "../tables/state.ts";
-import type { StepAnswer } from "../tables/transactions/answers.ts";
-import { copied } from "../tables/transactions/codec-entries.ts";
-import type { Decision } from "../tables/transactions/decisions.ts";
 import { needsOfWork } from "./needs.ts";
 import { hasRoom, placedOutcomes, refusalOf, refusedAt } from "./prepare.ts";
 import { replyKnown } from "./replies.ts";

@@ -1,16 +1,16 @@
 /** Finishes a branch: its reservations become values, or are given back. Then the branch is forgotten. */
 import type { Int64 } from "@quipu/core";
+import type { KeyName } from "@quipu/tables/common/keys";
+import { integer, type OutcomeValue } from "@quipu/tables/common/outcome";
+import type { TransactionId } from "@quipu/tables/common/transaction-id";
+import type { State } from "@quipu/tables/state";
+import type { StepAnswer } from "@quipu/tables/transactions/answers";
+import type { Branch, Reservation } from "@quipu/tables/transactions/branch";
 import { presentLock } from "../access/present-lock.ts";
 import { createCounter } from "../access/windows.ts";
 import { afterSteps } from "../common/fold.ts";
-import type { KeyName } from "../common/keys.ts";
-import { integer, type OutcomeValue } from "../common/outcome.ts";
-import type { TransactionId } from "../common/transaction-id.ts";
 import { endHoldIfDue } from "../holds/known-hold.ts";
 import type { CompleteCommand, FinishCommand, ForgetCommand } from "../record/step-commands.ts";
-import type { State } from "../tables/state.ts";
-import type { StepAnswer } from "../tables/transactions/answers.ts";
-import type { Branch, Reservation } from "../tables/transactions/branch.ts";
 import { redoEntries } from "./key-changes.ts";
 import { answerAgain } from "./prepare.ts";
 import { storeReply } from "./replies.ts";

@@ -2,12 +2,12 @@
  * The prepared changes of a key on which a transaction has an exclusive intent. `prepare` reads them from the undo
  * journal, and `finish` redoes them. Nobody else changes the key in between, so redoing them cannot fail.
  */
+import { type CounterContent, hashValue } from "@quipu/tables/common/counter-entry";
+import { firstFieldDatabase, hashNameOf, isFieldDatabase, isLeftoverDatabase } from "@quipu/tables/common/field-name";
+import { type KeyName, keyText } from "@quipu/tables/common/keys";
+import type { State } from "@quipu/tables/state";
+import type { EntryChange, KeyChanges, ReservedRoom } from "@quipu/tables/transactions/branch";
 import { putContent } from "../access/put-content.ts";
-import { type CounterContent, hashValue } from "../common/counter-entry.ts";
-import { firstFieldDatabase, hashNameOf, isFieldDatabase, isLeftoverDatabase } from "../common/field-name.ts";
-import { type KeyName, keyText } from "../common/keys.ts";
-import type { State } from "../tables/state.ts";
-import type { EntryChange, KeyChanges, ReservedRoom } from "../tables/transactions/branch.ts";
 
 interface Found {
   readonly entries: EntryChange[];

@@ -1,15 +1,15 @@
 /** Finds the keys that a command needs, and in which modes. They decide if it runs, waits or starts again. */
 import { ByteReader, type Int64 } from "@quipu/core";
-import { firstFieldDatabase, hashNameOf } from "../common/field-name.ts";
-import { type Database, type KeyName, keyText } from "../common/keys.ts";
-import type { CommandPlace } from "../common/resumed.ts";
-import { opcodeRun, readRun } from "../common/run-layout.ts";
+import { firstFieldDatabase, hashNameOf } from "@quipu/tables/common/field-name";
+import { type Database, type KeyName, keyText } from "@quipu/tables/common/keys";
+import type { CommandPlace } from "@quipu/tables/common/resumed";
+import { opcodeRun, readRun } from "@quipu/tables/common/run-layout";
+import type { State } from "@quipu/tables/state";
+import type { IntentMode, IntentTable, Need, Needs } from "@quipu/tables/storage/intents";
 import { canBeUndone, eachImpliedKey, eachKey, modeOf, type Operation } from "../operations/operations.ts";
 import { readCommand } from "../record/codec.ts";
 import { type Command, operationsOf } from "../record/command.ts";
 import type { BranchWork } from "../record/step-commands.ts";
-import type { IntentMode, IntentTable, Need, Needs } from "../storage/intents.ts";
-import type { State } from "../tables/state.ts";
 
 /**
  * The needs of a command that reserves nothing. A read in the log waits like a write, so that it misses no part of a

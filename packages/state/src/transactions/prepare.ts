@@ -4,6 +4,13 @@
  */
 import { invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
+import { keyText } from "@quipu/tables/common/keys";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import { entriesOfNew, type State } from "@quipu/tables/state";
+import type { Need } from "@quipu/tables/storage/intents";
+import type { PlacedOutcome, StepAnswer } from "@quipu/tables/transactions/answers";
+import { Branch, type ReservedRoom } from "@quipu/tables/transactions/branch";
+import { copied } from "@quipu/tables/transactions/codec-entries";
 import { refusalOfAdd } from "../access/apply-run.ts";
 import {
   isMet,
@@ -13,16 +20,9 @@ import {
   removeOverdueOfAll,
   runOperations,
 } from "../apply/apply-transaction.ts";
-import { keyText } from "../common/keys.ts";
-import type { OutcomeValue } from "../common/outcome.ts";
 import type { Add } from "../operations/counters.ts";
 import { eachImpliedKey, eachKey, type Operation } from "../operations/operations.ts";
 import type { BranchWork, PrepareCommand } from "../record/step-commands.ts";
-import type { Need } from "../storage/intents.ts";
-import { entriesOfNew, type State } from "../tables/state.ts";
-import type { PlacedOutcome, StepAnswer } from "../tables/transactions/answers.ts";
-import { Branch, type ReservedRoom } from "../tables/transactions/branch.ts";
-import { copied } from "../tables/transactions/codec-entries.ts";
 import { changesInJournal } from "./key-changes.ts";
 import { needsOfWork, onlyAddOf } from "./needs.ts";
 import { replyKnown } from "./replies.ts";

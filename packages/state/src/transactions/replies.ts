@@ -1,12 +1,12 @@
 /**
  * Handles the idempotency key of a whole transaction. The primary shard stores its reply with those of other commands.
  */
+import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
+import type { TransactionId, TransactionOnce } from "@quipu/tables/common/transaction-id";
+import type { State } from "@quipu/tables/state";
+import type { StepAnswer } from "@quipu/tables/transactions/answers";
 import { answerOnce, storeOnce } from "../apply/apply-once.ts";
-import { failure, type OutcomeValue } from "../common/outcome.ts";
-import type { TransactionId, TransactionOnce } from "../common/transaction-id.ts";
 import type { RefuseCommand } from "../record/step-commands.ts";
-import type { State } from "../tables/state.ts";
-import type { StepAnswer } from "../tables/transactions/answers.ts";
 
 /** Returns the answer to a request with a known idempotency key, or null if the key is new. */
 export function replyKnown(state: State, { primarySlot }: TransactionId, once: TransactionOnce): StepAnswer | null {

@@ -1,14 +1,14 @@
 /** Decides if a command's keys are free, and otherwise finds the transactions that it would wait for. */
 import { type ByteReader, type Int64, int64Saturate } from "@quipu/core";
+import { firstFieldDatabase } from "@quipu/tables/common/field-name";
+import type { KeyName } from "@quipu/tables/common/keys";
+import { readTerms } from "@quipu/tables/common/once-terms";
+import { opcodeRun, readRun } from "@quipu/tables/common/run-layout";
+import { type Age, isOlder, oldestOf } from "@quipu/tables/common/transaction-id";
+import type { State } from "@quipu/tables/state";
+import type { IntentMode, KeyIntents, Need, Needs, Waiting } from "@quipu/tables/storage/intents";
 import { refusalOfAdd } from "../access/apply-run.ts";
-import { firstFieldDatabase } from "../common/field-name.ts";
-import type { KeyName } from "../common/keys.ts";
-import { readTerms } from "../common/once-terms.ts";
-import { opcodeRun, readRun } from "../common/run-layout.ts";
-import { type Age, isOlder, oldestOf } from "../common/transaction-id.ts";
 import type { TransactionStep } from "../record/step-commands.ts";
-import type { IntentMode, KeyIntents, Need, Needs, Waiting } from "../storage/intents.ts";
-import type { State } from "../tables/state.ts";
 import { needsOfBytes, needsOfRun } from "./needs.ts";
 
 /** The reason why a command has to wait. */

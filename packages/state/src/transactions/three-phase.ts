@@ -2,11 +2,11 @@
  * The participant's side of three-phase commit (E3PC: Keidar and Dolev, 1995). It records promises and accepted
  * decisions, with which a majority can decide a transaction whose coordinator or primary shard has failed.
  */
-import type { TransactionId } from "../common/transaction-id.ts";
+import type { TransactionId } from "@quipu/tables/common/transaction-id";
+import type { State } from "@quipu/tables/state";
+import type { StepAnswer } from "@quipu/tables/transactions/answers";
+import type { Branch } from "@quipu/tables/transactions/branch";
 import type { AttemptCommand, PreCommitCommand } from "../record/step-commands.ts";
-import type { State } from "../tables/state.ts";
-import type { StepAnswer } from "../tables/transactions/answers.ts";
-import type { Branch } from "../tables/transactions/branch.ts";
 import { answerAgain } from "./prepare.ts";
 
 /**

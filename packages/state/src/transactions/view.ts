@@ -1,8 +1,8 @@
 /** Lists the transactions in progress that a shard knows, for nodes that complete them and for operators. */
-import { firstFieldDatabase } from "../common/field-name.ts";
-import type { CommitProtocol, TransactionId } from "../common/transaction-id.ts";
+import { firstFieldDatabase } from "@quipu/tables/common/field-name";
+import type { CommitProtocol, TransactionId } from "@quipu/tables/common/transaction-id";
+import type { State } from "@quipu/tables/state";
 import { eachKey, type ReadOperation } from "../operations/operations.ts";
-import type { State } from "../tables/state.ts";
 
 export interface TransactionInProgress {
   readonly transaction: TransactionId;

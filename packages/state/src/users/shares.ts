@@ -2,8 +2,8 @@
  * Decides if an owner may take more of the pools of a shard (docs/design/security.md#user-isolation). `owner` is
  * undefined for entries without one.
  */
-import { isNearlyFull, isWithinShare, resourceBits } from "../common/owners.ts";
-import type { State } from "../tables/state.ts";
+import { isNearlyFull, isWithinShare, resourceBits } from "@quipu/tables/common/owners";
+import type { State } from "@quipu/tables/state";
 
 export function hasShareOfSessions({ sessions, limits }: State, owner: string | undefined): boolean {
   return isWithinShare(sessions.owned.countOf(owner), sessions.size, limits.sessionsMax);

@@ -3,9 +3,9 @@
  * (docs/design/interfaces.md#events).
  */
 import type { Lsn } from "@quipu/core";
-import { systemDatabase } from "../common/codec-fields.ts";
-import type { Position } from "../common/keys.ts";
-import type { State } from "../tables/state.ts";
+import { systemDatabase } from "@quipu/tables/common/codec-fields";
+import type { Position } from "@quipu/tables/common/keys";
+import type { State } from "@quipu/tables/state";
 import { type WatchedChange, watchedValue } from "./key-watch.ts";
 
 export interface FoundChange extends WatchedChange {

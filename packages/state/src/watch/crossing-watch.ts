@@ -7,13 +7,13 @@
  * are part of the state, so every replica finds the same crossings.
  */
 import type { Int64 } from "@quipu/core";
-import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
-import { keyText } from "../common/keys.ts";
-import { compareBytes } from "../common/store-key.ts";
-import type { CounterStore } from "../tables/counters/counter-store.ts";
-import { isBack, isBeyond, limitOf } from "../tables/rules/warning-level.ts";
-import type { State } from "../tables/state.ts";
-import type { Warning } from "../tables/warnings/warning-store.ts";
+import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import { keyText } from "@quipu/tables/common/keys";
+import { compareBytes } from "@quipu/tables/common/store-key";
+import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import { isBack, isBeyond, limitOf } from "@quipu/tables/rules/warning-level";
+import type { State } from "@quipu/tables/state";
+import type { Warning } from "@quipu/tables/warnings/warning-store";
 
 /** Marks of a counter. */
 const warnedBelow = 1;

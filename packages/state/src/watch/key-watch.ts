@@ -5,15 +5,15 @@
  * watched, this costs one comparison for each record.
  */
 import type { Int64, Lsn } from "@quipu/core";
-import { systemDatabase } from "../common/codec-fields.ts";
-import { hashValue } from "../common/counter-entry.ts";
-import { type KeyName, keyText } from "../common/keys.ts";
-import type { SplitCommand } from "../common/split-command.ts";
+import { systemDatabase } from "@quipu/tables/common/codec-fields";
+import { hashValue } from "@quipu/tables/common/counter-entry";
+import { type KeyName, keyText } from "@quipu/tables/common/keys";
+import type { SplitCommand } from "@quipu/tables/common/split-command";
+import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import type { State } from "@quipu/tables/state";
+import { warnedName, type Warning } from "@quipu/tables/warnings/warning-store";
 import type { Operation } from "../operations/operations.ts";
 import type { StateScriptRunner } from "../scripts/script-runner.ts";
-import type { CounterStore } from "../tables/counters/counter-store.ts";
-import type { State } from "../tables/state.ts";
-import { warnedName, type Warning } from "../tables/warnings/warning-store.ts";
 import { type ChangedBy, eachChange } from "./last-operations.ts";
 
 /**

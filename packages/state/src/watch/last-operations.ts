@@ -1,10 +1,10 @@
 /** Finds the last operation on each key of a record, for readers of events that ask for the cause of a change. */
 import { ByteReader, DecodeError } from "@quipu/core";
-import { systemDatabase } from "../common/codec-fields.ts";
-import { featureLevelMax } from "../common/feature-level.ts";
-import { clientDatabaseOf, clientKeyOf } from "../common/field-name.ts";
-import { type KeyName, keyText } from "../common/keys.ts";
-import { RecordHeader } from "../common/record-header.ts";
+import { systemDatabase } from "@quipu/tables/common/codec-fields";
+import { featureLevelMax } from "@quipu/tables/common/feature-level";
+import { clientDatabaseOf, clientKeyOf } from "@quipu/tables/common/field-name";
+import { type KeyName, keyText } from "@quipu/tables/common/keys";
+import { RecordHeader } from "@quipu/tables/common/record-header";
 import { eachKey, isRead, type Operation } from "../operations/operations.ts";
 import { readCommand } from "../record/codec.ts";
 import { operationsOf } from "../record/command.ts";

@@ -1,7 +1,7 @@
 /** Splits for the codec, with any fields there can be. */
 import fc from "fast-check";
 import { type Slots, SlotSet, slotCount } from "@quipu/routing";
-import type { SplitCommand } from "../../src/common/split-command.ts";
+import type { SplitCommand } from "@quipu/tables/common/split-command";
 import { anyCount } from "./fields.ts";
 
 const slots = fc.array(

@@ -1,14 +1,14 @@
 /** Commands for fast-check: `any…` with any field there can be, for the codec; `tame…` for the state machine. */
 import fc from "fast-check";
 import type { Int64 } from "@quipu/core";
-import type { ExpiryChange } from "../../src/common/codec-fields.ts";
-import { errorNumbers } from "../../src/common/codec-outcome.ts";
-import type { OutcomeValue } from "../../src/common/outcome.ts";
-import { ownedId } from "../../src/common/owners.ts";
+import type { ExpiryChange } from "@quipu/tables/common/codec-fields";
+import { errorNumbers } from "@quipu/tables/common/codec-outcome";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import { ownedId } from "@quipu/tables/common/owners";
+import type { Rule } from "@quipu/tables/rules/rule";
 import type { Operation } from "../../src/operations/operations.ts";
 import type { Command, OnceCommand, SessionCommand, TransactionCommand } from "../../src/record/command.ts";
 import type { BranchWork, TransactionStep } from "../../src/record/step-commands.ts";
-import type { Rule } from "../../src/tables/rules/rule.ts";
 import { anySplit } from "./any-split.ts";
 import { anyBytes, anyCount, anyInt64, bytesOf, epochMs, type Fields, tameFields, wildFields } from "./fields.ts";
 import { hashReads, hashWrites } from "./hash-operations.ts";

@@ -5,7 +5,7 @@
  */
 import fc from "fast-check";
 import { type Int64, int64FromBigInt, int64Max, int64Min, lsn } from "@quipu/core";
-import type { Position } from "../../src/common/keys.ts";
+import type { Position } from "@quipu/tables/common/keys";
 
 export const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
 export const textOf = (bytes: Uint8Array): string => new TextDecoder("latin1").decode(bytes);

@@ -2,9 +2,9 @@
 import fc from "fast-check";
 import { type Lsn, lsn } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
-import { featureLevelMax } from "../../src/common/feature-level.ts";
-import type { Position } from "../../src/common/keys.ts";
-import type { OutcomeValue, RunOutcome } from "../../src/common/outcome.ts";
+import { featureLevelMax } from "@quipu/tables/common/feature-level";
+import type { Position } from "@quipu/tables/common/keys";
+import type { OutcomeValue, RunOutcome } from "@quipu/tables/common/outcome";
 import { CounterMachine } from "../../src/machine/machine.ts";
 import type { Operation, ReadOperation } from "../../src/operations/operations.ts";
 import type { Command } from "../../src/record/command.ts";

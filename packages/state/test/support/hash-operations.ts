@@ -1,6 +1,6 @@
 /** Operations on hashes for fast-check, as a protocol server makes them. */
 import fc from "fast-check";
-import { fieldName } from "../../src/common/field-name.ts";
+import { fieldName } from "@quipu/tables/common/field-name";
 import type { Operation } from "../../src/operations/operations.ts";
 import { anyBytes, bytesOf, type Fields, wildFields } from "./fields.ts";
 

@@ -1,7 +1,7 @@
 /** INCREX and CL.THROTTLE for fast-check. */
 import fc from "fast-check";
 import type { Int64 } from "@quipu/core";
-import type { ExpiryChange } from "../../src/common/codec-fields.ts";
+import type { ExpiryChange } from "@quipu/tables/common/codec-fields";
 import type { Operation } from "../../src/operations/operations.ts";
 import { bytesOf, type Fields, textOf, wildFields } from "./fields.ts";
 

@@ -2,8 +2,8 @@
  * Helpers for property tests: schedules in absolute time, the view of a client, and comparisons with readable failures.
  */
 import { agrees, type Expected, type Model, replyText } from "@quipu/state/testing";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import { expect } from "vitest";
-import type { OutcomeValue } from "../../src/common/outcome.ts";
 import type { CounterMachine } from "../../src/machine/machine.ts";
 import type { ReadOperation } from "../../src/operations/operations.ts";
 import type { Command } from "../../src/record/command.ts";

@@ -3,9 +3,9 @@
  * checkpoints.
  */
 import { expect, test } from "vitest";
-import type { TransactionId } from "../../src/common/transaction-id.ts";
-import { bytesTie } from "../../src/storage/kept-entries.ts";
-import { transactionStoreKey, transactionStoreKeyTie } from "../../src/tables/transactions/codec-entries.ts";
+import type { TransactionId } from "@quipu/tables/common/transaction-id";
+import { bytesTie } from "@quipu/tables/storage/kept-entries";
+import { transactionStoreKey, transactionStoreKeyTie } from "@quipu/tables/transactions/codec-entries";
 import { MemoryStore, restoreFrom } from "../support/memory-store.ts";
 import { add, finish, id, prepare, ShardBench } from "./shard-bench.ts";
 

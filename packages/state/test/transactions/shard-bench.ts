@@ -1,8 +1,10 @@
 /** Shards on a test bench: steps in; answers, and the outcomes of waiting commands, out. */
 import type { Int64 } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import type { RunOutcome } from "../../src/common/outcome.ts";
-import type { TransactionId } from "../../src/common/transaction-id.ts";
+import type { RunOutcome } from "@quipu/tables/common/outcome";
+import type { TransactionId } from "@quipu/tables/common/transaction-id";
+import type { StepAnswer } from "@quipu/tables/transactions/answers";
+import { decodeStepAnswer } from "@quipu/tables/transactions/codec-answer";
 import type { CounterMachine, MachineOptions } from "../../src/machine/machine.ts";
 import type { Operation } from "../../src/operations/operations.ts";
 import type { Command } from "../../src/record/command.ts";
@@ -14,8 +16,6 @@ import type {
   PrepareCommand,
   TransactionStep,
 } from "../../src/record/step-commands.ts";
-import type { StepAnswer } from "../../src/tables/transactions/answers.ts";
-import { decodeStepAnswer } from "../../src/tables/transactions/codec-answer.ts";
 import { Bench, bytes, type Plain, plain } from "../bench.ts";
 
 export const add = (key: string, delta: Int64): Operation => ({ type: "add", database: 0, key: bytes(key), delta });

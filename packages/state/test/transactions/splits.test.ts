@@ -1,8 +1,8 @@
 /** Transactions over shards, one of which is split meanwhile. */
 import type { Lsn } from "@quipu/core";
 import { keySlot, type Slots, SlotSet, slotCount } from "@quipu/routing";
+import type { SplitCommand } from "@quipu/tables/common/split-command";
 import { expect, test } from "vitest";
-import type { SplitCommand } from "../../src/common/split-command.ts";
 import { bytes, type Plain } from "../bench.ts";
 import { hold, release, settle } from "../support/hold-commands.ts";
 import { add, decide, finish, get, id, prepare, set, ShardBench, workOf } from "./shard-bench.ts";

@@ -4,8 +4,8 @@
  */
 import fc from "fast-check";
 import { effort, sample } from "@quipu/processes/testing";
+import type { TransactionFailpoint } from "@quipu/tables/common/failpoint";
 import { expect, test } from "vitest";
-import type { TransactionFailpoint } from "../../src/common/failpoint.ts";
 import type { MachineOptions } from "../../src/machine/machine.ts";
 import { BrokenRule } from "./rule.ts";
 import type { Planned } from "./shard-picture.ts";

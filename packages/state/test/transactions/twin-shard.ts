@@ -1,13 +1,13 @@
 /** Two copies of a shard that must stay equal: one restarts from snapshots now and then, and the other never does. */
 import type { Lsn } from "@quipu/core";
-import type { OutcomeValue } from "../../src/common/outcome.ts";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import type { StepAnswer } from "@quipu/tables/transactions/answers";
+import { decodeStepAnswer } from "@quipu/tables/transactions/codec-answer";
 import { commandWaits, commandWasRun, CounterMachine, type MachineOptions } from "../../src/machine/machine.ts";
 import type { Operation } from "../../src/operations/operations.ts";
 import type { Command } from "../../src/record/command.ts";
 import { RecordBuilder } from "../../src/record/record.ts";
 import type { TransactionStep } from "../../src/record/step-commands.ts";
-import type { StepAnswer } from "../../src/tables/transactions/answers.ts";
-import { decodeStepAnswer } from "../../src/tables/transactions/codec-answer.ts";
 import { bytes, plain } from "../bench.ts";
 import { must } from "./rule.ts";
 

@@ -4,11 +4,11 @@
  * at all, never pass a bound, never change its decision, and leave no key reserved forever.
  */
 import { int64FromBigInt, type Int64 } from "@quipu/core";
-import type { TransactionId } from "../../src/common/transaction-id.ts";
+import type { TransactionId } from "@quipu/tables/common/transaction-id";
+import type { StepAnswer } from "@quipu/tables/transactions/answers";
 import type { MachineOptions } from "../../src/machine/machine.ts";
 import type { Operation } from "../../src/operations/operations.ts";
 import type { TransactionStep } from "../../src/record/step-commands.ts";
-import type { StepAnswer } from "../../src/tables/transactions/answers.ts";
 import { bytes } from "../bench.ts";
 import { must } from "./rule.ts";
 import { workOf } from "./shard-bench.ts";

@@ -58,7 +58,7 @@ const notKept = (what: string) => measuring((reply) => reply.error(what));
 
 /**
  * Memory of an entry in the table of counters, with its share of the index
- * (packages/state/src/tables/counters/counter-store.ts).
+ * (packages/tables/src/counters/counter-store.ts).
  */
 const entryBytes = 69;
 /** Longer keys are stored outside the entry. */

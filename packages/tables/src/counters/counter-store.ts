@@ -1,0 +1,685 @@
+/**
+ * All live keys: value, version, bounds, expiry, and the keys of each slot.
+ *
+ * A plain counter whose key has up to 16 bytes is one table entry of 64 bytes, plus 5 of bucket and change flags. Data
+ * that few entries have (integers beyond 2^53, byte strings, bounds, expiry) is in columns and maps that are allocated
+ * on first use.
+ */
+import { type ByteReader, type ByteWriter, DecodeError, type Int64, invariant } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { isDatabase } from "../common/codec-fields.ts";
+import {
+  type BoundEnd,
+  type CounterContent,
+  hashValue,
+  isUnbounded,
+  maximumEnd,
+  minimumEnd,
+  readContent,
+  writeContent,
+} from "../common/counter-entry.ts";
+import type { CounterFailpoint } from "../common/failpoint.ts";
+import { databaseEnd, databasesBehind, firstFieldDatabase, isLeftoverDatabase } from "../common/field-name.ts";
+import type { ContentHash, HashSum } from "../common/hash.ts";
+import type { Position } from "../common/keys.ts";
+import { ExpiryMeans } from "../common/keyspace.ts";
+import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
+import { HashFields, type HashLink } from "../hashes/hash-fields.ts";
+import type { EffectiveRule } from "../rules/rule-set.ts";
+import { RuleTable } from "../rules/rule-table.ts";
+import { enterWindow, hasEnded } from "../rules/window-entry.ts";
+import { ByteTable, type EntryChunks, shapeField, tableKeyBytesMax } from "../storage/byte-table.ts";
+import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts";
+import { Float64Column } from "../storage/columns.ts";
+import { CopiedEntries, endDeparted, type LargeTable } from "../storage/copied-entries.ts";
+import {
+  counterWords,
+  fieldFlags,
+  fieldNextOfSlot,
+  fieldPreviousOfSlot,
+  fieldValue,
+  fieldVersionIndex,
+  fieldVersionLsn,
+  hasBounds,
+  hasExpiry,
+  hasHeldMark,
+  hasMinimum,
+  hasReserved,
+  inlineKeyWords,
+  isOfHash,
+  kindAbsent,
+  kindBig,
+  kindBytes,
+  kindMask,
+  kindNumber,
+  slotMask,
+  warnedShift,
+} from "../storage/counter-fields.ts";
+import { ExpiryHeap } from "../storage/expiry-heap.ts";
+import { FlushedDatabases } from "../storage/flushed-databases.ts";
+import { SlotLists } from "../storage/slot-lists.ts";
+import type { EndContext, EndingTable } from "../storage/state-table.ts";
+import { addCounterSizes, setDatabaseSizes, sizeOf } from "./counter-sizes.ts";
+import { HeldCounters, HeldNames, HeldTotals, ReservedSums } from "./held-counters.ts";
+import type { Lookahead } from "./lookahead.ts";
+import { Removals } from "./removals.ts";
+
+/** First byte of its keys in the store. */
+const prefix = 0x63; // c
+
+/** A live entry as the undo journal saves it. */
+export interface CounterImage {
+  readonly content: CounterContent;
+  /** Null if the entry is a counter or a string. */
+  readonly link: HashLink | null;
+}
+
+export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
+  readonly prefix: number = prefix;
+  readonly entries: this = this;
+  readonly #table: ByteTable;
+  readonly #words: EntryChunks;
+  readonly #bounds = new OwnBounds();
+  /** The amounts reserved by transactions and holds. */
+  readonly #reserved = new ReservedSums();
+  /** The amounts reserved by holds alone. */
+  readonly #held = new HeldCounters();
+  readonly heldNames: HeldNames = new HeldNames(this);
+  readonly held: HeldTotals = new HeldTotals(this.#held, this.heldNames.amounts);
+  readonly #bigs = new Map<number, bigint>();
+  readonly #texts = new Map<number, Uint8Array>();
+  /** The slot lists by database. Each is created for its first key, because a process may have hundreds of stores. */
+  readonly #slotLists: (SlotLists | undefined)[] = [];
+  readonly #databaseSizes: number[] = [];
+  readonly #databaseBytes = new Float64Array(databaseEnd);
+  readonly expiryMeans: ExpiryMeans = new ExpiryMeans();
+  readonly #writer: ByteWriter;
+  readonly expiry: ExpiryHeap;
+  readonly removals: Removals;
+  readonly rules: RuleTable;
+  readonly tracker: ChangeTracker;
+  readonly fields: HashFields;
+  /** Called before a live key gets a new value or version, or is removed alone. */
+  onChange: ((id: number) => void) | undefined = undefined;
+  departed: CopiedEntries | undefined = undefined;
+  // These sizes include departed entries.
+  #size = 0;
+  #storedBytes = 0;
+
+  constructor(seed: number, writer: ByteWriter, sum: HashSum, failpoint?: CounterFailpoint) {
+    this.rules = new RuleTable(sum, failpoint);
+    this.#table = new ByteTable(seed, counterWords, inlineKeyWords);
+    this.#words = this.#table.entries;
+    this.#writer = writer;
+    this.removals = new Removals(writer, sum);
+    this.expiry = new ExpiryHeap(this.#table);
+    this.tracker = new ChangeTracker(this, sum);
+    this.fields = new HashFields(this, this.#table);
+  }
+
+  /** Live keys. */
+  get size(): number {
+    return this.#size - (this.departed?.count ?? 0);
+  }
+
+  /** Size of live keys and byte strings, without tombstones: replicas delete those at different times. */
+  get storedBytes(): number {
+    return this.#storedBytes - sizeOf(this.departed, "allBytes");
+  }
+  databaseBytes(database: number): number {
+    return (this.#databaseBytes[database] as number) - sizeOf(this.departed, "bytes", database);
+  }
+  databaseSize(database: number): number {
+    return (this.#databaseSizes[database] ?? 0) - sizeOf(this.departed, "keys", database);
+  }
+
+  addSizes(id: number, sizes: Float64Array, sign: 1 | -1): void {
+    addCounterSizes(this, id, sizes, sign);
+  }
+
+  /** One past the highest id of a live key. */
+  get idLimit(): number {
+    return this.#table.idLimit;
+  }
+
+  /** Prefetches the memory that {@link CounterStore.lookup} of the next keys will read. */
+  look(lookahead: Lookahead, bytes: Uint8Array, at: number, end: number): number {
+    return lookahead.look(this.#table, bytes, at, end);
+  }
+
+  /** Returns the id of the key, which may be a tombstone, or -1. `hash` comes from the lookahead, if known. */
+  lookup(database: number, bytes: Uint8Array, start: number, end: number, hash?: number): number {
+    const id = this.#table.find(database, bytes, start, end, hash);
+    if ((this.departed === undefined && this.heldNames.lost === 0) || id < 0) return id;
+    return this.#tidy(id) ? this.#table.find(database, bytes, start, end, hash) : id;
+  }
+
+  /** Removes the remains of a flush or a split at this id. Returns false if there were none. */
+  #tidy(id: number): boolean {
+    const isDeparted = this.departed?.has(id) === true;
+    const hasLost = this.heldNames.hasLost(id);
+    // Other replicas may have done this long ago, so the undo journal must not record it.
+    if (isDeparted) this.tracker.withoutRecorder(() => this.departed?.remove(id));
+    if (hasLost) {
+      for (const sum of this.heldNames.dropLost(id)) this.#changeReserved(id, sum, -1);
+      if (!this.#reserved.has(id)) this.tracker.afterRemoval(id);
+    }
+    return isDeparted || hasLost;
+  }
+
+  /**
+   * Deletes all keys of a database, and the amounts held under their names. It visits none of them: they become
+   * departed entries.
+   */
+  flush(clientDatabase: number): void {
+    this.heldNames.flush(clientDatabase);
+    for (const database of databasesBehind(clientDatabase)) {
+      const count = this.databaseSize(database);
+      if (count === 0) continue;
+      const departed = this.departed ?? new CopiedEntries(this);
+      (departed.flushed ??= new FlushedDatabases(this)).add(database);
+      departed.addFlushed(count);
+      setDatabaseSizes(departed, database, {
+        keys: this.#databaseSizes[database] as number,
+        bytes: this.#databaseBytes[database] as number,
+        expiringKeys: this.expiryMeans.count(database),
+        expiriesMs: this.expiryMeans.sumMs(database),
+      });
+    }
+    if (clientDatabase < this.#slotLists.length) this.#slotLists[clientDatabase] = undefined;
+  }
+
+  /** The id of a live key, or -1. */
+  find(database: number, bytes: Uint8Array, start: number = 0, end: number = bytes.length): number {
+    const id = this.#table.find(database, bytes, start, end);
+    return id >= 0 && this.isPresent(id) ? id : -1;
+  }
+
+  isPresent(id: number): boolean {
+    return (this.#words.word(id, fieldFlags) & kindMask) !== kindAbsent && this.departed?.has(id) !== true;
+  }
+
+  /** As {@link CounterStore.isPresent}, but also true for departed entries. */
+  hasContent(id: number): boolean {
+    return (this.#words.word(id, fieldFlags) & kindMask) !== kindAbsent;
+  }
+
+  /**
+   * Makes the key live with value 0 and no version. `found` is the result of the lookup just before: -1 or a tombstone.
+   */
+  create(database: number, bytes: Uint8Array, start: number, end: number, found: number): number {
+    const id = found >= 0 ? found : this.#table.insert(database, bytes, start, end);
+    this.#makeLive(id, database, keySlot(bytes, start, end), end - start);
+    if (database >= firstFieldDatabase) this.fields.join(id);
+    return id;
+  }
+
+  #makeLive(id: number, database: number, slot: number, keyLength: number): void {
+    invariant(!this.isPresent(id), `created twice: entry ${id}`);
+    this.tracker.beforeChange(id);
+    this.#words.setWord(id, fieldFlags, (slot << 8) | kindNumber | (this.#words.word(id, fieldFlags) & hasReserved));
+    this.#words.setDouble(id, fieldValue, 0);
+    if (database < firstFieldDatabase) (this.#slotLists[database] ?? this.#openSlots(database)).add(slot, id);
+    this.#size++;
+    this.#addBytes(database, keyLength);
+    this.departed?.flushed?.noteCreated(id, database);
+    this.#databaseSizes[database] = (this.#databaseSizes[database] ?? 0) + 1;
+  }
+
+  #addBytes(database: number, bytes: number): void {
+    this.#storedBytes += bytes;
+    this.#databaseBytes[database] = (this.#databaseBytes[database] as number) + bytes;
+  }
+
+  /** The id of the key, which is created if it is not live. */
+  ensure(database: number, key: Uint8Array): number {
+    const found = this.lookup(database, key, 0, key.length);
+    return found >= 0 && this.isPresent(found) ? found : this.create(database, key, 0, key.length, found);
+  }
+
+  #openSlots(database: number): SlotLists {
+    const lists = new SlotLists(this.#table, fieldNextOfSlot, fieldPreviousOfSlot);
+    while (this.#slotLists.length <= database) this.#slotLists.push(undefined);
+    this.#slotLists[database] = lists;
+    return lists;
+  }
+
+  /** Removes a live key. Clients that watch the key see this position as its version. */
+  remove(id: number, lsn: number, index: number): void {
+    this.tracker.beforeChange(id);
+    this.onChange?.(id);
+    const hash = this.fields.beforeRemoval(id);
+    const database = this.database(id);
+    // Clients watch only whole hashes.
+    if (database < firstFieldDatabase) this.removals.add({ database, key: this.key(id) }, lsn, index);
+    this.drop(id);
+    if (hash >= 0) this.setVersion(hash, lsn, index);
+  }
+
+  /** Removes a live key without recording a removal for watchers, for example because it has moved to another shard. */
+  drop(id: number): void {
+    this.tracker.beforeChange(id);
+    const isDeparted = this.departed?.has(id) === true;
+    this.#clearValue(id);
+    if ((this.#words.word(id, fieldFlags) & hasHeldMark) !== 0) this.#dropHolds(id);
+    // The other entries of its hash are departed too, and are swept separately.
+    if (isDeparted) this.fields.detach(id);
+    else if ((this.#words.word(id, fieldFlags) & isOfHash) !== 0) this.fields.leave(id);
+    this.#bounds.forget(id);
+    const expiresAtMs = this.expiresAt(id);
+    if (expiresAtMs >= 0) this.expiryMeans.moved(this.database(id), expiresAtMs, -1);
+    this.expiry.remove(id);
+    const database = this.database(id);
+    if (!isDeparted) this.#slotLists[database]?.remove(this.slot(id), id);
+    this.#words.setWord(id, fieldFlags, this.#words.word(id, fieldFlags) & ((slotMask << 8) | hasReserved));
+    this.#size--;
+    this.#addBytes(database, -this.#table.keyLength(id));
+    this.#databaseSizes[database] = (this.#databaseSizes[database] as number) - 1;
+    this.tracker.afterRemoval(id);
+  }
+
+  /** Returns the current content of the entry, or null if it is not live. */
+  image(id: number): CounterImage | null {
+    return this.isPresent(id) ? { content: this.content(id), link: this.fields.linkOf(id) } : null;
+  }
+
+  /** Removes the entry if it is live, and nothing with it: no fields of a hash, and no hash of a last field. */
+  dropAlone(id: number): void {
+    if (!this.isPresent(id)) return;
+    this.fields.detach(id);
+    this.drop(id);
+  }
+
+  /**
+   * Restores the entry from its image, and changes no other entry. If it is live, it must not have been removed since
+   * the image was taken.
+   */
+  restore(id: number, { content, link }: CounterImage): void {
+    if (!this.isPresent(id)) {
+      this.#makeLive(id, this.database(id), this.slot(id), this.keyLength(id));
+      if (link !== null) this.fields.attach(id, link);
+    }
+    this.writeAlone(id, content.value, content.versionLsn, content.versionIndex);
+    this.setBound(id, minimumEnd, content.minimum);
+    this.setBound(id, maximumEnd, content.maximum);
+    if (this.expiresAt(id) !== content.expiresAtMs) this.setExpiry(id, content.expiresAtMs);
+    this.setWarned(id, content.warned);
+    // The mark does not change while holds are open.
+    if (this.#held.holds(id) === 0) this.setHeldMark(id, content.heldMark);
+  }
+
+  slot(id: number): number {
+    return (this.#words.word(id, fieldFlags) >>> 8) & slotMask;
+  }
+  database(id: number): number {
+    return this.#table.space(id);
+  }
+  keyLength(id: number): number {
+    return this.#table.keyLength(id);
+  }
+
+  /** Returns a copy of the key. */
+  key(id: number): Uint8Array {
+    return this.#table.key(id);
+  }
+
+  copyKey(id: number, target: Uint8Array): void {
+    this.#table.copyKey(id, target, 0);
+  }
+
+  /** False if the value is a byte string. */
+  isInteger(id: number): boolean {
+    return (this.#words.word(id, fieldFlags) & kindMask) !== kindBytes;
+  }
+
+  value(id: number): Int64 | Uint8Array {
+    switch (this.#words.word(id, fieldFlags) & kindMask) {
+      case kindNumber:
+        return this.#words.double(id, fieldValue);
+      case kindBig:
+        return this.#bigs.get(id) as bigint;
+      default:
+        return this.#texts.get(id) ?? hashValue;
+    }
+  }
+
+  /** Length of a byte string; 0 for an integer. */
+  textBytes(id: number): number {
+    return this.isInteger(id) ? 0 : (this.#texts.get(id) ?? hashValue).length;
+  }
+
+  versionLsn(id: number): number {
+    return this.#words.double(id, fieldVersionLsn);
+  }
+  versionIndex(id: number): number {
+    return this.#words.word(id, fieldVersionIndex) >>> 0;
+  }
+
+  /**
+   * True if the key has its own bounds or reservations, so that its rule alone does not limit it. A tombstone may have
+   * reservations too.
+   */
+  isLimitedItself(id: number): boolean {
+    return (this.#words.word(id, fieldFlags) & (hasBounds | hasReserved)) !== 0;
+  }
+
+  /**
+   * Returns the furthest value allowed towards one end: the bound, less the reservations. Null if only the range of
+   * int64 limits it.
+   */
+  limit(id: number, end: BoundEnd): Int64 | null {
+    const bound = this.bound(id, end);
+    return (this.#words.word(id, fieldFlags) & hasReserved) === 0 ? bound : this.#reserved.limit(id, end, bound);
+  }
+
+  /**
+   * Returns the furthest value allowed towards one end if bounds are ignored and only reservations count. Null if only
+   * the range of int64 limits it.
+   */
+  room(id: number, end: BoundEnd): Int64 | null {
+    return (this.#words.word(id, fieldFlags) & hasReserved) === 0 ? null : this.#reserved.limit(id, end, null);
+  }
+
+  /** Returns the bound in force at one end: the key's own, or that of its rule. Null if there is none. */
+  bound(id: number, end: BoundEnd): Int64 | null {
+    const own = this.ownBound(id, end);
+    if (own !== null) return isUnbounded(own, end) ? null : own;
+    const rule = this.ruleOf(id);
+    return end === minimumEnd ? rule.minimum : rule.maximum;
+  }
+
+  /** Returns the key's own bound as stored: see {@link isUnbounded}. Null if the rule applies. */
+  ownBound(id: number, end: BoundEnd): Int64 | null {
+    if ((this.#words.word(id, fieldFlags) & (hasMinimum << end)) === 0) return null;
+    return this.#bounds.get(id, end);
+  }
+
+  ruleOf(id: number): EffectiveRule {
+    return this.rules.of(id, this.database(id), this.#table);
+  }
+
+  /** The keys of a database by slot. Undefined if it never had one. */
+  slotLists(database: number): SlotLists | undefined {
+    return this.#slotLists[database];
+  }
+
+  setVersion(id: number, lsn: number, index: number): void {
+    this.tracker.beforeChange(id);
+    this.onChange?.(id);
+    this.#words.setDouble(id, fieldVersionLsn, lsn);
+    this.#words.setWord(id, fieldVersionIndex, index);
+  }
+
+  setValue(id: number, value: Int64 | Uint8Array): void {
+    this.tracker.beforeChange(id);
+    this.onChange?.(id);
+    if (typeof value === "number") {
+      const flags = this.#words.word(id, fieldFlags);
+      if ((flags & kindMask) !== kindNumber) this.#setKind(id, kindNumber);
+      this.#words.setDouble(id, fieldValue, value);
+    } else if (typeof value === "bigint") {
+      this.#setKind(id, kindBig);
+      this.#bigs.set(id, value);
+    } else {
+      this.#setKind(id, kindBytes);
+      if (value === hashValue) return this.fields.open(id);
+      this.#texts.set(id, value);
+      this.#addBytes(this.database(id), value.length);
+    }
+  }
+
+  /**
+   * Like {@link CounterStore.write}, but does not update the hash of a field. Additions do that themselves, because
+   * this is the hot path.
+   */
+  writeAlone(id: number, value: Int64 | Uint8Array, lsn: number, index: number): void {
+    this.setValue(id, value);
+    this.#words.setDouble(id, fieldVersionLsn, lsn);
+    this.#words.setWord(id, fieldVersionIndex, index);
+  }
+
+  /** Writes value and version. For a field, also updates the version of its hash. */
+  write(id: number, value: Int64 | Uint8Array, lsn: number, index: number): void {
+    this.writeAlone(id, value, lsn, index);
+    if ((this.#words.word(id, fieldFlags) & isOfHash) !== 0) this.fields.written(id, lsn, index);
+  }
+
+  /** Sets the key's own bound. Null removes it, so that the rule applies. */
+  setBound(id: number, end: BoundEnd, bound: Int64 | null): void {
+    this.tracker.beforeChange(id);
+    const flags = this.#words.word(id, fieldFlags);
+    const flag = hasMinimum << end;
+    this.#words.setWord(id, fieldFlags, bound === null ? flags & ~flag : flags | flag);
+    this.#bounds.set(id, end, bound);
+  }
+
+  /** Returns the marks of the warnings that were raised and are still active: see {@link CrossingWatch}. */
+  warned(id: number): number {
+    return this.#words.word(id, fieldFlags) >>> warnedShift;
+  }
+
+  setWarned(id: number, marks: number): void {
+    this.tracker.beforeChange(id);
+    const others = this.#words.word(id, fieldFlags) & ((1 << warnedShift) - 1);
+    this.#words.setWord(id, fieldFlags, others | (marks << warnedShift));
+  }
+
+  /** Adds (`sign` 1) or removes (-1) a reservation of `delta` for the key, whether it is live or not. */
+  reserve(database: number, key: Uint8Array, delta: Int64, sign: 1 | -1): void {
+    const found = this.lookup(database, key, 0, key.length);
+    const id = found >= 0 ? found : this.#table.insert(database, key, 0, key.length);
+    this.#changeReserved(id, delta, sign);
+    if (!this.#reserved.has(id) && !this.isPresent(id)) this.tracker.afterRemoval(id);
+  }
+
+  #changeReserved(id: number, delta: number | bigint, sign: 1 | -1): void {
+    this.#reserved.change(id, delta, sign);
+    const flags = this.#words.word(id, fieldFlags);
+    this.#words.setWord(id, fieldFlags, this.#reserved.has(id) ? flags | hasReserved : flags & ~hasReserved);
+  }
+
+  /** See {@link CounterContent}. */
+  heldMark(id: number): Position | null {
+    const flags = this.#words.word(id, fieldFlags);
+    if ((flags & isOfHash) !== 0) return this.fields.birth(id);
+    return (flags & hasHeldMark) === 0 ? null : this.#held.mark(id);
+  }
+
+  /** Sets the mark for holds. The counter must have no open holds. */
+  setHeldMark(id: number, mark: Position | null): void {
+    invariant(this.#held.holds(id) === 0, `a new mark for counter ${id}, which has open holds`);
+    this.tracker.beforeChange(id);
+    const flags = this.#words.word(id, fieldFlags);
+    if ((flags & isOfHash) !== 0) return this.fields.setBirth(id, mark);
+    this.#words.setWord(id, fieldFlags, mark === null ? flags & ~hasHeldMark : flags | hasHeldMark);
+    if (mark !== null) this.#held.setMark(id, mark);
+  }
+
+  /** Adds (`sign` 1) or removes (-1) a hold of `delta` on a live counter that has a mark. */
+  changeHeld(id: number, delta: Int64, sign: 1 | -1, endsAtMs: number): void {
+    this.#held.change(id, delta, sign);
+    if (sign === 1) this.#held.noteEnd(id, endsAtMs);
+    this.#changeReserved(id, delta, sign);
+  }
+  noteHeldUntil(id: number, endsAtMs: number): void {
+    this.#held.noteEnd(id, endsAtMs);
+  }
+
+  /** Drops the held amounts of a counter that is being removed. Reservations of transactions stay. */
+  #dropHolds(id: number): void {
+    // Commands refuse to remove a held counter, and expired keys are removed before a journal is opened.
+    invariant(!this.tracker.isRecording || this.#held.holds(id) === 0, "a held counter goes under an undo journal");
+    for (const end of [minimumEnd, maximumEnd] as const) this.#changeReserved(id, this.#held.sum(id, end), -1);
+    this.#held.clear(id);
+  }
+
+  /** Sets the expiry time; -1 removes the expiry. */
+  setExpiry(id: number, timeMs: number): void {
+    this.tracker.beforeChange(id);
+    const before = this.expiresAt(id);
+    if (before !== timeMs) this.expiryMeans.moved(this.database(id), before, timeMs);
+    const flags = this.#words.word(id, fieldFlags);
+    this.#words.setWord(id, fieldFlags, timeMs < 0 ? flags & ~hasExpiry : flags | hasExpiry);
+    if (timeMs < 0) this.expiry.remove(id);
+    else this.expiry.set(id, timeMs);
+  }
+
+  /** Returns the expiry time of the key, or -1. */
+  expiresAt(id: number): number {
+    return (this.#words.word(id, fieldFlags) & hasExpiry) === 0 ? -1 : this.expiry.timeOf(id);
+  }
+
+  #setKind(id: number, kind: number): void {
+    this.#clearValue(id);
+    this.#words.setWord(id, fieldFlags, (this.#words.word(id, fieldFlags) & ~kindMask) | kind);
+  }
+
+  #clearValue(id: number): void {
+    const kind = this.#words.word(id, fieldFlags) & kindMask;
+    this.#words.setDouble(id, fieldValue, 0);
+    if (kind === kindBig) this.#bigs.delete(id);
+    if (kind !== kindBytes) return;
+    this.#addBytes(this.database(id), -this.textBytes(id));
+    this.#texts.delete(id);
+  }
+
+  hashEntry(id: number, hash: ContentHash): void {
+    hashCounter(this, this.#table, id, hash);
+  }
+
+  storeKey(id: number): Uint8Array {
+    // The slot is kept after the removal, because tombstones have store keys too.
+    const key = makeStoreKey(prefix, this.slot(id), this.database(id), this.#table.keyLength(id));
+    this.#table.copyKey(id, key, storeKeyHeadBytes);
+    return key;
+  }
+
+  storeValue(id: number): Uint8Array {
+    this.#writer.reset();
+    writeContent(this.#writer, this.content(id));
+    return this.#writer.copy();
+  }
+
+  content(id: number): CounterContent {
+    return {
+      value: this.value(id),
+      versionLsn: this.versionLsn(id),
+      versionIndex: this.versionIndex(id),
+      expiresAtMs: this.expiresAt(id),
+      minimum: this.ownBound(id, minimumEnd),
+      maximum: this.ownBound(id, maximumEnd),
+      heldMark: this.heldMark(id),
+      warned: this.warned(id),
+    };
+  }
+
+  load(slot: number, storeKey: Uint8Array, reader: ByteReader): void {
+    this.fields.beginLoad();
+    loadCounter(this, slot, storeKey, reader);
+  }
+
+  finishLoad(): void {
+    this.fields.finishLoad();
+  }
+
+  end(id: number, context: EndContext): void {
+    if (!endDeparted(this, id, context)) endCounter(this, id, context);
+  }
+
+  /** A tombstone with reservations stays until {@link CounterStore.reserve} removes the last one. */
+  forget(id: number): void {
+    if (this.isLimitedItself(id)) return;
+    this.rules.forgetCounter(id);
+    this.#table.remove(id);
+  }
+}
+
+/** Ends a due key. A key with an intent stays until its transaction is complete (transactions/finish.ts). */
+function endCounter(counters: CounterStore, id: number, context: EndContext): void {
+  if (isLeftoverDatabase(counters.database(id))) return counters.fields.endNext(id);
+  if (context.hasIntent(id)) {
+    context.stayed++;
+    return counters.expiry.setAside(id);
+  }
+  const now = { counters, logTimeMs: context.logTimeMs };
+  if (!hasEnded(now, id)) return enterWindow(now, id);
+  counters.remove(id, context.lsn, 0);
+  context.expiredKeys++;
+}
+
+/**
+ * Adds a counter, or a hash, of a snapshot or checkpoint to the store.
+ *
+ * Throws DecodeError.
+ */
+function loadCounter(store: CounterStore, slot: number, storeKey: Uint8Array, reader: ByteReader): void {
+  const database = storeKey[3] as number;
+  const key = storeKey.subarray(storeKeyHeadBytes);
+  if (!isDatabase(database) && !isLeftoverDatabase(database)) throw new DecodeError(`no database ${database}`);
+  const keysOwn = keySlot(key);
+  if (keysOwn !== slot) throw new DecodeError(`key of slot ${keysOwn} filed under ${slot}`);
+  if (key.length > tableKeyBytesMax) throw new DecodeError(`key of ${key.length} bytes`);
+  if (store.find(database, key) >= 0) throw new DecodeError("key twice");
+  const content = readContent(reader);
+  const id = store.ensure(database, key);
+  store.write(id, content.value, content.versionLsn, content.versionIndex);
+  if (content.minimum !== null) store.setBound(id, minimumEnd, content.minimum);
+  if (content.maximum !== null) store.setBound(id, maximumEnd, content.maximum);
+  if (content.expiresAtMs >= 0) store.setExpiry(id, content.expiresAtMs);
+  if (content.heldMark !== null) store.setHeldMark(id, content.heldMark);
+  if (content.warned !== 0) store.setWarned(id, content.warned);
+}
+
+/** Computes the contribution of a counter, or a hash, to the state hash. */
+function hashCounter(store: CounterStore, table: ByteTable, id: number, hash: ContentHash): void {
+  const chunk = table.entries.chunk(id);
+  const offset = table.entries.offset(id);
+  hash.start(store.prefix);
+  const flags = (chunk[offset + fieldFlags] as number) & ~hasReserved;
+  hash.words(chunk, offset + shapeField, offset + fieldFlags);
+  hash.word(flags);
+  hash.words(chunk, offset + fieldValue, offset + table.inlineField + table.inlineKeyWords(id));
+  const plain = (flags & (kindMask | hasBounds | hasExpiry | hasHeldMark)) === kindNumber;
+  if (plain && table.keyLength(id) <= inlineKeyWords * 4) return;
+  table.hashOutlyingKey(id, hash);
+  const value = store.value(id);
+  if (typeof value === "bigint") hash.bigint(value);
+  else if (typeof value === "object") hash.bytes(value);
+  hash.double(store.expiresAt(id));
+  for (const end of [minimumEnd, maximumEnd] as const) {
+    const bound = store.ownBound(id, end);
+    if (typeof bound === "bigint") hash.bigint(bound);
+    else if (bound !== null) hash.double(bound);
+  }
+  const mark = store.heldMark(id);
+  if (mark === null) return;
+  hash.double(mark.lsn);
+  hash.double(mark.index);
+}
+
+/** The own bounds of counters, which override their rules, by counter id. Few counters have any. */
+class OwnBounds {
+  /** The bounds as doubles. NaN means that the bound is in #bigs. */
+  readonly #bounds = new Float64Column(2);
+  readonly #bigs = new Map<number, bigint>();
+
+  /** Returns the bound. The counter must have one at this end. */
+  get(id: number, end: BoundEnd): Int64 {
+    const bound = this.#bounds.get(id, end);
+    return Number.isNaN(bound) ? (this.#bigs.get(id * 2 + end) as bigint) : bound;
+  }
+
+  set(id: number, end: BoundEnd, bound: Int64 | null): void {
+    this.#bigs.delete(id * 2 + end);
+    if (bound === null) return;
+    this.#bounds.ensure(id);
+    this.#bounds.set(id, typeof bound === "number" ? bound : Number.NaN, end);
+    if (typeof bound === "bigint") this.#bigs.set(id * 2 + end, bound);
+  }
+
+  forget(id: number): void {
+    if (this.#bigs.size === 0) return;
+    this.#bigs.delete(id * 2 + minimumEnd);
+    this.#bigs.delete(id * 2 + maximumEnd);
+  }
+}

@@ -1,0 +1,288 @@
+/**
+ * The amounts that open holds have reserved of each counter. A hold belongs to the counter, not to its name: if the
+ * counter is removed and another one is created under the same key, the hold does not affect the new one. So a counter
+ * gets a mark with its first hold, and each hold remembers this mark.
+ *
+ * Only the mark is stored, with the counter. Everything else is derived from the open holds.
+ *
+ * A hold on a missing key has no counter to belong to. It reserves under the name: until it ends, it affects whichever
+ * counter has that key. So it creates no counter, and leaves none behind.
+ */
+import { type Int64, int64Max, int64Min, int64Saturate, NumberMap } from "@quipu/core";
+import { databaseCount } from "../common/codec-fields.ts";
+import { type BoundEnd, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
+import type { KeyName, Position } from "../common/keys.ts";
+import { Float64Column, Int32Column } from "../storage/columns.ts";
+
+// Fields of a counter that has a mark.
+const fieldMarkLsn = 0;
+const fieldMarkIndex = 1;
+const fieldHolds = 2;
+const fieldUntilMs = 3;
+const fields = 4;
+
+/** Returns the amount held towards one end, for outcomes and messages: from 0 up to the highest 64-bit integer. */
+export function amountHeld(held: Pick<HeldCounters, "sum">, id: number, end: BoundEnd): Int64 {
+  const sum = held.sum(id, end);
+  return typeof sum === "number" ? Math.abs(sum) : int64Saturate(sum < 0n ? -sum : sum);
+}
+
+export class HeldCounters {
+  readonly #fields = new Float64Column(fields);
+  readonly #sums = new ReservedSums();
+  /** The values of {@link HeldCounters.untilMs} before each change, kept while an undo journal is open. */
+  #earlierEnds: { readonly id: number; readonly untilMs: number }[] = [];
+  /** For each open journal, the length of `#earlierEnds` at its start. */
+  readonly #journals: number[] = [];
+
+  /** The position of the counter's first hold. */
+  mark(id: number): Position {
+    return {
+      lsn: this.#fields.get(id, fieldMarkLsn) as Position["lsn"],
+      index: this.#fields.get(id, fieldMarkIndex),
+    };
+  }
+
+  /** Sets the mark of a counter that has no holds yet. */
+  setMark(id: number, { lsn, index }: Position): void {
+    this.#fields.ensure(id);
+    this.#fields.set(id, lsn, fieldMarkLsn);
+    this.#fields.set(id, index, fieldMarkIndex);
+  }
+
+  /** Adds (`sign` 1) or removes (-1) a hold of `delta`. */
+  change(id: number, delta: Int64, sign: 1 | -1): void {
+    this.#fields.ensure(id);
+    this.#sums.change(id, delta, sign);
+    const holds = this.#fields.get(id, fieldHolds) + sign;
+    this.#fields.set(id, holds, fieldHolds);
+    if (holds === 0) this.#setUntil(id, 0);
+  }
+
+  /** Open holds on the counter. */
+  holds(id: number): number {
+    return this.#fields.get(id, fieldHolds);
+  }
+
+  /** Records that a hold on the counter ends at this time. */
+  noteEnd(id: number, endsAtMs: number): void {
+    if (endsAtMs > this.untilMs(id)) this.#setUntil(id, endsAtMs);
+  }
+
+  #setUntil(id: number, untilMs: number): void {
+    if (this.#journals.length > 0) this.#earlierEnds.push({ id, untilMs: this.untilMs(id) });
+    this.#fields.set(id, untilMs, fieldUntilMs);
+  }
+
+  openJournal(): void {
+    this.#journals.push(this.#earlierEnds.length);
+  }
+
+  /**
+   * Closes a journal, and after a rollback restores the end times. The sums are restored with the holds, but a latest
+   * time cannot be subtracted: without this, messages would keep showing the end of a hold that was rolled back.
+   */
+  closeJournal(isRolledBack: boolean): void {
+    const start = this.#journals.pop();
+    for (const { id, untilMs } of isRolledBack ? this.#earlierEnds.splice(start ?? 0).reverse() : []) {
+      if (untilMs > 0 && this.holds(id) > 0) this.#fields.set(id, untilMs, fieldUntilMs);
+    }
+    if (this.#journals.length === 0 && this.#earlierEnds.length > 0) this.#earlierEnds = [];
+  }
+
+  /**
+   * Returns a time by which all current holds will have ended, unless one is extended. It is only for messages: it may
+   * reflect holds that have ended, and so differs between replicas.
+   */
+  untilMs(id: number): number {
+    return this.#fields.get(id, fieldUntilMs);
+  }
+
+  /**
+   * The sum of held amounts towards one end: 0 or less for the minimum, 0 or more for the maximum. It may have more
+   * than 64 bits, for example if a counter at the lowest value has two holds of the highest amount. Outcomes use
+   * {@link amountHeld}.
+   */
+  sum(id: number, end: BoundEnd): number | bigint {
+    return this.#sums.sum(id, end);
+  }
+
+  /** Clears the data of a counter that is removed. */
+  clear(id: number): void {
+    this.#sums.clear(id);
+    for (let field = 0; field < fields; field++) this.#fields.set(id, 0, field);
+  }
+}
+
+/** The totals of the amounts held of counters and under their names. */
+export class HeldTotals {
+  readonly #ofCounters: HeldCounters;
+  readonly #ofNames: HeldCounters;
+
+  constructor(ofCounters: HeldCounters, ofNames: HeldCounters) {
+    this.#ofCounters = ofCounters;
+    this.#ofNames = ofNames;
+  }
+
+  openJournal(): void {
+    this.#ofCounters.openJournal();
+    this.#ofNames.openJournal();
+  }
+
+  closeJournal(isRolledBack: boolean): void {
+    this.#ofCounters.closeJournal(isRolledBack);
+    this.#ofNames.closeJournal(isRolledBack);
+  }
+
+  holds(id: number): number {
+    return this.#ofCounters.holds(id) + this.#ofNames.holds(id);
+  }
+
+  /** Returns the number of open holds that identify the counter by its mark. */
+  holdsByMark(id: number): number {
+    return this.#ofCounters.holds(id);
+  }
+
+  untilMs(id: number): number {
+    return Math.max(this.#ofCounters.untilMs(id), this.#ofNames.untilMs(id));
+  }
+
+  /** May have more than 64 bits: see {@link HeldCounters.sum}. */
+  sum(id: number, end: BoundEnd): number | bigint {
+    const ofName = this.#ofNames.sum(id, end);
+    const ofCounter = this.#ofCounters.sum(id, end);
+    if (ofName === 0) return ofCounter;
+    return ofCounter === 0 ? ofName : BigInt(ofName) + BigInt(ofCounter);
+  }
+}
+
+/** The methods of the counter table that {@link HeldNames} uses. */
+interface Places {
+  database(id: number): number;
+  lookup(database: number, bytes: Uint8Array, start: number, end: number): number;
+  reserve(database: number, key: Uint8Array, delta: Int64, sign: 1 | -1): void;
+}
+
+/**
+ * The amounts that open holds have reserved under the names of missing keys. They are not stored,
+ * because they are derived from the holds.
+ */
+export class HeldNames {
+  readonly #counters: Places;
+  /** The held amounts by the key's id in the counter table, whether or not the key has been created since. */
+  readonly amounts: HeldCounters = new HeldCounters();
+  /** Room for the counters that these holds may create: their number, and the length of their keys. */
+  keys = 0;
+  bytes = 0;
+  /**
+   * The number of amounts that a flush has ended, but that are still recorded at their ids. The next lookup of the key
+   * drops them.
+   */
+  lost = 0;
+  /** By database: its share of `keys` and `bytes`, and how often it was flushed. */
+  readonly #databases = Array.from({ length: databaseCount }, () => ({ keys: 0, bytes: 0, flushes: 0 }));
+  /** By id: the number of flushes that its database had when its amounts were reserved. */
+  readonly #flushes = new Int32Column();
+
+  constructor(counters: Places) {
+    this.#counters = counters;
+  }
+
+  /** Adds (`sign` 1) or removes (-1) a hold of `delta`. */
+  change({ database, key }: KeyName, delta: Int64, sign: 1 | -1, endsAtMs: number): void {
+    const share = this.#shareOf(database);
+    share.keys += sign;
+    share.bytes += sign * key.length;
+    // The reservation keeps an entry in the table for a key that does not exist.
+    if (sign === 1) this.#counters.reserve(database, key, delta, 1);
+    const id = this.#counters.lookup(database, key, 0, key.length);
+    this.amounts.change(id, delta, sign);
+    this.#flushes.ensure(id);
+    this.#flushes.set(id, share.flushes);
+    this.keys += sign;
+    this.bytes += sign * key.length;
+    if (sign === 1) this.amounts.noteEnd(id, endsAtMs);
+    else this.#counters.reserve(database, key, delta, -1);
+  }
+
+  #shareOf(database: number): { keys: number; bytes: number; flushes: number } {
+    return this.#databases[database] as { keys: number; bytes: number; flushes: number };
+  }
+
+  /** Ends all amounts held under the names of this database. */
+  flush(database: number): void {
+    const share = this.#shareOf(database);
+    this.lost += share.keys;
+    this.keys -= share.keys;
+    this.bytes -= share.bytes;
+    this.#databases[database] = { keys: 0, bytes: 0, flushes: share.flushes + 1 };
+  }
+
+  hasLost(id: number): boolean {
+    return this.amounts.holds(id) > 0 && this.#flushes.get(id) !== this.#shareOf(this.#counters.database(id)).flushes;
+  }
+
+  /**
+   * Forgets the amounts at an id that a flush has ended. Returns their sums towards both ends, which are still
+   * reserved.
+   */
+  dropLost(id: number): readonly (number | bigint)[] {
+    const sums = [this.amounts.sum(id, minimumEnd), this.amounts.sum(id, maximumEnd)];
+    this.lost -= this.amounts.holds(id);
+    this.amounts.clear(id);
+    return sums;
+  }
+
+  /** Records the new end of a hold on the key. */
+  noteEnd({ database, key }: KeyName, endsAtMs: number): void {
+    this.amounts.noteEnd(this.#counters.lookup(database, key, 0, key.length), endsAtMs);
+  }
+}
+
+/**
+ * Escrow (O'Neil, 1986): the amounts that transactions and holds will add to a counter or subtract. Other commands can
+ * use the rest of the range between the bounds. So additions that fit never wait, and reserved amounts always fit.
+ *
+ * Only counters with reservations use memory here. The sums are not stored, because they follow from the reservations.
+ */
+export class ReservedSums {
+  /**
+   * By counter and end: the sum of amounts towards that end. Never 0. May have more than 64 bits. A safe integer is a
+   * number.
+   */
+  readonly #sums = new NumberMap<number | bigint>();
+
+  /** Adds (`sign` 1) or removes (-1) a reservation of `delta`, which may also be a sum of several. */
+  change(id: number, delta: number | bigint, sign: 1 | -1): void {
+    const place = id * 2 + (delta > 0 ? maximumEnd : minimumEnd);
+    const before = this.#sums.get(place) ?? 0;
+    const sum = typeof before === "number" && typeof delta === "number" ? before + sign * delta : Number.NaN;
+    const next = Number.isSafeInteger(sum) ? sum : BigInt(before) + BigInt(sign) * BigInt(delta);
+    if (Number(next) === 0) this.#sums.delete(place);
+    else this.#sums.set(place, Number.isSafeInteger(Number(next)) ? Number(next) : next);
+  }
+
+  has(id: number): boolean {
+    return this.#sums.has(id * 2) || this.#sums.has(id * 2 + 1);
+  }
+
+  /**
+   * Returns the sum of amounts towards one end. It may have more than 64 bits, so it cannot go into an outcome
+   * unchanged.
+   */
+  sum(id: number, end: BoundEnd): number | bigint {
+    return this.#sums.get(id * 2 + end) ?? 0;
+  }
+
+  clear(id: number): void {
+    this.#sums.delete(id * 2);
+    this.#sums.delete(id * 2 + 1);
+  }
+
+  /** Returns the furthest value towards `bound` that leaves room for all reservations in this direction. */
+  limit(id: number, end: BoundEnd, bound: Int64 | null): Int64 | null {
+    const sum = this.#sums.get(id * 2 + end);
+    if (sum === undefined) return bound;
+    return int64Saturate(BigInt(bound ?? (end === minimumEnd ? int64Min : int64Max)) - BigInt(sum));
+  }
+}

@@ -1,0 +1,136 @@
+/**
+ * Versions of keys that do not exist. If a key was created and removed while a client watched it, the client must see a
+ * change. There is not enough memory for all names that ever existed. So each removal stores its position at one of
+ * 16,384 places, chosen by a hash of database and key. Two keys seldom share a place. If they do, removing one makes
+ * the other look changed, and its watcher has to try again.
+ */
+import type { ByteReader, ByteWriter, Lsn } from "@quipu/core";
+import { slotCount } from "@quipu/routing";
+import { ContentHash, type HashSum } from "../common/hash.ts";
+import type { KeyName, Position } from "../common/keys.ts";
+import { makeStoreKey } from "../common/store-key.ts";
+import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts";
+import { Float64Column } from "../storage/columns.ts";
+import type { StateTable } from "../storage/state-table.ts";
+
+/** First byte of its keys in the store. */
+const prefix = 0x72; // r
+
+/** The number of places. It equals the number of slots, because the store key of a place encodes it as a slot. */
+const placeCount: number = slotCount;
+
+// The two fields of a place: a position. LSN 0: no removal yet (LSNs begin at 1).
+const fieldLsn = 0;
+const fieldIndex = 1;
+
+const hash = new ContentHash();
+
+/** The place of the key, equal on every replica. */
+export function removalPlace({ database, key }: KeyName): number {
+  hash.start(prefix);
+  hash.word(database);
+  hash.bytes(key);
+  hash.finish();
+  return (hash.low >>> 0) % placeCount;
+}
+
+export class Removals implements StateTable, TrackedEntries {
+  readonly prefix: number = prefix;
+  readonly entries: this = this;
+  readonly idLimit: number = placeCount;
+  readonly #positions = new Float64Column(2);
+  readonly #writer: ByteWriter;
+  readonly tracker: ChangeTracker;
+  readonly recent: RecentRemovals = new RecentRemovals();
+  /** The record of the last {@link Removals.addAll} on this replica. */
+  allRemovedAt = 0;
+
+  constructor(writer: ByteWriter, sum: HashSum) {
+    this.#writer = writer;
+    this.tracker = new ChangeTracker(this, sum);
+  }
+
+  get(place: number): Position {
+    return { lsn: this.#positions.get(place, fieldLsn) as Lsn, index: this.#positions.get(place, fieldIndex) };
+  }
+
+  /** Records the removal of a key. */
+  add(name: KeyName, lsn: number, index: number): void {
+    // Without a spread: V8 takes microseconds to add a property to the copy.
+    this.recent.add({ database: name.database, key: name.key, lsn: lsn as Lsn });
+    this.set(removalPlace(name), lsn, index);
+  }
+
+  /** Records a removal at every place, for a flush of too many keys to list. */
+  addAll(lsn: number, index: number): void {
+    this.recent.since = lsn;
+    this.allRemovedAt = lsn;
+    for (let place = 0; place < placeCount; place++) this.set(place, lsn, index);
+  }
+
+  set(place: number, lsn: number, index: number): void {
+    this.tracker.beforeChange(place);
+    this.#positions.ensure(place);
+    this.#positions.set(place, lsn, fieldLsn);
+    this.#positions.set(place, index, fieldIndex);
+  }
+
+  isPresent(place: number): boolean {
+    return this.#positions.get(place, fieldLsn) !== 0;
+  }
+
+  hashEntry(place: number, entryHash: ContentHash): void {
+    entryHash.start(prefix);
+    entryHash.word(place);
+    entryHash.double(this.#positions.get(place, fieldLsn));
+    entryHash.word(this.#positions.get(place, fieldIndex));
+  }
+
+  storeKey(place: number): Uint8Array {
+    return makeStoreKey(prefix, place, 0, 0);
+  }
+
+  storeValue(place: number): Uint8Array {
+    this.#writer.reset();
+    this.#writer.varint(this.#positions.get(place, fieldLsn));
+    this.#writer.u32(this.#positions.get(place, fieldIndex));
+    return this.#writer.copy();
+  }
+
+  load(place: number, _: Uint8Array, reader: ByteReader): void {
+    this.set(place, reader.varint(), reader.u32());
+  }
+
+  /** Removals are only overwritten. */
+  forget(): void {}
+}
+
+export interface Removal extends KeyName {
+  readonly lsn: Lsn;
+}
+
+/** The fewest recent removals that are remembered. At most twice as many are. */
+export const removalsRemembered = 4_096;
+
+/**
+ * The names of recently removed keys, for watchers that missed the removal (docs/design/interfaces.md#events). This is
+ * not part of the state: each replica remembers what it has applied since it started.
+ */
+class RecentRemovals {
+  #removals: Removal[] = [];
+  /** All removals after this position are remembered. */
+  since = 0;
+
+  add(removal: Removal): void {
+    if (this.#removals.length === 2 * removalsRemembered) {
+      this.since = Math.max(this.since, (this.#removals[removalsRemembered - 1] as Removal).lsn);
+      this.#removals = this.#removals.slice(removalsRemembered);
+    }
+    this.#removals.push(removal);
+  }
+
+  /** Returns the removals after `lsn`, the oldest first. */
+  after(lsn: number): readonly Removal[] {
+    return this.#removals.filter((removal) => removal.lsn > lsn);
+  }
+}

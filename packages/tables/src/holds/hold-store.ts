@@ -1,0 +1,622 @@
+/**
+ * Holds, by database and id. Each is one entry under the slot of its id, open or ended.
+ *
+ * An open hold costs its id, its content and about 90 bytes. Its amounts are also in two sums at each counter
+ * (held-counters.ts), so commands on counters never read holds.
+ */
+import { ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { databaseCount } from "../common/codec-fields.ts";
+import type { CounterFailpoint } from "../common/failpoint.ts";
+import type { ContentHash, HashSum } from "../common/hash.ts";
+import { type KeyName, type Position, samePosition } from "../common/keys.ts";
+import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
+import type { CounterStore } from "../counters/counter-store.ts";
+import { ByteColumn } from "../storage/byte-column.ts";
+import { ByteTable, type EntryChunks, ownerField, shapeField } from "../storage/byte-table.ts";
+import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts";
+import { Int32Column } from "../storage/columns.ts";
+import { skipCost } from "../storage/copied-entries.ts";
+import type { ExpiryHeap } from "../storage/expiry-heap.ts";
+import type { EndContext, EndingTable } from "../storage/state-table.ts";
+import {
+  type HeldAmount,
+  type HoldContent,
+  holdContentCodec,
+  holdExpired,
+  holdOpen,
+  type HoldState,
+  holdStateOf,
+} from "./hold.ts";
+import { endAt, type HoldEnd, HoldEnds, readHoldEnd } from "./hold-ends.ts";
+
+/** First byte of its keys in the store. */
+const prefix = 0x68; // h
+
+// The fields of an entry in the table. The fingerprint of the request comes first.
+const fieldLow: number = ownerField;
+const fieldHigh: number = ownerField + 1;
+/** Double. */
+const fieldOpenedAtMs: number = ownerField + 2;
+/** The state of the hold and the flag for parts; 0 for a tombstone. */
+const fieldState: number = ownerField + 4;
+const stateMask = 0xff;
+const partFlag = 0x100;
+const entryWords = 6;
+/** The flag for an end with two times. It shares the first byte of a stored entry with the state. */
+const twoTimesFlag = 0x80;
+
+export interface NewHold extends HoldContent {
+  readonly openedAtMs: number;
+  readonly end: HoldEnd;
+  /** The fingerprint of the request, to recognize a repetition. */
+  readonly fingerprint: Pick<ContentHash, "low" | "high">;
+}
+
+export interface HoldStoreOptions {
+  readonly seed: number;
+  readonly retentionMs: number;
+  readonly failpoint: CounterFailpoint | undefined;
+}
+
+export class HoldStore implements EndingTable, TrackedEntries {
+  readonly prefix: number = prefix;
+  readonly entries: this = this;
+  readonly #counters: CounterStore;
+  readonly #retentionMs: number;
+  readonly #failpoint: CounterFailpoint | undefined;
+  readonly #table: ByteTable;
+  readonly #words: EntryChunks;
+  /** The contents of open and expired holds. Settled and released holds need none. */
+  readonly #contents = new ByteColumn();
+  readonly summaries: HoldSummaries = new HoldSummaries();
+  readonly lostNames: LostNames = new LostNames(this);
+  readonly #writer: ByteWriter;
+  readonly #reader = new ByteReader();
+  readonly #ends: HoldEnds;
+  readonly expiry: ExpiryHeap;
+  readonly tracker: ChangeTracker;
+  /** Parts that are due. Their shard has to ask the primary shard if the hold has ended. */
+  readonly #overdueParts = new Set<number>();
+  #size = 0;
+  #open = 0;
+  #storedBytes = 0;
+
+  /** `retentionMs` is the time for which an ended hold is remembered. */
+  constructor(
+    counters: CounterStore,
+    { seed, retentionMs, failpoint }: HoldStoreOptions,
+    writer: ByteWriter,
+    sum: HashSum,
+  ) {
+    this.#table = new ByteTable(seed, entryWords, 0);
+    this.#counters = counters;
+    this.#retentionMs = retentionMs;
+    this.#failpoint = failpoint;
+    this.#words = this.#table.entries;
+    this.#writer = writer;
+    this.#ends = new HoldEnds(this.#table);
+    this.expiry = this.#ends.expiry;
+    this.tracker = new ChangeTracker(this, sum);
+  }
+
+  /** Open holds, and ended ones that are remembered. */
+  get size(): number {
+    return this.#size;
+  }
+
+  get openCount(): number {
+    return this.#open;
+  }
+
+  /** Bytes of ids and contents. */
+  get storedBytes(): number {
+    return this.#storedBytes;
+  }
+
+  get idLimit(): number {
+    return this.#table.idLimit;
+  }
+
+  /** The entry of a hold, open or ended, or -1. */
+  find(database: number, name: Uint8Array): number {
+    const id = this.#table.find(database, name, 0, name.length);
+    return id >= 0 && this.isPresent(id) ? id : -1;
+  }
+
+  isPresent(id: number): boolean {
+    return this.#words.word(id, fieldState) !== 0;
+  }
+
+  state(id: number): HoldState {
+    return (this.#words.word(id, fieldState) & stateMask) as HoldState;
+  }
+
+  isOpen(id: number): boolean {
+    return (this.#words.word(id, fieldState) & stateMask) === holdOpen;
+  }
+
+  /** True if the entry is a part of a cross-shard hold. An open part does not end by itself. */
+  isPart(id: number): boolean {
+    return (this.#words.word(id, fieldState) & partFlag) !== 0;
+  }
+
+  /** Yields the open parts that need an answer from their primary shard. */
+  *overdueParts(): Generator<{ readonly name: KeyName; readonly primary: KeyName }, void> {
+    for (const id of this.#overdueParts) {
+      const { spread } = this.content(id);
+      if (spread?.type !== "part") continue;
+      const database = this.database(id);
+      yield { name: { database, key: this.name(id) }, primary: { database, key: spread.primary } };
+    }
+  }
+
+  database(id: number): number {
+    return this.#table.space(id);
+  }
+
+  /** The id that the client gave. A copy. */
+  name(id: number): Uint8Array {
+    return this.#table.key(id);
+  }
+
+  openedAtMs(id: number): number {
+    return this.#words.double(id, fieldOpenedAtMs);
+  }
+
+  /** Returns the time at which the hold ends, or has ended. */
+  endsAtMs(id: number): number {
+    return this.#ends.clockMs(id) - (this.isOpen(id) ? 0 : this.#retentionMs);
+  }
+
+  /** The log time before which an open hold does not end. */
+  dueAtMs(id: number): number {
+    return this.isOpen(id) ? this.expiry.timeOf(id) : this.endsAtMs(id);
+  }
+
+  isOf(id: number, { low, high }: NewHold["fingerprint"]): boolean {
+    return this.#words.word(id, fieldLow) === low && this.#words.word(id, fieldHigh) === high;
+  }
+
+  /** The content of an open or expired hold. */
+  content(id: number): HoldContent {
+    const stored = this.#storedContent(id);
+    return this.lostNames.has(id) ? withoutNames(stored) : stored;
+  }
+
+  #storedContent(id: number): HoldContent {
+    this.#reader.reset(this.#contents.get(id));
+    return holdContentCodec.read(this.#reader);
+  }
+
+  /** Returns the size of a hold's encoded content. */
+  contentBytes(id: number): number {
+    return this.#contents.lengthOf(id);
+  }
+
+  /** Returns the live counter of a held amount; -1 if it is gone, or the amount was reserved under a name. */
+  counterOf(id: number, { key, mark }: HeldAmount): number {
+    if (mark === null) return -1;
+    const counter = this.#counters.find(this.database(id), key);
+    const present = counter < 0 ? null : this.#counters.heldMark(counter);
+    if (this.#failpoint === "hold-knows-only-the-key") return present === null ? -1 : counter;
+    return present !== null && samePosition(present, mark) ? counter : -1;
+  }
+
+  /** True if the counter from which the hold has taken the amount does not exist any more. */
+  isGone(id: number, amount: HeldAmount): boolean {
+    return amount.mark !== null && this.counterOf(id, amount) < 0;
+  }
+
+  /** Adds an open hold, which takes its amounts. There must be none with this name, open or ended. */
+  add(database: number, name: Uint8Array, hold: NewHold): void {
+    const id = this.#insert(database, name, holdOpen, hold);
+    if (hold.spread?.type === "part") this.#words.setWord(id, fieldState, holdOpen | partFlag);
+    this.#writer.reset();
+    holdContentCodec.write(this.#writer, hold);
+    this.#setContent(id, this.#writer.copy(), hold);
+    this.summaries.set(id, hold);
+    this.#ends.set(id, hold.end);
+    this.take(id, hold.amounts);
+  }
+
+  #insert(
+    database: number,
+    name: Uint8Array,
+    state: HoldState,
+    { openedAtMs, fingerprint }: Pick<NewHold, "openedAtMs" | "fingerprint">,
+  ): number {
+    const found = this.#table.find(database, name, 0, name.length);
+    const id = found >= 0 ? found : this.#table.insert(database, name, 0, name.length);
+    invariant(!this.isPresent(id), `hold ${id} added twice`);
+    this.tracker.beforeChange(id);
+    this.#words.setWord(id, fieldLow, fingerprint.low);
+    this.#words.setWord(id, fieldHigh, fingerprint.high);
+    this.#words.setDouble(id, fieldOpenedAtMs, openedAtMs);
+    this.#words.setWord(id, fieldState, state);
+    this.#size++;
+    if (state === holdOpen) this.#open++;
+    this.#storedBytes += name.length;
+    return id;
+  }
+
+  #setContent(id: number, bytes: Uint8Array, content: HoldContent): void {
+    this.#contents.set(id, bytes);
+    this.lostNames.add(id, content);
+    this.#storedBytes += bytes.length;
+  }
+
+  #dropContent(id: number): void {
+    // A lookup frees the place that a lost name has kept among the counters.
+    if (this.lostNames.has(id)) {
+      for (const { key } of this.#storedContent(id).amounts)
+        this.#counters.lookup(this.database(id), key, 0, key.length);
+    }
+    this.lostNames.delete(id);
+    this.#storedBytes -= this.#contents.lengthOf(id);
+    this.#contents.delete(id);
+  }
+
+  /** True if the hold is open or expired. A settled or released hold has no content. */
+  hasContent(id: number): boolean {
+    return this.state(id) === holdOpen || this.state(id) === holdExpired;
+  }
+
+  /** Takes the amounts of an open hold, from those counters that still exist. */
+  take(id: number, amounts: readonly HeldAmount[]): void {
+    const endsAtMs = this.endsAtMs(id);
+    for (const amount of amounts) if (!this.isGone(id, amount)) this.#change(id, amount, 1, endsAtMs);
+  }
+
+  /** Gives back what {@link HoldStore.take} has taken. Returns the number of counters that got something back. */
+  giveBack(id: number, amounts: readonly HeldAmount[]): number {
+    let count = 0;
+    for (const amount of amounts) {
+      if (this.isGone(id, amount)) continue;
+      this.#change(id, amount, -1, 0);
+      count++;
+    }
+    return count;
+  }
+
+  #change(id: number, amount: HeldAmount, sign: 1 | -1, endsAtMs: number): void {
+    if (this.#failpoint === "held-amount-not-reserved") return;
+    const { key, delta, mark } = amount;
+    if (mark === null) this.#counters.heldNames.change({ database: this.database(id), key }, delta, sign, endsAtMs);
+    else this.#counters.changeHeld(this.counterOf(id, amount), delta, sign, endsAtMs);
+  }
+
+  get outdated(): LostNames | undefined {
+    return this.lostNames.count === 0 ? undefined : this.lostNames;
+  }
+
+  /** Rewrites a hold that a flush has outdated, so that its stored content equals what readers get. */
+  rewrite(id: number): void {
+    const content = this.content(id);
+    this.tracker.beforeChange(id);
+    this.#writer.reset();
+    holdContentCodec.write(this.#writer, content);
+    this.#dropContent(id);
+    this.#setContent(id, this.#writer.copy(), content);
+  }
+
+  /** Extends an open hold, so that it does not end before `end`. */
+  extend(id: number, end: HoldEnd): void {
+    this.tracker.beforeChange(id);
+    this.#setEnd(id, this.#ends.extended(id, end));
+    const endsAtMs = this.endsAtMs(id);
+    for (const amount of this.content(id).amounts) {
+      const counter = this.counterOf(id, amount);
+      if (counter >= 0) this.#counters.noteHeldUntil(counter, endsAtMs);
+      if (amount.mark === null)
+        this.#counters.heldNames.noteEnd({ database: this.database(id), key: amount.key }, endsAtMs);
+    }
+  }
+
+  /** Postpones the ends of open holds, and the time until which ended ones are remembered, by `byMs`. */
+  postpone(byMs: number): void {
+    for (let id = 0; id < this.idLimit; id++) {
+      if (!this.isPresent(id)) continue;
+      const { logTimeMs, clockMs, lifetimeMs } = this.#ends.of(id);
+      const end = { logTimeMs: logTimeMs + byMs, clockMs: clockMs + byMs, lifetimeMs };
+      if (this.isOpen(id)) this.extend(id, end);
+      else {
+        this.tracker.beforeChange(id);
+        this.#ends.set(id, end);
+      }
+    }
+  }
+
+  /** Ends an open or expired hold, whose amounts were given back. Its retention counts from the clock time `atMs`. */
+  close(id: number, state: Exclude<HoldState, typeof holdOpen>, atMs: number): void {
+    this.tracker.beforeChange(id);
+    if (this.isOpen(id)) this.#open--;
+    if (state !== holdExpired && this.hasContent(id)) this.#dropContent(id);
+    this.#words.setWord(id, fieldState, state);
+    this.#setEnd(id, endAt(atMs + this.#retentionMs));
+  }
+
+  #setEnd(id: number, end: HoldEnd): void {
+    this.#overdueParts.delete(id);
+    this.#ends.set(id, end);
+  }
+
+  /**
+   * Handles a due entry: an open hold expires, and an ended one is forgotten. A hold stays open while a cross-shard
+   * transaction settles or releases it.
+   */
+  end(id: number, context: EndContext): void {
+    if (!this.isOpen(id)) return this.#remove(id);
+    if (this.#ends.hasTwoTimes(id)) {
+      this.tracker.beforeChange(id);
+      this.#setEnd(id, this.#ends.revised(id, context));
+      if (this.expiry.timeOf(id) > context.logTimeMs) return;
+    }
+    if (this.isPart(id)) this.#overdueParts.add(id);
+    if (this.isPart(id) || context.nameHasIntent(this.database(id), this.name(id))) {
+      context.stayed++;
+      return this.expiry.setAside(id);
+    }
+    const endedAtMs = this.endsAtMs(id) + (context.clockMs - context.logTimeMs);
+    if (this.#failpoint !== "expired-hold-keeps-amounts") this.giveBack(id, this.content(id).amounts);
+    this.close(id, holdExpired, endedAtMs);
+  }
+
+  /**
+   * Ends the hold, and then forgets it, each if it is due. Returns false if the entry is gone, so that `id` must not be
+   * used any more.
+   */
+  endIfDue(id: number, context: EndContext): boolean {
+    while (this.expiry.timeOf(id) <= context.logTimeMs) {
+      const wasOpen = this.isOpen(id);
+      this.end(id, context);
+      if (!wasOpen) return false;
+      if (this.isOpen(id)) return true;
+    }
+    return true;
+  }
+
+  #remove(id: number): void {
+    this.tracker.beforeChange(id);
+    if (this.hasContent(id)) this.#dropContent(id);
+    if (this.isOpen(id)) this.#open--;
+    this.#words.setWord(id, fieldState, 0);
+    this.#overdueParts.delete(id);
+    this.#ends.remove(id);
+    this.#size--;
+    this.#storedBytes -= this.#table.keyLength(id);
+    this.tracker.afterRemoval(id);
+  }
+
+  /** The whole entry, to be restored by {@link HoldStore.putImage}; null if there is none. */
+  image(id: number): Uint8Array | null {
+    if (!this.isPresent(id)) return null;
+    return this.lostNames.has(id) ? this.storeValueWith(id, this.content(id)) : this.storeValue(id);
+  }
+
+  /** Removes the hold with this name, if there is one, and gives its amounts back. */
+  drop(database: number, name: Uint8Array): void {
+    const id = this.find(database, name);
+    if (id >= 0) this.dropEntry(id);
+  }
+
+  /** Removes the entry, if it is present, and gives its amounts back. */
+  dropEntry(id: number): void {
+    if (!this.isPresent(id)) return;
+    if (this.isOpen(id)) this.giveBack(id, this.content(id).amounts);
+    this.#remove(id);
+  }
+
+  /** Adds an entry as it was. There must be none with this name. An open hold takes its amounts. */
+  putImage(database: number, name: Uint8Array, image: Uint8Array): void {
+    this.#reader.reset(image);
+    const id = this.#read(database, name, this.#reader);
+    if (this.isOpen(id)) this.take(id, this.content(id).amounts);
+  }
+
+  hashEntry(id: number, hash: ContentHash): void {
+    const chunk = this.#words.chunk(id);
+    const offset = this.#words.offset(id);
+    hash.start(prefix);
+    hash.words(chunk, offset + shapeField, offset + fieldState + 1);
+    this.#table.hashOutlyingKey(id, hash);
+    this.#ends.hash(id, hash);
+    if (this.hasContent(id)) this.#contents.hash(id, hash);
+  }
+
+  storeKey(id: number): Uint8Array {
+    const name = this.name(id);
+    const key = makeStoreKey(prefix, keySlot(name), this.database(id), name.length);
+    key.set(name, storeKeyHeadBytes);
+    return key;
+  }
+
+  storeValue(id: number): Uint8Array {
+    const writer = this.#startValue(id);
+    if (this.hasContent(id)) writer.raw(this.#contents.get(id));
+    return writer.copy();
+  }
+
+  /** The value of the entry with another content. */
+  storeValueWith(id: number, content: HoldContent): Uint8Array {
+    const writer = this.#startValue(id);
+    holdContentCodec.write(writer, content);
+    return writer.copy();
+  }
+
+  /** Writes the fields before the content. */
+  #startValue(id: number): ByteWriter {
+    const writer = this.#writer;
+    writer.reset();
+    writer.u8(this.state(id) | (this.#ends.hasTwoTimes(id) ? twoTimesFlag : 0));
+    writer.u32(this.#words.word(id, fieldLow));
+    writer.u32(this.#words.word(id, fieldHigh));
+    writer.varint(this.openedAtMs(id));
+    this.#ends.write(id, writer);
+    return writer;
+  }
+
+  load(slot: number, storeKey: Uint8Array, reader: ByteReader): void {
+    const database = storeKey[3] as number;
+    const name = storeKey.subarray(storeKeyHeadBytes);
+    if (database >= databaseCount) throw new DecodeError(`no database ${database}`);
+    if (keySlot(name) !== slot) throw new DecodeError(`hold of slot ${keySlot(name)} filed under ${slot}`);
+    if (this.find(database, name) >= 0) throw new DecodeError("hold twice");
+    this.#read(database, name, reader);
+  }
+
+  /** Reads what {@link HoldStore.storeValue} has written. Does not take the amounts. */
+  #read(database: number, name: Uint8Array, reader: ByteReader): number {
+    const first = reader.u8();
+    const state = holdStateOf(first & ~twoTimesFlag);
+    const fingerprint = { low: reader.u32() | 0, high: reader.u32() | 0 };
+    const openedAtMs = reader.varint();
+    const end = readHoldEnd(reader, (first & twoTimesFlag) !== 0);
+    const id = this.#insert(database, name, state, { openedAtMs, fingerprint });
+    this.#ends.set(id, end);
+    if (!this.hasContent(id)) return id;
+    const start = reader.position;
+    const content = holdContentCodec.read(reader);
+    this.summaries.set(id, content);
+    if (content.spread?.type === "part" && state === holdOpen) this.#words.setWord(id, fieldState, state | partFlag);
+    this.#setContent(id, reader.source.subarray(start, reader.position), content);
+    return id;
+  }
+
+  /** Rebuilds the sums at the counters, which are not stored. */
+  finishLoad(): void {
+    for (let id = 0; id < this.idLimit; id++) if (this.isOpen(id)) this.take(id, this.content(id).amounts);
+  }
+
+  forget(id: number): void {
+    this.#table.remove(id);
+  }
+}
+
+/** FNV-1a. */
+function hashOf(bytes: Uint8Array): number {
+  let hash = 0x811c9dc5 | 0;
+  for (let at = 0; at < bytes.length; at++) hash = Math.imul(hash ^ (bytes[at] as number), 0x01000193);
+  return hash;
+}
+
+/** Three bits of a Bloom filter. */
+function bitsOf(key: Uint8Array): number {
+  const hash = Math.imul(hashOf(key), 0x9e3779b1);
+  return (1 << (hash >>> 27)) | (1 << (hash >>> 22)) | (1 << (hash >>> 17));
+}
+
+/**
+ * Summarizes the owner and the counters of each hold in two words, so that Q.HOLDS decodes only the holds that may be
+ * wanted. The words are not stored. They are the same on every replica, because the steps of a search depend on them.
+ */
+class HoldSummaries {
+  readonly #owners = new Int32Column();
+  readonly #counters = new Int32Column();
+
+  set(id: number, { owner, amounts }: HoldContent): void {
+    let bits = 0;
+    for (const { key } of amounts) bits |= bitsOf(key);
+    this.#owners.ensure(id);
+    this.#owners.set(id, owner === null ? 0 : hashOf(owner));
+    this.#counters.ensure(id);
+    this.#counters.set(id, bits);
+  }
+
+  /** Returns a test that all holds with this counter and owner pass, and few others. A null argument matches all. */
+  filter(counter: Uint8Array | null, owner: Uint8Array | null): (id: number) => boolean {
+    const bits = counter === null ? 0 : bitsOf(counter);
+    const hash = owner === null ? undefined : hashOf(owner);
+    return (id) => (this.#counters.get(id) & bits) === bits && (hash === undefined || this.#owners.get(id) === hash);
+  }
+}
+
+/**
+ * No counter has this mark. It takes as many bytes as no mark, so the size of a hold does not show whether it was
+ * rewritten.
+ */
+const lostMark: Position = { lsn: 0 as Position["lsn"], index: 1 };
+
+/** Returns the content with every amount that was reserved under a name marked as gone. */
+function withoutNames(content: HoldContent): HoldContent {
+  return {
+    ...content,
+    amounts: content.amounts.map(({ key, delta, mark }) => ({ key, delta, mark: mark ?? lostMark })),
+  };
+}
+
+/** The methods of the hold table that {@link LostNames} uses. */
+interface Holds {
+  database(id: number): number;
+  /** Stores the outdated hold without its names. */
+  rewrite(id: number): void;
+}
+
+/**
+ * Tracks the holds that have reserved under names (held-counters.ts), and those among them that FLUSHDB has outdated
+ * (docs/design/state-machine.md#flush).
+ *
+ * FLUSHDB deletes all counters, so these holds lose their amounts, as other holds do. There may be millions, so a flush
+ * only increments a generation number. A reader of an outdated hold gets it without the names, and each replica
+ * rewrites such holds at its own pace.
+ */
+class LostNames {
+  /** The number of outdated holds. */
+  count = 0;
+  readonly #holds: Holds;
+  /** The generation of each database. It begins at 1, and grows with each flush. */
+  readonly #generations = new Int32Array(databaseCount).fill(1);
+  /** By database: the number of holds that have reserved under names in the current generation. */
+  readonly #named = new Int32Array(databaseCount);
+  /** By hold: the generation in which it reserved under names, or 0 if it did not. */
+  readonly #takenIn = new Int32Column();
+  /** No id below it is outdated. */
+  #sweptBelow = 0;
+
+  constructor(holds: Holds) {
+    this.#holds = holds;
+  }
+
+  /** Registers the new content of a hold. */
+  add(id: number, { amounts }: HoldContent): void {
+    if (amounts.every(({ mark }) => mark !== null)) return;
+    const database = this.#holds.database(id);
+    this.#takenIn.ensure(id);
+    this.#takenIn.set(id, this.#generations[database] as number);
+    this.#named[database] = (this.#named[database] as number) + 1;
+  }
+
+  /** Unregisters a hold whose content is dropped. */
+  delete(id: number): void {
+    if (this.#takenIn.get(id) === 0) return;
+    const database = this.#holds.database(id);
+    if (this.has(id)) this.count--;
+    else this.#named[database] = (this.#named[database] as number) - 1;
+    this.#takenIn.set(id, 0);
+  }
+
+  flush(database: number): void {
+    if (this.#named[database] === 0) return;
+    this.count += this.#named[database] as number;
+    this.#named[database] = 0;
+    this.#generations[database] = (this.#generations[database] as number) + 1;
+    this.#sweptBelow = 0;
+  }
+
+  /** True if the hold is outdated. */
+  has(id: number): boolean {
+    const generation = this.count === 0 ? 0 : this.#takenIn.get(id);
+    return generation !== 0 && generation !== this.#generations[this.#holds.database(id)];
+  }
+
+  /** Rewrites up to `count` outdated holds. Returns how many of `count` are left. */
+  sweep(count: number): number {
+    let left = count;
+    for (; left > 0 && this.count > 0; this.#sweptBelow++) {
+      const isOutdated = this.has(this.#sweptBelow);
+      if (isOutdated) this.#holds.rewrite(this.#sweptBelow);
+      left -= isOutdated ? 1 : skipCost;
+    }
+    return Math.max(0, left);
+  }
+}

@@ -1,0 +1,90 @@
+/**
+ * The meta entry of a store or snapshot: the fields of the state outside its tables, and the position up to which it is
+ * applied.
+ */
+import { type ByteReader, ByteWriter, codec, DecodeError, type Lsn } from "@quipu/core";
+import type { SlotSet } from "@quipu/routing";
+import { firstFeatureLevel } from "./common/feature-level.ts";
+import { ContentHash } from "./common/hash.ts";
+import { slotSetCodec } from "./common/split-command.ts";
+import { makeStoreKey } from "./common/store-key.ts";
+
+export interface Meta {
+  logTimeMs: number;
+  /** See `State.keyLagMs`. */
+  keyLagMs: number;
+  expiredKeys: number;
+  featureLevel: number;
+  /** The epoch of the shard's slots. Records of another epoch are void (docs/design/sharding.md#splits). */
+  epoch: number;
+  /** The slots of the shard. Undefined if it still has those that it got when the cluster was bootstrapped. */
+  slots: SlotSet | undefined;
+}
+
+/** The header of a record has 16 bits for the level. */
+const featureLevelEnd = 0xffff;
+
+/** First byte of the key. */
+export const metaPrefix = 0x6d; // m
+/** First byte of the value. */
+const storeFormat = 4;
+
+export function metaEntry(meta: Meta, position: number): { readonly key: Uint8Array; readonly value: Uint8Array } {
+  const writer = new ByteWriter(64);
+  writer.u8(storeFormat);
+  writer.varint(position);
+  writer.varint(meta.logTimeMs);
+  codec.flag.write(writer, meta.keyLagMs !== Infinity);
+  if (meta.keyLagMs !== Infinity) writer.varint(meta.keyLagMs);
+  writer.varint(meta.expiredKeys);
+  writer.varint(meta.featureLevel);
+  writer.varint(meta.epoch);
+  codec.flag.write(writer, meta.slots !== undefined);
+  if (meta.slots !== undefined) slotSetCodec.write(writer, meta.slots);
+  writer.u32(checkOf(meta, position));
+  return { key: makeStoreKey(metaPrefix, 0, 0, 0), value: writer.copy() };
+}
+
+/** Reads the entry into `meta`. Returns the position. Throws DecodeError. */
+export function loadMeta(meta: Meta, reader: ByteReader): Lsn {
+  const format = reader.u8();
+  if (format !== storeFormat) throw new DecodeError(`format ${format}, ours is ${storeFormat}`);
+  const position = reader.varint() as Lsn; // A varint is a safe integer >= 0, which is all that an Lsn requires.
+  meta.logTimeMs = reader.varint();
+  meta.keyLagMs = codec.flag.read(reader) ? reader.varint() : Infinity;
+  meta.expiredKeys = reader.varint();
+  meta.featureLevel = readLevel(reader);
+  meta.epoch = reader.varint();
+  meta.slots = codec.flag.read(reader) ? slotSetCodec.read(reader) : undefined;
+  if (reader.u32() !== checkOf(meta, position)) throw new DecodeError("wrong checksum");
+  return position;
+}
+
+function readLevel(reader: ByteReader): number {
+  const level = reader.varint();
+  if (level < firstFeatureLevel || level > featureLevelEnd) throw new DecodeError(`feature level ${level}`);
+  return level;
+}
+
+/**
+ * Returns the checksum of the entry. Without it, a damaged feature level would look like the state of a later version,
+ * and would not be repaired.
+ */
+function checkOf(meta: Meta, position: number): number {
+  const hash = new ContentHash();
+  hash.start(metaPrefix);
+  hash.double(position);
+  hash.double(meta.expiredKeys);
+  hashMeta(hash, meta);
+  hash.finish();
+  return hash.low >>> 0;
+}
+
+/** Adds the fields that replicas compare to `hash`. */
+export function hashMeta(hash: ContentHash, { logTimeMs, keyLagMs, featureLevel, epoch, slots }: Meta): void {
+  hash.double(logTimeMs);
+  if (keyLagMs !== Infinity) hash.double(keyLagMs);
+  hash.word(featureLevel);
+  hash.double(epoch);
+  for (const [first, last] of slots?.ranges ?? []) hash.word((first << 16) | last);
+}

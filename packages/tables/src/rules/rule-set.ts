@@ -1,0 +1,188 @@
+/**
+ * Finds the rule for a key. Each property comes from the longest prefix that has it.
+ *
+ * All listed prefixes of a key are also prefixes of its longest listed prefix. So properties are resolved once for each
+ * prefix, when the list changes.
+ */
+import { databaseCount, systemDatabase } from "../common/codec-fields.ts";
+import { clientKeyOf, firstFieldDatabase } from "../common/field-name.ts";
+import { compareBytes } from "../common/store-key.ts";
+import type { Rule, RuleList, RuleProperties } from "./rule.ts";
+import { isSameWindow, WindowTimes } from "./window.ts";
+
+/** The resolved properties for all keys with the same longest prefix. */
+export interface EffectiveRule extends Required<RuleProperties> {
+  readonly times: WindowTimes | null;
+  /** The rule from which each property comes. */
+  readonly sources: { readonly [Name in keyof RuleProperties]?: Rule };
+}
+
+export const noRule: EffectiveRule = {
+  minimum: null,
+  maximum: null,
+  onlyUp: false,
+  overdraft: false,
+  retentionMs: null,
+  refusalRetentionMs: null,
+  window: null,
+  warnBelow: null,
+  warnAbove: null,
+  times: null,
+  sources: {},
+};
+
+interface Entry {
+  readonly prefix: Uint8Array;
+  /** The next shorter prefix in the list. */
+  readonly shorter: Entry | undefined;
+  readonly rule: EffectiveRule;
+  /** Index in {@link RuleSet.effective}. */
+  readonly number: number;
+}
+
+export class RuleSet {
+  readonly list: RuleList;
+  /** The resolved rules. Index 0 is {@link noRule}. */
+  readonly effective: readonly EffectiveRule[];
+  /** Each flag is true if some rule has that property. Most lists have none, and then commands skip the check. */
+  readonly hasOnlyUp: boolean;
+  readonly hasRetention: boolean;
+  readonly hasWindows: boolean;
+  readonly hasWarnings: boolean;
+  /** The entries by database, in the order of prefixes. Undefined for a database without rules. */
+  readonly #entries: (readonly Entry[] | undefined)[] = new Array<undefined>(2 * firstFieldDatabase).fill(undefined);
+
+  constructor(list: RuleList) {
+    this.list = list;
+    const effective = [noRule];
+    for (let database = 0; database < databaseCount; database++) {
+      const rules = list.rules.filter((rule) => rule.database === database);
+      if (rules.length > 0) this.#entries[database] = entriesOf(rules, effective);
+    }
+    // The rule of a hash applies to each of its fields, except for windows, which end the whole hash.
+    for (let database = 0; database < systemDatabase; database++) {
+      const rules = list.rules.filter((rule) => rule.database === database);
+      const ofFields = rules.map((rule) => (rule.window === undefined ? rule : { ...rule, window: null }));
+      if (rules.length > 0) this.#entries[firstFieldDatabase + database] = entriesOf(ofFields, effective);
+    }
+    this.effective = effective;
+    this.hasOnlyUp = effective.some(({ onlyUp }) => onlyUp);
+    this.hasWindows = effective.some(({ window }) => window !== null);
+    this.hasWarnings = effective.some(({ warnBelow, warnAbove }) => warnBelow !== null || warnAbove !== null);
+    this.hasRetention = effective.some(
+      ({ retentionMs, refusalRetentionMs }) => retentionMs !== null || refusalRetentionMs !== null,
+    );
+  }
+
+  has(database: number): boolean {
+    return this.#entries[database] !== undefined;
+  }
+
+  /** Returns the index in {@link RuleSet.effective} of the rule for the key `bytes[start, end)`. */
+  find(database: number, bytes: Uint8Array, start: number = 0, end: number = bytes.length): number {
+    const entries = this.#entries[database];
+    if (entries === undefined) return 0;
+    if (database >= firstFieldDatabase) {
+      const key = clientKeyOf(database, bytes, start, end);
+      return numberFor(entries, key, 0, key.length);
+    }
+    return numberFor(entries, bytes, start, end);
+  }
+
+  ruleFor(database: number, key: Uint8Array): EffectiveRule {
+    return this.effective[this.find(database, key)] as EffectiveRule;
+  }
+
+  /**
+   * A rule that shows why the list is invalid: a prefix appears twice, or has a minimum above its maximum. Undefined if
+   * the list is valid.
+   */
+  get problem(): Rule | undefined {
+    for (const entries of this.#entries) {
+      for (const [index, { prefix, rule }] of (entries ?? []).entries()) {
+        const before = entries?.[index - 1];
+        const isTwice = before !== undefined && compareBytes(before.prefix, prefix) === 0;
+        const { minimum, maximum, sources } = rule;
+        if (isTwice || (minimum !== null && maximum !== null && minimum > maximum))
+          return sources.minimum ?? sources.maximum ?? this.list.rules[0];
+      }
+    }
+    return undefined;
+  }
+}
+
+/**
+ * True if every key expires at the same time under both sets: it has the same windows, and ONLYUP under both or
+ * neither. Checking the prefixes of both lists is enough, because each key has the rule of one of them.
+ */
+export function haveSameEnds(one: RuleSet, other: RuleSet): boolean {
+  return [...one.list.rules, ...other.list.rules].every(({ database, prefix }) => {
+    const rule = one.ruleFor(database, prefix);
+    const otherRule = other.ruleFor(database, prefix);
+    return rule.onlyUp === otherRule.onlyUp && isSameWindow(rule.window, otherRule.window);
+  });
+}
+
+function entriesOf(rules: readonly Rule[], effective: EffectiveRule[]): readonly Entry[] {
+  const entries: Entry[] = [];
+  for (const rule of rules.toSorted((left, right) => compareBytes(left.prefix, right.prefix))) {
+    const { prefix } = rule;
+    let shorter = entries.at(-1);
+    while (shorter !== undefined && !begins(shorter.prefix, prefix, 0, prefix.length)) shorter = shorter.shorter;
+    const resolved = resolve(rule, shorter?.rule ?? noRule);
+    entries.push({ prefix, shorter, rule: resolved, number: effective.length });
+    effective.push(resolved);
+  }
+  return entries;
+}
+
+function resolve(rule: Rule, shorter: EffectiveRule): EffectiveRule {
+  const { window } = rule;
+  const own = Object.keys(noRule).filter((name) => rule[name as keyof RuleProperties] !== undefined);
+  return {
+    minimum: rule.minimum === undefined ? shorter.minimum : rule.minimum,
+    maximum: rule.maximum === undefined ? shorter.maximum : rule.maximum,
+    onlyUp: rule.onlyUp ?? shorter.onlyUp,
+    overdraft: rule.overdraft ?? shorter.overdraft,
+    retentionMs: rule.retentionMs === undefined ? shorter.retentionMs : rule.retentionMs,
+    refusalRetentionMs: rule.refusalRetentionMs === undefined ? shorter.refusalRetentionMs : rule.refusalRetentionMs,
+    window: window === undefined ? shorter.window : window,
+    warnBelow: rule.warnBelow === undefined ? shorter.warnBelow : rule.warnBelow,
+    warnAbove: rule.warnAbove === undefined ? shorter.warnAbove : rule.warnAbove,
+    times: window === undefined ? shorter.times : window === null ? null : new WindowTimes(window),
+    sources: { ...shorter.sources, ...Object.fromEntries(own.map((name) => [name, rule])) },
+  };
+}
+
+/** True if `prefix` sorts after the key. */
+function isAfter(prefix: Uint8Array, bytes: Uint8Array, start: number, end: number): boolean {
+  const length = end - start;
+  const common = Math.min(prefix.length, length);
+  for (let at = 0; at < common; at++) {
+    const difference = (prefix[at] as number) - (bytes[start + at] as number);
+    if (difference !== 0) return difference > 0;
+  }
+  return prefix.length > length;
+}
+
+function begins(prefix: Uint8Array, bytes: Uint8Array, start: number, end: number): boolean {
+  if (prefix.length > end - start) return false;
+  for (let at = 0; at < prefix.length; at++) if (prefix[at] !== bytes[start + at]) return false;
+  return true;
+}
+
+/** The number of the rule in `entries`, those of one database, for the key `bytes[start, end)`. */
+function numberFor(entries: readonly Entry[], bytes: Uint8Array, start: number, end: number): number {
+  let from = 0;
+  let to = entries.length;
+  while (from < to) {
+    const middle = (from + to) >>> 1;
+    if (isAfter((entries[middle] as Entry).prefix, bytes, start, end)) to = middle;
+    else from = middle + 1;
+  }
+  // Every entry that sorts between the key's longest prefix and the key begins with that prefix, so following `shorter`
+  // finds it.
+  let entry = entries[from - 1];
+  while (entry !== undefined && !begins(entry.prefix, bytes, start, end)) entry = entry.shorter;
+  return entry === undefined ? 0 : entry.number;
+}

@@ -1,0 +1,244 @@
+/**
+ * The rules as a table of the state with one entry. Every shard has the same list (docs/design/state-machine.md#rules).
+ *
+ * A counter's rule is looked up once, and cached in a column until the list changes. The whole column is then dropped,
+ * so no record has to visit all keys. The column is not stored, because it is derived from the keys and the list.
+ */
+import { type ByteReader, ByteWriter, codec, lsn } from "@quipu/core";
+import { positionCodec, systemDatabase } from "../common/codec-fields.ts";
+import type { CounterFailpoint } from "../common/failpoint.ts";
+import type { ContentHash, HashSum } from "../common/hash.ts";
+import type { Position } from "../common/keys.ts";
+import { makeStoreKey } from "../common/store-key.ts";
+import type { ByteTable } from "../storage/byte-table.ts";
+import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts";
+import { Uint8Column } from "../storage/columns.ts";
+import type { StateTable } from "../storage/state-table.ts";
+import {
+  decodeRules,
+  encodeRules,
+  prefixBytesMax,
+  retentionMsMax,
+  type Rule,
+  type RuleList,
+  rulesCodec,
+  rulesMax,
+} from "./rule.ts";
+import { type EffectiveRule, haveSameEnds, noRule, RuleSet } from "./rule-set.ts";
+import { isWarningLevel } from "./warning-level.ts";
+
+const knownMax = 255;
+
+/** First byte of its key in the store. */
+const prefix = 0x75; // u
+
+function isUsable(rule: Rule): boolean {
+  const {
+    database,
+    prefix: { length },
+    retentionMs,
+    refusalRetentionMs,
+    warnBelow,
+    warnAbove,
+  } = rule;
+  if (!isWarningLevel(warnBelow) || !isWarningLevel(warnAbove)) return false;
+  const longestMs = Math.max(retentionMs ?? 0, refusalRetentionMs ?? 0);
+  return database !== systemDatabase && length <= prefixBytesMax && longestMs <= retentionMsMax;
+}
+
+export class RuleTable implements StateTable, TrackedEntries {
+  readonly prefix: number = prefix;
+  readonly entries: this = this;
+  readonly idLimit: number = 1;
+  readonly tracker: ChangeTracker;
+  readonly #failpoint: CounterFailpoint | undefined;
+  #set = new RuleSet({ version: 0, rules: [] });
+  #before: EarlierRetention = { untilMs: 0, shortestMs: 0 };
+  /**
+   * The log time at which the current windows were adopted. `areWindowsSettled` is true once all older counters have
+   * them (windows.ts).
+   */
+  windowsSinceMs = 0;
+  areWindowsSettled = true;
+  /** The position at which the current windows were adopted. */
+  windowsSince: Position = { lsn: lsn(0), index: 0 };
+  /** The encoded entry in the store: the list, the earlier retention and the fields of the windows. */
+  #encoded: Uint8Array = new Uint8Array(0);
+  /**
+   * By counter id: 1 plus the index of its rule, or 0 if not known. It has one byte per counter, so that it stays in
+   * the processor's cache. Rules with a higher index are looked up each time.
+   */
+  #known = new Uint8Column();
+
+  constructor(sum: HashSum, failpoint: CounterFailpoint | undefined) {
+    this.#failpoint = failpoint;
+    this.tracker = new ChangeTracker(this, sum);
+  }
+
+  get list(): RuleList {
+    return this.#set.list;
+  }
+
+  /** False if no key of the database has a rule. */
+  has(database: number): boolean {
+    return this.#set.has(database);
+  }
+
+  /** True if some counters may only grow. */
+  get hasOnlyUp(): boolean {
+    return this.#set.hasOnlyUp;
+  }
+
+  /** True if the retention of idempotency keys depends on their rules. */
+  get hasRetention(): boolean {
+    return this.#set.hasRetention;
+  }
+
+  /** True if some counters end with a window. */
+  get hasWindows(): boolean {
+    return this.#set.hasWindows;
+  }
+
+  /** True if some rules warn. */
+  get hasWarnings(): boolean {
+    return this.#set.hasWarnings;
+  }
+
+  /**
+   * True if an idempotency key with the time `bornAtMs` may have been forgotten under earlier rules. `defaultMs` is its
+   * retention without a rule.
+   */
+  mayBeForgotten(bornAtMs: number, logTimeMs: number, defaultMs: number): boolean {
+    const { untilMs, shortestMs } = this.#before;
+    return bornAtMs < untilMs && bornAtMs <= logTimeMs - Math.min(defaultMs, shortestMs);
+  }
+
+  /** Returns the rule for a key that has no entry among the counters. */
+  find(database: number, bytes: Uint8Array, start: number = 0, end: number = bytes.length): EffectiveRule {
+    if (this.#failpoint === "rules-ignore-absent-keys") return noRule;
+    return this.#set.effective[this.#set.find(database, bytes, start, end)] as EffectiveRule;
+  }
+
+  /** Returns the rule for entry `id` of the counters. */
+  of(id: number, database: number, counters: ByteTable): EffectiveRule {
+    if (!this.#set.has(database)) return noRule;
+    const known = this.#known.get(id);
+    if (known !== 0) return this.#set.effective[known - 1] as EffectiveRule;
+    const found = this.#set.find(database, counters.key(id));
+    if (found < knownMax) {
+      this.#known.ensure(id);
+      this.#known.set(id, found + 1);
+    }
+    return this.#set.effective[found] as EffectiveRule;
+  }
+
+  /** Clears the cached rule of an id, because another key may get the id. */
+  forgetCounter(id: number): void {
+    if (this.#known.get(id) !== 0) this.#known.set(id, 0);
+  }
+
+  /**
+   * Adopts the list if it is newer and valid. Returns "old" if this version or a newer one is already here, and
+   * "unsettled" if some counters do not have the current windows yet and would miss them. `bornUntilMs` is the latest
+   * time that an existing idempotency key can have.
+   */
+  adopt(
+    list: RuleList,
+    at: Position,
+    logTimeMs: number,
+    bornUntilMs: number,
+  ): "adopted" | "old" | "invalid" | "unsettled" {
+    if (list.version <= this.list.version) return "old";
+    if (list.rules.length > rulesMax || !list.rules.every(isUsable)) return "invalid";
+    // Copy the list, so that its prefixes are not views of the record.
+    const set = new RuleSet(decodeRules(encodeRules(list)));
+    if (set.problem !== undefined) return "invalid";
+    const isSame = haveSameEnds(set, this.#set);
+    if (!isSame && !this.areWindowsSettled) return "unsettled";
+    this.tracker.beforeChange(0);
+    if (set.hasRetention || this.hasRetention) this.#before = earlierRetention(this.#before, this.#set, bornUntilMs);
+    if (!isSame) {
+      this.windowsSinceMs = logTimeMs;
+      this.windowsSince = at;
+      // Counters that may only grow must also be visited, to remove their old expiry.
+      this.areWindowsSettled = !set.hasWindows && !set.hasOnlyUp;
+    }
+    this.#take(set);
+    return "adopted";
+  }
+
+  /** Records that all older counters have the windows of this version. */
+  settleWindows(version: number): void {
+    if (version !== this.list.version || this.areWindowsSettled) return;
+    this.tracker.beforeChange(0);
+    this.areWindowsSettled = true;
+    this.#encode();
+  }
+
+  #encode(): void {
+    const writer = new ByteWriter(256);
+    writer.varint(this.#before.untilMs);
+    writer.varint(this.#before.shortestMs);
+    writer.varint(this.windowsSinceMs);
+    positionCodec.write(writer, this.windowsSince);
+    codec.flag.write(writer, this.areWindowsSettled);
+    rulesCodec.write(writer, this.list);
+    this.#encoded = writer.copy();
+  }
+
+  #take(set: RuleSet): void {
+    this.#set = set;
+    this.#encode();
+    if (this.#failpoint !== "counters-remember-old-rules") this.#known = new Uint8Column();
+  }
+
+  isPresent(): boolean {
+    return this.list.version > 0;
+  }
+
+  hashEntry(_: number, hash: ContentHash): void {
+    hash.start(prefix);
+    hash.bytes(this.#encoded);
+  }
+
+  storeKey(): Uint8Array {
+    return makeStoreKey(prefix, 0, 0, 0);
+  }
+
+  storeValue(): Uint8Array {
+    return this.#encoded;
+  }
+
+  load(_slot: number, _storeKey: Uint8Array, reader: ByteReader): void {
+    this.tracker.beforeChange(0);
+    this.#before = { untilMs: reader.varint(), shortestMs: reader.varint() };
+    this.windowsSinceMs = reader.varint();
+    this.windowsSince = positionCodec.read(reader);
+    this.areWindowsSettled = codec.flag.read(reader);
+    this.#take(new RuleSet(decodeRules(encodeRules(rulesCodec.read(reader)))));
+  }
+
+  /** The list is only replaced. */
+  forget(): void {}
+}
+
+interface EarlierRetention {
+  /**
+   * `shortestMs` applies to idempotency keys whose time is before this one. 0 if retention has never depended on rules.
+   */
+  readonly untilMs: number;
+  readonly shortestMs: number;
+}
+
+/**
+ * A longer retention must not bring back idempotency keys that were forgotten under a shorter one: their requests would
+ * be applied again. So for keys from before a change, the shortest retention of earlier rules counts, too. Such a
+ * request is refused, unless its reply is still stored.
+ *
+ * Returns the earlier retention after a change of rules. `present` are the rules that are being replaced.
+ */
+function earlierRetention(before: EarlierRetention, present: RuleSet, untilMs: number): EarlierRetention {
+  const retentions = present.effective.map(({ retentionMs }) => retentionMs).filter((ms) => ms !== null);
+  if (before.untilMs > 0) retentions.push(before.shortestMs);
+  return { untilMs, shortestMs: Math.min(Number.MAX_SAFE_INTEGER, ...retentions) };
+}

@@ -1,0 +1,79 @@
+/** Gives counters that are older than a rule its windows: see windows.ts. */
+import type { Position } from "../common/keys.ts";
+import type { EffectiveRule } from "./rule-set.ts";
+import type { RuleTable } from "./rule-table.ts";
+
+/** The parts of the state that this module uses. */
+interface Now {
+  readonly counters: {
+    readonly rules: RuleTable;
+    ruleOf(id: number): EffectiveRule;
+    versionLsn(id: number): number;
+    versionIndex(id: number): number;
+    heldMark(id: number): Position | null;
+    expiresAt(id: number): number;
+    setExpiry(id: number, timeMs: number): void;
+  };
+  readonly logTimeMs: number;
+}
+
+/** Returns the expiry time of a live key, or -1. Also correct for a key that does not have its window yet. */
+export function expiresAt(now: Now, id: number): number {
+  const own = now.counters.expiresAt(id);
+  return now.counters.rules.areWindowsSettled ? own : (expiryByRule(now, id) ?? own);
+}
+
+/**
+ * Returns the expiry that the rule gives a live key, or undefined if it gives none. A counter that may only grow stops
+ * expiring when its rule loses its windows. Otherwise invoice numbers would start again.
+ */
+function expiryByRule({ counters, logTimeMs }: Now, id: number): number | undefined {
+  const { times, onlyUp } = counters.ruleOf(id);
+  if (times !== null) return times.at(logTimeMs).endMs;
+  return onlyUp ? -1 : undefined;
+}
+
+/**
+ * True if the live key has expired, or has not got its window yet and that has ended. The expiry that an older key had
+ * before the rule counts only if it had passed by then.
+ */
+export function hasEnded(now: Now, id: number): boolean {
+  const { counters, logTimeMs } = now;
+  const expiresAtMs = counters.expiresAt(id);
+  const isPast = expiresAtMs >= 0 && expiresAtMs <= logTimeMs;
+  const { areWindowsSettled, windowsSinceMs } = counters.rules;
+  if (areWindowsSettled) return isPast;
+  const { times, onlyUp } = counters.ruleOf(id);
+  if (times === null && !onlyUp) return isPast;
+  const { startMs, endMs } = times?.at(logTimeMs) ?? { startMs: 0, endMs: -1 };
+  if (windowsSinceMs >= startMs) return isPast && expiresAtMs <= windowsSinceMs;
+  // An old window may end at the same time as the current one, so an equal end does not prove that the key is in the
+  // current one.
+  return expiresAtMs !== endMs || !wasUsedSinceRule(now, id);
+}
+
+/**
+ * True if a command has changed or held the key since the current windows were adopted, which means that it is in the
+ * right window.
+ */
+function wasUsedSinceRule({ counters }: Now, id: number): boolean {
+  const since = counters.rules.windowsSince;
+  const isLater = (lsn: number, index: number): boolean =>
+    lsn > since.lsn || (lsn === since.lsn && index > since.index);
+  const mark = counters.heldMark(id);
+  return (
+    isLater(counters.versionLsn(id), counters.versionIndex(id)) || (mark !== null && isLater(mark.lsn, mark.index))
+  );
+}
+
+/** True if the key is older than the rule, and does not have the expiry yet that the rule gives it. */
+export function lacksWindow(now: Now, id: number): boolean {
+  if (now.counters.rules.areWindowsSettled) return false;
+  const expiresAtMs = expiryByRule(now, id);
+  return expiresAtMs !== undefined && now.counters.expiresAt(id) !== expiresAtMs;
+}
+
+/** Gives the key the end of the present window, if it lacks one. */
+export function enterWindow(now: Now, id: number): void {
+  if (lacksWindow(now, id)) now.counters.setExpiry(id, expiresAt(now, id));
+}

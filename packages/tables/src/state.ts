@@ -1,0 +1,234 @@
+/** The state of the machine: its tables, log time, and the position in the log. */
+import { Budget, ByteWriter, type ErrorCode, type Int64, invariant, type Lsn } from "@quipu/core";
+import { firstEpoch, type SlotSet } from "@quipu/routing";
+import type { CounterFailpoint } from "./common/failpoint.ts";
+import { firstFeatureLevel } from "./common/feature-level.ts";
+import { firstFieldDatabase } from "./common/field-name.ts";
+import { HashSum } from "./common/hash.ts";
+import type { MachineLimits } from "./common/limits.ts";
+import { outcomeBytes, type OutcomeValue } from "./common/outcome.ts";
+import { resourceBits, type StateResource } from "./common/owners.ts";
+import type { Resumed } from "./common/resumed.ts";
+import type { SplitCommand } from "./common/split-command.ts";
+import { CounterStore } from "./counters/counter-store.ts";
+import { HoldStore } from "./holds/hold-store.ts";
+import { FencingTokens } from "./locks/fencing-tokens.ts";
+import { LockStore } from "./locks/lock-store.ts";
+import type { Meta } from "./meta-entry.ts";
+import { ScriptStore } from "./scripts/script-store.ts";
+import { IdempotencyStore } from "./sessions/idempotency-store.ts";
+import { SessionStore } from "./sessions/session-store.ts";
+import { Writers } from "./sessions/writers.ts";
+import { tableKeyBytesMax } from "./storage/byte-table.ts";
+import { IntentTable } from "./storage/intents.ts";
+import { type EndContext, type Ending, endingsOf, type StateTable } from "./storage/state-table.ts";
+import { BranchStore } from "./transactions/branch-store.ts";
+import { DecisionStore } from "./transactions/decisions.ts";
+import { PendingReplies } from "./transactions/pending-replies.ts";
+import { WaitQueue } from "./transactions/wait-queue.ts";
+import { UndoJournal } from "./undo-journal.ts";
+import { WarningStore } from "./warnings/warning-store.ts";
+
+/** Returns the most entries that a new key creates: two for a field, because its hash may be new too. */
+export function entriesOfNew(database: number): 1 | 2 {
+  return database < firstFieldDatabase ? 1 : 2;
+}
+
+export class State implements EndContext, Meta {
+  readonly limits: MachineLimits;
+  readonly failpoint: CounterFailpoint | undefined;
+  /** A failpoint: keys expire when a client reads, not at the start of a record. */
+  readonly expiresLazily: boolean;
+  /** Hash of all entries. Log time is added when the state hash is computed. */
+  readonly sum: HashSum = new HashSum();
+  readonly counters: CounterStore;
+  readonly idempotency: IdempotencyStore;
+  readonly sessions: SessionStore;
+  readonly holds: HoldStore;
+  readonly journal: UndoJournal;
+  readonly locks: LockStore;
+  readonly fencingTokens: FencingTokens;
+  readonly scripts: ScriptStore;
+  readonly warnings: WarningStore;
+  readonly writers: Writers;
+  /** The intents of cross-shard transactions on keys. */
+  readonly intents: IntentTable;
+  readonly branches: BranchStore;
+  readonly decisions: DecisionStore;
+  readonly pendingReplies: PendingReplies;
+  readonly line: WaitQueue;
+  /** All tables. With log time and position, they are everything that is stored. */
+  readonly tables: readonly StateTable[];
+  readonly endings: readonly Ending[];
+  /** The log time in ms. Never decreases. */
+  logTimeMs = 0;
+  /**
+   * The time from which relative times count: log time, or the clock of the record's writer if it is ahead and not
+   * trusted yet. So if that clock is right, nothing ends too early.
+   */
+  clockMs = 0;
+  /**
+   * The ms by which the clock of the record's writer is behind log time; 0 if it is not, or the record does not say.
+   */
+  clockLagMs = 0;
+  /**
+   * The smallest lag behind log time of any stored idempotency key that has a time. Never increases. It stays large if
+   * log time has been ahead of all clients from the start, and then distinguishes their fresh keys from forgotten ones
+   * (apply-once.ts).
+   */
+  keyLagMs: number = Infinity;
+  /** True while the tables contain expired keys, or keys that do not have their window yet: see overdue.ts. */
+  hasOverdue = false;
+  /** The highest level of all applied records. It decides the meaning of commands on every replica. Never decreases. */
+  featureLevel: number = firstFeatureLevel;
+  epoch: number = firstEpoch;
+  slots: SlotSet | undefined;
+  /** The split that was applied, while the state is not divided yet: see {@link StateSplit}. */
+  split: SplitCommand | undefined;
+  /** The record that is being applied, or was applied last. */
+  lsn: Lsn = 0 as Lsn;
+  /** Index in the record of the operation being applied; 0 before the first. */
+  index = 0;
+  expiredKeys = 0;
+  stayed = 0;
+  /** Bytes that the outcome of the present command may still take: see {@link MachineLimits.outcomeBytesMax}. */
+  outcomeBytesLeft = 0;
+  /** The `resourceBits` that the sender of the current command has exhausted. */
+  exhausted = 0;
+  /** Steps that the present command or read may still take. */
+  readonly budget: Budget;
+
+  constructor(limits: MachineLimits, seed: number, failpoint: CounterFailpoint | undefined) {
+    this.limits = limits;
+    this.failpoint = failpoint;
+    this.budget = new Budget(limits.requestStepsMax);
+    this.expiresLazily = failpoint === "expire-lazily-on-read";
+    invariant(2 * limits.keyBytesMax < tableKeyBytesMax, `keys of ${limits.keyBytesMax} bytes leave no room for names`);
+    const writer = new ByteWriter(1_024);
+    const tables: StateTable[] = [];
+    const store = <Table extends StateTable>(table: Table): Table => {
+      invariant(!tables.some(({ prefix }) => prefix === table.prefix), `two tables have prefix ${table.prefix}`);
+      tables.push(table);
+      return table;
+    };
+    this.intents = new IntentTable(seed);
+    this.pendingReplies = new PendingReplies(seed);
+    this.counters = store(new CounterStore(seed, writer, this.sum, failpoint));
+    this.counters.fields.leftoverCame = () => this.noteOverdue();
+    store(this.counters.removals);
+    store(this.counters.rules);
+    this.idempotency = store(new IdempotencyStore(seed, writer, this.sum));
+    this.sessions = store(new SessionStore(seed, writer, this.sum));
+    this.holds = store(
+      new HoldStore(this.counters, { seed, retentionMs: limits.holdRetentionMs, failpoint }, writer, this.sum),
+    );
+    this.journal = new UndoJournal(this.counters, this.holds);
+    const answer = (resumed: Resumed): void => void this.line.ended.push(resumed);
+    this.locks = store(new LockStore({ limits, failpoint, answer }, writer, this.sum));
+    this.fencingTokens = store(new FencingTokens(writer, this.sum));
+    this.warnings = store(new WarningStore(writer, this.sum));
+    this.writers = store(new Writers(limits.writersMax, failpoint, writer, this.sum));
+    this.scripts = store(new ScriptStore(writer, this.sum));
+    this.branches = store(new BranchStore(this.intents, this.counters, this.pendingReplies, writer, this.sum));
+    this.decisions = store(new DecisionStore(this.pendingReplies, writer, this.sum));
+    this.line = store(new WaitQueue(this.intents, writer, this.sum));
+    this.tables = tables;
+    this.endings = endingsOf(tables.filter((table) => !this.expiresLazily || table !== this.counters));
+  }
+
+  hasIntent(key: number): boolean {
+    const { intents, counters, failpoint } = this;
+    if (intents.size === 0 || failpoint === "reserved-key-expires") return false;
+    return intents.find(counters.database(key), counters.key(key))?.isOwned === true;
+  }
+
+  nameHasIntent(database: number, name: Uint8Array): boolean {
+    return this.intents.size > 0 && this.intents.find(database, name)?.isOwned === true;
+  }
+
+  /** Call this after log time has moved and a record has ended what is due, and after a change of rules. */
+  noteOverdue(): void {
+    const { expiry, rules } = this.counters;
+    this.hasOverdue = (expiry.nextMs <= this.logTimeMs || !rules.areWindowsSettled) && !this.expiresLazily;
+  }
+
+  /** Moves log time within a record, because a transaction has seen a later time on another shard. */
+  catchUpWith(timeMs: number): void {
+    if (timeMs <= this.logTimeMs) return;
+    this.logTimeMs = timeMs;
+    this.clockMs = Math.max(this.clockMs, timeMs);
+    this.noteOverdue();
+  }
+
+  /** The size that {@link MachineLimits.storedBytesMax} limits. Session ids have their own limits, together 25 MB. */
+  get storedBytes(): number {
+    const { counters, idempotency, holds, locks } = this;
+    return counters.storedBytes + idempotency.idBytes + holds.storedBytes + locks.storedBytes;
+  }
+
+  isExhausted(resource: StateResource): boolean {
+    return (this.exhausted & resourceBits[resource]) !== 0;
+  }
+
+  /** Runs `check` as if the user had not exhausted these `resourceBits`. The limits of the shard still apply. */
+  exempt<Result>(resources: number, check: () => Result): Result {
+    const { exhausted } = this;
+    this.exhausted &= ~resources;
+    try {
+      return check();
+    } finally {
+      this.exhausted = exhausted;
+    }
+  }
+
+  /** True if this many more bytes may be stored besides the reservations. Always true if memory is freed. */
+  hasRoomFor(bytes: number): boolean {
+    return bytes <= 0 || (!this.isExhausted("bytes") && this.shardHasRoom(0, bytes));
+  }
+
+  hasRoomForKeys(count: number): boolean {
+    return count === 0 || (!this.isExhausted("keys") && this.shardHasRoom(count, 0));
+  }
+
+  /** Keys, and the room for those that prepared transactions and open holds may create. */
+  get takenKeys(): number {
+    return this.counters.size + this.branches.reservedKeys + this.counters.heldNames.keys;
+  }
+
+  get takenBytes(): number {
+    return this.storedBytes + this.branches.reservedBytes + this.counters.heldNames.bytes;
+  }
+
+  /** True if the shard has room for this many more keys and bytes, ignoring the limits of users. */
+  shardHasRoom(keys: number, bytes: number): boolean {
+    const { keysMax, storedBytesMax } = this.limits;
+    return (keys <= 0 || this.takenKeys + keys <= keysMax) && (bytes <= 0 || this.takenBytes + bytes <= storedBytesMax);
+  }
+
+  /** The error if a key or value is too long. */
+  refusalOfLength(key: Uint8Array, value?: Uint8Array): ErrorCode | null {
+    if (key.length > this.limits.keyBytesMax) return "KEY_TOO_LARGE";
+    return value !== undefined && value.length > this.limits.valueBytesMax ? "VALUE_TOO_LARGE" : null;
+  }
+
+  /** The error if there is no room for value `next` of the key `id`, or for a new key of `keyBytes` (`id` < 0). */
+  refusalOfStoring(id: number, database: number, keyBytes: number, next: Int64 | Uint8Array): "OVERLOADED" | null {
+    const valueBytes = typeof next === "object" ? next.length : 0;
+    if (id >= 0) return this.hasRoomFor(valueBytes - this.counters.textBytes(id)) ? null : "OVERLOADED";
+    const entries = entriesOfNew(database);
+    if (!this.hasRoomForKeys(entries)) return "OVERLOADED";
+    return this.hasRoomFor(entries * keyBytes + valueBytes) ? null : "OVERLOADED";
+  }
+
+  /**
+   * Charges the size of `outcome` to the bytes that the current command may return. Returns false if it is too large.
+   * Call this before any change. Without this limit, a few bytes of reads could ask for gigabytes, in a record that is
+   * applied again after every start.
+   */
+  takesOutcome(outcome: OutcomeValue): boolean {
+    const bytes = outcomeBytes(outcome);
+    if (bytes > this.outcomeBytesLeft) return false;
+    this.outcomeBytesLeft -= bytes;
+    return true;
+  }
+}

@@ -1,0 +1,191 @@
+/** The branches that this shard has prepared and not forgotten, with their intents on keys. */
+import { type ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
+import type { HashSum } from "../common/hash.ts";
+import { outcomeBytes } from "../common/outcome.ts";
+import type { TransactionId } from "../common/transaction-id.ts";
+import type { CounterStore } from "../counters/counter-store.ts";
+import type { ExpiryHeap } from "../storage/expiry-heap.ts";
+import type { IntentTable, KeyIntents } from "../storage/intents.ts";
+import { type EntryKind, KeptEntries } from "../storage/kept-entries.ts";
+import type { EndContext, EndingTable } from "../storage/state-table.ts";
+import type { PlacedOutcome } from "./answers.ts";
+import type { Branch, BranchSlot, Reservation } from "./branch.ts";
+import {
+  readBranchSlot,
+  transactionOfKey,
+  transactionStoreKey,
+  transactionStoreKeyTie,
+  writeBranchSlot,
+} from "./codec-entries.ts";
+import { isPendingReply, type PendingReplies } from "./pending-replies.ts";
+import { TransactionMap } from "./transaction-map.ts";
+
+/** First byte of its keys in the store. */
+const prefix = 0x70; // p
+
+const kind: EntryKind<BranchSlot> = {
+  storeKey: ({ branch, slot }) => transactionStoreKey(prefix, slot, branch.transaction),
+  storeKeyTie: ({ branch, slot }) => transactionStoreKeyTie(prefix, slot, branch.transaction),
+  encode: writeBranchSlot,
+};
+
+export class BranchStore implements EndingTable {
+  readonly prefix: number = prefix;
+  readonly #intents: IntentTable;
+  readonly #counters: CounterStore;
+  readonly #replies: PendingReplies;
+  readonly entries: KeptEntries<BranchSlot>;
+  readonly #branches = new TransactionMap<Branch>();
+  /** Keys and bytes for which the reservations need room. */
+  reservedKeys = 0;
+  reservedBytes = 0;
+  /**
+   * The numbers of branches that this replica has prepared or loaded, and that it has finished. Not part of the state.
+   */
+  preparedCount = 0;
+  finishedCount = 0;
+  /** Approximate size of the outcomes. */
+  #byteLength = 0;
+
+  constructor(intents: IntentTable, counters: CounterStore, replies: PendingReplies, writer: ByteWriter, sum: HashSum) {
+    this.#replies = replies;
+    this.#intents = intents;
+    this.#counters = counters;
+    this.entries = new KeptEntries(kind, writer, sum);
+  }
+
+  get size(): number {
+    return this.#branches.size;
+  }
+
+  get byteLength(): number {
+    return this.#byteLength;
+  }
+
+  all(): Iterable<Branch> {
+    return this.#branches.values();
+  }
+
+  get(transaction: TransactionId): Branch | undefined {
+    return this.#branches.get(transaction);
+  }
+
+  /** Adds a branch with its reservations. Its transaction must not have another one here. */
+  add(branch: Branch): void {
+    for (const slot of branch.slots) slot.entry = this.entries.add(slot);
+    this.#branches.add(branch);
+    this.#reserve(branch);
+  }
+
+  #reserve(branch: Branch): void {
+    branch.ordinal = ++this.preparedCount;
+    if (branch.state !== "aborted" && isPendingReply(branch.head)) this.#replies.add(branch.head);
+    const [first] = branch.slots;
+    // The deadline has passed when log time is after it.
+    if (first !== undefined && branch.state === "prepared")
+      this.entries.expiry.set(first.entry, branch.head.deadlineMs + 1);
+    for (const { reservations, outcomes } of branch.slots) {
+      for (const reservation of reservations) this.#addIntent(branch, reservation);
+      for (const { outcome } of outcomes) this.#byteLength += outcomeBytes(outcome);
+    }
+  }
+
+  #addIntent(branch: Branch, reservation: Reservation): void {
+    const { database, key, room, mode } = reservation;
+    const intent = this.#intents.ensure(database, key);
+    invariant(intent.admits(mode), "reserved what another transaction claims");
+    intent.mode = mode;
+    intent.addOwner(branch);
+    if (mode === "add") this.#counters.reserve(database, key, reservation.delta, 1);
+    this.reservedKeys += room.keys;
+    this.reservedBytes += room.bytes;
+  }
+
+  /**
+   * Removes the branch's intent on a key. Pass the result to {@link WaitQueue.changed}, because a waiting command may
+   * be able to run.
+   */
+  release(branch: Branch, reservation: Reservation): KeyIntents {
+    const { database, key, room, mode } = reservation;
+    const intent = this.#intents.ensure(database, key);
+    invariant(intent.release(branch), "released what was not reserved");
+    if (mode === "add") this.#counters.reserve(database, key, reservation.delta, -1);
+    this.reservedKeys -= room.keys;
+    this.reservedBytes -= room.bytes;
+    return intent;
+  }
+
+  addOutcome(slot: BranchSlot, outcome: PlacedOutcome): void {
+    slot.outcomes.push(outcome);
+    this.#byteLength += outcomeBytes(outcome.outcome);
+  }
+
+  /** Call this before any change of the branch. */
+  beforeChange(branch: Branch): void {
+    for (const { entry } of branch.slots) this.entries.beforeChange(entry);
+  }
+
+  /** Records that the branch is decided and has no reservations any more. */
+  settled(branch: Branch): void {
+    this.finishedCount++;
+    if (branch.state === "aborted" && isPendingReply(branch.head)) this.#replies.remove(branch.head);
+    for (const { entry } of branch.slots) this.entries.expiry.remove(entry);
+  }
+
+  remove(branch: Branch): void {
+    for (const { entry, outcomes } of branch.slots) {
+      this.entries.remove(entry);
+      for (const { outcome } of outcomes) this.#byteLength -= outcomeBytes(outcome);
+    }
+    this.#branches.delete(branch);
+    if (branch.state !== "aborted" && isPendingReply(branch.head)) this.#replies.remove(branch.head);
+  }
+
+  /** Removes the part of a branch in one slot, which moves to another shard. Returns the intents that it had. */
+  cut(id: number): readonly KeyIntents[] {
+    const { branch, slot, reservations, outcomes } = this.entries.item(id);
+    const intents = reservations.map((reservation) => this.release(branch, reservation));
+    for (const { outcome } of outcomes) this.#byteLength -= outcomeBytes(outcome);
+    this.entries.remove(id);
+    // The next slot gets the participants.
+    const [lowest, next] = branch.slots;
+    if (lowest?.slot === slot && next !== undefined) this.entries.beforeChange(next.entry);
+    branch.cut(slot);
+    const [first] = branch.slots;
+    if (first === undefined) {
+      this.#branches.delete(branch);
+      if (branch.state !== "aborted" && isPendingReply(branch.head)) this.#replies.remove(branch.head);
+    } else if (branch.state === "prepared") this.entries.expiry.set(first.entry, branch.head.deadlineMs + 1);
+    return intents;
+  }
+
+  /** The deadlines of the branches. */
+  get expiry(): ExpiryHeap {
+    return this.entries.expiry;
+  }
+
+  /** The deadline has passed, but the branch stays: a participant that has voted yes waits for the decision. */
+  end(id: number, context: EndContext): void {
+    context.stayed++;
+    this.expiry.remove(id);
+  }
+
+  load(slot: number, storeKey: Uint8Array, reader: ByteReader): void {
+    const transaction = transactionOfKey(storeKey, prefix, slot);
+    const known = this.#branches.get(transaction);
+    if (known?.has(slot) === true) throw new DecodeError("key twice");
+    const entry = readBranchSlot(reader, transaction, slot, known);
+    entry.entry = this.entries.add(entry);
+    if (known === undefined) this.#branches.add(entry.branch);
+  }
+
+  finishLoad(): void {
+    for (const branch of this.#branches.values()) {
+      for (const { database, key, mode } of branch.slots.flatMap(({ reservations }) => reservations)) {
+        if (this.#intents.find(database, key)?.admits(mode) === false)
+          throw new DecodeError("reserved against another");
+      }
+      this.#reserve(branch);
+    }
+  }
+}

@@ -1,0 +1,186 @@
+/**
+ * The latest warnings of a shard, and the position up to which they were delivered to the webhook
+ * (docs/design/state-machine.md#warnings). They are part of the replicated state, so no warning is lost when the leader
+ * changes.
+ */
+import { type ByteReader, type ByteWriter, type Codec, codec, DecodeError, type Int64, type Lsn } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { copiedKeyFields, positionCodec } from "../common/codec-fields.ts";
+import { clientDatabaseOf, clientKeyOf, fieldOf, firstFieldDatabase } from "../common/field-name.ts";
+import type { HashSum } from "../common/hash.ts";
+import type { KeyName, Position } from "../common/keys.ts";
+import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
+import type { WarningEnd } from "../rules/warning-level.ts";
+import { bytesTie, type EntryKind, KeptEntries } from "../storage/kept-entries.ts";
+import type { StateTable } from "../storage/state-table.ts";
+
+/**
+ * A warning that a rule has raised, and its encoding (docs/design/state-machine.md#warnings).
+ *
+ * A report that a counter, or a field of a hash, was beyond a threshold of its rule after a record.
+ */
+export interface Warning extends KeyName {
+  /** The record, and a number among the warnings of that record. */
+  readonly position: Position;
+  /** Log time. */
+  readonly atMs: number;
+  readonly end: WarningEnd;
+  readonly limit: Int64;
+  /** The value after the record. */
+  readonly value: Int64;
+}
+
+/** The name in a warning, as clients know it. `field` is null for a counter. */
+export interface WarnedName extends KeyName {
+  readonly field: Uint8Array | null;
+}
+
+export function warnedName({ database, key }: KeyName): WarnedName {
+  const field = database < firstFieldDatabase ? null : fieldOf(key);
+  return { database: clientDatabaseOf(database), key: clientKeyOf(database, key), field };
+}
+
+function warningSlot({ key }: Warning): number {
+  return keySlot(key);
+}
+
+/** A warning without its position, which is in the store key. */
+const warningCodec: Codec<Omit<Warning, "position">> = codec.struct<Omit<Warning, "position">>({
+  ...copiedKeyFields,
+  atMs: codec.varint,
+  end: codec.oneOf(["below", "above"]),
+  limit: codec.int64,
+  value: codec.int64,
+});
+
+/** Compares two positions; negative if `left` comes first. */
+function comparePositions(left: Position, right: Position): number {
+  return left.lsn - right.lsn || left.index - right.index;
+}
+
+const noPosition: Position = { lsn: 0 as Lsn, index: 0 };
+
+/** First byte of its keys in the store. */
+const prefix = 0x61; // a
+
+/**
+ * The most warnings that a shard keeps: a megabyte or two. If more are raised at once, a user has to read the counters
+ * instead.
+ */
+export const warningsMax = 10_000;
+
+/** LSN and index. */
+const positionBytes = 12;
+
+/** The entry with the position up to which all warnings were delivered. */
+interface Delivered {
+  readonly deliveredUpTo: Position;
+}
+
+type Entry = Warning | Delivered;
+
+const kind: EntryKind<Entry> = {
+  storeKey(entry) {
+    if ("deliveredUpTo" in entry) return makeStoreKey(prefix, 0, 0, 0);
+    const key = makeStoreKey(prefix, warningSlot(entry), 0, positionBytes);
+    const view = new DataView(key.buffer);
+    view.setBigUint64(storeKeyHeadBytes, BigInt(entry.position.lsn));
+    view.setUint32(storeKeyHeadBytes + 8, entry.position.index);
+    return key;
+  },
+  storeKeyTie: (entry) => bytesTie(kind.storeKey(entry)),
+  encode(writer, entry) {
+    if ("deliveredUpTo" in entry) positionCodec.write(writer, entry.deliveredUpTo);
+    else warningCodec.write(writer, entry);
+  },
+};
+
+export class WarningStore implements StateTable {
+  readonly prefix: number = prefix;
+  readonly entries: KeptEntries<Entry>;
+  /** Ids of the warnings, the oldest first. */
+  #ids: number[] = [];
+  #deliveredId = -1;
+
+  constructor(writer: ByteWriter, sum: HashSum) {
+    this.entries = new KeptEntries(kind, writer, sum);
+  }
+
+  get size(): number {
+    return this.#ids.length;
+  }
+
+  /** Adds a warning, and drops the oldest if there are too many. */
+  add(warning: Warning): void {
+    if (this.#ids.length === warningsMax) this.entries.remove(this.#ids.shift() as number);
+    this.#ids.push(this.entries.add(warning));
+  }
+
+  get deliveredUpTo(): Position {
+    if (this.#deliveredId < 0) return noPosition;
+    return (this.entries.item(this.#deliveredId) as Delivered).deliveredUpTo;
+  }
+
+  /** Advances the delivered position; it never goes back. */
+  delivered(upTo: Position): void {
+    if (comparePositions(upTo, this.deliveredUpTo) <= 0) return;
+    if (this.#deliveredId >= 0) this.entries.remove(this.#deliveredId);
+    this.#deliveredId = this.entries.add({ deliveredUpTo: upTo });
+  }
+
+  /** Returns up to `count` warnings after the position, the oldest first. */
+  after(position: Position, count: number = warningsMax): readonly Warning[] {
+    let from = 0;
+    let to = this.#ids.length;
+    while (from < to) {
+      const middle = (from + to) >>> 1;
+      if (comparePositions(this.#at(middle).position, position) > 0) to = middle;
+      else from = middle + 1;
+    }
+    return this.#ids.slice(from, from + count).map((id) => this.entries.item(id) as Warning);
+  }
+
+  /** Returns the warnings of the records after `lsn`. */
+  afterRecord(lsn: number): readonly Warning[] {
+    return this.after({ lsn: lsn as Lsn, index: Number.POSITIVE_INFINITY });
+  }
+
+  #at(index: number): Warning {
+    return this.entries.item(this.#ids[index] as number) as Warning;
+  }
+
+  /** Removes a warning that has moved to another shard. */
+  drop(id: number): void {
+    this.entries.remove(id);
+    this.#ids.splice(this.#ids.indexOf(id), 1);
+  }
+
+  /** Returns the slot of a warning, or undefined for the entry with the delivered position. */
+  slotOf(id: number): number | undefined {
+    const entry = this.entries.item(id);
+    return "deliveredUpTo" in entry ? undefined : warningSlot(entry);
+  }
+
+  load(slot: number, storeKey: Uint8Array, reader: ByteReader): void {
+    if (storeKey.length === storeKeyHeadBytes) {
+      if (this.#deliveredId >= 0) throw new DecodeError("key twice");
+      this.#deliveredId = this.entries.add({ deliveredUpTo: positionCodec.read(reader) });
+      return;
+    }
+    if (storeKey.length !== storeKeyHeadBytes + positionBytes) throw new DecodeError("not the key of a warning");
+    const view = new DataView(storeKey.buffer, storeKey.byteOffset + storeKeyHeadBytes);
+    const position = { lsn: Number(view.getBigUint64(0)) as Lsn, index: view.getUint32(8) };
+    const warning = { position, ...warningCodec.read(reader) };
+    if (warningSlot(warning) !== slot)
+      throw new DecodeError(`warning of slot ${warningSlot(warning)} filed under ${slot}`);
+    if (this.#ids.length === warningsMax) throw new DecodeError("more warnings than the limit");
+    this.#ids.push(this.entries.add(warning));
+  }
+
+  finishLoad(): void {
+    this.#ids.sort((left, right) => {
+      const [one, other] = [left, right].map((id) => (this.entries.item(id) as Warning).position);
+      return comparePositions(one as Position, other as Position);
+    });
+  }
+}
