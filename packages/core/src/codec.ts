@@ -169,8 +169,23 @@ function compile<Value>(fields: Fields<Value>): Omit<Codec<Value>, "bytesMin"> {
     write(writer, value) { ${names.map((name) => `fields[${name}].write(writer, value[${name}]);`).join(" ")} },
     read: (reader) => ({ ${names.map((name) => `${name}: fields[${name}].read(reader)`).join(", ")} }),
   };`;
-  // oxlint-disable-next-line typescript/no-implied-eval
-  return (new Function("fields", source) as (of: Fields<Value>) => Omit<Codec<Value>, "bytesMin">)(fields);
+  try {
+    // oxlint-disable-next-line typescript/no-implied-eval
+    return (new Function("fields", source) as (of: Fields<Value>) => Omit<Codec<Value>, "bytesMin">)(fields);
+  } catch (error) {
+    // An application that embeds Quipu may run with --disallow-code-generation-from-strings.
+    if (error instanceof EvalError) return interpret(fields);
+    throw error;
+  }
+}
+
+/** The same two functions as loops. */
+function interpret<Value>(fields: Fields<Value>): Omit<Codec<Value>, "bytesMin"> {
+  const codecs = Object.entries(fields) as [keyof Value, Codec<Value[keyof Value]>][];
+  return {
+    write: (writer, value) => codecs.forEach(([name, each]) => each.write(writer, value[name])),
+    read: (reader) => Object.fromEntries(codecs.map(([name, each]) => [name, each.read(reader)])) as Value,
+  };
 }
 
 /** Up to eight booleans in one byte. The first name is the lowest bit. */
