@@ -294,7 +294,11 @@ class Generator {
       const once = { type: "wrapper", words: this.#words(this.#named("q.once")), inner } as const;
       return [this.#onKey(), this.#random.chance(1, 2) ? once : inner, this.#onKey()];
     }).flat();
-    return this.#random.chance(1, 3) ? [this.#send([hold, ...requests])] : [this.#send([hold]), this.#send(requests)];
+    // A hold has another stored form if a transaction over shards opens it, so repeat it in both.
+    const inMulti = (): Request => ({ type: "multi", parts: [hold, this.#onKey()] });
+    const opening = this.#pick([[hold], [hold], [hold], [hold, inMulti()], [inMulti(), hold]]);
+    if (this.#random.chance(1, 3)) return [this.#send([...opening, ...requests])];
+    return [this.#send(opening), this.#send(requests)];
   }
 
   #steps(): readonly Step[] {

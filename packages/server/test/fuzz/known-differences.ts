@@ -118,6 +118,11 @@ const fromShards: readonly KnownDifference[] = [
   },
   {
     from: "shards",
+    subject: "Refused",
+    text: "The holds that one transaction over several shards opens, settles, releases or extends may have 1,024 counters together, not counting those in the slot of their hold's id.",
+  },
+  {
+    from: "shards",
     subject: "Other replies",
     text: "`DBSIZE`, `KEYS`, `SCAN`, `RANDOMKEY`, `Q.HOLDS`, `Q.LOCKS`, `Q.RULE LIST`, `FLUSHDB` and `FLUSHALL` ask each shard separately, also in a `MULTI`. So the reply is not one moment of the whole cluster.",
   },
@@ -135,7 +140,7 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
-    text: "Each shard counts the [steps](resp.md#steps) of its own part of a request. So a `MULTI` or `KEYS` that has too few steps on one shard may succeed on several.",
+    text: "Each shard counts the [steps](resp.md#steps) of its own part of a request. So a `MULTI` or `KEYS` that has too few steps on one shard may succeed on several. If the steps run out in the middle of a command whose keys are on several shards, the whole `MULTI` is refused.",
     changesState: true,
     matches: ({ request, expected, around }) =>
       fails(expected, /takes more than \d+ steps/) &&

@@ -48,10 +48,11 @@ export function revise(
       plan.probes === 0 || hasSameShares(operation, assumption.probed, probed, assumption.isOnOneShard === true);
     const refusal = isAsAssumed ? refusalOf(plan, own) : undefined;
     const isPartly = refusal !== undefined && isWholeOrNothing(plan);
-    // If the other operations were withheld, a full shard would have room for the refused one, so each attempt would
-    // reverse the finding of the last.
+    // If the other operations were withheld, the refused one would find the room or the steps that they have used. So
+    // each attempt would reverse the finding of the last.
     const isShardFull = isPartly && refusal.code === "OVERLOADED" && !isAtLimit;
-    if (refusal !== undefined && (flat.atomicity === "all" || isShardFull)) {
+    const isOutOfSteps = isPartly && refusal.code === "TOO_MANY_STEPS" && own[plan.probes]?.type !== "error";
+    if (refusal !== undefined && (flat.atomicity === "all" || isShardFull || isOutOfSteps)) {
       no ??= { ...refusal, type: "refused", place: from };
     }
     const withheld = isPartly ? own.slice(plan.probes).map((outcome) => outcome?.type !== "error") : [];

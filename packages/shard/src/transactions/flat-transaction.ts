@@ -90,11 +90,11 @@ export class Copier {
 
 /**
  * Flattens a command. The result has views of the command's keys and values. Throws INVALID_ARGUMENT if the command
- * cannot run over several shards, or names more than `keysMax` keys.
+ * cannot run over several shards, or exceeds one of the two limits.
  */
 export function flatten(
   command: Operation | TransactionCommand,
-  { keysMax }: Pick<CoordinatorLimits, "keysMax">,
+  { keysMax, holdPartsMax }: Pick<CoordinatorLimits, "keysMax" | "holdPartsMax">,
   assume: Assume = () => nothingAssumed,
 ): FlatTransaction {
   const isArray = command.type === "transaction";
@@ -106,6 +106,7 @@ export function flatten(
   const operations: Operation[] = [];
   const replies: ReplyPlan[] = [];
   let keys = isArray ? watches.length + conditions.length : 0;
+  let holdParts = 0;
   const commands = operationsOf(command).map((operation, index) => {
     if (!eachKey(operation, () => void keys++)) {
       throw refused("a transaction over several shards has no commands on whole databases (DBSIZE, KEYS, FLUSHALL, …)");
@@ -114,8 +115,12 @@ export function flatten(
     const probes = isProbed ? probesOf(operation) : [];
     const assumption = assume(index, operations.length, probes.length);
     const shares = sharesOf(operation, assumption.probed, assumption.isOnOneShard === true);
-    // The command does not name the counters of a hold.
-    if (isHoldCommand(operation)) keys += shares.operations.length;
+    if (isHoldCommand(operation) || operation.type === "hold") holdParts += shares.operations.length - 1;
+    if (holdParts > holdPartsMax) {
+      throw refused(
+        `the holds of a transaction over several shards have at most ${holdPartsMax} counters outside the slots of their ids; send fewer holds at once`,
+      );
+    }
     for (const probe of probes) operations.push(probe);
     for (const [at, each] of shares.operations.entries()) {
       operations.push(assumption.withheld[at] === true ? withhold(each) : each);

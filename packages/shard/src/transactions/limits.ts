@@ -6,6 +6,11 @@ export interface CoordinatorLimits {
    * complete.
    */
   readonly keysMax: number;
+  /**
+   * Parts of the holds that one transaction opens, settles, releases or extends. Each part is a stored entry, and costs
+   * several times as much as a key.
+   */
+  readonly holdPartsMax: number;
   /** Bytes of keys and values of one transaction, which the node keeps until it has answered. */
   readonly bytesMax: number;
   /** Transactions that the node coordinates at a time: about one second of its maximum load. */
@@ -38,6 +43,7 @@ export interface CoordinatorLimits {
 
 export const defaultCoordinatorLimits: CoordinatorLimits = {
   keysMax: 65_536,
+  holdPartsMax: 1_024,
   bytesMax: 16 * 1024 * 1024,
   inFlightMax: 16_384,
   inFlightBytesMax: 256 * 1024 * 1024,

@@ -48,7 +48,7 @@ test("commands on a whole database, and ones that are too large, are refused", (
     /no commands on whole databases/,
   );
   const keys = ["a", "b", "c"].map(bytes);
-  const small = { keysMax: 2 };
+  const small = { ...limits, keysMax: 2 };
   expect(() => flatten({ type: "getMany", database: 0, keys }, small)).toThrow(/at most 2 keys/);
   expect(() => new Copier(2).copy(keys)).toThrow(/at most 2 bytes/);
 });

@@ -1,6 +1,5 @@
 /** Opens a hold: takes amounts of one or more counters, all or nothing. */
 import { type Int64, int64FromBigInt, int64Max, int64Min } from "@quipu/core";
-import { keySlot } from "@quipu/routing";
 import { refusalOfAdd } from "../access/apply-run.ts";
 import { effectiveBound } from "../access/bounds.ts";
 import { refusalOfAmount } from "../access/hold-refusal.ts";
@@ -21,7 +20,7 @@ import {
 import { endIn } from "../tables/holds/hold-ends.ts";
 import type { State } from "../tables/state.ts";
 import type { Hold } from "./commands.ts";
-import { endedHold, findHold, goneCounter, mismatchedHold } from "./known-hold.ts";
+import { endedHold, findHold, goneCounter, mismatchedHold, spendOnHold } from "./known-hold.ts";
 
 /** Kind of the content hash of a request. */
 const fingerprintKind = 0x68; // h
@@ -79,9 +78,13 @@ function tryAmount(
  */
 function firstRefusal(state: State, operation: Hold): OutcomeValue | undefined {
   if (operation.amounts.length === 1) return undefined;
-  const inOrder = sharesOfHold(operation.key, operation.amounts).flatMap(({ amounts }) => amounts);
+  const inOrder = inOrderOfShares(operation.key, operation.amounts);
   const refusals = inOrder.map((amount) => tryAmount(state, operation, amount)).filter((tried) => "type" in tried);
   return refusals.find((refusal) => refusal.type === "error" && refusal.code !== "OVERLOADED") ?? refusals[0];
+}
+
+function inOrderOfShares<Each extends Amount>(id: Uint8Array, amounts: readonly Each[]): readonly Each[] {
+  return sharesOfHold(id, amounts).flatMap((share) => share.amounts);
 }
 
 /** The reply: the amount held of each counter. With UPTO it may be less than was asked for. */
@@ -95,7 +98,7 @@ function outcomeOf(amounts: readonly Amount[]): OutcomeValue {
  */
 function findWhole({ holds }: State, { database, spread }: Hold): number | undefined {
   const id = spread?.type === "part" ? holds.find(database, spread.primary) : -1;
-  return id >= 0 && holds.isPresent(id) && holds.isOpen(id) && holds.content(id).spread === null ? id : undefined;
+  return id >= 0 && holds.isWhole(id) ? id : undefined;
 }
 
 /**
@@ -106,10 +109,18 @@ function answerAgain(state: State, id: number, operation: Hold, fingerprint: Sha
   const { holds } = state;
   if (holds.state(id) !== holdOpen) return endedHold(state, id);
   if (!holds.isOf(id, fingerprint)) return mismatchedHold(holds.name(id));
+  spendOnHold(state, id);
   const held = heldFor(state, id, operation);
   if (held === undefined) return mismatchedHold(holds.name(id));
-  const gone = held.find(({ entry, amount }) => holds.isGone(entry, amount));
-  if (gone !== undefined) return goneCounter(holds.name(id), gone.amount.key);
+  const gone = new Set(held.filter(({ entry, amount }) => holds.isGone(entry, amount)).map(({ amount }) => amount));
+  if (gone.size > 0) {
+    // Name the counter that several shards would find first.
+    const inOrder = inOrderOfShares(
+      operation.key,
+      held.map(({ amount }) => amount),
+    );
+    return goneCounter(holds.name(id), (inOrder.find((amount) => gone.has(amount)) as HeldAmount).key);
+  }
   const outcome = outcomeOf(held.map(({ amount }) => amount));
   return state.takesOutcome(outcome) ? outcome : failure("VALUE_TOO_LARGE");
 }
@@ -126,8 +137,7 @@ function heldFor({ holds }: State, id: number, operation: Hold): readonly Held[]
   const own = amounts.map((amount) => ({ entry: id, amount }));
   const isShare = operation.spread !== null;
   if (isShare && spread === null) {
-    const slot = keySlot(operation.key);
-    return own.filter(({ amount }) => keySlot(amount.key) === slot);
+    return own.filter(({ amount }) => operation.amounts.some(({ key }) => compareBytes(key, amount.key) === 0));
   }
   if (isShare || spread?.type !== "primary") return own;
   const all: Held[] = [];

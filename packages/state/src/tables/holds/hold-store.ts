@@ -39,10 +39,11 @@ const fieldLow: number = ownerField;
 const fieldHigh: number = ownerField + 1;
 /** Double. */
 const fieldOpenedAtMs: number = ownerField + 2;
-/** The state of the hold and the flag for parts; 0 for a tombstone. */
+/** The state of the hold and, while it is open, the flags for shares; 0 for a tombstone. */
 const fieldState: number = ownerField + 4;
 const stateMask = 0xff;
 const partFlag = 0x100;
+const primaryFlag = 0x200;
 const entryWords = 6;
 /** The flag for an end with two times. It shares the first byte of a stored entry with the state. */
 const twoTimesFlag = 0x80;
@@ -142,6 +143,11 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return (this.#words.word(id, fieldState) & partFlag) !== 0;
   }
 
+  /** True if the hold is open and has all its amounts in this one entry. */
+  isWhole(id: number): boolean {
+    return this.#words.word(id, fieldState) === holdOpen;
+  }
+
   /** Yields the open parts that need an answer from their primary shard. */
   *overdueParts(): Generator<{ readonly name: KeyName; readonly primary: KeyName }, void> {
     for (const id of this.#overdueParts) {
@@ -212,13 +218,18 @@ export class HoldStore implements EndingTable, TrackedEntries {
   /** Adds an open hold, which takes its amounts. There must be none with this name, open or ended. */
   add(database: number, name: Uint8Array, hold: NewHold): void {
     const id = this.#insert(database, name, holdOpen, hold);
-    if (hold.spread?.type === "part") this.#words.setWord(id, fieldState, holdOpen | partFlag);
+    this.#flagShare(id, hold);
     this.#writer.reset();
     holdContentCodec.write(this.#writer, hold);
     this.#setContent(id, this.#writer.copy(), hold);
     this.summaries.set(id, hold);
     this.#ends.set(id, hold.end);
     this.take(id, hold.amounts);
+  }
+
+  #flagShare(id: number, { spread }: HoldContent): void {
+    if (spread === null) return;
+    this.#words.setWord(id, fieldState, holdOpen | (spread.type === "part" ? partFlag : primaryFlag));
   }
 
   #insert(
@@ -479,7 +490,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     const start = reader.position;
     const content = holdContentCodec.read(reader);
     this.summaries.set(id, content);
-    if (content.spread?.type === "part" && state === holdOpen) this.#words.setWord(id, fieldState, state | partFlag);
+    if (state === holdOpen) this.#flagShare(id, content);
     this.#setContent(id, reader.source.subarray(start, reader.position), content);
     return id;
   }

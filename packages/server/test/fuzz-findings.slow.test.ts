@@ -1,8 +1,10 @@
 /** Shrunk scenarios in which the fuzzer has found a bug. They run with all its checks. */
 import { expect, test } from "vitest";
+import { MemoryNode } from "./fuzz/memory-node.ts";
+import { shown } from "./fuzz/reply.ts";
 import { plain, type Request, type Step } from "./fuzz/request.ts";
 import { runScenario } from "./fuzz/run.ts";
-import { session } from "./fuzz/values.ts";
+import { session, startMs } from "./fuzz/values.ts";
 
 const sendRequests = (...requests: readonly Request[]): Step => ({ type: "send", client: "admin", requests });
 
@@ -39,6 +41,13 @@ test.each([
   {
     name: "a hold of missing keys that is repeated in a transaction over shards holds nothing more",
     steps: [send("Q.HOLD a 60000 ADD e 2 ADD a 1"), multi("Q.HOLD a 60000 ADD e 2 ADD a 1", "INCR b")],
+  },
+  {
+    name: "a repeated hold whose counters are gone names the same one, on one shard and on several",
+    steps: [
+      send("MSET a 3 e 5", "Q.HOLD a 60000 ADD e -2 ADD a -1", "FLUSHDB"),
+      multi("Q.HOLD a 60000 ADD e -2 ADD a -1", "INCR b"),
+    ],
   },
   {
     name: "a hold from a transaction over shards that is repeated alone gets its whole reply",
@@ -218,4 +227,40 @@ test.each([
 ])("$name", async ({ steps }) => {
   const failed = await runScenario({ shards: 4, isForRedis: false, steps }, { hasEnding: false });
   expect(failed?.failure).toBeUndefined();
+});
+
+/** Starts a node with four shards. Returns a function that sends lines to it, and resolves to the last reply. */
+async function fourShards(): Promise<(lines: readonly string[][]) => Promise<string>> {
+  const node = new MemoryNode({
+    shards: 4,
+    nowMs: startMs,
+    requestBytesMax: 300_000,
+    thrown: [],
+    failpoint: undefined,
+  });
+  await node.start();
+  return async (lines) => (await node.send("admin", lines))?.map(shown).at(-1) ?? "no reply";
+}
+
+test("a transaction over shards whose holds have too many parts is refused whole", async () => {
+  const lastReply = await fourShards();
+  const amounts = Array.from({ length: 128 }, (_, at) => ["ADD", `k${at}`, "1"]).flat();
+  const ids = Array.from({ length: 9 }, (_, at) => `hold${at}`);
+  const holds = ids.map((id) => ["Q.HOLD", id, "60000", ...amounts]);
+  for (const commands of [holds, ids.map((id) => ["Q.SETTLE", id])]) {
+    expect(await lastReply([["MULTI"], ["INCR", "b"], ...commands, ["EXEC"]])).toMatch(/at most 1024 counters/);
+    expect(await lastReply([["EXISTS", "b", "k1"]])).toBe("0");
+    await lastReply(holds);
+  }
+});
+
+test("a transaction whose steps run out between two parts of a command is refused, and not tried again", async () => {
+  const lastReply = await fourShards();
+  // Both slots are on the shard of `a`. Each repetition reads the whole hold, which costs steps because it is large.
+  const amounts = ["a", "e"].flatMap((tag) => ["ADD", `{${tag}}`.padEnd(40_000, "x"), "1"]);
+  const hold = ["Q.HOLD", "a", "60000", ...amounts];
+  await lastReply([hold]);
+  const burn = ["EVAL", "for i = 1, 995000 do end", "1", "a"];
+  expect(await lastReply([["MULTI"], burn, hold, ["INCR", "b"], ["EXEC"]])).toMatch(/^-ERR.*1000000 steps/);
+  expect(await lastReply([["EXISTS", "b"]])).toBe("0");
 });
