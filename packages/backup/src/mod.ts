@@ -10,7 +10,7 @@ export {
 export { type BackupKey, type BackupPlace, errorText, type OnRead } from "./common/context.ts";
 export { archivedShards, ArchiveFiles, plainFileNotes } from "./files/archive-files.ts";
 export { BackupFiles, BackupWriter, type ListedBackup, timeOf } from "./files/backup-files.ts";
-export { backupsOfCluster, type ClusterWish } from "./files/cluster-choice.ts";
+export { backupsOfCluster, type ClusterSelector } from "./files/cluster-choice.ts";
 export {
   clockDifferenceMsMax,
   dueInMs,
@@ -39,7 +39,7 @@ export type { FoundHistory } from "./history/key-search.ts";
 export { BaseBackup, type BaseBackupOptions } from "./node/base-backup.ts";
 export { NodeArchive, type NodeArchiveOptions } from "./node/node-archive.ts";
 export { RestorePointWatch } from "./node/restore-point.ts";
-export { type Chosen, RestoreChoice, type RestoreWish } from "./restore/restore-choice.ts";
+export { type Chosen, RestoreChoice, type RestoreSelector } from "./restore/restore-choice.ts";
 export { restoreBackup, type RestoreBackupOptions, type RestoreReport } from "./restore/restore.ts";
 export { lastSystemState, type RestoredMachine, restoreMachines, type Skipped } from "./restore/restored-machine.ts";
 export { createBackup } from "./source/create.ts";

@@ -4,7 +4,7 @@
  */
 import path from "node:path";
 import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { BackupFiles, createBackup, RestoreChoice, type RestoreWish } from "@quipu/backup";
+import { BackupFiles, createBackup, RestoreChoice, type RestoreSelector } from "@quipu/backup";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
@@ -72,8 +72,8 @@ function flipBit(file: string): void {
 }
 
 /** Resolves to the number of keys. */
-async function restore(wish: Omit<RestoreWish, "from"> = {}): Promise<number> {
-  const choice = new RestoreChoice(placeOf(from), { from, ...wish });
+async function restore(selector: Omit<RestoreSelector, "from"> = {}): Promise<number> {
+  const choice = new RestoreChoice(placeOf(from), { from, ...selector });
   return await choice.use(async ({ backup }) => {
     const data = path.join(root, "restored");
     rmSync(data, { recursive: true, force: true });

@@ -16,8 +16,8 @@ export {
   defaultAutoscaleSettings,
   type NodeLoad,
   usefulNodes,
-  type Wish,
-  wish,
+  type Recommendation,
+  recommend,
 } from "./autoscaler/autoscaler.ts";
 export { slotsPerDay } from "./autoscaler/day-shape.ts";
 export { type ClusterBootstrap, clusterMetadataDirectory, type ServiceOf } from "./backends/node-log.ts";

@@ -89,8 +89,8 @@ test("numbers that a later cluster has given out are not given out again, also a
     string,
     string,
   ];
-  const restoreTo = (data: string, wish: { at?: number; cluster?: string | undefined } = {}): Promise<string> =>
-    new RestoreChoice(placeOf(from), { from, ...wish }).use(async (chosen) => {
+  const restoreTo = (data: string, selector: { at?: number; cluster?: string | undefined } = {}): Promise<string> =>
+    new RestoreChoice(placeOf(from), { from, ...selector }).use(async (chosen) => {
       await restoreInto({ data, skip: 10 }, chosen.backup, chosen.later);
       return chosen.moment;
     });

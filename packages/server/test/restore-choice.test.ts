@@ -1,6 +1,13 @@
 /** Tests the choice of a restore among several backups, including those of several clusters or with wrong dates. */
 import path from "node:path";
-import { ArchiveFiles, BackupFiles, ChunkBuilder, PartWriter, RestoreChoice, type RestoreWish } from "@quipu/backup";
+import {
+  ArchiveFiles,
+  BackupFiles,
+  ChunkBuilder,
+  PartWriter,
+  RestoreChoice,
+  type RestoreSelector,
+} from "@quipu/backup";
 import { lsn } from "@quipu/core";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
@@ -51,8 +58,8 @@ const production: Incarnation = { cluster: "1", from: 0, until: 10 };
 const drill: Incarnation = { cluster: "2", from: 3, until: 4 };
 
 /** Resolves to the cluster and the moment. */
-function chosenFrom({ place }: Filled, wish: Omit<RestoreWish, "from"> = {}): Promise<string> {
-  const choice = new RestoreChoice(place, { from: "/backups", ...wish });
+function chosenFrom({ place }: Filled, selector: Omit<RestoreSelector, "from"> = {}): Promise<string> {
+  const choice = new RestoreChoice(place, { from: "/backups", ...selector });
   return choice.use(({ backup, moment }) => Promise.resolve(`${backup.description.cluster} ${moment}`));
 }
 

@@ -10,7 +10,7 @@ import { archivedShards, ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type Catalog, type ListedBackup, momentOf } from "./backup-files.ts";
 import { clockDifferenceMsMax, inLogTime } from "./retention.ts";
 
-export interface ClusterWish {
+export interface ClusterSelector {
   /** The directory or bucket, as the operator wrote it. */
   readonly from: string;
   /** The id of the cluster, if the operator named one. */
@@ -25,7 +25,7 @@ export interface ClusterWish {
 export async function backupsOfCluster(
   place: BackupPlace,
   catalog: Catalog,
-  { from, cluster }: ClusterWish,
+  { from, cluster }: ClusterSelector,
 ): Promise<readonly ListedBackup[]> {
   const named = cluster === undefined ? undefined : catalog.clusters.get(cluster);
   if (named !== undefined) return ofOneHistory(named, from, place.clock.wallMs());

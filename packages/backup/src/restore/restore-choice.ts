@@ -6,10 +6,10 @@ import { QuipuError } from "@quipu/core";
 import { type BackupPlace, timeText } from "../common/context.ts";
 import { ArchiveFiles, plainFileNotes } from "../files/archive-files.ts";
 import { BackupFiles, type Catalog, isUnreadable, type ListedBackup, momentOf, timeOf } from "../files/backup-files.ts";
-import { backupsOfCluster, type ClusterWish } from "../files/cluster-choice.ts";
+import { backupsOfCluster, type ClusterSelector } from "../files/cluster-choice.ts";
 import type { LaterBackup, StoredBackup } from "../format/backup.ts";
 
-export interface RestoreWish extends ClusterWish {
+export interface RestoreSelector extends ClusterSelector {
   /** The id of the backup. Without `at`, only this backup is restored, without the archive. */
   readonly backup?: string;
   /** The moment to restore, in ms since the epoch. */
@@ -39,17 +39,17 @@ type Choice = Omit<Chosen, "later" | "successors"> & { readonly hasArchive: bool
 export class RestoreChoice {
   readonly #place: BackupPlace;
   readonly #files: BackupFiles;
-  readonly #wish: RestoreWish;
+  readonly #selector: RestoreSelector;
   /** Backups whose parts turned out to be damaged, by their ids. */
   readonly #damaged = new Map<string, QuipuError>();
   /** Later backups that could not be searched for issued numbers, by id. */
   readonly #unread = new Map<string, QuipuError>();
   readonly #archives = new Map<string, ArchiveFiles>();
 
-  constructor(place: BackupPlace, wish: RestoreWish) {
+  constructor(place: BackupPlace, selector: RestoreSelector) {
     this.#place = place;
     this.#files = new BackupFiles(place);
-    this.#wish = wish;
+    this.#selector = selector;
   }
 
   /** Calls `action` with the data to restore, and calls it again after each damage that another choice can avoid. */
@@ -66,7 +66,7 @@ export class RestoreChoice {
         return await action({ id, moment, backup, later, successors, notes });
       } catch (error) {
         if (isUnreadable(error) && this.#damageCount > damageCount) continue;
-        if (!isDamage(error) || this.#wish.backup !== undefined) throw error;
+        if (!isDamage(error) || this.#selector.backup !== undefined) throw error;
         this.#damaged.set(id, error);
       }
     }
@@ -79,7 +79,7 @@ export class RestoreChoice {
 
   /** Returns the backups from which the restore may start, oldest first. */
   async #candidates(catalog: Catalog): Promise<readonly ListedBackup[]> {
-    const { backup: id, cluster, at, ignoreCluster = [], from } = this.#wish;
+    const { backup: id, cluster, at, ignoreCluster = [], from } = this.#selector;
     const unknown = ignoreCluster.find((each) => !catalog.clusters.has(each));
     if (unknown !== undefined) {
       throw new QuipuError(
@@ -96,7 +96,7 @@ export class RestoreChoice {
     // The operator has forgotten the key. The backups that are readable without it may belong to another cluster.
     const encrypted = [...catalog.unreadable.values()].find(({ code }) => code === "INVALID_CONFIGURATION");
     if (this.#place.key === undefined && encrypted !== undefined && (cluster ?? at) === undefined) throw encrypted;
-    return await backupsOfCluster(this.#place, catalog, this.#wish);
+    return await backupsOfCluster(this.#place, catalog, this.#selector);
   }
 
   /** The number of damaged files that a restore can do without. */
@@ -117,7 +117,7 @@ export class RestoreChoice {
     const later: LaterBackup[] = [];
     const successors: LaterBackup[] = [];
     for (const [each, backups] of clusters) {
-      if (each !== cluster && this.#wish.ignoreCluster?.includes(each) === true) continue;
+      if (each !== cluster && this.#selector.ignoreCluster?.includes(each) === true) continue;
       const since = each === cluster ? backups.slice(backups.findIndex((other) => other.id === id)) : backups;
       const newest = since.findLast((other) => !this.#unread.has(other.id) && !this.#damaged.has(other.id));
       if (newest === undefined) continue;
@@ -136,7 +136,7 @@ export class RestoreChoice {
   }
 
   #numberNotes({ unreadable }: Catalog, backup: StoredBackup): readonly string[] {
-    const isNamed = (this.#wish.at ?? this.#wish.backup) !== undefined;
+    const isNamed = (this.#selector.at ?? this.#selector.backup) !== undefined;
     // If no moment or backup was named, these are reported as not used. The dates in ids have whole seconds.
     const hidden = [...unreadable].filter(([id]) => isNamed && timeOf(id) + 1_000 > backup.description.cutMs);
     return [...hidden, ...this.#unread].map(
@@ -159,7 +159,7 @@ export class RestoreChoice {
 
   /** Chooses the newest undamaged backup before the moment, with the archive up to that moment. */
   async #choose(backups: readonly ListedBackup[], catalog: Catalog): Promise<Choice> {
-    const { from, at, backup: given } = this.#wish;
+    const { from, at, backup: given } = this.#selector;
     if (given !== undefined && at === undefined) return this.#alone(given, await this.#files.open(given), []);
     const newest = backups.findLast(
       ({ id, description }) => !this.#damaged.has(id) && description.cutMs <= (at ?? Infinity),
@@ -174,7 +174,7 @@ export class RestoreChoice {
   }
 
   async #withArchive(id: string, backup: OpenedBackup, { clusters, unreadable }: Catalog): Promise<Choice> {
-    const { from, at } = this.#wish;
+    const { from, at } = this.#selector;
     const cuts = new Map(clusters.get(backup.description.cluster)?.map((each) => [each.id, each.description.cutMs]));
     const { later, problems } = await this.#archiveOf(backup).since(backup, at ?? Infinity);
     const latestMs = later?.description.cutMs;

@@ -9,7 +9,7 @@ import {
   type BackupSource,
   type BackupWriter,
   clockDifferenceMsMax,
-  type ClusterWish,
+  type ClusterSelector,
   createBackup,
   type ListedBackup,
   plainFileNotes,
@@ -149,7 +149,7 @@ function summaryOfUnreadable([id, { message }]: readonly [string, QuipuError]): 
   return { id, createdAt, cluster: null, restoredFrom: null, shards: null, bytes: null, problem: message };
 }
 
-interface RemoveOptions extends Omit<PlaceOptions, "output">, ClusterWish {
+interface RemoveOptions extends Omit<PlaceOptions, "output">, ClusterSelector {
   readonly yes?: boolean;
 }
 
@@ -181,7 +181,7 @@ export async function runRemove(
   process.stdout.write(`Removed ${what}.\n`);
 }
 
-export async function runVerify(given: string | undefined, options: PlaceOptions & ClusterWish): Promise<void> {
+export async function runVerify(given: string | undefined, options: PlaceOptions & ClusterSelector): Promise<void> {
   const { from, keyFile, output } = options;
   const progress = new ReadProgress();
   const place = { ...(await openPlace(from, keyFile)), onRead: progress.onRead };
@@ -264,9 +264,9 @@ async function loaded(files: BackupFiles, id: string, backup: StoredBackup, prog
 }
 
 /** Returns the id of the newest backup. Rejects if an unreadable backup may be the newest. */
-async function newestOf(place: BackupPlace, wish: ClusterWish): Promise<string> {
+async function newestOf(place: BackupPlace, selector: ClusterSelector): Promise<string> {
   const catalog = await new BackupFiles(place).catalog();
-  const newest = (await backupsOfCluster(place, catalog, wish)).at(-1) as ListedBackup;
+  const newest = (await backupsOfCluster(place, catalog, selector)).at(-1) as ListedBackup;
   for (const [id, error] of catalog.unreadable) {
     if (timeOf(id) + 1_000 > Math.min(timeOf(newest.id), newest.description.cutMs)) throw error;
   }

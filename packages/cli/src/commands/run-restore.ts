@@ -6,7 +6,7 @@ import {
   lastSystemState,
   RestoreChoice,
   type RestoreReport,
-  type RestoreWish,
+  type RestoreSelector,
   type Skipped,
 } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
@@ -23,7 +23,7 @@ import { printResult } from "./output.ts";
 import { userNotes } from "./restored-users.ts";
 import { countOf, type PlaceOptions } from "./run-backup.ts";
 
-interface RestoreOptions extends PlaceOptions, RestoreWish {
+interface RestoreOptions extends PlaceOptions, RestoreSelector {
   readonly data: string;
   readonly skip: number;
   readonly shards?: number;

@@ -28,7 +28,7 @@ export function usefulNodes(shards: number, replicas: number): number {
   return replicas * Math.max(1, shards - 1);
 }
 
-/** The state that the autoscaler keeps between calls of {@link wish}. */
+/** The state that the autoscaler keeps between calls of {@link recommend}. */
 export interface AutoscaleMemory {
   readonly wanted: number;
   /** The demand in nodes, smoothed over a few minutes. */
@@ -42,7 +42,7 @@ export interface AutoscaleMemory {
 }
 
 /** The autoscaler's recommendation: the number of nodes (`wanted`), the reason, and the state for the next call. */
-export interface Wish extends AutoscaleMemory {
+export interface Recommendation extends AutoscaleMemory {
   readonly reason: string;
 }
 
@@ -96,13 +96,13 @@ interface Need {
  * Returns the number of nodes that the cluster should have, the reason, and the state for the next call. Call it a few
  * times a minute.
  */
-export function wish(
+export function recommend(
   memory: AutoscaleMemory | undefined,
   nowMs: number,
   nodes: readonly NodeLoad[],
   limits: AutoscaleLimits,
   settings: AutoscaleSettings = defaultAutoscaleSettings,
-): Wish {
+): Recommendation {
   const busy = nodes.reduce((sum, { busyShare }) => sum + busyShare, 0) / settings.busyShareAim;
   const demand = smooth(memory, nowMs, busy, settings.calmMs * steadyShare);
   const shape = learn(memory?.shape ?? noShape, nowMs, demand);

@@ -25,7 +25,7 @@ export function planCluster(picture: ClusterPicture, settings: PlannerSettings =
     return { steps: [], remarks: [`nothing is moved, because ${text}: the others may have lost their network only`] };
   }
   const draft = new Draft(picture, settings);
-  remarkWishes(draft, picture.replicas);
+  remarkUnmetSettings(draft, picture.replicas);
   repairReplicas(draft);
   planSplit(draft);
   spreadReplicas(draft);
@@ -34,7 +34,7 @@ export function planCluster(picture: ClusterPicture, settings: PlannerSettings =
 }
 
 /** Adds remarks for operators about settings that the cluster cannot meet, and what the planner does instead. */
-function remarkWishes(draft: Draft, replicas: number): void {
+function remarkUnmetSettings(draft: Draft, replicas: number): void {
   const { nodes, remarks } = draft;
   if (replicas > nodes.length && nodes.length > 1) {
     remarks.push(

@@ -6,9 +6,9 @@
 import type { Clock, Logger } from "@quipu/core";
 import { Controller, type ControllerContext, type RequestHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
-import { defaultAutoscaleSettings, type Wish, wish } from "../autoscaler/autoscaler.ts";
+import { defaultAutoscaleSettings, type Recommendation, recommend } from "../autoscaler/autoscaler.ts";
 import type { NodeReport } from "../peers/node-report.ts";
-import { type AutoscaleOrder, changePlanning, planningOf } from "../registry/planning-entry.ts";
+import { type AutoscalePolicy, changePlanning, planningOf } from "../registry/planning-entry.ts";
 
 export interface AutoscaleControllerOptions extends ControllerContext {
   readonly handler: () => RequestHandler;
@@ -31,8 +31,8 @@ export class AutoscaleController {
   readonly #options: AutoscaleControllerOptions;
   readonly #loop: Controller;
   /** The latest result of the autoscaler. While it is undefined, the stored result applies. */
-  #wish: Wish | undefined;
-  #order = "";
+  #recommendation: Recommendation | undefined;
+  #storedPolicy = "";
   #storedMs = 0;
   #passesInCharge = 0;
 
@@ -46,8 +46,8 @@ export class AutoscaleController {
   }
 
   /** The wanted number of nodes as of the last pass. Undefined on nodes that do not lead the cluster. */
-  get wish(): Pick<Wish, "wanted" | "reason"> | undefined {
-    return this.#wish && { wanted: this.#wish.wanted, reason: this.#wish.reason };
+  get recommendation(): Pick<Recommendation, "wanted" | "reason"> | undefined {
+    return this.#recommendation && { wanted: this.#recommendation.wanted, reason: this.#recommendation.reason };
   }
 
   close(): Promise<void> {
@@ -56,39 +56,39 @@ export class AutoscaleController {
 
   async #reconcile(): Promise<void> {
     const { machine, isInCharge, reports, clock, log } = this.#options;
-    const order = isInCharge() ? planningOf(machine()).autoscale : null;
-    this.#passesInCharge = order === null ? 0 : this.#passesInCharge + 1;
-    if (order === null) this.#wish = undefined;
-    if (order === null || this.#passesInCharge < listenPasses) return;
+    const policy = isInCharge() ? planningOf(machine()).autoscale : null;
+    this.#passesInCharge = policy === null ? 0 : this.#passesInCharge + 1;
+    if (policy === null) this.#recommendation = undefined;
+    if (policy === null || this.#passesInCharge < listenPasses) return;
     const nodes = [...reports().values()].flatMap(({ work }) => {
       if (work === undefined) return [];
       const { busyPercent, memoryMebibytes, memoryMebibytesMax } = work;
       return [{ busyShare: busyPercent / 100, memoryShare: memoryMebibytes / memoryMebibytesMax }];
     });
     const nowMs = clock.wallMs();
-    const before = this.#wish ?? order.wish ?? undefined;
-    const limits = { min: order.min, max: order.max, useful: this.#options.usefulNodes() };
-    const next = wish(before, nowMs, nodes, limits, { ...defaultAutoscaleSettings, calmMs: order.calmMs });
-    this.#wish = next;
-    const text = orderText(order);
-    const isNew = next.wanted !== order.wish?.wanted || text !== this.#order;
+    const before = this.#recommendation ?? policy.wish ?? undefined;
+    const limits = { min: policy.min, max: policy.max, useful: this.#options.usefulNodes() };
+    const next = recommend(before, nowMs, nodes, limits, { ...defaultAutoscaleSettings, calmMs: policy.calmMs });
+    this.#recommendation = next;
+    const text = policyText(policy);
+    const isNew = next.wanted !== policy.wish?.wanted || text !== this.#storedPolicy;
     if (!isNew && Math.abs(nowMs - this.#storedMs) < storeMs) return;
     if (isNew) log.info({ wanted: next.wanted, reason: next.reason }, "the autoscaler");
     await this.#store(next, text, nowMs).catch((error: unknown) => this.#loop.failed(error));
   }
 
-  async #store(next: Wish, order: string, nowMs: number): Promise<void> {
+  async #store(next: Recommendation, policy: string, nowMs: number): Promise<void> {
     await changePlanning(this.#options.handler(), (present) => {
       const { autoscale } = present;
       // An operator may have changed the autoscaler's limits meanwhile.
-      if (autoscale === null || orderText(autoscale) !== order) return present;
+      if (autoscale === null || policyText(autoscale) !== policy) return present;
       return { ...present, autoscale: { ...autoscale, wish: next } };
     });
-    this.#order = order;
+    this.#storedPolicy = policy;
     this.#storedMs = nowMs;
   }
 }
 
-function orderText({ min, max, calmMs }: AutoscaleOrder): string {
+function policyText({ min, max, calmMs }: AutoscalePolicy): string {
   return `${min} ${max} ${calmMs}`;
 }

@@ -102,7 +102,7 @@ export class ClusterPlanning {
         ({ shard, slot, share }) => [shard, slot, Math.round(100 * share)] as const,
       ),
       remarks: cutRemarks(this.#driver?.remarks ?? []),
-      wish: this.#autoscaler.wish,
+      wish: this.#autoscaler.recommendation,
     };
   }
 

@@ -7,11 +7,11 @@ import { clusterNodesMax, namePattern } from "@quipu/core";
 import type { RequestHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import { z } from "zod";
-import type { Wish } from "../autoscaler/autoscaler.ts";
+import type { Recommendation } from "../autoscaler/autoscaler.ts";
 import { slotsPerDay } from "../autoscaler/day-shape.ts";
 import { SystemEntry } from "./system-entry.ts";
 
-export interface AutoscaleOrder {
+export interface AutoscalePolicy {
   readonly min: number;
   readonly max: number;
   /** The time for which fewer nodes must suffice before the autoscaler gives one up. */
@@ -21,7 +21,7 @@ export interface AutoscaleOrder {
 export interface Planning {
   readonly isPaused: boolean;
   /** The limits and the state of the autoscaler, or null if autoscaling is off. */
-  readonly autoscale: (AutoscaleOrder & { readonly wish: Wish | null }) | null;
+  readonly autoscale: (AutoscalePolicy & { readonly wish: Recommendation | null }) | null;
   /** The machines that a provider still has to take back. Absent if there are none. */
   readonly machines?: readonly LeftMachine[] | undefined;
   /** The order for a machine whose node may not have joined yet. Absent if no machine was ordered. */
@@ -48,7 +48,7 @@ export interface OpenOrder {
 export const noPlanning: Planning = { isPaused: false, autoscale: null };
 
 const nodes = z.number().int().min(1).max(clusterNodesMax);
-const wishSchema: z.ZodType<Wish> = z.object({
+const recommendationSchema: z.ZodType<Recommendation> = z.object({
   wanted: nodes,
   reason: z.string(),
   demand: z.number(),
@@ -68,7 +68,7 @@ export const leftMachineSchema: z.ZodType<LeftMachine, LeftMachine> = z.object({
 
 const planningSchema: z.ZodType<Planning> = z.object({
   isPaused: z.boolean(),
-  autoscale: z.object({ min: nodes, max: nodes, calmMs: z.number(), wish: wishSchema.nullable() }).nullable(),
+  autoscale: z.object({ min: nodes, max: nodes, calmMs: z.number(), wish: recommendationSchema.nullable() }).nullable(),
   machines: z.array(leftMachineSchema).max(clusterNodesMax).optional(),
   order: z.object({ id: z.string(), nextNode: z.number(), untilMs: z.number() }).optional(),
 });

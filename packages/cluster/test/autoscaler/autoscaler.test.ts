@@ -1,6 +1,12 @@
 /** The number of nodes that the autoscaler wants, and the reasons that it gives. */
 import { describe, expect, test } from "vitest";
-import { type AutoscaleMemory, type NodeLoad, usefulNodes, wish, type Wish } from "../../src/autoscaler/autoscaler.ts";
+import {
+  type AutoscaleMemory,
+  type NodeLoad,
+  usefulNodes,
+  recommend,
+  type Recommendation,
+} from "../../src/autoscaler/autoscaler.ts";
 import { expectedUntil, learn, noShape, slotsPerDay } from "../../src/autoscaler/day-shape.ts";
 
 const minuteMs = 60_000;
@@ -10,29 +16,34 @@ const nodes = (count: number, busyShare: number, memoryShare: number = 0): reado
   Array.from({ length: count }, () => ({ busyShare, memoryShare }));
 
 /** Runs the autoscaler with a constant load for some minutes. */
-function after(minutes: number, memory: AutoscaleMemory | undefined, load: readonly NodeLoad[], fromMs = 0): Wish {
-  let last = wish(memory, fromMs, load, limits);
-  for (let minute = 1; minute <= minutes; minute++) last = wish(last, fromMs + minute * minuteMs, load, limits);
+function after(
+  minutes: number,
+  memory: AutoscaleMemory | undefined,
+  load: readonly NodeLoad[],
+  fromMs = 0,
+): Recommendation {
+  let last = recommend(memory, fromMs, load, limits);
+  for (let minute = 1; minute <= minutes; minute++) last = recommend(last, fromMs + minute * minuteMs, load, limits);
   return last;
 }
 
 describe("more nodes", () => {
   test("are wanted at once if the present ones are too busy", () => {
-    expect(wish(undefined, 0, nodes(3, 0.9), limits)).toMatchObject({
+    expect(recommend(undefined, 0, nodes(3, 0.9), limits)).toMatchObject({
       wanted: 5,
       reason: "the nodes are busy for 90 % of their time, and 60 % is the aim",
     });
   });
 
   test("are wanted if the memory fills up", () => {
-    expect(wish(undefined, 0, nodes(3, 0.1, 0.9), limits)).toMatchObject({
+    expect(recommend(undefined, 0, nodes(3, 0.1, 0.9), limits)).toMatchObject({
       wanted: 4,
       reason: "the nodes are to fill 70 % of their memory at most",
     });
   });
 
   test("are not wanted beyond the limit, and it says so", () => {
-    const { wanted, reason } = wish(undefined, 0, nodes(9, 0.9), limits);
+    const { wanted, reason } = recommend(undefined, 0, nodes(9, 0.9), limits);
     expect(wanted).toBe(9);
     expect(reason).toMatch(/; that takes 14 nodes, but 9 are the most allowed$/);
   });
@@ -44,10 +55,10 @@ describe("more nodes", () => {
     { shards: 12, load: { busyShare: 0.65, memoryShare: 0.1 }, most: 9 },
   ])("are not wanted if $shards shards give more than $most nothing to do", ({ shards, load, most }) => {
     const useful = { ...limits, useful: usefulNodes(shards, 3) };
-    let last: Wish | undefined;
+    let last: Recommendation | undefined;
     // The worst case: each node has as much to do as before, however many there are.
     for (let minute = 0; minute < 120; minute++) {
-      last = wish(
+      last = recommend(
         last,
         minute * minuteMs,
         Array.from({ length: last?.wanted ?? 3 }, () => load),
@@ -62,9 +73,9 @@ describe("more nodes", () => {
     const load = nodes(6, 0.2, 0.75);
     const before = after(0, undefined, load);
     const wanted = (minutes: number, min: number): number => {
-      let last: Wish = before;
+      let last: Recommendation = before;
       for (let minute = 1; minute <= minutes; minute++) {
-        last = wish(last, minute * minuteMs, load, { min, max: 9, useful: 3 });
+        last = recommend(last, minute * minuteMs, load, { min, max: 9, useful: 3 });
       }
       return last.wanted;
     };
@@ -110,9 +121,10 @@ describe("the shape of the day", () => {
   });
 
   test("makes the autoscaler want nodes before the load is there, and it says why", () => {
-    let memory: Wish | undefined;
+    let memory: Recommendation | undefined;
     const load = (nowMs: number): readonly NodeLoad[] => [{ busyShare: 0.6 * demandAt(nowMs), memoryShare: 0 }];
-    for (let nowMs = 0; nowMs < 3.32 * dayMs; nowMs += 5 * minuteMs) memory = wish(memory, nowMs, load(nowMs), limits);
+    for (let nowMs = 0; nowMs < 3.32 * dayMs; nowMs += 5 * minuteMs)
+      memory = recommend(memory, nowMs, load(nowMs), limits);
     expect(memory?.wanted).toBeGreaterThanOrEqual(5);
     expect(memory?.reason).toBe("at this time of day the load usually rises within 30 minutes");
   });

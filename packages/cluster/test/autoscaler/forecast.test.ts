@@ -5,7 +5,7 @@
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { describe, expect, test } from "vitest";
-import { type AutoscaleMemory, defaultAutoscaleSettings, wish } from "../../src/autoscaler/autoscaler.ts";
+import { type AutoscaleMemory, defaultAutoscaleSettings, recommend } from "../../src/autoscaler/autoscaler.ts";
 
 const stepMs = 600_000;
 const stepsPerDay = 144;
@@ -36,7 +36,7 @@ function live(series: readonly number[], peak: number, usesForecast: boolean): D
   for (const [step, load] of series.entries()) {
     smooth = (smooth + load) / 2;
     const busyShare = (smooth / busiest) * peak * settings.busyShareAim;
-    memory = wish(memory, step * stepMs, [{ busyShare, memoryShare: 0 }], { min: minNodes, max: 100 }, settings);
+    memory = recommend(memory, step * stepMs, [{ busyShare, memoryShare: 0 }], { min: minNodes, max: 100 }, settings);
     wanted.push(memory.wanted);
   }
   const steps = series.map((_, step) => step).slice(learningDays * stepsPerDay);
