@@ -60,7 +60,7 @@ export {
   type KnownNode,
   nodesToldMax,
   type Proposal,
-  type Standing,
+  type BootstrapState,
 } from "./metadata/bootstrap-messages.ts";
 export { isClusterEngine } from "./metadata/group-numbers.ts";
 export { type ClusterIdentity, IdentityRegister, newGeneration, type RecoveredShards } from "./metadata/identity.ts";

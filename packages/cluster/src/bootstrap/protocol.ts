@@ -20,7 +20,7 @@ import {
   isSameNames,
   parseBootstrapMessage,
   type Proposal,
-  type Standing,
+  type BootstrapState,
 } from "../metadata/bootstrap-messages.ts";
 import type { DirectoryKind } from "./directory.ts";
 import type { BootstrapRegister } from "./register.ts";
@@ -41,7 +41,7 @@ export interface BootstrapProtocolOptions {
 }
 
 interface Heard {
-  readonly standing: Standing;
+  readonly standing: BootstrapState;
   readonly names: readonly string[];
   readonly round: number;
 }
@@ -106,7 +106,7 @@ export class BootstrapProtocol {
     switch (message.type) {
       case "ask": {
         const { link } = this.#options;
-        const standing = this.#standingFor(from);
+        const standing = this.#stateFor(from);
         link.send(from, { type: "answer", question: message.question, standing, names: link.names });
         return;
       }
@@ -158,7 +158,7 @@ export class BootstrapProtocol {
     return this.#options.register.present;
   }
 
-  #standingFor(name: string): Standing {
+  #stateFor(name: string): BootstrapState {
     const result = this.#result;
     if (result?.type === "initialMember") {
       const place = result.proposal.names.indexOf(name);
@@ -189,7 +189,7 @@ export class BootstrapProtocol {
   // A cluster exists
 
   #follow(
-    members: readonly (Extract<Standing, { state: "member" }> & { readonly name: string })[],
+    members: readonly (Extract<BootstrapState, { state: "member" }> & { readonly name: string })[],
     isTick: boolean,
   ): void {
     const [first] = members;
@@ -318,7 +318,7 @@ export class BootstrapProtocol {
   }
 }
 
-function acceptedBy(standing: Standing | undefined): Pick<Proposal, "cluster" | "coordinator"> | undefined {
+function acceptedBy(standing: BootstrapState | undefined): Pick<Proposal, "cluster" | "coordinator"> | undefined {
   return standing?.state === "bootstrap" ? standing : undefined;
 }
 

@@ -38,8 +38,8 @@ const checkIntervalMs = 1_000;
  * The time for which a member must be healthy before it gets a leadership. It outlasts an election, and a process that
  * keeps restarting.
  */
-const wellMs = 5_000;
-const wellMsMax = 60_000;
+const healthyMs = 5_000;
+const healthyMsMax = 60_000;
 /** A backoff is reset after this long without a failure of the member or a transfer of the shard. */
 const forgivenMs = 300_000;
 /**
@@ -73,7 +73,7 @@ function orderOf(shard: number, voters: readonly MemberId[], placement: Placemen
 }
 
 interface Health {
-  isWell: boolean;
+  isHealthy: boolean;
   sinceMs: number;
   /** The time for which the member must be healthy before it gets a leadership. */
   neededMs: number;
@@ -139,7 +139,7 @@ export class LeaderSpread {
     const keepsUp = (member: MemberId): boolean =>
       progress.some((each) => each.member === member && each.state === "replicate" && committed - each.match <= lagMax);
     const isAble = (member: MemberId): boolean =>
-      member === self ? !this.#isApart(self) : this.#isWell(member) && keepsUp(member);
+      member === self ? !this.#isApart(self) : this.#isHealthy(member) && keepsUp(member);
     const mayLead = (member: MemberId): boolean => isAble(member) && !this.#options.isDraining(nodeOf(member));
     const placement = this.#options.placementOf(shard);
     const members = placement === undefined ? cluster.voters : membersOf(cluster);
@@ -158,7 +158,7 @@ export class LeaderSpread {
     const last = this.#given.get(shard);
     const sinceMs = last === undefined ? Number.POSITIVE_INFINITY : nowMs - last.atMs;
     if (last !== undefined && sinceMs < last.restMs) return false;
-    const restMs = last === undefined || sinceMs >= forgivenMs ? wellMs : Math.min(2 * last.restMs, wellMsMax);
+    const restMs = last === undefined || sinceMs >= forgivenMs ? healthyMs : Math.min(2 * last.restMs, healthyMsMax);
     this.#given.set(shard, { atMs: nowMs, restMs });
     return true;
   }
@@ -174,19 +174,19 @@ export class LeaderSpread {
     const peers = new Set(hub.peers().filter((member) => !this.#isApart(member)));
     const nowMs = this.#options.clock.monotonicMs();
     for (const [member, health] of this.#health) {
-      const isWell = peers.delete(member);
-      if (health.isWell === isWell) continue;
-      if (!isWell) {
+      const isHealthy = peers.delete(member);
+      if (health.isHealthy === isHealthy) continue;
+      if (!isHealthy) {
         const wasLong = nowMs - health.sinceMs >= forgivenMs;
-        health.neededMs = wasLong ? wellMs : Math.min(2 * health.neededMs, wellMsMax);
+        health.neededMs = wasLong ? healthyMs : Math.min(2 * health.neededMs, healthyMsMax);
       }
-      health.isWell = isWell;
+      health.isHealthy = isHealthy;
       health.sinceMs = nowMs;
     }
-    for (const member of peers) this.#health.set(member, { isWell: true, sinceMs: nowMs, neededMs: wellMs });
+    for (const member of peers) this.#health.set(member, { isHealthy: true, sinceMs: nowMs, neededMs: healthyMs });
     // Forget members that have been down this long. They usually belong to a disk that was replaced.
-    for (const [member, { isWell, sinceMs }] of this.#health) {
-      if (!isWell && nowMs - sinceMs >= forgivenMs) this.#health.delete(member);
+    for (const [member, { isHealthy, sinceMs }] of this.#health) {
+      if (!isHealthy && nowMs - sinceMs >= forgivenMs) this.#health.delete(member);
     }
   }
 
@@ -198,9 +198,9 @@ export class LeaderSpread {
     return this.#apart.has(member) && this.#apartBefore.has(member);
   }
 
-  #isWell(member: MemberId): boolean {
+  #isHealthy(member: MemberId): boolean {
     const health = this.#health.get(member);
-    if (health?.isWell !== true) return false;
+    if (health?.isHealthy !== true) return false;
     return this.#options.clock.monotonicMs() - health.sinceMs >= health.neededMs;
   }
 }

@@ -26,7 +26,7 @@ export interface Proposal {
 }
 
 /** A node's state with respect to bootstrap, as it reports it to others. */
-export type Standing =
+export type BootstrapState =
   | { readonly state: "empty" }
   /**
    * The node's directory belonged to a cluster and has lost its identity. Only an existing cluster can take it back.
@@ -86,7 +86,7 @@ export type BootstrapMessage =
   | {
       readonly type: "answer";
       readonly question: number;
-      readonly standing: Standing;
+      readonly standing: BootstrapState;
       readonly names: readonly string[];
     }
   /**
@@ -139,7 +139,7 @@ export function parseBootstrapMessage(value: unknown): BootstrapMessage | undefi
     case "ask":
       return isCount(question) ? { type, question } : undefined;
     case "answer": {
-      const standing = parseStanding(value["standing"]);
+      const standing = parseBootstrapState(value["standing"]);
       if (standing === undefined || !isCount(question) || !isNames(names)) return undefined;
       return { type, question, standing, names };
     }
@@ -226,7 +226,7 @@ export function parseProposal(value: unknown): Proposal | undefined {
   return names.includes(coordinator) ? { cluster, coordinator, names } : undefined;
 }
 
-function parseStanding(value: unknown): Standing | undefined {
+function parseBootstrapState(value: unknown): BootstrapState | undefined {
   if (!isObject(value)) return undefined;
   const { state, cluster, coordinator, number } = value;
   switch (state) {

@@ -39,13 +39,13 @@ export interface Plan {
 }
 
 /**
- * A node's availability for planning. `well`: healthy. `new`: alive, but not long enough to be given work. `away`:
+ * A node's availability for planning. `healthy`: may be given work. `new`: alive, but not long enough to be given work. `away`:
  * down, but expected back. `lost`: not expected back.
  */
-export type Standing = "well" | "new" | "draining" | "away" | "lost";
+export type Availability = "healthy" | "new" | "draining" | "away" | "lost";
 
 export interface DraftNode extends PlannedNode {
-  readonly standing: Standing;
+  readonly availability: Availability;
   readonly size: number;
   /** The node's failure domain. Undefined if zones are not considered. */
   readonly zone: string | undefined;
@@ -107,8 +107,8 @@ export class Draft {
     return this.find(number)?.name ?? `node ${number}`;
   }
 
-  standingOf(number: number): Standing {
-    return this.find(number)?.standing ?? "lost";
+  availabilityOf(number: number): Availability {
+    return this.find(number)?.availability ?? "lost";
   }
 
   /** Adds a step to the plan. The shard gets no other step in this plan. */
@@ -205,16 +205,19 @@ export function burden({ work, size }: DraftNode): number {
 }
 
 function draftNode(node: PlannedNode, zones: ReadonlyMap<number, string>, settings: PlannerSettings): DraftNode {
-  const standing = standingOf(node, settings);
-  const own = { standing, size: sizeLabel(node) ?? 1, zone: zones.get(node.node) };
+  const availability = availabilityOf(node, settings);
+  const own = { availability, size: sizeLabel(node) ?? 1, zone: zones.get(node.node) };
   return { ...node, ...own, work: 0, leading: 0, bytes: 0, copies: 0 };
 }
 
-function standingOf({ isAlive, sinceMs, isDraining }: PlannedNode, { lostMs, wellMs }: PlannerSettings): Standing {
+function availabilityOf(
+  { isAlive, sinceMs, isDraining }: PlannedNode,
+  { lostMs, healthyMs }: PlannerSettings,
+): Availability {
   // A draining node that is down counts as lost at once, since it was going to be shut down anyway.
   if (!isAlive) return isDraining || sinceMs >= lostMs ? "lost" : "away";
   if (isDraining) return "draining";
-  return sinceMs >= wellMs ? "well" : "new";
+  return sinceMs >= healthyMs ? "healthy" : "new";
 }
 
 // The planner's measure of load ("work"): one number for what a shard costs a node, where 1 is about the capacity of a

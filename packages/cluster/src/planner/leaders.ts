@@ -37,14 +37,14 @@ export function planLeaders(draft: Draft): void {
  * shutdown.
  */
 function leaveDraining(draft: Draft, shard: DraftShard): void {
-  if (shard.leader === undefined || draft.standingOf(shard.leader) !== "draining") return;
+  if (shard.leader === undefined || draft.availabilityOf(shard.leader) !== "draining") return;
   const taker = smallest(leaderCandidates(draft, shard), (node) => [(node.leading + leaderWork(shard)) / node.size]);
   if (taker === undefined) return;
   handOver(draft, shard, taker, `${draft.nameOf(shard.leader)} is drained`);
 }
 
 function evenOut(draft: Draft): boolean {
-  const members = draft.nodes.filter(({ standing }) => standing === "well");
+  const members = draft.nodes.filter(({ availability }) => availability === "healthy");
   const average = sum(members, ({ leading }) => leading) / sum(members, ({ size }) => size);
   if (members.every((node) => Math.abs(share(node) - average) <= unevenMin * average)) return false;
   for (const giver of members.toSorted((left, right) => share(right) - share(left))) {
@@ -84,8 +84,8 @@ function mayHandOver(draft: Draft, shard: DraftShard): boolean {
 /** Returns the nodes that can take over as the shard's leader. */
 function leaderCandidates(draft: Draft, shard: DraftShard): readonly DraftNode[] {
   return draft.nodes.filter(
-    ({ node, standing }) =>
-      standing === "well" && node !== shard.leader && shard.nodes.includes(node) && isServing(shard, node),
+    ({ node, availability }) =>
+      availability === "healthy" && node !== shard.leader && shard.nodes.includes(node) && isServing(shard, node),
   );
 }
 

@@ -3,7 +3,7 @@ export interface PlannerSettings {
   /** A node that is down this long counts as lost, and its replicas are recreated on other nodes. */
   readonly lostMs: number;
   /** The time for which a node must be alive before it gets replicas or leaderships. */
-  readonly wellMs: number;
+  readonly healthyMs: number;
   /** The minimum time between two moves of a shard for balance, except to a node that has come up since the first. */
   readonly restMs: number;
   /** The minimum time between two changes of a shard's leader for balance. Each costs its clients an election. */
@@ -28,7 +28,7 @@ export interface PlannerSettings {
 export const defaultPlannerSettings: PlannerSettings = {
   // A machine takes a few minutes to restart. Waiting does less harm than copying all its data only to delete it again.
   lostMs: 600_000,
-  wellMs: 5_000,
+  healthyMs: 5_000,
   // Load changes within minutes, and a move pays off only if it lasts.
   restMs: 300_000,
   leaderRestMs: 60_000,

@@ -41,7 +41,7 @@ export function repairReplicas(draft: Draft): void {
  * back.
  */
 export function spreadReplicas(draft: Draft): void {
-  const away = draft.nodes.find(({ standing }) => standing === "away");
+  const away = draft.nodes.find(({ availability }) => availability === "away");
   if (away !== undefined) {
     // A node that is only joining or restarting needs no remark.
     if (away.sinceMs < remarkMs) return;
@@ -78,7 +78,8 @@ function hasMajority(draft: Draft, shard: DraftShard): boolean {
  * nothing, so any number of shards can do it at once.
  */
 function settleOnFew(draft: Draft, shard: DraftShard): void {
-  const stays = (node: number): boolean => draft.find(node)?.isAlive === true && draft.standingOf(node) !== "draining";
+  const stays = (node: number): boolean =>
+    draft.find(node)?.isAlive === true && draft.availabilityOf(node) !== "draining";
   const able = shard.nodes.filter((node) => isServing(shard, node) && stays(node));
   if (able.length < draft.replicas) return;
   const why = `${draft.replicas} replicas are enough, and the cluster has ${draft.nodes.length} nodes`;
@@ -88,13 +89,13 @@ function settleOnFew(draft: Draft, shard: DraftShard): void {
 /** Plans the repair of one replica of the shard. Further repairs follow in later plans. */
 function repair(draft: Draft, shard: DraftShard): void {
   const { nodes } = shard;
-  const lost = nodes.find((node) => draft.standingOf(node) === "lost");
+  const lost = nodes.find((node) => draft.availabilityOf(node) === "lost");
   if (lost === undefined && !isSettled(draft, shard)) {
     // Wait: a replica is being copied, or a node is down and may come back.
     shard.isTaken = true;
     return;
   }
-  const leaving = lost ?? nodes.find((node) => draft.standingOf(node) === "draining");
+  const leaving = lost ?? nodes.find((node) => draft.availabilityOf(node) === "draining");
   const staying = leaving === undefined ? nodes : without(nodes, leaving);
   const why =
     leaving === undefined
@@ -123,7 +124,7 @@ function addReplica(draft: Draft, shard: DraftShard, staying: readonly number[],
 
 /** Remarks that no node can take a replica, unless waiting will solve that. */
 function remarkNoTaker(draft: Draft, { shard, nodes }: DraftShard, text: string): void {
-  const others = draft.nodes.filter(({ node, standing }) => !nodes.includes(node) && isPromising(standing));
+  const others = draft.nodes.filter(({ node, availability }) => !nodes.includes(node) && isPromising(availability));
   if (others.some((node) => node.copies >= draft.settings.copiesPerNodeMax)) return;
   const drained = draft.nodes.find(({ node, isDraining }) => isDraining && !nodes.includes(node));
   const ofNone =
@@ -134,8 +135,8 @@ function remarkNoTaker(draft: Draft, { shard, nodes }: DraftShard, text: string)
   draft.remarks.push(`shard ${shard}: ${text}, but no node can take another replica: ${why}`);
 }
 
-function isPromising(standing: DraftNode["standing"]): boolean {
-  return standing === "well" || standing === "new";
+function isPromising(availability: DraftNode["availability"]): boolean {
+  return availability === "healthy" || availability === "new";
 }
 
 /** Returns the best node for a new replica: preferably in another zone than the others, and then the least loaded. */
@@ -146,7 +147,7 @@ function bestTaker(draft: Draft, shard: DraftShard, others: readonly number[]): 
 }
 
 function canTake({ settings }: Draft, node: DraftNode, { bytes }: DraftShard): boolean {
-  if (node.standing !== "well" || node.copies >= settings.copiesPerNodeMax) return false;
+  if (node.availability !== "healthy" || node.copies >= settings.copiesPerNodeMax) return false;
   return node.bytesMax === undefined || node.bytes + bytes <= node.bytesMax * settings.memoryShareMax;
 }
 
@@ -157,7 +158,7 @@ function canTake({ settings }: Draft, node: DraftNode, { bytes }: DraftShard): b
 function leastMissed(draft: Draft, nodes: readonly number[]): number {
   const rank = (number: number): readonly number[] => {
     const node = draft.find(number);
-    if (node === undefined || node.standing === "lost") return [-1];
+    if (node === undefined || node.availability === "lost") return [-1];
     return [draft.crowding(without(nodes, number)), -burden(node)];
   };
   return smallest(nodes, rank) as number;
@@ -175,7 +176,7 @@ function spreadOverZones(draft: Draft, shard: DraftShard): void {
 
 /** Plans one move from a busy node to a less busy one. Returns false if no move is worthwhile. */
 function evenOut(draft: Draft): boolean {
-  const members = draft.nodes.filter(({ standing }) => standing === "well");
+  const members = draft.nodes.filter(({ availability }) => availability === "healthy");
   const average = sum(members, ({ work }) => work) / sum(members, ({ size }) => size);
   const isEven = members.every((node) => Math.abs(burden(node) - average) <= unevenMin * average);
   if (isEven) return false;

@@ -29,7 +29,7 @@ interface Cause {
 export function planSplit(draft: Draft): void {
   const { nodes, replicas, shards, settings } = draft;
   if (nodes.length <= replicas || shards.length >= settings.shardsPerNodeMax * nodes.length) return;
-  if (nodes.some(({ standing }) => standing === "away")) return;
+  if (nodes.some(({ availability }) => availability === "away")) return;
   const average = sum(nodes, ({ work }) => work) / sum(nodes, ({ size }) => size);
   const isFree = (shard: DraftShard): boolean =>
     !shard.isTaken && shard.isJustSplit !== true && isSettled(draft, shard);
