@@ -48,7 +48,7 @@ class PlannedCluster extends PlacedCluster {
       map: () => host.up.shards.map,
       isInCharge: () => !this.isPaused && host.node?.metadataGroup?.inspect().role === "leader",
       isMember: () => true,
-      look: () => this.#reconcile(),
+      observe: () => this.#reconcile(),
       clock: this.clock,
       random: new SeededRandom(number),
       settings: { ...defaultPlannerSettings, lostMs },

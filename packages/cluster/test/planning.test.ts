@@ -41,8 +41,8 @@ describe("what the planner sees", () => {
   test("is put together from the reports of all nodes", () => {
     const watch = new ClusterWatch();
     const sight = sightOf(first, second);
-    watch.look(1_000, sight);
-    const seen = watch.see(5_000, sight);
+    watch.sample(1_000, sight);
+    const seen = watch.observe(5_000, sight);
     expect(seen?.nodes.map(({ isAlive, sinceMs, isDraining }) => [isAlive, sinceMs, isDraining])).toEqual([
       [true, 4_000, false],
       [true, 4_000, false],
@@ -63,26 +63,26 @@ describe("what the planner sees", () => {
 
   test("has the load of each half after a split, and says until when that is uncertain", () => {
     const watch = new ClusterWatch();
-    watch.look(0, { ...sightOf(report(1, { loads: [[0, 8_000]] })), shards: [0] });
+    watch.sample(0, { ...sightOf(report(1, { loads: [[0, 8_000]] })), shards: [0] });
     const loads: NodeReport["loads"] = [
       [0, 3_000],
       [1, 5_000],
     ];
     const sight = { ...sightOf(report(1, { loads })), epochOf: (): number => 2 };
     const seenAt = (nowMs: number): unknown => {
-      const shards = [...(watch.see(nowMs, sight)?.shards.values() ?? [])];
+      const shards = [...(watch.observe(nowMs, sight)?.shards.values() ?? [])];
       return shards.map(({ commandsPerSecond, isJustSplit }) => [Math.round(commandsPerSecond), isJustSplit]);
     };
     expect(seenAt(500)).toEqual([
       [8_000, true],
       [0, true],
     ]);
-    watch.look(1_000, sight);
+    watch.sample(1_000, sight);
     expect(seenAt(1_000)).toEqual([
       [3_000, true],
       [5_000, true],
     ]);
-    watch.look(11_000, sight);
+    watch.sample(11_000, sight);
     expect(seenAt(11_000)).toEqual([
       [3_000, false],
       [5_000, false],
@@ -92,18 +92,18 @@ describe("what the planner sees", () => {
   test("says since when a node is away, also after a short return", () => {
     const watch = new ClusterWatch();
     const without = sightOf(first);
-    watch.look(0, sightOf(first, second));
-    watch.look(10_000, without);
-    watch.look(20_000, without);
-    expect(watch.see(30_000, without)?.nodes[1]).toMatchObject({ isAlive: false, sinceMs: 20_000 });
-    watch.look(31_000, sightOf(first, second));
-    watch.look(32_000, without);
-    expect(watch.see(33_000, without)?.nodes[1]).toMatchObject({ isAlive: false, sinceMs: 1_000 });
+    watch.sample(0, sightOf(first, second));
+    watch.sample(10_000, without);
+    watch.sample(20_000, without);
+    expect(watch.observe(30_000, without)?.nodes[1]).toMatchObject({ isAlive: false, sinceMs: 20_000 });
+    watch.sample(31_000, sightOf(first, second));
+    watch.sample(32_000, without);
+    expect(watch.observe(33_000, without)?.nodes[1]).toMatchObject({ isAlive: false, sinceMs: 1_000 });
   });
 
   test("is nothing while a node that can be reached has not told about its work", () => {
     const sight = sightOf(first, report(2, { work: undefined }));
-    expect(new ClusterWatch().see(0, sight)).toBeUndefined();
+    expect(new ClusterWatch().observe(0, sight)).toBeUndefined();
   });
 });
 
@@ -117,7 +117,7 @@ test("each report is read once, however many shards there are", () => {
     },
   });
   const sight = { ...sightOf([name, counted]), shards: Array.from({ length: 1_000 }, (_, shard) => shard) };
-  expect(new ClusterWatch().see(0, sight)?.shards.get(999)?.serving).toEqual([1]);
+  expect(new ClusterWatch().observe(0, sight)?.shards.get(999)?.serving).toEqual([1]);
   expect(reads).toBe(1);
 });
 

@@ -46,7 +46,7 @@ export class Quota {
   }
 
   /** Checks now, and then periodically. A failed check has no effect. */
-  async look(): Promise<void> {
+  async poll(): Promise<void> {
     this.#endTimer?.();
     try {
       const status = await this.#client.call<StatusReply>("read", "/v3/maintenance/status", {});
@@ -55,7 +55,7 @@ export class Quota {
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
     }
-    if (!this.#isClosed) this.#endTimer = this.#client.later(this.#settings.checkIntervalMs, () => void this.look());
+    if (!this.#isClosed) this.#endTimer = this.#client.later(this.#settings.checkIntervalMs, () => void this.poll());
   }
 
   close(): void {

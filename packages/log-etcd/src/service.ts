@@ -110,7 +110,7 @@ class Service implements EtcdService {
       }
       readNote(key, "cluster", bytesOf(mark));
     }
-    await this.#quota.look();
+    await this.#quota.poll();
   }
 
   #base(log: string): string {

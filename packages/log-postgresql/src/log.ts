@@ -60,11 +60,11 @@ export class PostgresqlLog implements ExternalLog {
   }
 
   head(): Promise<LogHead> {
-    return this.#look(true);
+    return this.#readHead(true);
   }
 
   recent(): Promise<LogHead> {
-    return this.#look(false);
+    return this.#readHead(false);
   }
 
   async append(at: LogHead, batch: Uint8Array, tail: Lsn): Promise<LogHead | undefined> {
@@ -144,7 +144,7 @@ export class PostgresqlLog implements ExternalLog {
    * Reads the head. If `isLinearizable`, a standby confirms that this server is still the primary. Otherwise the
    * standby confirms only new batches.
    */
-  async #look(isLinearizable: boolean): Promise<LogHead> {
+  async #readHead(isLinearizable: boolean): Promise<LogHead> {
     const { client, name, onReplication } = this.#options;
     const known = this.#known.newest;
     const [row] = await client.run<HeadRow>("read", this.#statements.head, [name, known.number, isLinearizable]);
@@ -250,7 +250,7 @@ function watchLog({ clock, newest, known, onHint }: WatchOptions): { readonly cl
   let pauseMs = pauseMsMin;
   let last = known();
   let cancel = (): void => undefined;
-  const look = async (): Promise<void> => {
+  const poll = async (): Promise<void> => {
     // The external engine reports an unreachable server.
     const number = await newest().catch(() => 0);
     if (isClosed) return;
@@ -263,7 +263,7 @@ function watchLog({ clock, newest, known, onHint }: WatchOptions): { readonly cl
     next();
   };
   const next = (): void => {
-    cancel = clock.setTimer(pauseMs, () => void look());
+    cancel = clock.setTimer(pauseMs, () => void poll());
   };
   next();
   return {

@@ -115,19 +115,19 @@ class Service implements PostgresqlService {
   }
 
   async #hasSchema(): Promise<boolean> {
-    return (await this.#look()).has_schema;
+    return (await this.#readSchema()).has_schema;
   }
 
   async #hasTables(): Promise<boolean> {
     const { schema, format } = this.#tables;
-    if (!(await this.#look()).has_format) return false;
+    if (!(await this.#readSchema()).has_format) return false;
     const [row] = await this.#client.run<{ readonly version: number }>("read", `SELECT version FROM ${format}`, []);
     if (row?.version === formatVersion) return true;
     const what = `the schema ${schema} has format ${row?.version}, and this version of Quipu supports ${formatVersion}`;
     throw new QuipuError("INVALID_CONFIGURATION", `postgresql ${this.#client.where}: ${what}`);
   }
 
-  async #look(): Promise<SchemaRow> {
+  async #readSchema(): Promise<SchemaRow> {
     const text = `SELECT pg_is_in_recovery() AS standby, EXISTS (SELECT FROM pg_namespace WHERE nspname = $1) AS has_schema,
       EXISTS (SELECT FROM pg_tables WHERE schemaname = $1 AND tablename = 'format') AS has_format`;
     const [row] = await this.#client.run<SchemaRow>("read", text, [this.#tables.schema]);

@@ -143,11 +143,11 @@ export class Client {
    */
   watch(path: string, onChange: (node: Node | undefined) => void): { readonly close: () => void } {
     let isClosed = false;
-    const look = async (): Promise<void> => {
+    const check = async (): Promise<void> => {
       const node = await this.#arm(path);
       if (!isClosed) onChange(node);
     };
-    const watcher = (): void => void look();
+    const watcher = (): void => void check();
     const watchers = this.#watchers.get(path) ?? new Set();
     this.#watchers.set(path, watchers.add(watcher));
     this.#onConnected.add(watcher);

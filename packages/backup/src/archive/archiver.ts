@@ -107,7 +107,7 @@ export interface ArchiveTimes {
 
 const defaultTimes: ArchiveTimes = { intervalMs: 5_000, gapMs: 120_000, handOverMs: 300_000 };
 /** Followers check the archive only once in this many rounds, because a check costs one request for each node. */
-const roundsPerLook = 6;
+const roundsPerCheck = 6;
 /**
  * The timeout of the final archiving at shutdown. It normally takes milliseconds, and supervisors kill a server that
  * stops too slowly.
@@ -139,7 +139,7 @@ interface Progress {
   /** Up to this position, the archive has every record that this replica has. */
   offeredUpTo: number;
   /** The position that the replica had applied when it last checked the archive. */
-  appliedAtLook: number;
+  appliedAtCheck: number;
   /** True if this node led the shard in its last round. */
   hasLed: boolean;
   /** True once the log is known to match the archive, and not to be an older copy that has diverged. */
@@ -156,8 +156,8 @@ interface Progress {
 }
 
 interface Round {
-  /** In a `look` round, followers also check the archive. In the `last` round, they store everything that it lacks. */
-  readonly kind: "plain" | "look" | "last";
+  /** In a `check` round, followers also check the archive. In the `last` round, they store everything that it lacks. */
+  readonly kind: "plain" | "check" | "last";
   /** The reports of all nodes. They are read at most once in a round, when needed. */
   said?: readonly ArchiveReach[];
   /** By shard: the new {@link Progress.offeredUpTo}, once the round is stored. */
@@ -192,7 +192,7 @@ export class LogArchiver {
     this.#archivedMs = options.clock.monotonicMs();
     options.shards.archiveWith(this);
     for (const [shard] of options.shards.entries()) this.#progressOf(shard);
-    const reconcile = (): Promise<void> => this.#enqueue(this.#ticks++ % roundsPerLook === 0 ? "look" : "plain");
+    const reconcile = (): Promise<void> => this.#enqueue(this.#ticks++ % roundsPerCheck === 0 ? "check" : "plain");
     const { clock, monitor } = options;
     const { intervalMs } = this.#times;
     this.#controller = new Controller({ clock, monitor }, { name: "archive", intervalMs, reconcile });
@@ -320,7 +320,7 @@ export class LogArchiver {
     const known = this.#progress.get(shard);
     if (known !== undefined) return known;
     const kept = { position: 0, release: this.#options.shards.keepLog(shard, 0) };
-    const progress = { ranges: [], kept, offeredUpTo: 0, appliedAtLook: 0, hasLed: false };
+    const progress = { ranges: [], kept, offeredUpTo: 0, appliedAtCheck: 0, hasLed: false };
     this.#progress.set(shard, progress);
     return progress;
   }
@@ -343,12 +343,12 @@ export class LogArchiver {
     const progress = this.#progressOf(shard);
     const applied = this.#appliedOf(shard);
     if (applied === undefined) return;
-    const { confirmedMs, hasLed, appliedAtLook } = progress;
+    const { confirmedMs, hasLed, appliedAtCheck } = progress;
     const isLeader = leads(shard) && shards.find(shard)?.isServing === true;
     const isLeaving = progress.offeredUpTo < (progress.leaving?.upTo ?? 0);
     const isDue = isLeader || hasLed || isLeaving || round.kind === "last";
     if (!isLeader) progress.awaited = undefined;
-    if (!isDue && (round.kind !== "look" || applied.position <= progress.kept.position)) return;
+    if (!isDue && (round.kind !== "check" || applied.position <= progress.kept.position)) return;
     if (!isLeader || !hasLed || progress.awaited !== undefined) {
       round.said ??= await sink.readReaches();
       const said = round.said.filter((reach) => reach.shard === shard);
@@ -366,9 +366,9 @@ export class LogArchiver {
       progress.ranges = mergeRanges([...progress.ranges, ...ranges]);
     }
     const missing = firstMissing(progress.ranges, 0);
-    progress.appliedAtLook = applied.position;
+    progress.appliedAtCheck = applied.position;
     // A follower leaves the newest records to the leader, unless the leader has not stored them since the last check.
-    if (!isDue && missing.end === Infinity && missing.after >= appliedAtLook) return;
+    if (!isDue && missing.end === Infinity && missing.after >= appliedAtCheck) return;
     if (!isLeader && failpoint === "only-leaders-archive") return;
     const rangesBefore = progress.ranges;
     const isRead = await this.#storeMissing(shard, applied.position, isLeader);

@@ -97,7 +97,7 @@ export class BootstrapProtocol {
     this.#round += 1;
     if (this.#round === roundsMax) this.#beginAnew();
     for (const name of this.#others) this.#options.link.send(name, { type: "ask", question: this.#question });
-    await this.#look(true);
+    await this.#advance(true);
   }
 
   async receive(from: string, value: unknown): Promise<void> {
@@ -131,7 +131,7 @@ export class BootstrapProtocol {
       default:
         return unreachable(message);
     }
-    if (this.#result === undefined) await this.#look(false);
+    if (this.#result === undefined) await this.#advance(false);
   }
 
   /** Restarts the numbering of questions, which runs out after a few days of waiting. */
@@ -177,7 +177,7 @@ export class BootstrapProtocol {
   }
 
   /** Takes the next step, based on the recent answers. */
-  async #look(isTick: boolean): Promise<void> {
+  async #advance(isTick: boolean): Promise<void> {
     const fresh = new Map([...this.#heard].filter(([, { round }]) => this.#round - round < freshRounds));
     const members = [...fresh].flatMap(([name, { standing }]) =>
       standing.state === "member" ? [{ name, ...standing }] : [],

@@ -34,7 +34,7 @@ export interface PlannerDriverOptions extends ControllerContext {
   /** True if the node belongs to the cluster. A removed node may keep running for a while. */
   readonly isMember: (node: number) => boolean;
   /** Returns the reported state of nodes and shards, or undefined until all nodes have reported. */
-  readonly look: () => SeenCluster | undefined;
+  readonly observe: () => SeenCluster | undefined;
   /** Requests a split that moves `slots` to a new shard. Absent if shards cannot be split. */
   readonly split?: (shard: number, slots: readonly SlotSpan[]) => Promise<void>;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs" | "wallMs">;
@@ -47,7 +47,7 @@ export interface PlannerDriverOptions extends ControllerContext {
   readonly onFailure?: (step: PlannerStep, error: QuipuError) => void;
 }
 
-const lookMsDefault = 1_000;
+const checkIntervalMsDefault = 1_000;
 const listenMsDefault = 5_000;
 /** The first pause after a failed step on a shard. It doubles with each further failure. */
 const pauseMsMin = 5_000;
@@ -72,7 +72,7 @@ export class PlannerDriver {
 
   constructor(options: PlannerDriverOptions) {
     this.#options = options;
-    const { checkIntervalMs = lookMsDefault } = options;
+    const { checkIntervalMs = checkIntervalMsDefault } = options;
     this.#loop = new Controller(options, {
       name: "planner",
       intervalMs: checkIntervalMs,
@@ -116,8 +116,8 @@ export class PlannerDriver {
   }
 
   #picture(): ClusterPicture | undefined {
-    const { look, map: presentMap, placements, clock, isMember } = this.#options;
-    const seen = look();
+    const { observe, map: presentMap, placements, clock, isMember } = this.#options;
+    const seen = observe();
     if (seen === undefined) return undefined;
     const nodes = seen.nodes.map((each) => (isMember(each.node) ? each : { ...each, isAlive: false }));
     const map = presentMap();

@@ -111,7 +111,7 @@ export class RollbackCheck {
     this.hub = new ConfirmedHub(hub, (member) => this.#isSettled && this.#confirmed.has(member));
     hub.handle("diskWatermark", (from, watermark) => void this.#told(from, watermark));
     hub.handle("diskWatermarkSeen", (from, seen) => this.#answered(from, seen));
-    if (options.hasPeers) this.#look();
+    if (options.hasPeers) this.#poll();
     else this.#settled();
   }
 
@@ -131,7 +131,7 @@ export class RollbackCheck {
    * Sends the watermark to unconfirmed peers and schedules the next pass. Once all have confirmed, sends it to all,
    * less often.
    */
-  #look(): void {
+  #poll(): void {
     if (this.#isClosed) return;
     const { hub, clock, isMember } = this.#options;
     if (isMember() && !this.#hasBegun) void this.#begin();
@@ -141,7 +141,7 @@ export class RollbackCheck {
     this.#settle();
     const isCalm = this.#isSettled && peers.length > 0 && silent.length === 0;
     const pauseMs = isCalm ? repeatMs : this.#isSettled && this.#hasBegun ? askAgainMs : askMs;
-    this.#cancelTimer = clock.setTimer(pauseMs, () => this.#look());
+    this.#cancelTimer = clock.setTimer(pauseMs, () => this.#poll());
   }
 
   /** Stores this start durably. If the disk is full, the next pass retries. */

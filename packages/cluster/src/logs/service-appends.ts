@@ -68,7 +68,7 @@ export class ServiceAppends {
   #isBroken = false;
   /** The number of the latest request that is known to be in the log, or -1. */
   #appended = -1;
-  #cancelLook: (() => void) | undefined;
+  #cancelCheck: (() => void) | undefined;
 
   constructor(options: ServiceAppendsOptions) {
     this.#options = options;
@@ -98,7 +98,7 @@ export class ServiceAppends {
   }
 
   close(): void {
-    this.#cancelLook?.();
+    this.#cancelCheck?.();
     const closed = (outcome: "definite" | "unknown"): QuipuError =>
       new QuipuError("SHUTTING_DOWN", "the log is closed", { outcome });
     for (const { append, isRefused } of this.#sent.splice(0)) append.reject(closed(isRefused ? "definite" : "unknown"));
@@ -170,15 +170,15 @@ export class ServiceAppends {
     }
     const request = this.#nextRequest++;
     this.#sent.push({ append, request, atMs: clock.monotonicMs(), isRefused: false });
-    this.#lookLater();
+    this.#checkLater();
     send(writer, { type: "serviceAppend", log, request, records: append.records });
   }
 
-  #lookLater(): void {
-    this.#cancelLook ??= this.#options.clock.setTimer(checkIntervalMs, () => {
-      this.#cancelLook = undefined;
-      this.#look();
-      if (this.#sent.length > 0) this.#lookLater();
+  #checkLater(): void {
+    this.#cancelCheck ??= this.#options.clock.setTimer(checkIntervalMs, () => {
+      this.#cancelCheck = undefined;
+      this.#failLost();
+      if (this.#sent.length > 0) this.#checkLater();
     });
   }
 
@@ -186,7 +186,7 @@ export class ServiceAppends {
    * Fails appends with an unknown outcome if the writer has not answered them in time, or if another member has become
    * the writer.
    */
-  #look(): void {
+  #failLost(): void {
     const { clock } = this.#options;
     const leader = this.#options.leader();
     const isReplaced = leader !== undefined && leader !== this.#writer;

@@ -55,14 +55,14 @@ async function storedMap({ metadata, shards, mayFound, given }: ShardMapOptions)
 
 function appears(metadata: MetadataStore): Promise<ShardMap> {
   return new Promise((resolve) => {
-    const look = (): void => {
+    const check = (): void => {
       const map = knownMap(metadata);
       if (map === undefined) return;
       subscription?.close();
       resolve(map);
     };
-    const subscription = metadata.watch?.(look);
-    look();
+    const subscription = metadata.watch?.(check);
+    check();
   });
 }
 

@@ -60,7 +60,7 @@ export class ClusterPlanning {
       },
       isInCharge: () => this.#leads && !planningOf(node.machine).isPaused,
       isMember: (number) => membersOfCluster(node).some((member) => nodeOf(member) === number),
-      look: () => this.#watch.see(clock.monotonicMs(), this.#sight),
+      observe: () => this.#watch.observe(clock.monotonicMs(), this.#sight),
       onStep: ({ shard, reason }) => log.info({ shard }, `the planner: ${reason}`),
       onFailure: ({ shard, reason }, error) =>
         log.warn({ shard, error: error.message }, `the planner tries this later: ${reason}`),
@@ -85,7 +85,7 @@ export class ClusterPlanning {
   /** Samples the load of this node and of the cluster. Call it a few times per second. */
   measure(): void {
     this.#usage = this.#options.machine.measure();
-    this.#watch.look(this.#options.clock.monotonicMs(), this.#sight);
+    this.#watch.sample(this.#options.clock.monotonicMs(), this.#sight);
   }
 
   get report(): WorkReport {

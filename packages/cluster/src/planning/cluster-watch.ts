@@ -59,7 +59,7 @@ export class ClusterWatch {
   #lastMs: number | undefined;
 
   /** Updates the liveness of nodes and the average loads. Call it a few times per second. */
-  look(nowMs: number, { nodeRegistry, reports, shards, epochOf }: ClusterSight): void {
+  sample(nowMs: number, { nodeRegistry, reports, shards, epochOf }: ClusterSight): void {
     for (const { name } of nodeRegistry) {
       const isAlive = reports.has(name);
       const watched = this.#nodes.get(name);
@@ -91,7 +91,7 @@ export class ClusterWatch {
    * Returns the planner's view. Undefined if the node registry is unknown, or if a reachable node has not reported its
    * load yet.
    */
-  see(nowMs: number, sight: ClusterSight): SeenCluster | undefined {
+  observe(nowMs: number, sight: ClusterSight): SeenCluster | undefined {
     const { nodeRegistry, reports, draining } = sight;
     if (nodeRegistry.length === 0) return undefined;
     if ([...reports.values()].some(({ work }) => work === undefined)) return undefined;

@@ -132,8 +132,8 @@ export function onHeartbeatReply(state: RaftState, leader: Leader, from: MemberI
   if (progress === undefined) return;
   // From a member that needs a snapshot this only echoes a barrier. It reports its entries with a refusal, which
   // triggers the next attempt.
-  if (progress.looksForLoss && progress.state !== "snapshot") {
-    progress.looksForLoss = false;
+  if (progress.probesForLoss && progress.state !== "snapshot") {
+    progress.probesForLoss = false;
     progress.probing = false;
     if (progress.state === "probe" || progress.match < state.log.last) sendOne(state, leader, from, progress);
   }

@@ -31,7 +31,7 @@ export class Progress {
    * True after a heartbeat was sent. If entries are still unanswered when its answer arrives, they may be lost, and the
    * leader sends a message to find out.
    */
-  looksForLoss = false;
+  probesForLoss = false;
   /** In state `probe`: a message is in flight. */
   probing = false;
   /**
@@ -111,8 +111,8 @@ export class Progress {
    * refused, because of an answer that the member sent before it had its snapshot.
    */
   triesFrom(endIndex: LogIndex, endTerm: Term): boolean {
-    if (this.#triedIndex === endIndex && this.#triedTerm === endTerm && !this.looksForLoss) return false;
-    this.looksForLoss = false;
+    if (this.#triedIndex === endIndex && this.#triedTerm === endTerm && !this.probesForLoss) return false;
+    this.probesForLoss = false;
     this.#triedIndex = endIndex;
     this.#triedTerm = endTerm;
     return true;

@@ -20,7 +20,7 @@ export class ChainReader implements Subscription {
   #subscription: Subscription | undefined;
   #closed = false;
   /** The reader's position at the last check; `#checks` counts the checks in which it has not moved. */
-  #lookedAt = 0;
+  #checkedAt = 0;
   #checks = 0;
   readonly #failpoint: VirtualLogFailpoint | undefined;
 
@@ -43,9 +43,9 @@ export class ChainReader implements Subscription {
    * group, or was removed from it, would wait forever. After a while it gets a gap, provided that another member has
    * the state.
    */
-  look(storedElsewhere: Lsn): void {
-    const isWaiting = this.#next === this.#lookedAt;
-    this.#lookedAt = this.#next;
+  checkProgress(storedElsewhere: Lsn): void {
+    const isWaiting = this.#next === this.#checkedAt;
+    this.#checkedAt = this.#next;
     const { end } = this.#segment ?? {};
     const mayPass = end !== undefined && end > this.#next && storedElsewhere >= end - 1;
     this.#checks = isWaiting && mayPass ? this.#checks + 1 : 0;

@@ -149,7 +149,7 @@ class ChainedLog implements VirtualLog {
       }
       await this.#exclusively(() => this.#finish(last));
     }
-    throw new QuipuError("OVERLOADED", `the log was sealed ${attemptsMax} times during one look at its tail`);
+    throw new QuipuError("OVERLOADED", `the log was sealed ${attemptsMax} times while its tail was being read`);
   }
 
   tailNow(): Tail | undefined {
@@ -253,7 +253,7 @@ class ChainedLog implements VirtualLog {
 
   async dropTrimmed(): Promise<void> {
     const { members } = this.#options;
-    if (members !== undefined) for (const reader of [...this.#readers]) reader.look(members.storedElsewhere());
+    if (members !== undefined) for (const reader of [...this.#readers]) reader.checkProgress(members.storedElsewhere());
     const [first] = this.#segments;
     if (first?.isTrimmed !== true && first?.isNeededNoMore(members) !== true) return;
     await this.#exclusively(async () => {
@@ -553,14 +553,14 @@ export async function found(options: VirtualLogOptions): Promise<Chain> {
 /** Resolves when other nodes have bootstrapped the log and this node knows its chain. */
 function appears(metadata: MetadataStore, key: string): Promise<Register> {
   return new Promise((resolve) => {
-    const look = (): void => {
+    const check = (): void => {
       const known = metadata.known?.(key);
       if (known === undefined) return;
       subscription?.close();
       resolve(known);
     };
-    const subscription = metadata.watch?.(look);
-    look();
+    const subscription = metadata.watch?.(check);
+    check();
   });
 }
 

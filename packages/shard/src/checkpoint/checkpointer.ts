@@ -106,17 +106,17 @@ export interface StoredState extends Omit<ViewedState, "view"> {
 /** Error codes after which a checkpoint is tried again later. The cause may pass, and the log still has all changes. */
 const forLater: ReadonlySet<string> = new Set(["DISK_FULL", "DATA_DIRECTORY_LOST"]);
 /** The number of entries put into the batch between two checks of the clock: about a tenth of a millisecond. */
-const entriesPerLook = 64;
+const entriesPerClockCheck = 64;
 /**
- * The interval between checks for a due checkpoint. A shard without changes uses {@link idleLookIntervalMs}, because
+ * The interval between checks for a due checkpoint. A shard without changes uses {@link idleCheckIntervalMs}, because
  * there may be hundreds of them.
  */
-const lookIntervalMs = 250;
+const checkIntervalMs = 250;
 /** The interval at which a checkpoint that waits for a split checks if it may continue. */
 const heldPauseMs = 10;
-const idleLookIntervalMs = 1_000;
+const idleCheckIntervalMs = 1_000;
 /** The number of entries hashed in one slice: about a millisecond. */
-const backlogEntriesPerLook = 10_000;
+const backlogEntriesPerSlice = 10_000;
 
 export class Checkpointer {
   readonly #store: KeyValueStore;
@@ -195,8 +195,8 @@ export class Checkpointer {
 
   start(): void {
     const isIdle = this.#machine.dirtyCount === 0 && !this.#machine.hasBacklog;
-    this.#cancelTimer = this.#clock.setTimer(isIdle ? idleLookIntervalMs : lookIntervalMs, () => {
-      if (this.#machine.hasBacklog) this.#machine.workOffBacklog(backlogEntriesPerLook);
+    this.#cancelTimer = this.#clock.setTimer(isIdle ? idleCheckIntervalMs : checkIntervalMs, () => {
+      if (this.#machine.hasBacklog) this.#machine.workOffBacklog(backlogEntriesPerSlice);
       if (this.#isDue()) this.#runInBackground();
       if (!this.#stopped) this.start();
     });
@@ -387,9 +387,9 @@ export class Checkpointer {
    * afterwards.
    */
   async #hashChanges(): Promise<void> {
-    for (; this.#machine.hasBacklog; await this.#pause()) this.#machine.workOffBacklog(backlogEntriesPerLook);
-    for (let left = this.#machine.hashPendingCount; left > backlogEntriesPerLook; left -= backlogEntriesPerLook) {
-      this.#machine.hashChanges(backlogEntriesPerLook);
+    for (; this.#machine.hasBacklog; await this.#pause()) this.#machine.workOffBacklog(backlogEntriesPerSlice);
+    for (let left = this.#machine.hashPendingCount; left > backlogEntriesPerSlice; left -= backlogEntriesPerSlice) {
+      this.#machine.hashChanges(backlogEntriesPerSlice);
       await this.#pause();
     }
   }
@@ -420,7 +420,7 @@ export class Checkpointer {
       let elapsedMs = 0;
       const sliceMs = this.#isPressed ? this.#settings.hurriedSliceMs : this.#settings.sliceMs;
       while (more && elapsedMs < sliceMs) {
-        more = frozen.next(entriesPerLook, batch);
+        more = frozen.next(entriesPerClockCheck, batch);
         elapsedMs = this.#clock.monotonicMs() - startMs;
       }
       this.#longestSliceMs = Math.max(this.#longestSliceMs, elapsedMs);

@@ -68,7 +68,7 @@ export class KeyEvents implements ReaderHost {
   /** By shard: the time since which this node has had no serving replica. */
   readonly #missingSinceMs = new Map<number, number>();
   readonly #owned = new OwnerUsage();
-  #cancelLook: (() => void) | undefined;
+  #cancelCheck: (() => void) | undefined;
   /** The cluster to which the positions of the present readers belong. */
   #cluster: string | undefined;
 
@@ -110,7 +110,7 @@ export class KeyEvents implements ReaderHost {
     // A reader that begins now has missed nothing in a shard that was split off before.
     const isNew = isForeign || after === undefined;
     for (const [shard, events] of this.#shards) this.#join(shards.map, shard, events, reader, isNew);
-    this.#lookLater();
+    this.#checkLater();
     return reader;
   }
 
@@ -156,8 +156,8 @@ export class KeyEvents implements ReaderHost {
     this.#owned.add(reader.query.user?.owner, -1, 0);
     this.#interest.delete(reader);
     if (this.#readers.size > 0) return;
-    this.#cancelLook?.();
-    this.#cancelLook = undefined;
+    this.#cancelCheck?.();
+    this.#cancelCheck = undefined;
     for (const events of this.#shards.values()) events.close();
     this.#shards.clear();
     this.#missingSinceMs.clear();
@@ -165,16 +165,16 @@ export class KeyEvents implements ReaderHost {
 
   // Replicas
 
-  #lookLater(): void {
-    this.#cancelLook ??= this.#options.clock.setTimer(checkIntervalMs, () => {
-      this.#cancelLook = undefined;
+  #checkLater(): void {
+    this.#cancelCheck ??= this.#options.clock.setTimer(checkIntervalMs, () => {
+      this.#cancelCheck = undefined;
       const shards = this.#options.shards();
       if (shards !== undefined) this.#endOfOtherCluster(shards);
       if (shards !== undefined && this.#readers.size > 0) {
         this.#refresh(shards);
         this.#endWithout(shards.map);
       }
-      if (this.#readers.size > 0) this.#lookLater();
+      if (this.#readers.size > 0) this.#checkLater();
     });
   }
 

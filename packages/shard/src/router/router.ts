@@ -199,7 +199,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     reach: Reach,
     names: readonly KeyName[],
   ): void {
-    if (names.length > holdsLookedAtMax) return this.#alone(replyQueue, replyQueue.take(tag, slotNone), command);
+    if (names.length > holdsCheckedMax) return this.#alone(replyQueue, replyQueue.take(tag, slotNone), command);
     const holds = names.flatMap((name) => {
       const handler = this.#handlerOf(name.database, keySlot(name.key));
       return lastingHold(handler.machine?.read(askHold(name)), handler.stampNowMs()) ?? [];
@@ -683,7 +683,7 @@ function commutes(command: TransactionalCommand): boolean {
  * The maximum number of holds that the router reads for one command. It has no budget of steps for this, and a hold may
  * have long keys.
  */
-const holdsLookedAtMax = 16;
+const holdsCheckedMax = 16;
 
 /** Returns the distinct slots that a command names, and those of the counters of its holds. */
 function slotsWithHolds(named: readonly number[], holds: readonly KnownHold[]): readonly number[] {

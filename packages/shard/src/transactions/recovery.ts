@@ -67,7 +67,7 @@ export class Recovery {
     this.#loop = new Controller(options, {
       name: "transaction recovery",
       intervalMs: checkIntervalMs,
-      reconcile: () => this.look(),
+      reconcile: () => this.check(),
     });
   }
 
@@ -76,17 +76,17 @@ export class Recovery {
   }
 
   /** Starts to complete the transactions that are overdue in the log time of their shards. */
-  look(): void {
+  check(): void {
     const { steps, clock } = this.#options;
     const nowMs = clock.monotonicMs();
     for (const [name, { untilMs }] of this.#resting) if (nowMs > untilMs + restMsMax) this.#resting.delete(name);
     const { shards } = steps.map;
     // Each shard has its share, so that no shard uses up all places.
     const share = Math.max(1, Math.floor(inProgressMax / shards.length));
-    for (const shard of shards) this.#lookAt(shard, share, nowMs);
+    for (const shard of shards) this.#checkShard(shard, share, nowMs);
   }
 
-  #lookAt(shard: number, share: number, nowMs: number): void {
+  #checkShard(shard: number, share: number, nowMs: number): void {
     const { steps, rankOf } = this.#options;
     const handler = steps.handlerOfShard(shard);
     const { machine } = handler;

@@ -89,7 +89,7 @@ export function planFor(
       const configuration = node.metadataGroup?.configuration;
       return configuration !== undefined && membersOf(configuration).some((member) => nodeOf(member) === number);
     },
-    look: () => look(options.clock.monotonicMs(), node.shards.map.shards, placements.draining),
+    observe: () => look(options.clock.monotonicMs(), node.shards.map.shards, placements.draining),
     settings,
     ...paces,
   });

@@ -15,10 +15,10 @@ import { isOverdue } from "./overdue.ts";
 export const slotPageKeys: number = listKeysMax;
 
 /**
- * Steps charged to check a key or a field (`lookSteps`) and to sort it into a reply (`listSteps`). Its length and a
+ * Steps charged to check a key or a field (`checkSteps`) and to sort it into a reply (`listSteps`). Its length and a
  * pattern cost extra.
  */
-export const lookSteps = 3;
+export const checkSteps = 3;
 export const listSteps = 6;
 
 /** Reusable buffers, one for each length of a short key. */
@@ -51,7 +51,7 @@ export class Search {
     const matching: number[] = [];
     for (const id of ids) {
       const length = counters.keyLength(id);
-      budget.spend(lookSteps + (length >> 6));
+      budget.spend(checkSteps + (length >> 6));
       this.keys++;
       this.bytes += itemBytes + length;
       if (this.#state.hasOverdue && isOverdue(this.#state, id)) continue;

@@ -21,7 +21,7 @@ import { nameOfSender, readUsers } from "../record/record-users.ts";
 import { causeOf, type ChangeCause, type HoldName, type KeyChange, ofAddition, ofTime } from "./key-change.ts";
 
 /** The most open holds that are checked for counters in several slots. */
-const holdsLookedAtMax = 1_000;
+const holdsCheckedMax = 1_000;
 /** The number of entries moved at a time when a shard is split. */
 const splitStep = 100_000;
 
@@ -95,7 +95,7 @@ export class KeyHistory {
     for (const { id, owner, counters } of this.#openHolds(name.database, name.key) ?? []) {
       if (counters.length > 0) this.#holds.set(textOf(id), { id, owner });
     }
-    this.#value = this.#look();
+    this.#value = this.#currentValue();
     this.#held = this.#machine.heldOf(name);
   }
 
@@ -277,17 +277,17 @@ export class KeyHistory {
     return found < 0 ? null : this.#machine.valueOf(found);
   }
 
-  #look(): Int64 | Uint8Array | null {
+  #currentValue(): Int64 | Uint8Array | null {
     const value = this.#find();
     return value === hashValue ? null : value;
   }
 
   #hasChanged(): boolean {
-    return !isSame(this.#look(), this.#value) || this.#machine.heldOf(this.#options.name) !== this.#held;
+    return !isSame(this.#currentValue(), this.#value) || this.#machine.heldOf(this.#options.name) !== this.#held;
   }
 
   #compare(cause: ChangeCause, requests: number = 1): void {
-    const found = this.#look();
+    const found = this.#currentValue();
     const held = this.#machine.heldOf(this.#options.name);
     if (isSame(found, this.#value) && held === this.#held) return;
     const before = this.#value;
@@ -347,7 +347,7 @@ export class KeyHistory {
     for (let database = 0; database < databaseCount; database++) {
       if (database === systemDatabase) continue;
       const holds = this.#openHolds(database, null);
-      if (holds === undefined || holds.length >= holdsLookedAtMax) return true;
+      if (holds === undefined || holds.length >= holdsCheckedMax) return true;
       for (const { id, counters } of holds) {
         if (counters.some(isHere) && ![id, ...counters].every(isHere)) return true;
       }
@@ -360,7 +360,7 @@ export class KeyHistory {
     database: number,
     counter: Uint8Array | null,
   ): readonly (HoldName & { readonly counters: readonly Uint8Array[] })[] | undefined {
-    const query = { type: "holdsList", database, counter, owner: null, olderMs: 0, count: holdsLookedAtMax } as const;
+    const query = { type: "holdsList", database, counter, owner: null, olderMs: 0, count: holdsCheckedMax } as const;
     const list = this.#machine.read(query);
     if (list.type !== "array") return undefined;
     return list.items.map((item) => {

@@ -190,8 +190,8 @@ export abstract class MachineView {
   }
 
   /** Lets a search check the next slice of counters or holds. Returns false if there are no more. */
-  search(search: { look(state: State): boolean }): boolean {
-    return search.look(this.state);
+  search(search: { scan(state: State): boolean }): boolean {
+    return search.scan(this.state);
   }
 
   /**

@@ -110,7 +110,7 @@ export class CounterMachine extends MachineView {
   #inRecord = false;
   readonly #lookahead = new Lookahead();
   /** The number of upcoming commands that the lookahead has seen. Infinity if lookahead is off. */
-  #looked = 0;
+  #prefetched = 0;
   #looksAhead = true;
   /** True after a command that could not be decoded, because the start of the next commands is then unknown. */
   #broken = false;
@@ -237,7 +237,7 @@ export class CounterMachine extends MachineView {
     this.#remaining = this.#header.commandCount;
     this.#inRecord = true;
     this.#broken = false;
-    this.#looked = this.#looksAhead ? 0 : Infinity;
+    this.#prefetched = this.#looksAhead ? 0 : Infinity;
     return "apply";
   }
 
@@ -255,8 +255,9 @@ export class CounterMachine extends MachineView {
     if (!this.#broken) {
       const { source, position, end } = this.#reader;
       try {
-        if (this.#looked === 0) this.#looked = this.state.counters.look(this.#lookahead, source, position, end);
-        this.#looked--;
+        if (this.#prefetched === 0)
+          this.#prefetched = this.state.counters.prefetch(this.#lookahead, source, position, end);
+        this.#prefetched--;
         const hash = this.#lookahead.takeHash();
         if (this.#header.voided.length === 0 && this.#beforeApply === undefined) return this.#applyEncoded(hash);
         return this.#applyUnlessVoided({ lsn: this.#appliedLsn, command: this.#commandIndex }, hash);
@@ -284,7 +285,7 @@ export class CounterMachine extends MachineView {
     // Few commands are applied, so it is not worth looking at the next ones.
     this.#looksAhead = false;
     this.#lookahead.forget();
-    this.#looked = Infinity;
+    this.#prefetched = Infinity;
     if (batch !== undefined) applySession(this.state, { ...batch, operations: [] });
     this.#reader.reset(this.#reader.source, end, this.#reader.end);
     this.state.index += indexes;

@@ -17,7 +17,7 @@ import {
 import type { CounterStore } from "@quipu/tables/counters/counter-store";
 import type { State } from "@quipu/tables/state";
 import { positionEnd } from "@quipu/tables/storage/slot-lists";
-import { listSteps, lookSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
+import { listSteps, checkSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
 import { findForRead } from "../access/overdue.ts";
 import { SortedFields } from "../access/sorted-fields.ts";
 import { globMatches } from "../common/glob.ts";
@@ -90,7 +90,7 @@ export const fields: ReadKind<Fields> = {
     }
     // This check needs no access to the fields.
     if (count * itemBytes > bytesMax) return failure("VALUE_TOO_LARGE");
-    state.budget.spend(count * (lookSteps + listSteps));
+    state.budget.spend(count * (checkSteps + listSteps));
     // Sort the ids into memory order, because the entries are read several times.
     const ids = new Int32Array(counters.fields.lists.idsOf(counters.fields.listOf(hash))).sort();
     const { size, steps } = measure(counters, ids, fieldStartOf(key.length), what);
@@ -132,7 +132,7 @@ export const scanFields: ReadKind<ScanFields> = {
     const { fields } = counters;
     // A small hash comes as a whole, as in Redis.
     const room = { keys: Math.max(slotPageKeys, count), bytes: Math.min(bytesMax, pageBytesMax), isEmpty: true };
-    budget.spend(Math.min(room.keys, fields.count(id)) * (lookSteps + listSteps));
+    budget.spend(Math.min(room.keys, fields.count(id)) * (checkSteps + listSteps));
     const { ids, end } = pageOf(state, fields.lists, fields.listOf(id), cursor, room);
     const sorted = new SortedFields(counters, Int32Array.from(ids), key.length);
     const items: OutcomeValue[] = [];

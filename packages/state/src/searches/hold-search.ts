@@ -26,7 +26,7 @@ export class HoldSearch {
   }
 
   /** Checks the next slice. Returns false when it has seen all holds, or has found enough. */
-  look(state: State): boolean {
+  scan(state: State): boolean {
     const { holds } = state;
     const end = Math.min(this.#id + sliceEntries, holds.idLimit);
     for (; this.#id < end; this.#id++) {

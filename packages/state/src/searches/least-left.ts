@@ -39,7 +39,7 @@ export class LeastLeftSearch {
   }
 
   /** Checks the next slice. Returns false when it has seen all counters. */
-  look({ counters }: State): boolean {
+  scan({ counters }: State): boolean {
     const end = Math.min(this.#id + sliceEntries, counters.idLimit);
     for (; this.#id < end; this.#id++) {
       const id = this.#id;

@@ -31,7 +31,7 @@ export class OldestHoldsSearch {
   }
 
   /** Checks the next slice. Returns false when it has seen all holds. */
-  look(state: State): boolean {
+  scan(state: State): boolean {
     const { holds } = state;
     const end = Math.min(this.#id + sliceEntries, holds.idLimit);
     for (; this.#id < end; this.#id++) {

@@ -18,7 +18,7 @@ export class OnlyUpSearch {
   #id = 0;
 
   /** Checks the next slice. Returns false when it has seen all counters. */
-  look({ counters }: State): boolean {
+  scan({ counters }: State): boolean {
     if (!counters.rules.hasOnlyUp) return false;
     const end = Math.min(this.#id + sliceEntries, counters.idLimit);
     for (; this.#id < end; this.#id++) {

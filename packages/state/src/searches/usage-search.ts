@@ -84,7 +84,7 @@ function outermost(prefixes: readonly Uint8Array[]): readonly Uint8Array[] {
 
 export class UsageSearch {
   /**
-   * The usage of each user, in order, followed by that of the whole shard. Complete when {@link UsageSearch.look} has
+   * The usage of each user, in order, followed by that of the whole shard. Complete when {@link UsageSearch.scan} has
    * returned false.
    */
   usage: readonly Usage[] = [];
@@ -110,14 +110,14 @@ export class UsageSearch {
   }
 
   /** Checks the next slice. Returns false when it has seen everything. */
-  look(state: State): boolean {
+  scan(state: State): boolean {
     const size = sizeOf(state);
     const slice = sliceEntries + pace * Math.max(0, size - this.#size);
     this.#size = size;
     const isMore =
-      (this.#needs("keys") && this.#lookAtKeys(state, slice)) ||
-      (this.#needs("holds") && this.#lookAtHolds(state, slice)) ||
-      (this.#needs("locks") && this.#lookAtLocks(state, slice));
+      (this.#needs("keys") && this.#scanKeys(state, slice)) ||
+      (this.#needs("holds") && this.#scanHolds(state, slice)) ||
+      (this.#needs("locks") && this.#scanLocks(state, slice));
     if (!isMore) this.usage = [...this.#users.map(({ name, nodes }) => usageOf(state, name, nodes)), totalOf(state)];
     return isMore;
   }
@@ -126,7 +126,7 @@ export class UsageSearch {
     return !this.#tree.isEmpty && (this.#resources & (resourceBits[table] | resourceBits.bytes)) !== 0;
   }
 
-  #lookAtKeys({ counters }: State, slice: number): boolean {
+  #scanKeys({ counters }: State, slice: number): boolean {
     const { heldNames } = counters;
     const end = Math.min(this.#counter + slice, counters.idLimit);
     for (; this.#counter < end; this.#counter++) {
@@ -147,7 +147,7 @@ export class UsageSearch {
     return this.#counter < counters.idLimit;
   }
 
-  #lookAtHolds({ holds }: State, slice: number): boolean {
+  #scanHolds({ holds }: State, slice: number): boolean {
     const end = Math.min(this.#hold + slice, holds.idLimit);
     for (; this.#hold < end; this.#hold++) {
       const id = this.#hold;
@@ -165,7 +165,7 @@ export class UsageSearch {
     return this.#hold < holds.idLimit;
   }
 
-  #lookAtLocks({ locks: { entries } }: State, slice: number): boolean {
+  #scanLocks({ locks: { entries } }: State, slice: number): boolean {
     const end = Math.min(this.#lock + slice, entries.idLimit);
     for (; this.#lock < end; this.#lock++) {
       if (!entries.isPresent(this.#lock)) continue;

@@ -16,7 +16,7 @@ export class WindowSearch {
   #id = 0;
 
   /** Checks the next slice. Returns false when it has seen all counters. */
-  look(state: State): boolean {
+  scan(state: State): boolean {
     const { counters } = state;
     const end = Math.min(this.#id + sliceEntries, counters.idLimit);
     let bytes = 0;

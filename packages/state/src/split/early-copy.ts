@@ -21,7 +21,7 @@ export interface EarlyCopyOptions {
 }
 
 /** The cost of checking an entry that stays, as a fraction of the cost of moving one. */
-export const lookCost: number = 1 / 32;
+export const checkCost: number = 1 / 32;
 
 export class EarlyCopy {
   readonly copied: CopiedEntries;
@@ -82,12 +82,12 @@ export class EarlyCopy {
     this.#newlyChanged = 0;
     this.#behindAt = entries.idLimit;
     let left = count + Math.max(0, created);
-    for (; left > 0 && this.#next < entries.idLimit; this.#next++) left -= this.#look(this.#next);
+    for (; left > 0 && this.#next < entries.idLimit; this.#next++) left -= this.#copyIfLeaving(this.#next);
     if (left <= 0) return 0;
     for (left += changed; left > 0 && this.#changedNext < this.#changed.length;) {
       const id = this.#changed.at(this.#changedNext++);
       this.#isListed.set(id, 0);
-      left -= this.#look(id);
+      left -= this.#copyIfLeaving(id);
     }
     if (left <= 0) return 0;
     this.#changed.clear();
@@ -97,13 +97,13 @@ export class EarlyCopy {
   }
 
   /** Copies one entry if it leaves, and returns the cost. */
-  #look(id: number): number {
+  #copyIfLeaving(id: number): number {
     const { table, leaves, standsAlone, put } = this.#options;
     const { entries } = table;
-    if (!entries.isPresent(id) || !leaves(id)) return lookCost;
+    if (!entries.isPresent(id) || !leaves(id)) return checkCost;
     if (!standsAlone(id)) {
       this.#list(this.late, id);
-      return lookCost;
+      return checkCost;
     }
     put(entries.storeKey(id), entries.storeValue(id));
     this.copied.add(id);

@@ -13,7 +13,7 @@ import type { SplitCommand } from "@quipu/tables/common/split-command";
 import { storeKeyHeadBytes, storeKeySlot } from "@quipu/tables/common/store-key";
 import { metaEntry } from "@quipu/tables/meta-entry";
 import type { State } from "@quipu/tables/state";
-import { EarlyCopy, lookCost } from "./early-copy.ts";
+import { EarlyCopy, checkCost } from "./early-copy.ts";
 import { type Put, SplitRange, splittersOf, type TableSplitter } from "./table-splitters.ts";
 
 /** The methods by which a machine loads the state of the new shard. */
@@ -136,7 +136,7 @@ export class StateSplit<Child extends NewShard> {
     for (let at = 0; at < count; at++) {
       if (this.#left <= 0) yield;
       const id = ids?.at(at) ?? at;
-      this.#left -= entries.isPresent(id) && visit(id) ? 1 : lookCost;
+      this.#left -= entries.isPresent(id) && visit(id) ? 1 : checkCost;
     }
   }
 }

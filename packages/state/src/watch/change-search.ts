@@ -34,7 +34,7 @@ export class ChangeSearch {
   }
 
   /** Checks the next slice. Returns false when it has seen all keys. */
-  look({ counters }: State): boolean {
+  scan({ counters }: State): boolean {
     const { after, wants, found } = this.#options;
     const end = Math.min(this.#id + sliceEntries, counters.idLimit);
     for (let changed = 0; this.#id < end && changed < sliceChanges; this.#id++) {

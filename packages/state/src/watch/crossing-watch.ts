@@ -70,7 +70,7 @@ export class CrossingWatch {
     // If the record has also changed the rules, the warning is left to the counter's next change.
     const isSameRule = counters.rules.list.version === this.#rulesVersion;
     for (const id of this.#changed) {
-      if (isSameRule && counters.isPresent(id) && counters.versionLsn(id) === lsn) this.#look(id, found);
+      if (isSameRule && counters.isPresent(id) && counters.versionLsn(id) === lsn) this.#check(id, found);
     }
     this.#changed.clear();
     this.#before.clear();
@@ -79,7 +79,7 @@ export class CrossingWatch {
     for (const [index, warning] of found.entries()) warnings.add({ ...warning, position: { lsn, index } });
   }
 
-  #look(id: number, found: Omit<Warning, "position">[]): void {
+  #check(id: number, found: Omit<Warning, "position">[]): void {
     const { counters, logTimeMs } = this.#state;
     if (!counters.isInteger(id)) return;
     const value = counters.value(id) as Int64;

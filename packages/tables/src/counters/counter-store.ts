@@ -143,8 +143,8 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   }
 
   /** Prefetches the memory that {@link CounterStore.lookup} of the next keys will read. */
-  look(lookahead: Lookahead, bytes: Uint8Array, at: number, end: number): number {
-    return lookahead.look(this.#table, bytes, at, end);
+  prefetch(lookahead: Lookahead, bytes: Uint8Array, at: number, end: number): number {
+    return lookahead.prefetch(this.#table, bytes, at, end);
   }
 
   /** Returns the id of the key, which may be a tombstone, or -1. `hash` comes from the lookahead, if known. */

@@ -41,7 +41,7 @@ export class Lookahead {
    * Prefetches for `bytes[at, end)`, the commands that are still to apply. Returns the number of commands covered (at
    * least 1).
    */
-  look(table: ByteTable, bytes: Uint8Array, at: number, end: number): number {
+  prefetch(table: ByteTable, bytes: Uint8Array, at: number, end: number): number {
     const hashes = this.#hashes;
     let next = at;
     let count = 0;

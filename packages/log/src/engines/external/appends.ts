@@ -62,7 +62,7 @@ export class Appends {
   #sent: Sent | undefined;
   #isRunning = false;
   /** The head may have moved beyond the newest one known here. */
-  #mustLook = false;
+  #mustReadHead = false;
   /** A batch number that another writer has certainly taken, so a newer head exists. */
   #lostNumber: number | undefined;
   #closed: QuipuError | undefined;
@@ -147,10 +147,10 @@ export class Appends {
   /** Sends one batch and waits for its outcome. */
   async #step(): Promise<Result> {
     const { follower } = this.#options;
-    if (this.#mustLook || !follower.isAtHead) {
+    if (this.#mustReadHead || !follower.isAtHead) {
       try {
         await (this.#lostNumber === undefined ? follower.refresh() : follower.refreshBeyond(this.#lostNumber));
-        this.#mustLook = false;
+        this.#mustReadHead = false;
         this.#lostNumber = undefined;
       } catch (error) {
         return this.#unreachable(error);
@@ -199,7 +199,7 @@ export class Appends {
       const result = await this.#attempt(sent);
       if (result !== undefined) return result;
       // No answer: the batch may be in the log, or may still be written.
-      const head = await this.#look(sent);
+      const head = await this.#headAfter(sent);
       if (sent.isDecided || head === undefined) break;
       if (head.firstBatch > sent.at.nextBatch) {
         // The batch with this number was trimmed before this node read it, so its writer is unknown.
@@ -226,7 +226,7 @@ export class Appends {
         follower.appended(sent.batch, head);
         return "appended";
       }
-      this.#mustLook = true;
+      this.#mustReadHead = true;
       // An earlier attempt may have moved the head.
       if (sent.maybeIn && failpoint !== "moved-batch-resent-without-check") return undefined;
       this.#lostNumber = sent.at.nextBatch;
@@ -257,12 +257,12 @@ export class Appends {
    * Returns a head read after the last attempt, with every batch below it delivered. Returns undefined if the batch was
    * decided or given up first, or the handle is closed.
    */
-  async #look(sent: Sent): Promise<LogHead | undefined> {
+  async #headAfter(sent: Sent): Promise<LogHead | undefined> {
     const { follower, random, settings } = this.#options;
     for (let failures = 1; this.#closed === undefined && !sent.isDecided; failures++) {
       try {
         const head = await follower.refresh();
-        this.#mustLook = false;
+        this.#mustReadHead = false;
         return follower.isClosed ? undefined : head;
       } catch (error) {
         if (this.#isGivenUp(sent, error)) return undefined;
@@ -303,7 +303,7 @@ export class Appends {
     const why = error instanceof Error ? error.message : String(error);
     this.#reject(sent, this.#error("LOG_APPEND_UNKNOWN", `the append may still appear in the log: ${why}`, error));
     // Nothing more is sent until the service has returned a head again.
-    this.#mustLook = true;
+    this.#mustReadHead = true;
     return true;
   }
 

@@ -31,7 +31,7 @@ export interface FollowerOptions {
 }
 
 /** One in this many polls of the head is linearizable; the others are cheap reads. */
-const looksPerFresh = 16;
+const pollsPerFresh = 16;
 
 export class Follower implements ReaderSource {
   readonly readers: Readers = new Readers(this);
@@ -57,7 +57,7 @@ export class Follower implements ReaderSource {
   #isAppending = false;
   /** Ends the wait for the next poll. */
   #wake: (() => void) | undefined;
-  #lookedAtMs: number;
+  #polledAtMs: number;
   /** The time since which every poll has failed, and the last error. */
   #failure: { readonly sinceMs: number; readonly text: string } | undefined;
 
@@ -78,7 +78,7 @@ export class Follower implements ReaderSource {
       ...{ log, heads: this.heads, index: this.#index, describe, checksumSeed: seed },
     });
     this.#catchUp = new SharedCall(() => this.#catchUpNow());
-    this.#lookedAtMs = clock.monotonicMs();
+    this.#polledAtMs = clock.monotonicMs();
     this.#watch = log.watch((nextBatch) => this.#hint(nextBatch));
     void this.#follow();
   }
@@ -139,10 +139,10 @@ export class Follower implements ReaderSource {
     return head.nextBatch > number || head.sealed ? head : await this.refresh();
   }
 
-  async #refresh(look: () => Promise<unknown>, expectsBatches: boolean): Promise<LogHead> {
+  async #refresh(readHead: () => Promise<unknown>, expectsBatches: boolean): Promise<LogHead> {
     // The new head probably brings one or two batches: fetch them in parallel with the head itself.
     const early = expectsBatches ? this.#pull(this.#nextBatch) : Promise.resolve();
-    await Promise.all([look(), early.catch(() => undefined)]);
+    await Promise.all([readHead(), early.catch(() => undefined)]);
     // Catch up to the newest head, which may have arrived while batches were being fetched.
     while (!this.#isClosed && this.#isBehind) await this.#catchUp.call();
     return this.heads.newest;
@@ -163,7 +163,7 @@ export class Follower implements ReaderSource {
 
   /** Records a successful append of this node: `batch` is in the log, and `head` is the head after it. */
   appended(batch: Batch, head: LogHead): void {
-    this.#lookedAtMs = this.#options.clock.monotonicMs();
+    this.#polledAtMs = this.#options.clock.monotonicMs();
     this.#failure = undefined;
     // Deliver the batch before learning the head, which would otherwise start a fetch of this batch.
     if (batch.number === this.#nextBatch) this.#take(batch);
@@ -237,17 +237,17 @@ export class Follower implements ReaderSource {
     const { clock, random, settings } = this.#options;
     let failures = 0;
     while (!this.#isClosed && !this.isFinal) {
-      await this.#untilLook(failures === 0 ? 0 : backOffMs(failures, settings.retryMs, settings.retryMsMax, random));
+      await this.#untilPoll(failures === 0 ? 0 : backOffMs(failures, settings.retryMs, settings.retryMsMax, random));
       if (this.isClosed) return;
       const isHinted = this.#isHinted;
       this.#hinted = false;
       this.#hintedTo = 0;
-      this.#lookedAtMs = clock.monotonicMs();
+      this.#polledAtMs = clock.monotonicMs();
       try {
         // A caller that needs a linearizable answer asks for it. An occasional linearizable read here detects lost
         // data.
         this.#checks += 1;
-        const isCheap = this.#checks % looksPerFresh !== 0;
+        const isCheap = this.#checks % pollsPerFresh !== 0;
         await this.#refresh(() => (isCheap ? this.heads.recent() : this.heads.fresh()), isHinted);
         failures = 0;
         this.#failure = undefined;
@@ -255,18 +255,18 @@ export class Follower implements ReaderSource {
         if (isDamage(error)) this.fail(error);
         failures += 1;
         const text = error instanceof Error ? error.message : String(error);
-        this.#failure = { sinceMs: this.#failure?.sinceMs ?? this.#lookedAtMs, text };
+        this.#failure = { sinceMs: this.#failure?.sinceMs ?? this.#polledAtMs, text };
       }
     }
     this.#watch.close();
   }
 
   /** Waits `pauseMs` if it is positive, otherwise for a hint or until the next poll is due. */
-  async #untilLook(pauseMs: number): Promise<void> {
+  async #untilPoll(pauseMs: number): Promise<void> {
     if (pauseMs > 0) return this.pauses.pause(pauseMs);
     const { clock, settings } = this.#options;
     while (!this.#isClosed && !this.#isHinted && !this.#isBehind && !this.isFinal) {
-      const waitMs = this.#lookedAtMs + settings.pollMs - clock.monotonicMs();
+      const waitMs = this.#polledAtMs + settings.pollMs - clock.monotonicMs();
       if (waitMs <= 0) return;
       await new Promise<void>((resolve) => {
         const cancel = clock.setTimer(waitMs, resolve);

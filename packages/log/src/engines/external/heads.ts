@@ -18,7 +18,7 @@ export class Heads {
   readonly #log: ExternalLog;
   readonly #describe: string;
   readonly #hooks: HeadsHooks;
-  readonly #look: SharedCall<LogHead>;
+  readonly #read: SharedCall<LogHead>;
   #newest: LogHead;
 
   constructor(log: ExternalLog, describe: string, first: LogHead, hooks: HeadsHooks) {
@@ -26,7 +26,7 @@ export class Heads {
     this.#describe = describe;
     this.#newest = first;
     this.#hooks = hooks;
-    this.#look = new SharedCall(() => this.#lookNow());
+    this.#read = new SharedCall(() => this.#readNow());
   }
 
   get newest(): LogHead {
@@ -38,7 +38,7 @@ export class Heads {
    * {@link ExternalLog.head} does.
    */
   fresh(): Promise<LogHead> {
-    return this.#look.call();
+    return this.#read.call();
   }
 
   /** Reads the head cheaply, if the service supports that. The result may be older than the newest known head. */
@@ -65,7 +65,7 @@ export class Heads {
     this.#hooks.changed(newest);
   }
 
-  async #lookNow(): Promise<LogHead> {
+  async #readNow(): Promise<LogHead> {
     const before = this.#newest;
     try {
       const head = await this.#log.head();

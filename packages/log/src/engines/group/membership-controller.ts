@@ -23,7 +23,7 @@ export class MembershipController {
   /** True if this member has been in a committed configuration since the process started. */
   #wasMember = false;
   /** The number of consecutive checks that found that the leader has left the cluster. */
-  #looksWithoutLeader = 0;
+  #checksWithoutLeader = 0;
 
   constructor(
     host: GroupHost,
@@ -40,16 +40,16 @@ export class MembershipController {
   tick(): void {
     const { settings, nowTicks, leadership, configuration } = this.#host;
     const isLeader = leadership.role === "leader";
-    const isLook = nowTicks % settings.joinTicks === 0;
-    if (isLook && isLeader) this.#handOver();
-    if (isLook && !isLeader) this.#replaceLeader();
+    const isCheckDue = nowTicks % settings.joinTicks === 0;
+    if (isCheckDue && isLeader) this.#handOver();
+    if (isCheckDue && !isLeader) this.#replaceLeader();
     if (!this.#membersChange) return;
     const hasLearners = configuration.learners.length > 0;
-    const isPlacementLook = hasLearners || nowTicks % settings.announceTicks === 0;
-    const placement = isLeader && isPlacementLook ? this.#placement : undefined;
+    const isPlacementDue = hasLearners || nowTicks % settings.announceTicks === 0;
+    const placement = isLeader && isPlacementDue ? this.#placement : undefined;
     if (placement !== undefined) this.#place(placement);
     else if (isLeader && settings.promoteLearners && hasLearners) this.#promote();
-    if (!isLook) {
+    if (!isCheckDue) {
       // Ask more often for a group with a placement: a shard that is being moved waits for this member to join.
       const isSoon = nowTicks % settings.announceTicks === 0 && membersOf(configuration).length === 0;
       if (isSoon && this.#placement !== undefined) this.#askToJoin();
@@ -212,11 +212,11 @@ export class MembershipController {
    * check, because a leader that has just joined may not be known to this node yet.
    */
   #replaceLeader(): void {
-    this.#looksWithoutLeader = this.#hasLeaderGone ? this.#looksWithoutLeader + 1 : 0;
-    if (this.#looksWithoutLeader < 2) return;
+    this.#checksWithoutLeader = this.#hasLeaderGone ? this.#checksWithoutLeader + 1 : 0;
+    if (this.#checksWithoutLeader < 2) return;
     const { configuration, settings, group, member: self } = this.#host;
     const staying = configuration.voters.filter((member) => !settings.expels(member, group));
-    const next = staying[this.#looksWithoutLeader % staying.length];
+    const next = staying[this.#checksWithoutLeader % staying.length];
     if (next === self) this.#host.step({ type: "transferLeadership", to: self });
   }
 
