@@ -218,7 +218,7 @@ export class NodeSplits {
         if (this.#held.get(child) !== handler || this.#isStopped) return;
         const remoteShard = remoteShards.of(child);
         // A single node has no other replica to turn to, so it keeps waiting.
-        if (!remoteShard.hasHosts) return releaseLate();
+        if (!remoteShard.hasReachableReplica) return releaseLate();
         elsewhere.add(child);
         this.#release(child, remoteShard);
       });

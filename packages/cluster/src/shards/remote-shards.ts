@@ -54,7 +54,7 @@ export class RemoteShards {
       gate,
       limits: settings?.remoteShard,
       identity: () => backend.nextIdentity(),
-      hosts: () => {
+      replicas: () => {
         const others = link.peers();
         // The only replica may have moved to this node while a record's outcome was unknown. The remote shard must
         // resolve that record first, so it forwards to this node.

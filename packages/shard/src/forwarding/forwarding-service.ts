@@ -247,7 +247,7 @@ export class ForwardingService implements RememberedListener {
   #answer({ forwarder, request }: Asker, answer: ForwardedAnswer): void {
     const { shard, link, log, leaderOf } = this.#options;
     const { machine, overloaded } = this.#handler;
-    const word = {
+    const report = {
       logTimeMs: machine.logTimeMs,
       position: machine.appliedLsn,
       featureLevel: machine.featureLevel,
@@ -256,7 +256,7 @@ export class ForwardingService implements RememberedListener {
       isOverloaded: overloaded,
       leader: leaderOf?.(shard),
     };
-    const bytes = encodeAnswer(word, answer);
+    const bytes = encodeAnswer(report, answer);
     for (let offset = 0; offset < bytes.length; offset += forwardedBytesMax) {
       const data = bytes.subarray(offset, offset + forwardedBytesMax);
       link.send(forwarder, { type: "shardReply", shard, request, totalBytes: bytes.length, offset, data });

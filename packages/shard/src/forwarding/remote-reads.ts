@@ -142,10 +142,10 @@ export class RemoteReads {
     while (group.outcomes === undefined) {
       try {
         const { after, epoch, waits } = group;
-        const { answer, word } = await link.ask({ type: "reads", after, epoch, waits, operations }, replyMsMax);
+        const { answer, report } = await link.ask({ type: "reads", after, epoch, waits, operations }, replyMsMax);
         if (answer.type === "split") group.outcomes = "returned";
         if (answer.type !== "reads" || answer.outcomes.length !== operations.length) continue;
-        group.position = word.position;
+        group.position = report.position;
         group.outcomes = answer.outcomes;
       } catch (error) {
         const isOver = clock.monotonicMs() >= group.untilMs || this.#closedBecause !== undefined;

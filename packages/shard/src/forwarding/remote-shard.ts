@@ -70,7 +70,7 @@ export interface RemoteShardOptions {
    */
   readonly identity: () => Promise<WriterIdentity>;
   /** Nodes with a replica of the shard. */
-  readonly hosts: () => readonly MemberId[];
+  readonly replicas: () => readonly MemberId[];
   /** Returns the epoch under which this node's clients send their commands to the shard. */
   readonly epoch: () => number;
   /**
@@ -105,7 +105,7 @@ export class RemoteShard implements ShardHandler {
   readonly summary: ShardSummary;
   readonly #options: RemoteShardOptions;
   readonly #link: ServiceLink;
-  readonly #host: RemoteState;
+  readonly #state: RemoteState;
   readonly #commands = new RemoteCommands();
   readonly #applier: Applier;
   readonly #batches: BatchQueue;
@@ -133,28 +133,28 @@ export class RemoteShard implements ShardHandler {
 
   constructor(options: RemoteShardOptions) {
     this.#options = options;
-    const { shard, link, clock, random, hosts, writeTimes } = options;
+    const { shard, link, clock, random, replicas, writeTimes } = options;
     const limits: ReplicaLimits = { ...forwarderReplicaLimits, ...options.limits };
     invariant(
       limits.recordsInFlightMax <= forwarderRecordsMax,
       `replicas remember only ${forwarderRecordsMax} records of a forwarding node`,
     );
     const remoteShardLimits = { ...defaultRemoteShardLimits, ...options.remoteShardLimits };
-    const host = new RemoteState(clock);
-    this.#host = host;
+    const state = new RemoteState(clock);
+    this.#state = state;
     this.#link = new ServiceLink({
       shard,
       link,
       clock,
       random,
-      hosts,
+      replicas,
       limits: remoteShardLimits,
-      onWord: (word) => host.heard(word),
+      onReport: (report) => state.heard(report),
     });
-    this.summary = new RemoteSummary(this.#link, host, () => this.stampNowMs(), clock, remoteShardLimits.figuresMsMax);
+    this.summary = new RemoteSummary(this.#link, state, () => this.stampNowMs(), clock, remoteShardLimits.figuresMsMax);
     this.#applier = new Applier(this.#commands, () => clock.monotonicMs(), writeTimes);
     this.#batches = new BatchQueue(limits, random.uint32(), { isShared: true });
-    const late = (text: string): QuipuError => notInTime({ isLeaderless: () => host.isLeaderless }, text);
+    const late = (text: string): QuipuError => notInTime({ isLeaderless: () => state.isLeaderless }, text);
     this.#batcher = new Batcher({
       log: { append: (records) => this.#append(records), chain: () => ({ version: 0, segments: [] }) },
       clock,
@@ -162,14 +162,14 @@ export class RemoteShard implements ShardHandler {
       limits,
       batches: this.#batches,
       applier: this.#applier,
-      knownLevel: { knows: (command) => featureLevelOf(command) <= host.featureLevel },
+      knownLevel: { knows: (command) => featureLevelOf(command) <= state.featureLevel },
       gate: options.gate,
       logsReads: true,
       write: (batch) =>
         this.#batcher.proposer.submit(
           batch,
           this.stampNowMs(),
-          { level: host.featureLevel, epoch: options.epoch() },
+          { level: state.featureLevel, epoch: options.epoch() },
           this.#logClock,
         ),
       isBehind: () => false,
@@ -254,21 +254,21 @@ export class RemoteShard implements ShardHandler {
   }
 
   get overloaded(): boolean {
-    return this.#batcher.overloaded || this.#host.isOverloaded;
+    return this.#batcher.overloaded || this.#state.isOverloaded;
   }
 
   stampNowMs(): number {
-    return Math.max(this.#host.logTimeMs, this.#logClock.nowMs());
+    return Math.max(this.#state.logTimeMs, this.#logClock.nowMs());
   }
 
   /** True if a node that may have a replica of the shard is reachable. */
-  get hasHosts(): boolean {
+  get hasReachableReplica(): boolean {
     return this.#link.candidates.length > 0;
   }
 
   /** True if the shard's log had no leader at the last reply of a service, or if none has replied yet. */
   get isLeaderless(): boolean {
-    return this.#host.isLeaderless;
+    return this.#state.isLeaderless;
   }
 
   async search(search: ShardSearch): Promise<SearchResult> {
@@ -286,7 +286,7 @@ export class RemoteShard implements ShardHandler {
 
   /** The shard's epoch, according to the last reply of a service. */
   get serviceEpoch(): number {
-    return this.#host.epoch;
+    return this.#state.epoch;
   }
 
   /**
@@ -371,19 +371,19 @@ export class RemoteShard implements ShardHandler {
     if (this.#options.failpoint === "new-service-gets-newest-record" && !isNewest) return appended(number);
     // The results may have arrived already, while an earlier record was being repeated.
     if (!this.#results.has(number)) {
-      const { answer, host } = await this.#link.ask({ type: "record", record });
+      const { answer, service } = await this.#link.ask({ type: "record", record });
       if (answer.type === "split") {
         // The record stays unresolved until the clients of this node have the new map.
         this.#voidAbove = answer.lastNumber;
         this.#options.onSentBack(id.epoch, []);
-      } else if (!this.#isStopped) this.#results.set(number, this.#resultsOf(number, answer, host));
+      } else if (!this.#isStopped) this.#results.set(number, this.#resultsOf(number, answer, service));
     }
     this.#applyReady();
     this.#checkChangeOver();
     return appended(number);
   }
 
-  #resultsOf(number: number, answer: ForwardedAnswer, host: MemberId): Results {
+  #resultsOf(number: number, answer: ForwardedAnswer, service: MemberId): Results {
     if (answer.type === "applied") {
       try {
         const batch = this.#batcher.proposer.unresolved.find((other) => other.number === number);
@@ -401,9 +401,9 @@ export class RemoteShard implements ShardHandler {
       throw new QuipuError("OVERLOADED", "the node that serves this shard does not know the record");
     }
     const forgottenBy = this.#forgottenBy.get(number) ?? new Set();
-    this.#forgottenBy.set(number, forgottenBy.add(host));
+    this.#forgottenBy.set(number, forgottenBy.add(service));
     if (this.#link.candidates.every((candidate) => forgottenBy.has(candidate))) return "lost";
-    this.#link.avoid(host);
+    this.#link.avoid(service);
     throw unknown("the node that serves this shard does not remember the outcomes");
   }
 
@@ -603,8 +603,8 @@ class WaitingCommands {
     const { link, clock } = this.#options;
     for (let left = commands; left.length > 0;) {
       try {
-        const { answer, host } = await link.ask({ type: "waiting", places: left.map(({ place }) => place) });
-        if (answer.type === "waited") left = this.#end(left, answer.ended, host);
+        const { answer, service } = await link.ask({ type: "waiting", places: left.map(({ place }) => place) });
+        if (answer.type === "waited") left = this.#end(left, answer.ended, service);
       } catch {
         // No command has ended within the timeout of the request, or the service has failed.
         await new Promise<void>((resolve) => void clock.setTimer(repeatMs, resolve));
@@ -619,7 +619,7 @@ class WaitingCommands {
   #end(
     commands: readonly WaitingCommand[],
     answers: readonly { readonly index: number; readonly results: Uint8Array | undefined }[],
-    host: MemberId,
+    service: MemberId,
   ): readonly WaitingCommand[] {
     const { link, onEnded } = this.#options;
     const ended = new Map<WaitingCommand, Uint8Array | undefined>();
@@ -627,9 +627,9 @@ class WaitingCommands {
       const command = commands[index];
       if (command === undefined) continue;
       if (results === undefined) {
-        command.forgottenBy.add(host);
+        command.forgottenBy.add(service);
         if (!link.candidates.every((candidate) => command.forgottenBy.has(candidate))) {
-          link.avoid(host);
+          link.avoid(service);
           continue;
         }
       }

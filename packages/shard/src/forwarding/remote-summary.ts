@@ -15,7 +15,7 @@ const overloadMs = 100;
 /** The state of a shard, as its forwarding service last reported it. */
 export class RemoteState {
   readonly #clock: Pick<Clock, "monotonicMs">;
-  #word: ShardReport | undefined;
+  #report: ShardReport | undefined;
   #heardMs = 0;
   #logTimeMs = 0;
 
@@ -23,10 +23,10 @@ export class RemoteState {
     this.#clock = clock;
   }
 
-  heard(word: ShardReport): void {
-    this.#word = word;
+  heard(report: ShardReport): void {
+    this.#report = report;
     this.#heardMs = this.#clock.monotonicMs();
-    this.#logTimeMs = Math.max(this.#logTimeMs, word.logTimeMs);
+    this.#logTimeMs = Math.max(this.#logTimeMs, report.logTimeMs);
   }
 
   /** The highest log time in all replies that this node has received. */
@@ -35,20 +35,20 @@ export class RemoteState {
   }
 
   get featureLevel(): number {
-    return this.#word?.featureLevel ?? firstFeatureLevel;
+    return this.#report?.featureLevel ?? firstFeatureLevel;
   }
 
   get epoch(): number {
-    return this.#word?.epoch ?? firstEpoch;
+    return this.#report?.epoch ?? firstEpoch;
   }
 
   /** True if the log has no leader, or if no service has replied yet, which means that none is reachable. */
   get isLeaderless(): boolean {
-    return this.#word?.isLeaderless !== false;
+    return this.#report?.isLeaderless !== false;
   }
 
   get isOverloaded(): boolean {
-    return this.#word?.isOverloaded === true && this.#clock.monotonicMs() - this.#heardMs < overloadMs;
+    return this.#report?.isOverloaded === true && this.#clock.monotonicMs() - this.#heardMs < overloadMs;
   }
 }
 
@@ -75,7 +75,7 @@ export const noFigures: ShardFigures = {
 
 export class RemoteSummary implements ShardSummary {
   readonly #link: ServiceLink;
-  readonly #host: RemoteState;
+  readonly #state: RemoteState;
   readonly #nowMs: () => number;
   readonly #clock: Pick<Clock, "monotonicMs">;
   readonly #ageMsMax: number;
@@ -84,20 +84,20 @@ export class RemoteSummary implements ShardSummary {
 
   constructor(
     link: ServiceLink,
-    host: RemoteState,
+    state: RemoteState,
     nowMs: () => number,
     clock: Pick<Clock, "monotonicMs">,
     ageMsMax: number,
   ) {
     this.#link = link;
-    this.#host = host;
+    this.#state = state;
     this.#nowMs = nowMs;
     this.#clock = clock;
     this.#ageMsMax = ageMsMax;
   }
 
   get logTimeMs(): number {
-    return this.#host.logTimeMs;
+    return this.#state.logTimeMs;
   }
 
   get presentMs(): number {

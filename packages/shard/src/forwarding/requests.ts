@@ -228,14 +228,14 @@ const reportCodec: Codec<ShardReport> = {
   },
 };
 
-export function encodeAnswer(word: ShardReport, answer: ForwardedAnswer): Uint8Array {
+export function encodeAnswer(report: ShardReport, answer: ForwardedAnswer): Uint8Array {
   const writer = new ByteWriter(answer.type === "applied" ? answer.results.length + 64 : 256);
-  reportCodec.write(writer, word);
+  reportCodec.write(writer, report);
   answerCodec.write(writer, answer);
   return writer.copy();
 }
 
 /** Decodes a reply. Throws DecodeError. Byte strings in the result are views of the reader's bytes. */
-export function decodeAnswer(reader: ByteReader): { readonly word: ShardReport; readonly answer: ForwardedAnswer } {
-  return { word: reportCodec.read(reader), answer: answerCodec.read(reader) };
+export function decodeAnswer(reader: ByteReader): { readonly report: ShardReport; readonly answer: ForwardedAnswer } {
+  return { report: reportCodec.read(reader), answer: answerCodec.read(reader) };
 }

@@ -24,18 +24,18 @@ export interface ServiceLinkOptions {
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   readonly random: Random;
   /** Nodes with a replica of the shard. */
-  readonly hosts: () => readonly MemberId[];
+  readonly replicas: () => readonly MemberId[];
   readonly limits: RemoteShardLimits;
   /** Called with the shard's state in each reply. */
-  readonly onWord: (word: ShardReport) => void;
+  readonly onReport: (report: ShardReport) => void;
 }
 
 type Answer = Exclude<ForwardedAnswer, { readonly type: "refused" | "opened" }>;
 
 interface Answered {
   readonly answer: Answer;
-  readonly word: ShardReport;
-  readonly host: MemberId;
+  readonly report: ShardReport;
+  readonly service: MemberId;
 }
 
 interface Call {
@@ -50,11 +50,11 @@ interface Call {
 }
 
 interface SentCall extends Call {
-  readonly host: MemberId;
+  readonly service: MemberId;
   readonly sentMs: number;
 }
 
-interface ForwardingService {
+interface ChosenService {
   readonly member: MemberId;
   /** Undefined until the service has issued a ticket. */
   ticket: number | undefined;
@@ -76,7 +76,7 @@ export class ServiceLink {
   #waiting: Call[] = [];
   readonly #sent = new Map<number, SentCall>();
   readonly #parts = new ReplyParts();
-  #host: ForwardingService | undefined;
+  #service: ChosenService | undefined;
   /** A better service. The link switches to it when no record is in flight. */
   #wanted: MemberId | undefined;
   /** Nodes whose service has failed, each with the time until which it is avoided. */
@@ -99,15 +99,15 @@ export class ServiceLink {
 
   /** The reachable nodes that have a replica of the shard. */
   get candidates(): readonly MemberId[] {
-    const { hosts, link } = this.#options;
+    const { replicas, link } = this.#options;
     const peers = new Set(link.peers());
-    return hosts().filter((host) => peers.has(host) || host === link.member);
+    return replicas().filter((service) => peers.has(service) || service === link.member);
   }
 
   ask(request: ForwardedRequest, replyMsMax: number = this.#options.limits.replyMsMax): Promise<Answered> {
     return new Promise((resolve, reject) => {
       if (this.#closedBecause !== undefined) return reject(this.#closedBecause);
-      if (this.#waiting.length >= waitingMax) return reject(noHost());
+      if (this.#waiting.length >= waitingMax) return reject(noService());
       const isOrdered = request.type === "record";
       const order = ++this.#calls;
       this.#waiting.push({ order, body: encodeRequest(request), isOrdered, replyMsMax, resolve, reject });
@@ -118,7 +118,7 @@ export class ServiceLink {
   /** Avoids the service of `member` for a while, and switches to another one if there is one. */
   avoid(member: MemberId): void {
     this.#avoided.set(member, this.#options.clock.monotonicMs() + this.#options.limits.avoidMs);
-    if (this.#host?.member === member) this.#leave("the node that serves this shard has failed");
+    if (this.#service?.member === member) this.#leave("the node that serves this shard has failed");
     this.#pump();
   }
 
@@ -151,16 +151,16 @@ export class ServiceLink {
     if (member === undefined || (isAvoided && nowMs - this.#chosenMs < checkMs)) return;
     this.#chosenMs = nowMs;
     this.#wanted = undefined;
-    this.#host = { member, ticket: undefined, heardMs: nowMs, leaderlessSinceMs: undefined };
+    this.#service = { member, ticket: undefined, heardMs: nowMs, leaderlessSinceMs: undefined };
     this.#send(member, 0, encodeRequest({ type: "open" }), ++this.#lastRequest);
   }
 
   /** Stops using the present service. The requests that it has not answered fail with an unknown outcome. */
   #leave(why: string): void {
-    const { member } = this.#host as ForwardingService;
-    this.#host = undefined;
+    const { member } = this.#service as ChosenService;
+    this.#service = undefined;
     for (const [request, call] of this.#sent) {
-      if (call.host !== member) continue;
+      if (call.service !== member) continue;
       this.#sent.delete(request);
       this.#parts.drop(request);
       call.reject(new QuipuError("LOG_APPEND_UNKNOWN", why));
@@ -171,14 +171,14 @@ export class ServiceLink {
 
   #pump(): void {
     if (this.#closedBecause !== undefined) return;
-    if (this.#waiting.length > 0 && this.#host === undefined) this.#open();
+    if (this.#waiting.length > 0 && this.#service === undefined) this.#open();
     this.#checkLater();
-    const host = this.#host;
-    if (host?.ticket === undefined) return;
-    const isLeaving = this.#wanted !== undefined && this.#wanted !== host.member;
+    const service = this.#service;
+    if (service?.ticket === undefined) return;
+    const isLeaving = this.#wanted !== undefined && this.#wanted !== service.member;
     if (isLeaving && !this.#hasRecords) {
       // Reads in flight at the old service continue.
-      this.#host = undefined;
+      this.#service = undefined;
       return this.#open();
     }
     const { clock } = this.#options;
@@ -189,8 +189,8 @@ export class ServiceLink {
         continue;
       }
       const request = ++this.#lastRequest;
-      this.#sent.set(request, { ...call, host: host.member, sentMs: clock.monotonicMs() });
-      this.#send(host.member, host.ticket, call.body, request);
+      this.#sent.set(request, { ...call, service: service.member, sentMs: clock.monotonicMs() });
+      this.#send(service.member, service.ticket, call.body, request);
     }
     this.#waiting.push(...held);
   }
@@ -209,22 +209,22 @@ export class ServiceLink {
 
   #onReply(from: MemberId, reply: ShardReply): void {
     const nowMs = this.#options.clock.monotonicMs();
-    if (this.#host?.member === from) this.#host.heardMs = nowMs;
+    if (this.#service?.member === from) this.#service.heardMs = nowMs;
     const call = this.#sent.get(reply.request);
-    const isOpening = this.#host?.member === from && this.#host.ticket === undefined;
-    if (call === undefined ? !isOpening : call.host !== from) return;
+    const isOpening = this.#service?.member === from && this.#service.ticket === undefined;
+    if (call === undefined ? !isOpening : call.service !== from) return;
     const bytes = this.#parts.add(reply);
     if (bytes === undefined) return;
     try {
       this.#reader.reset(bytes);
-      const { word, answer } = decodeAnswer(this.#reader);
-      this.#options.onWord(word);
-      if (this.#host?.member === from) {
-        this.#host.leaderlessSinceMs = word.isLeaderless ? (this.#host.leaderlessSinceMs ?? nowMs) : undefined;
+      const { report, answer } = decodeAnswer(this.#reader);
+      this.#options.onReport(report);
+      if (this.#service?.member === from) {
+        this.#service.leaderlessSinceMs = report.isLeaderless ? (this.#service.leaderlessSinceMs ?? nowMs) : undefined;
       }
       if (call === undefined) this.#opened(from, answer);
-      else this.#answered(reply.request, call, answer, word);
-      this.#prefer(word.leader);
+      else this.#answered(reply.request, call, answer, report);
+      this.#prefer(report.leader);
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error;
       this.avoid(from);
@@ -234,28 +234,28 @@ export class ServiceLink {
 
   #opened(from: MemberId, answer: ForwardedAnswer): void {
     if (answer.type !== "opened") return this.avoid(from);
-    (this.#host as ForwardingService).ticket = answer.ticket;
+    (this.#service as ChosenService).ticket = answer.ticket;
     this.#unservedSinceMs = undefined;
   }
 
-  #answered(request: number, call: SentCall, answer: ForwardedAnswer, word: ShardReport): void {
+  #answered(request: number, call: SentCall, answer: ForwardedAnswer, report: ShardReport): void {
     if (answer.type === "opened") return;
     this.#sent.delete(request);
-    if (answer.type !== "refused") return call.resolve({ answer, word, host: call.host });
+    if (answer.type !== "refused") return call.resolve({ answer, report, service: call.service });
     const { error, isElsewhere } = answer;
     if (isElsewhere && error.outcome === "definite") {
       // This service has not handled the request, so another one may.
       this.#waiting.push(call);
       this.#waiting.sort((left, right) => left.order - right.order);
     } else call.reject(error);
-    if (isElsewhere) this.avoid(call.host);
+    if (isElsewhere) this.avoid(call.service);
   }
 
   /** Prefers the service on the shard's leader, which saves each record a network hop. */
   #prefer(leader: MemberId | undefined): void {
     const { clock, limits } = this.#options;
     const nowMs = clock.monotonicMs();
-    if (leader === undefined || leader === this.#host?.member) this.#wanted = undefined;
+    if (leader === undefined || leader === this.#service?.member) this.#wanted = undefined;
     // After an election, nodes may disagree for a while.
     else if (nowMs - this.#chosenMs < limits.avoidMs || (this.#avoided.get(leader) ?? 0) > nowMs) return;
     else if (this.candidates.includes(leader)) this.#wanted = leader;
@@ -264,7 +264,7 @@ export class ServiceLink {
   // Timeouts
 
   #checkLater(): void {
-    const isOpening = this.#host !== undefined && this.#host.ticket === undefined;
+    const isOpening = this.#service !== undefined && this.#service.ticket === undefined;
     if (this.#waiting.length === 0 && this.#sent.size === 0 && !isOpening) return;
     this.#cancelCheck ??= this.#options.clock.setTimer(checkMs, () => {
       this.#cancelCheck = undefined;
@@ -276,13 +276,13 @@ export class ServiceLink {
   #check(): void {
     const { clock, limits } = this.#options;
     const nowMs = clock.monotonicMs();
-    const host = this.#host;
+    const service = this.#service;
     // An election ends soon, but a node that is cut off from the others stays without a leader.
-    const isCutOff = nowMs - (host?.leaderlessSinceMs ?? nowMs) >= limits.serviceSilentMsMax;
-    if (host !== undefined && (isCutOff || this.#isSilent(host, nowMs))) this.avoid(host.member);
-    else if (host?.ticket !== undefined && nowMs - host.heardMs >= limits.pingMs) {
+    const isCutOff = nowMs - (service?.leaderlessSinceMs ?? nowMs) >= limits.serviceSilentMsMax;
+    if (service !== undefined && (isCutOff || this.#isSilent(service, nowMs))) this.avoid(service.member);
+    else if (service?.ticket !== undefined && nowMs - service.heardMs >= limits.pingMs) {
       // A ping: any reply shows that the service is alive and merely has no outcome yet. Nothing waits for the reply.
-      this.#send(host.member, host.ticket, encodeRequest({ type: "figures" }), ++this.#lastRequest);
+      this.#send(service.member, service.ticket, encodeRequest({ type: "figures" }), ++this.#lastRequest);
     }
     for (const [request, call] of this.#sent) {
       if (nowMs - call.sentMs < call.replyMsMax) continue;
@@ -292,18 +292,18 @@ export class ServiceLink {
     }
     if (this.#unservedSinceMs === undefined || nowMs - this.#unservedSinceMs < limits.unservedMsMax) return;
     this.#unservedSinceMs = undefined;
-    for (const call of this.#waiting.splice(0)) call.reject(noHost());
+    for (const call of this.#waiting.splice(0)) call.reject(noService());
   }
 
-  #isSilent({ member, ticket, heardMs }: ForwardingService, nowMs: number): boolean {
+  #isSilent({ member, ticket, heardMs }: ChosenService, nowMs: number): boolean {
     let sinceMs = ticket === undefined ? heardMs : Infinity;
-    for (const call of this.#sent.values()) if (call.host === member) sinceMs = Math.min(sinceMs, call.sentMs);
+    for (const call of this.#sent.values()) if (call.service === member) sinceMs = Math.min(sinceMs, call.sentMs);
     return nowMs - Math.max(sinceMs, heardMs) >= this.#options.limits.serviceSilentMsMax;
   }
 }
 
 /** The definite error for a request that was sent to no service. */
-function noHost(): QuipuError {
+function noService(): QuipuError {
   return new QuipuError("NOQUORUM", "no node with a replica of this shard can be reached; nothing was changed");
 }
 

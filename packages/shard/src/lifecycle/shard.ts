@@ -76,7 +76,7 @@ export class Shard {
   readonly #source: SnapshotSource;
   readonly #agreement: Agreement;
   /** Serves nodes without a replica of this shard. */
-  readonly #host: ForwardingService;
+  readonly #service: ForwardingService;
   readonly #room: Room;
   #phase: ShardPhase = "loading";
   #entriesLoaded = 0;
@@ -121,7 +121,7 @@ export class Shard {
       () => (this.#isStopped ? stopping() : this.#failure === undefined ? notYet() : replicaStopped(this.#failure)),
     );
     this.handler = this.#handler;
-    this.#host = new ForwardingService(options, this.#handler, () =>
+    this.#service = new ForwardingService(options, this.#handler, () =>
       this.isServing ? this.#replica?.remembered : undefined,
     );
     const common = { shard, link, clock, settings: this.#settings };
@@ -312,7 +312,7 @@ export class Shard {
     this.#phase = "replaying";
     const replica = this.#newReplica(identity, installed !== undefined);
     this.#replica = replica;
-    replica.remembered.listener = this.#host;
+    replica.remembered.listener = this.#service;
     if (this.#isShared) this.#agreement.begin(this.machine, identity);
     // Serve snapshots of the store from here on: the quorum that this start waits for may need them.
     this.#checkpointer = checkpointer;
@@ -337,7 +337,7 @@ export class Shard {
       this.#endLife = undefined;
     }
     this.#agreement.end();
-    this.#host.stopped();
+    this.#service.stopped();
     this.#checkpointer = undefined;
     // Otherwise a checkpoint in progress could overwrite the next state.
     await checkpointer.retire();

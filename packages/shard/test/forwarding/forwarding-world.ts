@@ -149,7 +149,7 @@ export class ForwardingWorld {
       random: this.random,
       identity: () => Promise.resolve({ node: member, incarnation }),
       logClock: () => ({ nowMs: () => this.clock.wallMs(), clockMs: () => 0, isClockHeard: false }),
-      hosts: () => this.hosts.map((host) => host.member),
+      replicas: () => this.hosts.map((host) => host.member),
       epoch: () => this.epoch,
       onSentBack: (epoch) => this.epochsRefused.push(epoch),
       onReplaced: () => this.fatal.push(new Error(`guest ${member} was replaced`)),
