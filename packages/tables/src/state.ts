@@ -56,7 +56,7 @@ export class State implements EndContext, Meta {
   readonly branches: BranchStore;
   readonly decisions: DecisionStore;
   readonly pendingReplies: PendingReplies;
-  readonly line: WaitQueue;
+  readonly waitQueue: WaitQueue;
   /** All tables. With log time and position, they are everything that is stored. */
   readonly tables: readonly StateTable[];
   readonly endings: readonly Ending[];
@@ -123,7 +123,7 @@ export class State implements EndContext, Meta {
       new HoldStore(this.counters, { seed, retentionMs: limits.holdRetentionMs, failpoint }, writer, this.sum),
     );
     this.journal = new UndoJournal(this.counters, this.holds);
-    const answer = (resumed: Resumed): void => void this.line.ended.push(resumed);
+    const answer = (resumed: Resumed): void => void this.waitQueue.ended.push(resumed);
     this.locks = store(new LockStore({ limits, failpoint, answer }, writer, this.sum));
     this.fencingTokens = store(new FencingTokens(writer, this.sum));
     this.warnings = store(new WarningStore(writer, this.sum));
@@ -131,7 +131,7 @@ export class State implements EndContext, Meta {
     this.scripts = store(new ScriptStore(writer, this.sum));
     this.branches = store(new BranchStore(this.intents, this.counters, this.pendingReplies, writer, this.sum));
     this.decisions = store(new DecisionStore(this.pendingReplies, writer, this.sum));
-    this.line = store(new WaitQueue(this.intents, writer, this.sum));
+    this.waitQueue = store(new WaitQueue(this.intents, writer, this.sum));
     this.tables = tables;
     this.endings = endingsOf(tables.filter((table) => !this.expiresLazily || table !== this.counters));
   }

@@ -549,7 +549,7 @@ class RemoteCommands implements AppliedCommands {
     );
   }
 
-  lineBefore(): never {
+  waitingBefore(): never {
     throw new InvariantViolation("a remote shard does not know which commands wait");
   }
 }

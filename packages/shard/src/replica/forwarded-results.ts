@@ -22,7 +22,7 @@ import { refusal } from "../requests/caller.ts";
  */
 export type AppliedCommands = Pick<
   CounterMachine,
-  "remainingCommands" | "applyNext" | "run" | "outcome" | "resumeNext" | "endRecord" | "read" | "lineBefore"
+  "remainingCommands" | "applyNext" | "run" | "outcome" | "resumeNext" | "endRecord" | "read" | "waitingBefore"
 >;
 
 const tags = { run: 0, outcome: 1, waits: 2, returned: 3 } as const;

@@ -96,7 +96,7 @@ export class OwedReplies {
     const isBehind = this.#size > 0 && this.owes(caller);
     if (!isReserved && !isBehind) return false;
     const owed = this.#owe(caller, tag, { isWrite: false, isInOrder: true });
-    const places = isBehind && type === "readInOrder" ? this.#machine.lineBefore(operation) : [];
+    const places = isBehind && type === "readInOrder" ? this.#machine.waitingBefore(operation) : [];
     const read = { owed, request, ahead: places.length + 1 };
     for (const place of places) append(this.#reads, placeText(place), read);
     const end = (error?: QuipuError): void => {

@@ -37,10 +37,10 @@ interface Waiter {
   readonly begin: () => void;
   readonly kind: Kind;
   /** The number of wait queues in which other commands are still ahead of this one. */
-  linesLeft: number;
+  queuesLeft: number;
 }
 
-interface Line {
+interface SlotQueue {
   /** Number of commands that their shard is executing. */
   inProgress: number;
   /** The kind of all these commands. */
@@ -57,7 +57,7 @@ interface Parked {
 }
 
 export class CrossShardOrder {
-  readonly #lines = new NumberMap<Line>();
+  readonly #queues = new NumberMap<SlotQueue>();
   /** Number of cross-shard commands that have begun or are queued. */
   #crossShard = 0;
   /** Number of commands on many slots that their shard is executing. */
@@ -78,7 +78,7 @@ export class CrossShardOrder {
   /** Counts a command that its shard was already executing when the first cross-shard command came. */
   foundInProgress(slot: number): void {
     if (slot === slotMany) this.#manyInProgress += 1;
-    else if (slot > slotNone) this.#line(slot).inProgress += 1;
+    else if (slot > slotNone) this.#queueOf(slot).inProgress += 1;
   }
 
   /** Returns true if a command on `slot` may go to its shard at once, and then counts it as in progress. */
@@ -90,10 +90,10 @@ export class CrossShardOrder {
       this.#manyInProgress += 1;
       return true;
     }
-    const line = this.#line(slot);
-    if (line.queue.length > 0 || !mayJoin(line, "single")) return false;
-    line.inProgress += 1;
-    line.kind = "single";
+    const slotQueue = this.#queueOf(slot);
+    if (slotQueue.queue.length > 0 || !mayJoin(slotQueue, "single")) return false;
+    slotQueue.inProgress += 1;
+    slotQueue.kind = "single";
     return true;
   }
 
@@ -137,9 +137,9 @@ export class CrossShardOrder {
       this.#manyInProgress -= 1;
       this.#release();
     } else {
-      const line = this.#line(slot);
-      line.inProgress -= 1;
-      this.#advance(slot, line);
+      const slotQueue = this.#queueOf(slot);
+      slotQueue.inProgress -= 1;
+      this.#advance(slot, slotQueue);
     }
     this.#beginReady();
   }
@@ -147,48 +147,48 @@ export class CrossShardOrder {
   crossed(slots: readonly number[]): void {
     this.#crossShard -= 1;
     for (const slot of slots) {
-      const line = this.#line(slot);
-      line.inProgress -= 1;
-      this.#advance(slot, line);
+      const slotQueue = this.#queueOf(slot);
+      slotQueue.inProgress -= 1;
+      this.#advance(slot, slotQueue);
     }
     this.#release();
     this.#beginReady();
   }
 
-  #line(slot: number): Line {
-    const known = this.#lines.get(slot);
+  #queueOf(slot: number): SlotQueue {
+    const known = this.#queues.get(slot);
     if (known !== undefined) return known;
-    const line: Line = { inProgress: 0, kind: "single", queue: [] };
-    this.#lines.set(slot, line);
-    return line;
+    const slotQueue: SlotQueue = { inProgress: 0, kind: "single", queue: [] };
+    this.#queues.set(slot, slotQueue);
+    return slotQueue;
   }
 
   #enter(slots: readonly number[], begin: () => void, kind: Kind): void {
     this.#crossShard += 1;
-    const waiter: Waiter = { begin, kind, linesLeft: slots.length };
+    const waiter: Waiter = { begin, kind, queuesLeft: slots.length };
     // A script without keys is in no wait queue.
     if (slots.length === 0) this.#ready.push(begin);
     for (const slot of slots) {
-      const line = this.#line(slot);
-      line.queue.push(waiter);
-      this.#advance(slot, line);
+      const slotQueue = this.#queueOf(slot);
+      slotQueue.queue.push(waiter);
+      this.#advance(slot, slotQueue);
     }
   }
 
   /** Begins the commands at the head of this wait queue that may run. */
-  #advance(slot: number, line: Line): void {
+  #advance(slot: number, slotQueue: SlotQueue): void {
     for (;;) {
-      const first = line.queue[0];
+      const first = slotQueue.queue[0];
       if (first === undefined) {
-        if (line.inProgress === 0) this.#lines.delete(slot);
+        if (slotQueue.inProgress === 0) this.#queues.delete(slot);
         return;
       }
-      if (!mayJoin(line, first.kind)) return;
-      line.queue.shift();
-      line.inProgress += 1;
-      line.kind = first.kind;
-      first.linesLeft -= 1;
-      if (first.linesLeft === 0) this.#ready.push(first.begin);
+      if (!mayJoin(slotQueue, first.kind)) return;
+      slotQueue.queue.shift();
+      slotQueue.inProgress += 1;
+      slotQueue.kind = first.kind;
+      first.queuesLeft -= 1;
+      if (first.queuesLeft === 0) this.#ready.push(first.begin);
     }
   }
 
@@ -205,9 +205,9 @@ export class CrossShardOrder {
         this.#manyInProgress += 1;
         this.#ready.push(begin);
       } else {
-        const line = this.#line(slots);
-        line.queue.push({ begin, kind, linesLeft: 1 });
-        this.#advance(slots, line);
+        const slotQueue = this.#queueOf(slots);
+        slotQueue.queue.push({ begin, kind, queuesLeft: 1 });
+        this.#advance(slots, slotQueue);
       }
     }
   }
@@ -221,6 +221,6 @@ export class CrossShardOrder {
 }
 
 /** True if a command may run together with those in progress on this slot. */
-function mayJoin({ inProgress, kind }: Line, joining: Kind): boolean {
+function mayJoin({ inProgress, kind }: SlotQueue, joining: Kind): boolean {
   return inProgress === 0 || (kind === joining && kind !== "crossShard");
 }

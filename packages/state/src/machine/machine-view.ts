@@ -17,7 +17,7 @@ import type { WarningStore } from "@quipu/tables/warnings/warning-store";
 import { findForRead } from "../access/overdue.ts";
 import { versionAt } from "../access/version.ts";
 import { evaluateRead, lookupsOf, type ReadOperation } from "../operations/operations.ts";
-import { lineBefore } from "../transactions/needs.ts";
+import { waitingBefore } from "../transactions/needs.ts";
 import { hasPreparedChange, type TransactionInProgress, transactionsInProgress } from "../transactions/view.ts";
 import type { FoundChange } from "../watch/change-search.ts";
 import { watchedValue } from "../watch/key-watch.ts";
@@ -103,8 +103,8 @@ export abstract class MachineView {
    * Returns the last waiting command for each key that the read names. A caller with commands in these wait queues
    * reads after them.
    */
-  lineBefore(operation: ReadOperation): readonly CommandPlace[] {
-    return lineBefore(this.state.intents, operation);
+  waitingBefore(operation: ReadOperation): readonly CommandPlace[] {
+    return waitingBefore(this.state.intents, operation);
   }
 
   /**
@@ -157,7 +157,7 @@ export abstract class MachineView {
 
   /** True if commands wait for a transaction. */
   get hasWaiting(): boolean {
-    return this.state.line.entries.idLimit > 0;
+    return this.state.waitQueue.entries.idLimit > 0;
   }
 
   /** Returns the amount of the counter that open holds have reserved. Its value still includes this amount. */

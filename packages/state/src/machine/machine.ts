@@ -229,7 +229,7 @@ export class CounterMachine extends MachineView {
     if (this.#header.stampMs > state.logTimeMs) state.logTimeMs = this.#header.stampMs;
     state.clockMs = Math.max(state.logTimeMs, this.#header.clockMs);
     state.clockLagMs = this.#header.clockMs === 0 ? 0 : state.clockMs - this.#header.clockMs;
-    if (state.line.ended.length > 0) state.line.ended = [];
+    if (state.waitQueue.ended.length > 0) state.waitQueue.ended = [];
     state.exhausted = 0;
     this.#exhausted = this.#header.hasExhausted ? this.#readExhausted() : undefined;
     endDue(state);
@@ -329,7 +329,7 @@ export class CounterMachine extends MachineView {
     const isContended =
       state.intents.size > 0 &&
       (state.intents.mayConcern(hash) || (reader.source[start + 1] as number) >= firstFieldDatabase) &&
-      state.line.running === undefined;
+      state.waitQueue.running === undefined;
     if (opcode === opcodeRun) {
       const stall = isContended ? stallOfRun(state, reader, hash) : undefined;
       if (stall !== undefined) return this.#wait(stall, start, null);
@@ -372,7 +372,7 @@ export class CounterMachine extends MachineView {
     const lock = isZero(outcome) ? state.locks.find(command) : undefined;
     const waiter = lock?.waiters.find(({ token }) => token === command.token);
     // A command that has waited for a transaction gets its outcome now, and the client's node asks again.
-    if (lock === undefined || waiter === undefined || state.line.running !== undefined) return this.#tell(outcome);
+    if (lock === undefined || waiter === undefined || state.waitQueue.running !== undefined) return this.#tell(outcome);
     state.locks.answerLater(lock, waiter, { lsn: state.lsn, command: this.#commandIndex }, state);
     return commandWaits;
   }
@@ -391,10 +391,10 @@ export class CounterMachine extends MachineView {
   }
 
   #run(waiting: Waiting): Resumed {
-    const { line } = this.state;
+    const { waitQueue } = this.state;
     const { lsn, command, bytes, exhausted } = waiting.fields;
     this.state.exhausted = this.state.failpoint === "waiting-command-loses-limits" ? 0 : exhausted;
-    line.running = waiting;
+    waitQueue.running = waiting;
     this.#reader.reset(bytes);
     let result: 0 | 1 | 2;
     try {
@@ -403,9 +403,9 @@ export class CounterMachine extends MachineView {
     } catch (error) {
       throw this.#commandFailed({ lsn, command }, bytes, error);
     }
-    line.running = undefined;
+    waitQueue.running = undefined;
     this.state.exhausted = 0;
-    line.leave(waiting);
+    waitQueue.leave(waiting);
     return result === commandHasOutcome
       ? { lsn, command, type: "outcome", outcome: this.outcome }
       : { lsn, command, type: "run", run: this.run };
@@ -420,17 +420,17 @@ export class CounterMachine extends MachineView {
     try {
       return this.#resumeNext();
     } catch (error) {
-      throw this.failed("the line of commands that wait for transactions", error);
+      throw this.failed("the queue of commands that wait for transactions", error);
     }
   }
 
   #resumeNext(): Resumed | undefined {
-    const { line } = this.state;
+    const { waitQueue } = this.state;
     this.state.exhausted = 0;
-    const ended = line.ended.pop();
+    const ended = waitQueue.ended.pop();
     if (ended !== undefined) return ended;
-    for (let waiting = line.nextCandidate(); waiting !== undefined; waiting = line.nextCandidate()) {
-      if (line.mayRun(waiting) && !mustStillWait(this.state, waiting)) return this.#run(waiting);
+    for (let waiting = waitQueue.nextCandidate(); waiting !== undefined; waiting = waitQueue.nextCandidate()) {
+      if (waitQueue.mayRun(waiting) && !mustStillWait(this.state, waiting)) return this.#run(waiting);
     }
     return undefined;
   }
@@ -439,7 +439,7 @@ export class CounterMachine extends MachineView {
     invariant(this.#inRecord && this.#remaining === 0, `record ended with ${this.#remaining} commands left`);
     if (this.#failure !== undefined) throw this.#failure;
     try {
-      if (this.state.line.hasCandidates) while (this.resumeNext() !== undefined);
+      if (this.state.waitQueue.hasCandidates) while (this.resumeNext() !== undefined);
       if (this.state.counters.fields.leftovers > 0) endLeftovers(this.state);
       this.#inRecord = false;
       this.#crossings.endRecord();

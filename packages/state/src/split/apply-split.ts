@@ -23,7 +23,7 @@ export function applySplit(state: State, command: SplitCommand, isAlone: boolean
   if (!isValid) return failure("INVALID_ARGUMENT");
   const isPresent = epoch === state.epoch + 1 && (state.slots?.equals(leaving.with(staying)) ?? true);
   if (!isPresent || isHoldInTransaction(state, new SplitRange(leaving))) return failure("CONFLICT");
-  state.line.returnAll();
+  state.waitQueue.returnAll();
   state.locks.answerAll();
   state.epoch = epoch;
   state.slots = staying;

@@ -49,7 +49,7 @@ export interface TableSplitter {
  * still there. `lateCounters` are the counters that were not copied ahead.
  */
 export function splittersOf(state: State, range: SplitRange, lateCounters: IdList): readonly TableSplitter[] {
-  const { counters, idempotency, locks, writers, line, failpoint } = state;
+  const { counters, idempotency, locks, writers, waitQueue, failpoint } = state;
   const isKey = (id: number): boolean => range.hasKey(counters.database(id), counters.slot(id));
   return [
     holdSplitter(state, range),
@@ -72,7 +72,7 @@ export function splittersOf(state: State, range: SplitRange, lateCounters: IdLis
     failpoint === "split-forgets-scripts" ? remaining(state.scripts) : copied(state.scripts),
     // The log of the new shard has no records yet, and the wait queue is empty.
     remaining(writers),
-    remaining(line),
+    remaining(waitQueue),
   ];
 }
 
@@ -94,7 +94,7 @@ function bySlot(table: StateTable, leaves: (id: number) => boolean, remove: (id:
 }
 
 /** Each slot of a branch has an entry of its own. The lowest one in each half has the participants. */
-function branchSplitter({ branches, line, failpoint }: State, range: SplitRange): TableSplitter {
+function branchSplitter({ branches, waitQueue, failpoint }: State, range: SplitRange): TableSplitter {
   const { entries } = branches;
   const leaves = ({ slot }: BranchSlot): boolean => failpoint !== "split-keeps-reservations" && range.hasSlot(slot);
   const firsts = new Set([...branches.all()].map(({ slots }) => slots.find(leaves)));
@@ -111,7 +111,7 @@ function branchSplitter({ branches, line, failpoint }: State, range: SplitRange)
     },
     cut(id) {
       if (!leaves(entries.item(id))) return false;
-      for (const intent of branches.cut(id)) line.changed(intent);
+      for (const intent of branches.cut(id)) waitQueue.changed(intent);
       return true;
     },
   };

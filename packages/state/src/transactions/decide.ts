@@ -67,7 +67,7 @@ export function applyResolve(state: State, { transaction, deadlineMs }: ResolveC
   const known = state.decisions.get(transaction);
   if (known !== undefined) return decisionAnswer(known);
   if (state.logTimeMs > deadlineMs) return { type: "unknown" };
-  state.line.cancelSteps(transaction);
+  state.waitQueue.cancelSteps(transaction);
   state.decisions.add(transaction, deadlineMs, "aborted");
   return { type: "aborted" };
 }

@@ -20,7 +20,7 @@ export function applyFinish(state: State, step: FinishCommand): StepAnswer {
   const branch = state.branches.get(transaction);
   if (branch === undefined) {
     if (commit) return { type: "unknown" };
-    state.line.cancelSteps(transaction);
+    state.waitQueue.cancelSteps(transaction);
     fence(state, transaction, deadlineMs, "aborted");
     return { type: "aborted" };
   }
@@ -61,7 +61,7 @@ function settle(state: State, branch: Branch, commit: boolean): void {
     // Other transactions with an intent on the key rely on it until they are complete; no new one joins them
     // (`isOverdue`).
     if (!intent.isOwned) expireIfDue(state, reservation);
-    state.line.changed(intent);
+    state.waitQueue.changed(intent);
   }
   for (const slot of branch.slots) slot.reservations = [];
   state.branches.settled(branch);

@@ -119,7 +119,7 @@ export function onlyAddOf({
 }
 
 /** Returns the last waiting command for each key of the operation, and the last one on a whole database. */
-export function lineBefore(intents: IntentTable, operation: Operation): readonly CommandPlace[] {
+export function waitingBefore(intents: IntentTable, operation: Operation): readonly CommandPlace[] {
   if (intents.size === 0) return [];
   const last = new Set([intents.everything.last?.waiting]);
   eachKey(operation, (database, key) => void last.add(intents.find(database, key)?.last?.waiting));

@@ -36,8 +36,8 @@ export class Stall {
  * queue never stalls.
  */
 export function stallOf(state: State, needs: Needs): Stall | undefined {
-  const { intents, line, failpoint } = state;
-  if (intents.size === 0 || line.running !== undefined) return undefined;
+  const { intents, waitQueue, failpoint } = state;
+  if (intents.size === 0 || waitQueue.running !== undefined) return undefined;
   const { everything } = intents;
   let isStalled = everything.first !== undefined || needs.everything;
   let oldest = everything.first === undefined ? null : everything.oldest;
@@ -140,14 +140,14 @@ export function enqueue(
   bytes: Uint8Array,
   step: TransactionStep | null,
 ): boolean {
-  const { line, limits, lsn, logTimeMs, exhausted } = state;
-  if (line.size >= limits.waitingCommandsMax || line.byteLength >= limits.waitingBytesMax) return false;
+  const { waitQueue, limits, lsn, logTimeMs, exhausted } = state;
+  if (waitQueue.size >= limits.waitingCommandsMax || waitQueue.byteLength >= limits.waitingBytesMax) return false;
   const transaction = step !== null && "transaction" in step ? step.transaction : null;
   const startedAtMs = step !== null && "startedAtMs" in step ? step.startedAtMs : 0;
   // A transaction that may wait is older than all those that it waits for.
   const oldest = transaction === null ? stall.oldest : { startedAtMs, transaction };
   const implied = (stall.needs.implied ?? []).map(({ database, key }) => ({ database, key: key.slice() }));
   const dueMs = logTimeMs + limits.waitingMsMax;
-  line.add({ lsn, command, dueMs, oldest, transaction, bytes, implied, exhausted }, stall.needs);
+  waitQueue.add({ lsn, command, dueMs, oldest, transaction, bytes, implied, exhausted }, stall.needs);
   return true;
 }

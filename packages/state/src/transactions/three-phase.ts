@@ -48,7 +48,7 @@ function answerUnprepared(state: State, transaction: TransactionId, deadlineMs: 
   const known = state.decisions.get(transaction);
   if (known?.state === "aborted") return { type: "aborted" };
   if (known !== undefined || state.logTimeMs > deadlineMs) return { type: "unknown" };
-  state.line.cancelSteps(transaction);
+  state.waitQueue.cancelSteps(transaction);
   state.decisions.add(transaction, deadlineMs, "aborted");
   return { type: "aborted" };
 }

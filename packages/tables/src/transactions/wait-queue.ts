@@ -123,10 +123,10 @@ export class WaitQueue implements EndingTable {
     view.setUint32(storeKeyHeadBytes + 8, fields.command);
     const waiting = new Waiting(fields, storeKey);
     waiting.entry = this.entries.add(waiting);
-    this.#lineUp(waiting, needs);
+    this.#enqueue(waiting, needs);
   }
 
-  #lineUp(waiting: Waiting, needs: Needs): void {
+  #enqueue(waiting: Waiting, needs: Needs): void {
     const { everything } = this.#intents;
     const { dueMs, transaction, implied } = waiting.fields;
     if (needs.everything) for (const intent of this.#intents.all()) join(waiting, intent, "write");
@@ -201,7 +201,8 @@ export class WaitQueue implements EndingTable {
   }
 
   load(_: number, storeKey: Uint8Array, reader: ByteReader): void {
-    if (storeKey.length !== storeKeyHeadBytes + orderBytes) throw new DecodeError("a place in a line has 12 bytes");
+    if (storeKey.length !== storeKeyHeadBytes + orderBytes)
+      throw new DecodeError("a place in the wait queue has 12 bytes");
     const view = new DataView(storeKey.buffer, storeKey.byteOffset);
     const position = view.getFloat64(storeKeyHeadBytes);
     if (!Number.isSafeInteger(position) || position < 0) throw new DecodeError(`no position ${position}`);
@@ -232,7 +233,7 @@ export class WaitQueue implements EndingTable {
     const loaded = [...this.entries.items()].sort((left, right) => left.compare(right));
     for (const [place, waiting] of loaded.entries()) {
       if (loaded[place - 1]?.compare(waiting) === 0) throw new DecodeError("a command waits twice");
-      this.#lineUp(waiting, needsOfBytes(waiting.fields.bytes));
+      this.#enqueue(waiting, needsOfBytes(waiting.fields.bytes));
     }
   }
 }
