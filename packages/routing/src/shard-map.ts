@@ -125,7 +125,7 @@ export class ShardMap implements ShardHistory {
   /**
    * Returns the split that has created or will create the shard. Undefined if the shard has existed since bootstrap.
    */
-  birthOf(shard: number): ShardSplit | undefined {
+  originOf(shard: number): ShardSplit | undefined {
     const isBirth = ({ child }: ShardSplit): boolean => child === shard;
     return this.past.find(isBirth) ?? this.splits.find(isBirth);
   }
@@ -157,7 +157,7 @@ export class ShardMap implements ShardHistory {
    * there are none.
    */
   learn(other: Pick<ShardMap, "past" | "splits">): ShardMap {
-    const news = [...other.past, ...other.splits].filter(({ child }) => this.birthOf(child) === undefined);
+    const news = [...other.past, ...other.splits].filter(({ child }) => this.originOf(child) === undefined);
     return news.length === 0 ? this : this.#knowing(news);
   }
 

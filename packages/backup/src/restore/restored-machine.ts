@@ -194,7 +194,7 @@ export async function lastSystemState(backup: LaterBackup, clock: Pick<Clock, "e
 }
 
 /** A replayed shard. `split` is the split that created it, or undefined if the backup has its state. */
-export interface Born {
+export interface ReplayedShard {
   readonly shard: number;
   readonly split: ShardSplit | undefined;
   readonly machine: CounterMachine;
@@ -207,17 +207,17 @@ export interface Born {
 export async function* replayed(
   { backup, shard, clock }: Pick<RestoredMachinesOptions, "backup" | "shard" | "clock">,
   cutMs: number,
-): AsyncGenerator<Born & Replayed, void> {
+): AsyncGenerator<ReplayedShard & Replayed, void> {
   const machine = await loadState(backup.read(stateName(shard.shard)), shard, clock);
-  const born: Born[] = [{ shard: shard.shard, split: undefined, machine }];
-  for (let next = born.shift(); next !== undefined; next = born.shift()) {
+  const pending: ReplayedShard[] = [{ shard: shard.shard, split: undefined, machine }];
+  for (let next = pending.shift(); next !== undefined; next = pending.shift()) {
     const after = next.split === undefined ? undefined : backup.beginsAfter?.(next.shard);
     if (after !== undefined && after > next.machine.appliedLsn) {
       throw damaged(
         `the archive lacks the first changes of shard ${next.shard}, which was split from shard ${shard.shard}`,
       );
     }
-    yield { ...next, ...(await replay(backup, next, cutMs, clock, born)) };
+    yield { ...next, ...(await replay(backup, next, cutMs, clock, pending)) };
   }
 }
 
@@ -267,13 +267,13 @@ interface Replayed {
   readonly lateByClock: LateByClock | undefined;
 }
 
-/** Applies the log up to the cut. Shards that are split from this one are added to `born`. */
+/** Applies the log up to the cut. Shards that are split from this one are added to `pending`. */
 async function replay(
   backup: StoredBackup,
-  { shard, machine }: Born,
+  { shard, machine }: ReplayedShard,
   cutMs: number,
   clock: Pick<Clock, "endOfTurn">,
-  born: Born[],
+  pending: ReplayedShard[],
 ): Promise<Replayed> {
   const late: FinishCommand[] = [];
   let isBefore = true;
@@ -296,7 +296,7 @@ async function replay(
           late.push(...finishes);
           hasLateRule ||= bringsOnlyUp;
         }
-        if (machine.stateSplit !== undefined) born.push(await divided(shard, machine, clock));
+        if (machine.stateSplit !== undefined) pending.push(await divided(shard, machine, clock));
       }
     }
   }
@@ -306,7 +306,11 @@ async function replay(
 }
 
 /** Carries out the machine's pending split and returns the split child. */
-export async function divided(shard: number, machine: CounterMachine, clock: Pick<Clock, "endOfTurn">): Promise<Born> {
+export async function divided(
+  shard: number,
+  machine: CounterMachine,
+  clock: Pick<Clock, "endOfTurn">,
+): Promise<ReplayedShard> {
   const { child, epoch, leaving } = (machine.stateSplit as NonNullable<CounterMachine["stateSplit"]>).split;
   const state = (await splitState(machine, clock, () => false)) as CounterMachine;
   return { shard: child, split: { shard, child, epoch, leaving }, machine: state };

@@ -22,7 +22,7 @@ import type { ArchiveReach, ArchiveSink } from "../archive/archiver.ts";
 import type { Chunks, FollowedCluster, StoredBackup } from "../format/backup.ts";
 import { lastPositionOf } from "../format/content.ts";
 import { withSplit } from "../restore/more-shards.ts";
-import { type Born, divided, replayed } from "../restore/restored-machine.ts";
+import { type ReplayedShard, divided, replayed } from "../restore/restored-machine.ts";
 import { StandbyShard } from "./standby-shard.ts";
 
 /** The shortest pause between two requests for the log of a shard. The pause doubles while no records arrive. */
@@ -113,7 +113,7 @@ export class StandbyFollower implements ShardSet {
     // The primary cluster kept running while this process was down.
     const upToDateMs = clock.monotonicMs() - Math.max(0, clock.wallMs() - backup.description.cutMs);
     for (const shard of backup.description.shards) {
-      for await (const born of replayed({ backup, shard, clock }, Infinity)) follower.#add(born, upToDateMs);
+      for await (const pending of replayed({ backup, shard, clock }, Infinity)) follower.#add(pending, upToDateMs);
     }
     return follower;
   }
@@ -218,7 +218,7 @@ export class StandbyFollower implements ShardSet {
 
   // Reading
 
-  #add({ shard, machine, split }: Born, upToDateMs: number): void {
+  #add({ shard, machine, split }: ReplayedShard, upToDateMs: number): void {
     const { clock, readOnly } = this.#options;
     const catchUp = (): Promise<void> =>
       this.#catchUp(followed, 0).catch((error: unknown) => {
@@ -325,14 +325,14 @@ export class StandbyFollower implements ShardSet {
     const { clock, onHandler } = this.#options;
     const slots = this.#map.slotsOf(shard.shard);
     shard.beginSplit();
-    const born = await divided(shard.shard, shard.machine, clock);
-    this.#add(born, this.#upToDateOf(shard));
+    const pending = await divided(shard.shard, shard.machine, clock);
+    this.#add(pending, this.#upToDateOf(shard));
     // Later records of both shards may have the same log time as this one.
     this.#completeMs = Math.min(this.#completeMs, shard.machine.logTimeMs - 1);
     const router = this.#routerNow();
     onHandler(router);
     router.sendAgain(shard.endSplit(), slots);
-    if (this.#storing !== undefined) this.#poll(this.handler(born.shard), pauseMsMin);
+    if (this.#storing !== undefined) this.#poll(this.handler(pending.shard), pauseMsMin);
   }
 
   // Storing

@@ -25,8 +25,8 @@ export class ShardLoads {
     for (const [shard, commands] of answered) {
       const last = this.#measured.get(shard);
       // A new incarnation of the replica counts from zero.
-      const isNewLife = last === undefined || commands < last.commands;
-      const now = isNewLife ? 0 : ((commands - last.commands) * 1000) / elapsedMs;
+      const isNewIncarnation = last === undefined || commands < last.commands;
+      const now = isNewIncarnation ? 0 : ((commands - last.commands) * 1000) / elapsedMs;
       measured.set(shard, { commands, perSecond: kept * (last?.perSecond ?? 0) + (1 - kept) * now });
     }
     this.#measured = measured;

@@ -72,7 +72,7 @@ export class NodeSplits {
     this.#map = map;
     this.#register = map;
     this.#states = new SplitChildren({
-      birthOf: (shard) => this.#map.birthOf(shard),
+      originOf: (shard) => this.#map.originOf(shard),
       hasReplica: (shard) => shardOf(shard) !== undefined,
       isSafe: (child) => {
         const replica = shardOf(child);
@@ -94,7 +94,7 @@ export class NodeSplits {
    * Returns the initial state of a split child. After `stop`, resolves at once: nothing would answer the replica, and
    * the node would never finish stopping.
    */
-  #bornState(child: number): ReturnType<SplitChildren["of"]> {
+  #initialStateOf(child: number): ReturnType<SplitChildren["of"]> {
     return this.#isStopped ? Promise.resolve(undefined) : this.#states.of(child);
   }
 
@@ -146,10 +146,10 @@ export class NodeSplits {
 
   ofShard(shard: number): ShardSplits {
     return {
-      born: async () => {
+      initialState: async () => {
         // Treat a damaged state as present: it must be repaired, not replaced by the older state from the split.
         const isStored = await this.#options.hasState(shard).catch(() => true);
-        return isStored ? undefined : await this.#bornState(shard);
+        return isStored ? undefined : await this.#initialStateOf(shard);
       },
       applied: (applied) => this.#applied(shard, applied),
       reached: (epoch, isServing) => this.#reached(shard, epoch, isServing),

@@ -10,7 +10,7 @@ import type { ShardSplit } from "@quipu/routing";
 
 export interface SplitChildrenOptions {
   /** Returns the split that creates a shard. Undefined if the shard has existed since bootstrap. */
-  readonly birthOf: (shard: number) => ShardSplit | undefined;
+  readonly originOf: (shard: number) => ShardSplit | undefined;
   /** True if this node has a replica of the shard. */
   readonly hasReplica: (shard: number) => boolean;
   /** True if the store has a state of the new shard, or this node needs none. */
@@ -43,12 +43,12 @@ export class SplitChildren {
    * so that it must be fetched from another node.
    */
   of(child: number): Promise<CounterMachine | undefined> {
-    const { birthOf, hasReplica } = this.#options;
-    const birth = birthOf(child);
-    if (birth === undefined || !hasReplica(birth.shard)) return Promise.resolve(undefined);
+    const { originOf, hasReplica } = this.#options;
+    const origin = originOf(child);
+    if (origin === undefined || !hasReplica(origin.shard)) return Promise.resolve(undefined);
     const splitChild = this.#splitChildren.get(child);
     if (splitChild?.isDivided === true) return Promise.resolve(take(splitChild));
-    const isPast = (this.#epochs.get(birth.shard) ?? 0) >= birth.epoch;
+    const isPast = (this.#epochs.get(origin.shard) ?? 0) >= origin.epoch;
     if (splitChild === undefined && isPast) return Promise.resolve(undefined);
     return new Promise((resolve) => this.#waiting.set(child, resolve));
   }
@@ -75,8 +75,8 @@ export class SplitChildren {
   reached(parent: number, epoch: number): void {
     this.#epochs.set(parent, epoch);
     for (const child of [...this.#waiting.keys()]) {
-      const birth = this.#options.birthOf(child);
-      const isPast = birth?.shard === parent && birth.epoch <= epoch && !this.#splitChildren.has(child);
+      const origin = this.#options.originOf(child);
+      const isPast = origin?.shard === parent && origin.epoch <= epoch && !this.#splitChildren.has(child);
       if (isPast) this.#hand(child, () => undefined);
     }
   }
@@ -87,7 +87,7 @@ export class SplitChildren {
     this.#splitChildren.delete(shard);
     this.#hand(shard, () => undefined);
     for (const child of [...this.#waiting.keys()]) {
-      if (this.#options.birthOf(child)?.shard === shard) this.#hand(child, () => undefined);
+      if (this.#options.originOf(child)?.shard === shard) this.#hand(child, () => undefined);
     }
   }
 

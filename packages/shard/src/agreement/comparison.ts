@@ -53,7 +53,7 @@ const cheapEntriesMax = 16_384;
 /** An undecided difference is reported after this many rounds, when the third replica had time to send its hash. */
 const timeoutRounds = 5;
 
-interface Life {
+interface ComparedReplica {
   readonly machine: CounterMachine;
   readonly incarnation: number;
   last: Moment;
@@ -66,7 +66,7 @@ interface Life {
 export class StateComparison {
   readonly #options: ComparisonOptions;
   readonly #recentHashes = new RecentHashes();
-  #life: Life | undefined;
+  #replica: ComparedReplica | undefined;
   #cancelTimer: (() => void) | undefined;
   #verdict: Verdict = { type: "unknown" };
   #undecidedRounds = 0;
@@ -91,13 +91,13 @@ export class StateComparison {
     this.#undecidedRounds = 0;
     this.#agreements = 0;
     const last = { position: machine.appliedLsn, logTimeMs: machine.logTimeMs };
-    this.#life = { machine, incarnation, last, roundPosition: machine.appliedLsn, idleRounds: 0 };
+    this.#replica = { machine, incarnation, last, roundPosition: machine.appliedLsn, idleRounds: 0 };
     this.#roundLater(roundMs);
-    this.#send(this.#life);
+    this.#send(this.#replica);
   }
 
   end(): void {
-    this.#life = undefined;
+    this.#replica = undefined;
     this.#cancelTimer?.();
   }
 
@@ -118,15 +118,15 @@ export class StateComparison {
 
   /** Called after the machine has applied the record at this position. */
   applied(position: Lsn): void {
-    const life = this.#life;
-    if (life === undefined) return;
-    if (this.#isResting) this.#hasten(life);
-    const { machine, last } = life;
+    const replica = this.#replica;
+    if (replica === undefined) return;
+    if (this.#isResting) this.#hasten(replica);
+    const { machine, last } = replica;
     const now = { position, logTimeMs: machine.logTimeMs };
     const occasion = occasionOf(last, now);
-    life.last = now;
+    replica.last = now;
     if (occasion === "no") return;
-    if (occasion === "seldom" || machine.hashPendingCount <= cheapEntriesMax) this.#take(life);
+    if (occasion === "seldom" || machine.hashPendingCount <= cheapEntriesMax) this.#take(replica);
   }
 
   onMessage(from: MemberId, message: StateHashes): void {
@@ -134,17 +134,17 @@ export class StateComparison {
     this.#options.onFeatureLevel(from, message.featureLevelMax);
     const isFirst = this.#recentHashes.addOther(from, message.incarnation, message.hashes);
     this.#judge();
-    if (!isFirst || this.#life === undefined) return;
+    if (!isFirst || this.#replica === undefined) return;
     // Answer a newly started replica at once: it may be waiting to learn the feature levels of all members.
-    this.#hasten(this.#life);
-    this.#send(this.#life);
+    this.#hasten(this.#replica);
+    this.#send(this.#replica);
   }
 
   /**
    * Hashes the state. Skipped while the loaded state is still being hashed, which would take too long (other replicas
    * compare these positions), and while a split is being carried out, because the state then changes without a record.
    */
-  #take({ machine }: Life): void {
+  #take({ machine }: ComparedReplica): void {
     if (machine.hasBacklog || machine.isSplitting) return;
     this.#recentHashes.addOwn(machine.appliedLsn, machine.stateHash());
     this.#judge();
@@ -155,33 +155,33 @@ export class StateComparison {
     this.#cancelTimer = this.#options.clock.setTimer(afterMs, () => this.#round());
   }
 
-  #hasten(life: Life): void {
-    life.idleRounds = 0;
+  #hasten(replica: ComparedReplica): void {
+    replica.idleRounds = 0;
     if (!this.#isResting) return;
     this.#cancelTimer?.();
     this.#roundLater(roundMs);
   }
 
   #round(): void {
-    const life = this.#life;
-    if (life === undefined) return;
-    const { appliedLsn } = life.machine;
-    life.idleRounds = appliedLsn === life.roundPosition ? life.idleRounds + 1 : 0;
-    const isSettled = life.idleRounds >= eagerRounds && this.#verdict.type === "agreed";
+    const replica = this.#replica;
+    if (replica === undefined) return;
+    const { appliedLsn } = replica.machine;
+    replica.idleRounds = appliedLsn === replica.roundPosition ? replica.idleRounds + 1 : 0;
+    const isSettled = replica.idleRounds >= eagerRounds && this.#verdict.type === "agreed";
     this.#roundLater(isSettled ? idleRoundMs : roundMs);
     // The shard is idle, so all replicas that have applied everything are at this position too.
-    if (appliedLsn === life.roundPosition && this.#recentHashes.newestOwn < appliedLsn) this.#take(life);
-    life.roundPosition = appliedLsn;
+    if (appliedLsn === replica.roundPosition && this.#recentHashes.newestOwn < appliedLsn) this.#take(replica);
+    replica.roundPosition = appliedLsn;
     if (this.#verdict.type !== "undecided") this.#undecidedRounds = 0;
     else if (++this.#undecidedRounds === timeoutRounds) this.#report("undecided", this.#verdict, []);
     // A report of this round may have ended the replica.
-    if (this.#life !== life) return;
-    this.#send(life);
+    if (this.#replica !== replica) return;
+    this.#send(replica);
     this.#options.onRound();
   }
 
   #send(
-    { machine, incarnation }: Life,
+    { machine, incarnation }: ComparedReplica,
     hashes: readonly StateHash[] = this.#recentHashes.newest(hashesPerMessage),
   ): void {
     const { shard, link } = this.#options;
@@ -192,13 +192,13 @@ export class StateComparison {
 
   #judge(): void {
     const configuration = this.#options.configuration();
-    if (configuration === undefined || this.#life === undefined) return;
+    if (configuration === undefined || this.#replica === undefined) return;
     const verdict = this.#recentHashes.judge(configuration, this.#options.link.member);
     this.#verdict = verdict;
     if (verdict.type === "diverged") {
       // Send this hash to the others, so that they can report the difference too. This replica sends nothing after it
       // ends.
-      this.#send(this.#life, [{ position: verdict.position, hash: verdict.own }]);
+      this.#send(this.#replica, [{ position: verdict.position, hash: verdict.own }]);
       this.#report("ours", verdict, verdict.holders);
       this.#options.onDiverged(verdict);
     } else if (verdict.type === "agreed") this.#agreed(verdict);

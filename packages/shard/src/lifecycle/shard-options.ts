@@ -28,7 +28,7 @@ export interface ShardSplits {
    * For a split child whose state is not in the store yet: resolves to the machine that the parent's replica on this
    * node creates. Undefined if no replica of this node creates one, so that the state must come from another node.
    */
-  readonly born: () => Promise<CounterMachine | undefined>;
+  readonly initialState: () => Promise<CounterMachine | undefined>;
   /** Called when the replica has applied a split. */
   readonly applied: (applied: SplitApplied) => void;
   /**

@@ -90,7 +90,7 @@ export class Shard {
   /** The machine of a snapshot that was just installed. It equals the state in the store. */
   #installed: CounterMachine | undefined;
   /** True if the present state comes from the split of another shard, so that none of it is in the store at first. */
-  #isBorn = false;
+  #isSplitChild = false;
   /** True if the state in the store is wrong, but not yet marked as rejected. */
   #isRejected = false;
   /** The log start that belongs to the stored state, if known. */
@@ -107,7 +107,7 @@ export class Shard {
   #stopWaiting: (() => void) | undefined;
   #isStopped = false;
   /** Ends the incarnation of a serving replica. */
-  #endLife: (() => void) | undefined;
+  #endIncarnation: (() => void) | undefined;
   #running: Promise<void> | undefined;
 
   constructor(options: ShardOptions) {
@@ -242,7 +242,7 @@ export class Shard {
     this.#fetcher.cancel(stopping());
     this.#stopWaiting?.();
     this.#replica?.close(reason);
-    this.#endLife?.();
+    this.#endIncarnation?.();
     await this.#running;
     await this.#chunks.close();
     this.#phase = "stopped";
@@ -285,7 +285,7 @@ export class Shard {
 
   async #run(serving: () => void): Promise<void> {
     while (!this.#isStopped) {
-      await this.#live(serving);
+      await this.#runIncarnation(serving);
       if (this.#wanted === undefined || this.#isStopped) continue;
       await (this.#phase === "failed" ? this.#getPastFailure() : this.#catchUp());
     }
@@ -295,7 +295,7 @@ export class Shard {
    * Runs one incarnation, from loading the store to the end of its replica. Returns when the shard is stopped or needs
    * a snapshot.
    */
-  async #live(serving: () => void): Promise<void> {
+  async #runIncarnation(serving: () => void): Promise<void> {
     const { recovered, nextIdentity, shard, splits } = this.#options;
     this.#phase = "loading";
     const installed = this.#installed;
@@ -325,16 +325,16 @@ export class Shard {
       recovered?.(shard);
       checkpointer.start();
       // The parent of the split cannot write a checkpoint until this child is stored.
-      if (this.#isBorn) checkpointer.checkpoint().catch(() => undefined);
+      if (this.#isSplitChild) checkpointer.checkpoint().catch(() => undefined);
       this.#handler.target = replica;
       this.#phase = "serving";
       this.#failure = undefined;
       this.#agreement.served();
       serving();
       await new Promise<void>((resolve) => {
-        this.#endLife = resolve;
+        this.#endIncarnation = resolve;
       });
-      this.#endLife = undefined;
+      this.#endIncarnation = undefined;
     }
     this.#agreement.end();
     this.#service.stopped();
@@ -349,9 +349,9 @@ export class Shard {
    */
   async #load(): Promise<void> {
     const { store, clock } = this.#options;
-    const born = await this.#options.splits?.born();
-    this.#isBorn = born !== undefined;
-    if (born !== undefined) return void (this.#held = born);
+    const fromParent = await this.#options.splits?.initialState();
+    this.#isSplitChild = fromParent !== undefined;
+    if (fromParent !== undefined) return void (this.#held = fromParent);
     try {
       // Retry if another shard reopens the store during the load.
       const machine = await this.#room.forWork(async () => {
@@ -396,7 +396,7 @@ export class Shard {
       settings: this.#options.checkpoints,
       isHeld: this.#options.splits?.isHeld,
       failpoint: this.#options.checkpointerFailpoint,
-      storedUpTo: this.#isBorn ? lsn(0) : machine.appliedLsn,
+      storedUpTo: this.#isSplitChild ? lsn(0) : machine.appliedLsn,
       logStart: this.#replication === undefined ? undefined : logStart,
       trimLimit: () => this.#trimLimit,
       onFatal: (error) => {
@@ -462,7 +462,7 @@ export class Shard {
     this.#isRejected = true;
     this.#phase = "fetching";
     this.#replica?.close(error);
-    if (mayFetch) this.#endLife?.();
+    if (mayFetch) this.#endIncarnation?.();
     else void this.#rejectState().then(() => this.#fail(error));
   }
 
@@ -482,7 +482,7 @@ export class Shard {
     // Backups must not read the record until it is known whether its command is applied or voided.
     this.#replica = undefined;
     this.#wanted = { source: peerAfter(link.peers(), link.member), atLeast };
-    this.#endLife?.();
+    this.#endIncarnation?.();
     onApplyFailure?.(shard, failure);
   }
 
@@ -534,7 +534,7 @@ export class Shard {
     this.#fetcher.cancel(stopping());
     this.#stopWaiting?.();
     this.#replica?.close();
-    this.#endLife?.();
+    this.#endIncarnation?.();
     this.#options.onFatal(error);
   }
 
@@ -554,7 +554,7 @@ export class Shard {
     if (source !== undefined && appliedLsn >= atLeast && this.#replication?.startAt(appliedLsn) !== undefined) return;
     this.#wanted = { source: source ?? peerAfter(link.peers(), link.member), atLeast };
     this.#replica?.close(notYet());
-    this.#endLife?.();
+    this.#endIncarnation?.();
   }
 
   /** Fetches snapshots until one is installed, or the shard is stopped. */
