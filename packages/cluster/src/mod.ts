@@ -58,7 +58,7 @@ export {
   type JoinReply,
   type JoinRequest,
   type KnownNode,
-  nodesToldMax,
+  joinReplyNodesMax,
   type Proposal,
   type BootstrapState,
 } from "./metadata/bootstrap-messages.ts";

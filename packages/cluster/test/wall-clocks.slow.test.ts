@@ -52,10 +52,10 @@ class Clocks {
         },
         handle: (_: string, handler: unknown) => void handlers.set(member, handler as OnTime),
       };
-      const onTold = (): void => void this.#nodes[i]?.nowMs();
+      const onRound = (): void => void this.#nodes[i]?.nowMs();
       const voters = old.includes(i)
         ? undefined
-        : new WallClocks({ hub, clock: own, cluster: () => configuration, onTold });
+        : new WallClocks({ hub, clock: own, cluster: () => configuration, onRound });
       this.#nodes.push(new LogClock(own, 0, minuteMs, voters));
     }
     this.run(2 * minuteMs);

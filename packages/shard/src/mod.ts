@@ -84,7 +84,7 @@ export { commandOf } from "./router/requests.ts";
 export { Router } from "./router/router.ts";
 export { divideMulti } from "./router/whole-in-multi.ts";
 export { type FetchedSnapshot, SnapshotFetcher } from "./snapshot/fetcher.ts";
-export { installSnapshot, loadSnapshot, tellLogStart } from "./snapshot/install.ts";
+export { installSnapshot, loadSnapshot, restoreLogStart } from "./snapshot/install.ts";
 export { type PublisherSettings, SnapshotPublisher } from "./snapshot/publisher.ts";
 export { ReceivedChunks } from "./snapshot/received-chunks.ts";
 export { RepositoryLink } from "./snapshot/repository-link.ts";

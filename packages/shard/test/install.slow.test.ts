@@ -16,7 +16,7 @@ import {
   loadMachine,
   ReceivedChunks,
   type ShardFailpoint,
-  tellLogStart,
+  restoreLogStart,
 } from "../src/mod.ts";
 import { applyBusy, text } from "../src/testing/busy-machine.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
@@ -161,7 +161,7 @@ async function crashAfter(
   const found = store.crash(keeps);
   const machine = await stateOf(found, power);
   const atStart = new TestReplication(power);
-  const repaired = loadLogStart(found).then((stored) => tellLogStart(stored, 1, atStart));
+  const repaired = loadLogStart(found).then((stored) => restoreLogStart(stored, 1, atStart));
   await power.run(Number.POSITIVE_INFINITY);
   await repaired;
   return {

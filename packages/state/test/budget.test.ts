@@ -203,7 +203,7 @@ describe("steps follow the work", () => {
 test("time goes on in a script that only reads, while nothing is written", () => {
   const feed = new Feed();
   feed.apply([script("redis.call('SET', KEYS[1], 1, 'PX', 100000)")], 1_000);
-  feed.machine.tellTime(() => 5_000);
+  feed.machine.setClock(() => 5_000);
   const text = "return redis.call('PTTL', KEYS[1]) .. ' ' .. redis.call('TIME')[1]";
   const outcome = feed.machine.read({ type: "readScript", ...scriptOf(text, ["k"]) });
   expect(outcome.type === "bytes" && textOf(outcome.value)).toBe("$7\r\n96000 5\r\n");

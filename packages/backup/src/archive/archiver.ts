@@ -159,7 +159,7 @@ interface Round {
   /** In a `check` round, followers also check the archive. In the `last` round, they store everything that it lacks. */
   readonly kind: "plain" | "check" | "last";
   /** The reports of all nodes. They are read at most once in a round, when needed. */
-  said?: readonly ArchiveReach[];
+  reaches?: readonly ArchiveReach[];
   /** By shard: the new {@link Progress.offeredUpTo}, once the round is stored. */
   readonly offered: Map<number, number>;
   /**
@@ -350,9 +350,11 @@ export class LogArchiver {
     if (!isLeader) progress.awaited = undefined;
     if (!isDue && (round.kind !== "check" || applied.position <= progress.kept.position)) return;
     if (!isLeader || !hasLed || progress.awaited !== undefined) {
-      round.said ??= await sink.readReaches();
-      const said = round.said.filter((reach) => reach.shard === shard);
-      const [last] = said.flatMap((reach) => reach.last ?? []).sort((left, right) => right.position - left.position);
+      round.reaches ??= await sink.readReaches();
+      const reported = round.reaches.filter((reach) => reach.shard === shard);
+      const [last] = reported
+        .flatMap((reach) => reach.last ?? [])
+        .sort((left, right) => right.position - left.position);
       progress.isSameLog ||= last === undefined || (await this.#compare(shard, last, isLeader));
       if (isLeader && !progress.isSameLog) {
         round.isComplete = false;
@@ -360,7 +362,7 @@ export class LogArchiver {
       }
       // A follower that is behind keeps the record that it will later compare with the archive.
       const endMax = progress.isSameLog ? Infinity : applied.position;
-      const ranges = said
+      const ranges = reported
         .flatMap((reach) => reach.ranges ?? [])
         .flatMap(({ after, end }) => (after > endMax ? [] : [{ after, end: Math.min(end, endMax) }]));
       progress.ranges = mergeRanges([...progress.ranges, ...ranges]);

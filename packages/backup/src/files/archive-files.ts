@@ -101,7 +101,7 @@ export class ArchiveFiles {
   /** Returns the interface through which the node with the id `member` writes to the archive. */
   sink(member: number): SharedArchive {
     // The reaches by shard, including shards that this node no longer leads: no other node may have reported them yet.
-    let said: Map<number, ArchiveReach> | undefined;
+    let reported: Map<number, ArchiveReach> | undefined;
     const stored = new Map<number, RecordTag>();
     return {
       write: async (shard, { after, end }, chunks, last) => {
@@ -111,11 +111,11 @@ export class ArchiveFiles {
       },
       reaches: async (reaches) => {
         if (reaches.length === 0) return;
-        said ??= await this.#saidBefore(this.#reachName(member));
+        reported ??= await this.#reportedBefore(this.#reachName(member));
         for (const reach of reaches) {
-          said.set(reach.shard, { ...reach, last: stored.get(reach.shard) ?? said.get(reach.shard)?.last });
+          reported.set(reach.shard, { ...reach, last: stored.get(reach.shard) ?? reported.get(reach.shard)?.last });
         }
-        await putPart(this.#options, this.#reachName(member), [Buffer.from(JSON.stringify([...said.values()]))]);
+        await putPart(this.#options, this.#reachName(member), [Buffer.from(JSON.stringify([...reported.values()]))]);
       },
       readReaches: () => this.#reaches(),
     };
@@ -147,7 +147,7 @@ export class ArchiveFiles {
    * Reads the reaches that an earlier incarnation of the node stored. If they cannot be read, restores report the
    * shards that have no reach.
    */
-  async #saidBefore(name: string): Promise<Map<number, ArchiveReach>> {
+  async #reportedBefore(name: string): Promise<Map<number, ArchiveReach>> {
     const bytes = await this.#options.blobs.get(name);
     if (bytes === undefined) return new Map();
     try {

@@ -6,7 +6,7 @@ import { nodeNumberMax, nodeOf } from "@quipu/consensus";
 import { clusterNodesMax, formatAddress, isLoopback, isSameAddress, labelsMax, type PeerAddress } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import { z } from "zod";
-import { nodesToldMax } from "../metadata/bootstrap-messages.ts";
+import { joinReplyNodesMax } from "../metadata/bootstrap-messages.ts";
 import { changeRegistry, nodeNamed, type NodeRegistry, type RegisteredNode } from "../registry/node-registry.ts";
 import { addressField, type AdminOperation, nameField } from "./operation.ts";
 import { refuse } from "./refusal.ts";
@@ -64,8 +64,8 @@ export const admitNode: AdminOperation<AdmitRequest> = {
     // The answer lists the new node and this leader first, and then as many other nodes as fit.
     const isFirst = (each: { readonly node: number }): boolean =>
       each.node === node || each.node === nodeOf(view.member);
-    const told = [...nodes.filter(isFirst), ...nodes.filter((each) => !isFirst(each))].slice(0, nodesToldMax);
-    return { text: `${name} joins as node ${node}`, admitted: { name, node, nodes: told } };
+    const listed = [...nodes.filter(isFirst), ...nodes.filter((each) => !isFirst(each))].slice(0, joinReplyNodesMax);
+    return { text: `${name} joins as node ${node}`, admitted: { name, node, nodes: listed } };
   },
 };
 

@@ -1,6 +1,6 @@
 /** The answer to an admin request. */
 import { z } from "zod";
-import { type KnownNode, nodesToldMax } from "../metadata/bootstrap-messages.ts";
+import { type KnownNode, joinReplyNodesMax } from "../metadata/bootstrap-messages.ts";
 import { type StoppedReplica, stoppedReplicaSchema } from "../peers/node-report.ts";
 
 /** The answer to a cluster request. `text` is one sentence for the operator. */
@@ -38,6 +38,6 @@ export const leaderAnswerSchema: z.ZodType<ClusterAnswer> = z.object({
     })
     .optional(),
   admitted: z
-    .object({ name: z.string(), node: z.number().int(), nodes: z.array(knownNode).max(nodesToldMax) })
+    .object({ name: z.string(), node: z.number().int(), nodes: z.array(knownNode).max(joinReplyNodesMax) })
     .optional(),
 });

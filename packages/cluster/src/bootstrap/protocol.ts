@@ -205,9 +205,9 @@ export class BootstrapProtocol {
       this.#result = { type: "initialMember", proposal: accepted };
       return;
     }
-    const told = members.find(({ number }) => typeof number === "number")?.number;
-    if (typeof told === "number") {
-      this.#result = { type: "joiner", cluster, node: told };
+    const listed = members.find(({ number }) => typeof number === "number")?.number;
+    if (typeof listed === "number") {
+      this.#result = { type: "joiner", cluster, node: listed };
       return;
     }
     this.#wait(`${first.name} to let this node into its cluster`);

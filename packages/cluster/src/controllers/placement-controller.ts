@@ -76,8 +76,8 @@ export function nextPlacement(placement: Placement, log: PlacedLog): Placement {
   // The log may have switched to a new segment since the copy. The old replicas stay until the new ones have the
   // records of the previous segment.
   if (!nodes.every(isReady)) return placement;
-  const isSaid = settled.group === at.group && settled.index === at.index;
-  return drained.length === 0 && isSaid ? placement : { ...placement, drained: [], settled: at };
+  const isRecorded = settled.group === at.group && settled.index === at.index;
+  return drained.length === 0 && isRecorded ? placement : { ...placement, drained: [], settled: at };
 }
 
 /** The background task that advances the moves of the shards that this node leads. */

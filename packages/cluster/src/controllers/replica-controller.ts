@@ -118,7 +118,7 @@ export class ReplicaController {
     }
     if (isMoving(placement)) {
       await this.#checkpointSegments(shard, chain);
-      chain.say();
+      chain.report();
     }
     const isLeaving = placement.isCopied && !placement.nodes.includes(this.#node);
     if (!isLeaving) {

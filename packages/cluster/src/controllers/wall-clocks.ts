@@ -14,10 +14,10 @@ export interface WallClocksOptions {
   /** Returns the members of the cluster, or undefined if they are not known. */
   readonly cluster: () => Configuration | undefined;
   /** Called once a second, so that the clocks are checked even if no request needs log time. */
-  readonly onTold: () => void;
+  readonly onRound: () => void;
 }
 
-const tellMs = 1_000;
+const roundMs = 1_000;
 /** The time for which a clock reading stays valid: until five consecutive messages are lost. */
 const heardMsMax = 5_000;
 
@@ -38,7 +38,7 @@ export class WallClocks implements VotersClocks {
       const atMs = clock.monotonicMs();
       this.#heard.set(from, { offsetMs: wallMs - atMs, atMs });
     });
-    this.#tell();
+    this.#broadcast();
   }
 
   close(): void {
@@ -60,8 +60,8 @@ export class WallClocks implements VotersClocks {
     return Math.min(Math.max(presentMs, lower), upper);
   }
 
-  #tell(): void {
-    const { hub, clock, cluster, onTold } = this.#options;
+  #broadcast(): void {
+    const { hub, clock, cluster, onRound } = this.#options;
     const wallMs = Math.max(0, Math.floor(clock.wallMs()));
     for (const peer of hub.near()) hub.send(peer, { type: "wallTime", wallMs });
     for (const [member, { atMs }] of this.#heard) {
@@ -70,7 +70,7 @@ export class WallClocks implements VotersClocks {
     const configuration = cluster();
     this.#voters =
       configuration === undefined ? [] : membersOf(configuration).filter((member) => isVoter(configuration, member));
-    onTold();
-    this.#cancelTimer = clock.setTimer(tellMs, () => this.#tell());
+    onRound();
+    this.#cancelTimer = clock.setTimer(roundMs, () => this.#broadcast());
   }
 }

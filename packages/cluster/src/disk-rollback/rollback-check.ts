@@ -16,7 +16,7 @@
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
 import type { PeerHandler, PeerHub, PeerHubStatistics, PeerMessageType } from "@quipu/log";
-import type { DiskWatermark as DiskWatermarkTold, DiskWatermarkSeen, PeerMessage } from "@quipu/protocol";
+import type { DiskWatermark as DiskWatermarkReport, DiskWatermarkSeen, PeerMessage } from "@quipu/protocol";
 import { type DiskStart, type DiskWatermark, isRolledBack, type WatermarkRegister } from "./watermark-register.ts";
 
 export interface RollbackCheckOptions {
@@ -109,8 +109,8 @@ export class RollbackCheck {
     this.settled = new Promise((resolve) => (this.#onSettled = resolve));
     const { hub } = options;
     this.hub = new ConfirmedHub(hub, (member) => this.#isSettled && this.#confirmed.has(member));
-    hub.handle("diskWatermark", (from, watermark) => void this.#told(from, watermark));
-    hub.handle("diskWatermarkSeen", (from, seen) => this.#answered(from, seen));
+    hub.handle("diskWatermark", (from, watermark) => void this.#onWatermark(from, watermark));
+    hub.handle("diskWatermarkSeen", (from, seen) => this.#onSeen(from, seen));
     if (options.hasPeers) this.#poll();
     else this.#settled();
   }
@@ -137,7 +137,7 @@ export class RollbackCheck {
     if (isMember() && !this.#hasBegun) void this.#begin();
     const peers = hub.peers();
     const silent = peers.filter((peer) => !this.#confirmed.has(peer));
-    for (const peer of silent.length > 0 ? silent : hub.near()) this.#tell(peer);
+    for (const peer of silent.length > 0 ? silent : hub.near()) this.#sendWatermark(peer);
     this.#settle();
     const isCalm = this.#isSettled && peers.length > 0 && silent.length === 0;
     const pauseMs = isCalm ? repeatMs : this.#isSettled && this.#hasBegun ? askAgainMs : askMs;
@@ -151,7 +151,7 @@ export class RollbackCheck {
     try {
       await this.#options.register.begin(this.#start);
       this.#hasBegun = true;
-      for (const peer of this.#options.hub.peers()) this.#tell(peer);
+      for (const peer of this.#options.hub.peers()) this.#sendWatermark(peer);
     } catch (error) {
       this.#failed(error);
     } finally {
@@ -159,19 +159,19 @@ export class RollbackCheck {
     }
   }
 
-  #tell(peer: MemberId): void {
+  #sendWatermark(peer: MemberId): void {
     const watermark = this.#watermark;
     const follows = this.#follows.get(peer) ?? 0;
     if (watermark !== undefined) this.#options.hub.send(peer, { type: "diskWatermark", ...watermark, follows });
   }
 
   /** Handles the disk watermark that a peer has sent. */
-  async #told(from: MemberId, { starts, tag, frames, follows }: DiskWatermarkTold): Promise<void> {
+  async #onWatermark(from: MemberId, { starts, tag, frames, follows }: DiskWatermarkReport): Promise<void> {
     const { hub, register, members, isAlone } = this.#options;
     // Without the list of members, we cannot tell whether the peer has the only copy. It will ask again.
     if (members() === undefined) return;
     try {
-      const known = await register.told(from, { starts, tag, frames }, follows);
+      const known = await register.record(from, { starts, tag, frames }, follows);
       const alone = await isAlone(from);
       if (this.#isClosed) return;
       hub.send(from, { type: "diskWatermarkSeen", ...known, alone });
@@ -179,10 +179,10 @@ export class RollbackCheck {
       this.#failed(error);
     }
     // The peer has just started, perhaps on another disk, so it must confirm our start too.
-    if (!this.#confirmed.has(from)) this.#tell(from);
+    if (!this.#confirmed.has(from)) this.#sendWatermark(from);
   }
 
-  #answered(from: MemberId, seen: DiskWatermarkSeen): void {
+  #onSeen(from: MemberId, seen: DiskWatermarkSeen): void {
     const own = this.#watermark;
     if (own === undefined || this.#isClosed) return;
     const { register, isBelieved } = this.#options;
@@ -195,7 +195,7 @@ export class RollbackCheck {
     if (isBelieved || seen.tag === own.tag) this.#confirmed.add(from);
     else if (this.#follows.get(from) !== seen.tag) {
       this.#follows.set(from, seen.tag);
-      this.#tell(from);
+      this.#sendWatermark(from);
     }
     this.#settle();
   }

@@ -107,7 +107,7 @@ export class WatermarkRegister {
    * replaces the known one only if that has the tag `follows`, which shows that the member has checked it against its
    * own history. Rejects like `begin`.
    */
-  async told(member: MemberId, watermark: DiskWatermark, follows: number): Promise<DiskWatermark> {
+  async record(member: MemberId, watermark: DiskWatermark, follows: number): Promise<DiskWatermark> {
     const known = this.#seen.get(member);
     const isSame = known?.starts === watermark.starts && known.tag === watermark.tag;
     if (known !== undefined && !isSame && known.tag !== follows) return known;

@@ -151,8 +151,8 @@ export class ShardChain {
   }
 
   /** Reports this replica's stored position to the other replicas immediately. */
-  say(): void {
-    this.#stored.say();
+  report(): void {
+    this.#stored.report();
   }
 
   /**

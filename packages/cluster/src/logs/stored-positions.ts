@@ -33,7 +33,7 @@ interface Heard {
   readonly heardMs: number;
 }
 
-const sayMs = 1_000;
+const reportMs = 1_000;
 /** A replica that has been silent this long no longer holds back trimming. It will catch up from a snapshot. */
 const aliveMs = 5_000;
 
@@ -62,7 +62,7 @@ export class StoredPositions {
   follow(replica: StoredReplica | undefined): void {
     this.#replica = replica;
     if (replica === undefined) this.#own = 0;
-    else this.say();
+    else this.report();
   }
 
   /** True if the replica of `member` is serving and has stored the state up to `atLeast`. */
@@ -86,14 +86,14 @@ export class StoredPositions {
   agreed(upTo: Lsn): Lsn {
     if (upTo > this.#own) {
       this.#own = upTo;
-      this.say();
+      this.report();
     }
     const { link, configuration } = this.#options;
     const members = configuration();
-    const said = (member: MemberId): number =>
+    const reportedBy = (member: MemberId): number =>
       member === link.member ? this.#own : (this.#others.get(member)?.upTo ?? 0);
-    let agreed = Math.min(this.#own, quorumIndex(members, said));
-    for (const member of membersOf(members)) if (this.isAlive(member)) agreed = Math.min(agreed, said(member));
+    let agreed = Math.min(this.#own, quorumIndex(members, reportedBy));
+    for (const member of membersOf(members)) if (this.isAlive(member)) agreed = Math.min(agreed, reportedBy(member));
     return lsn(agreed);
   }
 
@@ -119,7 +119,7 @@ export class StoredPositions {
   }
 
   /** Reports this replica's position immediately, without waiting for the next periodic report. */
-  say(): void {
+  report(): void {
     const { link, shard } = this.#options;
     for (const peer of link.near()) {
       link.send(peer, { type: "stored", shard, upTo: this.#storedUpTo, isServing: this.#isServing });
@@ -127,9 +127,9 @@ export class StoredPositions {
   }
 
   #later(): void {
-    this.#cancelTimer = this.#options.clock.setTimer(sayMs, () => {
+    this.#cancelTimer = this.#options.clock.setTimer(reportMs, () => {
       // Report even a position of 0: it shows that this replica is alive and must be waited for.
-      if (this.#options.isNeeded()) this.say();
+      if (this.#options.isNeeded()) this.report();
       this.#later();
     });
   }

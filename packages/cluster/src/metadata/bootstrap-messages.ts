@@ -110,7 +110,7 @@ const clusterMax = 2 ** 48 - 1;
  * The maximum number of nodes in a join reply, which must fit into a control message of 16 KiB. A joining node needs
  * only a few running nodes, and learns the others from the log.
  */
-export const nodesToldMax = 32;
+export const joinReplyNodesMax = 32;
 const labelsMax = 16;
 const labelCharactersMax = 128;
 const textCharactersMax = 1_000;
@@ -194,7 +194,7 @@ function parseJoinReply(type: JoinReply["type"], value: Readonly<Record<string, 
     isNodeNumber(node) &&
     isName(name) &&
     Array.isArray(nodes) &&
-    nodes.length <= nodesToldMax &&
+    nodes.length <= joinReplyNodesMax &&
     nodes.every(isKnownNode);
   return isSound ? { type, cluster, node, name, nodes } : undefined;
 }

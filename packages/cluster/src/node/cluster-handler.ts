@@ -84,10 +84,10 @@ export class ClusterHandler {
         const running: Admitted = { owesSince: (ms) => sinceMs <= ms };
         gate.admitted.add(running);
         const ending =
-          <Result>(tell: (result: Result) => void) =>
+          <Result>(callback: (result: Result) => void) =>
           (result: Result): void => {
             gate.admitted.delete(running);
-            tell(result);
+            callback(result);
           };
         transactions.run(command, ending(answer), ending(fail), user);
       },

@@ -275,11 +275,11 @@ export class ClusterNode {
 
   /** Starts the tasks that only cluster nodes have: exchanging clock readings and spreading leaders. */
   #followCluster({ hub, opening }: ClusterLog): void {
-    const onTold = (): void => this.#shards?.all().forEach(({ parts }) => parts.replica?.stampNowMs());
+    const onRound = (): void => this.#shards?.all().forEach(({ parts }) => parts.replica?.stampNowMs());
     opening.singleNode.onFirst = (): void => this.#shards?.share();
     const { network } = this.#options as ClusterMember;
     // Without a network, there are no other clocks.
-    if (network !== undefined) this.#clocks = new WallClocks({ ...this.#context, hub, onTold });
+    if (network !== undefined) this.#clocks = new WallClocks({ ...this.#context, hub, onRound });
     const placementOf = (shard: number): Placement | undefined => this.placements?.of(shard);
     this.#spread = new LeaderSpread({ ...this.#context, hub, placementOf });
   }

@@ -26,7 +26,7 @@ export class PeerAddresses {
   readonly #listed: ReadonlyMap<string, PeerAddress>;
   readonly #clock: Pick<Clock, "monotonicMs">;
   readonly #choices: Map<string, Choice> = new Map();
-  readonly #told: Map<string, PeerAddress> = new Map();
+  readonly #reported: Map<string, PeerAddress> = new Map();
 
   constructor(own: string, listed: ReadonlyMap<string, PeerAddress>, clock: Pick<Clock, "monotonicMs">) {
     this.#own = own;
@@ -40,8 +40,8 @@ export class PeerAddresses {
   }
 
   /** Records the address that a node has reported for itself. */
-  tell(name: string, address: PeerAddress): void {
-    this.#told.set(name, address);
+  setReported(name: string, address: PeerAddress): void {
+    this.#reported.set(name, address);
   }
 
   /** Returns the address to use for each of `nodes` except this node, by name. Call it periodically. */
@@ -56,7 +56,7 @@ export class PeerAddresses {
   #choose(name: string, agreed: PeerAddress, isReachable: boolean): PeerAddress {
     const nowMs = this.#clock.monotonicMs();
     const candidates = [agreed];
-    for (const other of [this.#listed.get(name), this.#told.get(name)]) {
+    for (const other of [this.#listed.get(name), this.#reported.get(name)]) {
       const isNew = other !== undefined && !candidates.some((each) => isSameAddress(each, other));
       if (isNew) candidates.push(other);
     }

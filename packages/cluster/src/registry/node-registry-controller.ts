@@ -159,7 +159,7 @@ export class NodeRegistryController {
     if (ready) this.#served.add(name);
     const node = nodeOf(member as MemberId);
     if (peer !== undefined && nodeNamed(this.#nodeRegistry, name) !== undefined) {
-      this.#addresses.tell(name, peer);
+      this.#addresses.setReported(name, peer);
       this.#labels.set(name, labels);
     }
     if (peer === undefined || !this.#isNewer(node) || this.#newer.size >= clusterNodesMax) return;
@@ -217,8 +217,8 @@ export class NodeRegistryController {
       const found = peer?.node === known.node ? peer.address : undefined;
       const address = (known.name === this.name ? this.#address : found) ?? known.address;
       // A node that is started without labels keeps its previous ones, just as it keeps its name.
-      const said = this.#labels.get(known.name) ?? [];
-      const labels = said.length > 0 ? said : (known.labels ?? []);
+      const reported = this.#labels.get(known.name) ?? [];
+      const labels = reported.length > 0 ? reported : (known.labels ?? []);
       const hasServed = known.isNew === true && this.#served.has(known.name);
       const isSame = isSameAddress(address, known.address) && labels.join() === (known.labels ?? []).join();
       if (isSame && !hasServed) continue;

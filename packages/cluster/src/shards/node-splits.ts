@@ -61,7 +61,7 @@ export class NodeSplits {
   readonly #returned = new Map<number, readonly TakenBack[]>();
   /** For each shard that was split, its slots before its last split. */
   readonly #slotsBefore = new Map<number, SlotSet>();
-  #onLearned: (() => void)[] = [];
+  #mapWaiters: (() => void)[] = [];
   #isStopped = false;
   /** Resubmits requests through the router. Until there is a router, it refuses them. */
   sendAgain: SendAgain = refuseAll;
@@ -87,7 +87,7 @@ export class NodeSplits {
     this.#held.clear();
     for (const shard of this.#map.shards) this.#states.closed(shard);
     for (const { child } of this.#map.splits) this.#states.closed(child);
-    this.#tellLearned();
+    this.#wakeMapWaiters();
   }
 
   /**
@@ -120,12 +120,12 @@ export class NodeSplits {
     this.#register = register;
     const learned = this.#map.learn(register);
     this.#map = learned;
-    this.#tellLearned();
+    this.#wakeMapWaiters();
     for (const { shard } of this.#map.splits) this.#followForwarder(shard);
   }
 
-  #tellLearned(): void {
-    for (const resolve of this.#onLearned.splice(0)) resolve();
+  #wakeMapWaiters(): void {
+    for (const resolve of this.#mapWaiters.splice(0)) resolve();
   }
 
   /** Updates the map, so that this node's clients use the new shard, and resubmits the interrupted requests. */
@@ -197,7 +197,7 @@ export class NodeSplits {
       if (split !== undefined && this.#map.shards.includes(shard)) this.#divide(split, []);
       // The parent's split must be applied first, which calls this again.
       else if (!this.#map.shards.includes(shard)) return;
-      else await new Promise<void>((resolve) => void this.#onLearned.push(resolve));
+      else await new Promise<void>((resolve) => void this.#mapWaiters.push(resolve));
     }
   }
 

@@ -41,15 +41,15 @@ import { startTransfer } from "./transfer.ts";
 
 export class MultiPaxos implements ConsensusCore<PaxosMessage> {
   readonly #state: PaxosState;
-  #toldRole: Role = "follower";
-  #toldTerm: Term;
-  #toldLeader: MemberId | undefined;
-  #toldConfiguration: LogStart["configuration"];
+  #reportedRole: Role = "follower";
+  #reportedTerm: Term;
+  #reportedLeader: MemberId | undefined;
+  #reportedConfiguration: LogStart["configuration"];
 
   constructor(options: CoreOptions<MultiPaxosSettings> & { readonly failpoint?: MultiPaxosFailpoint }) {
     this.#state = new PaxosState(options);
-    this.#toldTerm = this.#state.promised;
-    this.#toldConfiguration = this.#state.log.start.configuration;
+    this.#reportedTerm = this.#state.promised;
+    this.#reportedConfiguration = this.#state.log.start.configuration;
   }
 
   step(input: Input<PaxosMessage>): readonly Effect<PaxosMessage>[] {
@@ -233,15 +233,18 @@ export class MultiPaxos implements ConsensusCore<PaxosMessage> {
     if (outbox.openToken !== undefined) state.noteChosen();
     this.#checkOrder();
     const { configuration } = log.start;
-    if (configuration !== this.#toldConfiguration && !sameConfiguration(configuration, this.#toldConfiguration)) {
-      this.#toldConfiguration = configuration;
+    if (
+      configuration !== this.#reportedConfiguration &&
+      !sameConfiguration(configuration, this.#reportedConfiguration)
+    ) {
+      this.#reportedConfiguration = configuration;
       outbox.push({ type: "configuration", configuration, index: log.start.index });
     }
     const { role, term, leader } = { role: state.role.role, term: state.promised, leader: state.leader };
-    if (role !== this.#toldRole || term !== this.#toldTerm || leader !== this.#toldLeader) {
-      this.#toldRole = role;
-      this.#toldTerm = term;
-      this.#toldLeader = leader;
+    if (role !== this.#reportedRole || term !== this.#reportedTerm || leader !== this.#reportedLeader) {
+      this.#reportedRole = role;
+      this.#reportedTerm = term;
+      this.#reportedLeader = leader;
       outbox.push({ type: "role", role, term, leader });
     }
     return outbox.take();

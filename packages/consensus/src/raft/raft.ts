@@ -55,15 +55,15 @@ const termLeapMax = 2 ** 32;
 
 export class Raft implements ConsensusCore<RaftMessage> {
   readonly #state: RaftState;
-  #toldRole: Role = "follower";
-  #toldTerm: Term;
-  #toldLeader: MemberId | undefined;
-  #toldConfiguration: Configuration;
+  #reportedRole: Role = "follower";
+  #reportedTerm: Term;
+  #reportedLeader: MemberId | undefined;
+  #reportedConfiguration: Configuration;
 
   constructor(options: CoreOptions<RaftSettings> & { readonly failpoint?: RaftFailpoint }) {
     this.#state = new RaftState(options);
-    this.#toldTerm = this.#state.term;
-    this.#toldConfiguration = this.#state.log.configuration;
+    this.#reportedTerm = this.#state.term;
+    this.#reportedConfiguration = this.#state.log.configuration;
   }
 
   step(input: Input<RaftMessage>): readonly Effect<RaftMessage>[] {
@@ -266,15 +266,15 @@ export class Raft implements ConsensusCore<RaftMessage> {
     this.#checkOrder();
     const token = outbox.openToken;
     if (token !== undefined) state.durability.issued(token, log.last);
-    if (log.configuration !== this.#toldConfiguration) {
-      this.#toldConfiguration = log.configuration;
+    if (log.configuration !== this.#reportedConfiguration) {
+      this.#reportedConfiguration = log.configuration;
       outbox.push({ type: "configuration", configuration: log.configuration, index: log.configurationIndex });
     }
     const { role, term, leader } = { role: state.role.role, term: state.term, leader: state.leader };
-    if (role !== this.#toldRole || term !== this.#toldTerm || leader !== this.#toldLeader) {
-      this.#toldRole = role;
-      this.#toldTerm = term;
-      this.#toldLeader = leader;
+    if (role !== this.#reportedRole || term !== this.#reportedTerm || leader !== this.#reportedLeader) {
+      this.#reportedRole = role;
+      this.#reportedTerm = term;
+      this.#reportedLeader = leader;
       outbox.push({ type: "role", role, term, leader });
     }
     return outbox.take();

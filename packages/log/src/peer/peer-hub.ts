@@ -92,7 +92,7 @@ class FramingPeerHub implements PeerHub {
     this.#routes = new PeerRoutes({
       member: options.member,
       network: options.network,
-      say: (to, links) => {
+      sendDirectly: (to, links) => {
         options.network.send(to, encodePeerFrame({ cluster: this.#cluster, from: this.member, to, message: links }));
       },
     });

@@ -25,7 +25,7 @@ export interface PeerRoutesOptions {
   readonly member: MemberId;
   readonly network: Pick<Network, "peers">;
   /** Sends directly, ignoring the routes. */
-  readonly say: (to: MemberId, links: Links) => void;
+  readonly sendDirectly: (to: MemberId, links: Links) => void;
 }
 
 export class PeerRoutes {
@@ -38,13 +38,13 @@ export class PeerRoutes {
   #relays: ReadonlyMap<MemberId, MemberId> = new Map();
   #nowTicks = 0;
   /** The last report that this member sent. */
-  #said: Links = { type: "links", hears: [], reaches: [] };
+  #lastReport: Links = { type: "links", hears: [], reaches: [] };
   /** Number of times the latest change must still be reported: as many as may be lost. */
   #newsLeft = wordsPerSilence;
   /** Counts down to the next report that is sent without a change. */
   #quiet = 0;
   /** Members that were sent a node heartbeat since the last report was due. */
-  readonly #pulsed: Set<MemberId> = new Set();
+  readonly #heartbeatReceivers: Set<MemberId> = new Set();
 
   constructor(options: PeerRoutesOptions) {
     this.#options = options;
@@ -105,13 +105,13 @@ export class PeerRoutes {
     for (const [member, { atTicks }] of this.#heard) {
       if (this.#nowTicks - atTicks > silenceTicks) this.#heard.delete(member);
     }
-    this.#sayLinks();
+    this.#reportLinks();
     this.#findRelays();
   }
 
   /** Records that this member sends a node heartbeat to `to`. */
   nodeHeartbeats(to: MemberId): void {
-    this.#pulsed.add(to);
+    this.#heartbeatReceivers.add(to);
   }
 
   /** Handles a node heartbeat that arrived directly. It confirms that the last report of its sender is still valid. */
@@ -129,18 +129,19 @@ export class PeerRoutes {
    * Reports to all members after a change, and periodically without one; otherwise only to members that may have missed
    * the last report.
    */
-  #sayLinks(): void {
+  #reportLinks(): void {
     const links = this.#own();
-    if (!isSame(links, this.#said)) this.#newsLeft = wordsPerSilence;
-    this.#said = links;
+    if (!isSame(links, this.#lastReport)) this.#newsLeft = wordsPerSilence;
+    this.#lastReport = links;
     const isForAll = this.#newsLeft > 0 || this.#quiet === 0;
     this.#quiet = isForAll ? wordsPerSilence - 1 : this.#quiet - 1;
     this.#newsLeft = Math.max(0, this.#newsLeft - 1);
     for (const peer of this.#options.network.peers() as readonly MemberId[]) {
       if (!this.#isNear(peer)) continue;
-      if (isForAll || !this.#pulsed.has(peer) || !this.reaches(peer)) this.#options.say(peer, links);
+      if (isForAll || !this.#heartbeatReceivers.has(peer) || !this.reaches(peer))
+        this.#options.sendDirectly(peer, links);
     }
-    this.#pulsed.clear();
+    this.#heartbeatReceivers.clear();
   }
 
   #own(): Links {

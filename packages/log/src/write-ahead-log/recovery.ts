@@ -304,9 +304,9 @@ class Recovery {
       return;
     }
     for (const group of new Set([...groups.keys(), ...head.groups.keys()])) {
-      const told = head.groups.get(group);
+      const inHead = head.groups.get(group);
       const found = groups.get(group);
-      if (told === undefined || found === undefined || !sameState(told, found)) {
+      if (inHead === undefined || found === undefined || !sameState(inHead, found)) {
         throw corrupt(segment.path, 0, `group ${group} does not match the segments before`);
       }
     }

@@ -380,7 +380,7 @@ export class WriteAheadLog {
       this.#publish(active, position);
       frame.reset();
     }
-    if (this.#refusal !== undefined) this.#tellRefused(this.#refusal);
+    if (this.#refusal !== undefined) this.#failRefused(this.#refusal);
     if (begun && this.#state === "open") this.#onSegmentBegun();
   }
 
@@ -484,7 +484,7 @@ export class WriteAheadLog {
    * Fails the refused writes once the kept ones are durable. Writes queued since then that depend on the refused ones
    * are refused too.
    */
-  #tellRefused(refusal: Refusal): void {
+  #failRefused(refusal: Refusal): void {
     this.#queue.refuse(refusal, () => false);
     this.#queue.forget(refusal);
     const error = diskFull(this.#directory);

@@ -5,7 +5,7 @@
 import net, { type Server, type Socket } from "node:net";
 import tls, { TLSSocket } from "node:tls";
 import type { PeerAddress } from "@quipu/core";
-import { tellApart } from "../tls/tls-listener.ts";
+import { detectTls } from "../tls/tls-listener.ts";
 
 /** PEM texts. They are read for each connection, because they can be renewed. */
 export interface PeerTlsSettings {
@@ -55,7 +55,7 @@ export function createPeerServer(
     });
   };
   const admit = (): boolean => true;
-  tellApart(server, handshakeTimeout, admit, onPlainText);
+  detectTls(server, handshakeTimeout, admit, onPlainText);
   return server;
 }
 

@@ -21,9 +21,9 @@ export interface Log extends Logger {
 export function createLog(level: LogLevel, output: LineOutput = standardLines(2)): Log {
   const logger = pino({ level, base: null }, { write: (line: string) => output.write(line) });
   // Report lost lines at a level that is always shown, so that a gap in the log is never silent.
-  const tell = level === "fatal" || level === "error" ? level : "warn";
+  const warningLevel = level === "fatal" || level === "error" ? level : "warn";
   output.onRecovered = (lost) =>
-    logger[tell](
+    logger[warningLevel](
       { lost, lostSinceStart: output.linesLost },
       "log lines were lost here, because they could not be written",
     );

@@ -69,7 +69,7 @@ export function guardTlsServer(
   // Do not log: it is common that a client disconnects during the handshake, or speaks another protocol.
   server.on("tlsClientError", (_error, socket) => socket.destroy());
   const { handshakeTimeoutMs = handshakeTimeoutMsDefault } = tls;
-  tellApart(server, handshakeTimeoutMs, admit, (socket) => {
+  detectTls(server, handshakeTimeoutMs, admit, (socket) => {
     if (tls.files.isOptional) return void server.emit("secureConnection", socket);
     socket.end(plainText);
     // Further bytes from the client are read and dropped: unread bytes would reset the connection, and the answer would
@@ -82,7 +82,7 @@ export function guardTlsServer(
  * Separates TLS from plain-text connections by their first byte. Calls `onPlainText` for those that do not begin with a
  * TLS handshake.
  */
-export function tellApart(
+export function detectTls(
   server: TlsServer,
   timeoutMs: number,
   admit: (socket: Socket) => boolean,

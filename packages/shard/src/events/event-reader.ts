@@ -12,7 +12,7 @@ import {
   type GapReason,
   positionsText,
   type ReadEvent,
-  type ToldChange,
+  type ReportedChange,
   type WarningEvent,
 } from "./event.ts";
 
@@ -23,8 +23,8 @@ interface Mark {
   readonly position: number;
 }
 
-type Told = ChangeEvent | WarningEvent;
-type Waiting = Told | Mark;
+type ReportedEvent = ChangeEvent | WarningEvent;
+type Waiting = ReportedEvent | Mark;
 
 /** The services that a reader needs from its node. */
 export interface ReaderHost {
@@ -165,9 +165,9 @@ export class EventReader {
    * Delivers the missed events that {@link EventReader.begin} asked for, in order. `applied` is the value that was
    * passed to `begin`.
    */
-  caughtUp(shard: number, applied: number, found: readonly Told[], gap: GapReason | undefined): void {
+  caughtUp(shard: number, applied: number, found: readonly ReportedEvent[], gap: GapReason | undefined): void {
     this.#catchingUp.delete(shard);
-    const isWanted = ({ type }: Told): boolean => type === "warning" || !this.#skipsChanges;
+    const isWanted = ({ type }: ReportedEvent): boolean => type === "warning" || !this.#skipsChanges;
     // Unknown removals are no gap for a reader that wants only warnings.
     if (!this.#skipsChanges || gap !== "removals") this.#gap ??= gap;
     this.#queue = [...found.filter(isWanted), { type: "mark", shard, position: applied }, ...this.#queue];
@@ -176,7 +176,12 @@ export class EventReader {
   }
 
   /** Queues the changes and warnings of one record. */
-  changed(shard: number, position: Lsn, changes: readonly ToldChange[], warnings: readonly WarningEvent[] = []): void {
+  changed(
+    shard: number,
+    position: Lsn,
+    changes: readonly ReportedChange[],
+    warnings: readonly WarningEvent[] = [],
+  ): void {
     // This node may be behind the node that the reader used before.
     if (position <= (this.#seen.get(shard) ?? 0)) return;
     this.#seen.set(shard, position);

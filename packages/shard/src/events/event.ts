@@ -14,17 +14,17 @@ export interface EventQuery {
    * True if the reader wants to know which operations changed the keys. Costs a second pass over each record with such
    * changes.
    */
-  readonly tellsOperations?: boolean;
+  readonly includesOperations?: boolean;
   /** The reading user. An owner gets only its share of the readers of a node, and no more than its limit. */
   readonly user?: { readonly owner: string | undefined; readonly limits: { readonly readers?: number } } | undefined;
 }
 
-export interface ToldChange extends WatchedChange {
+export interface ReportedChange extends WatchedChange {
   /** The cause of the change. Set only if the reader asked for it and has not missed the record. */
   readonly changedBy?: ChangedBy;
 }
 
-export interface ChangeEvent extends ToldChange {
+export interface ChangeEvent extends ReportedChange {
   readonly type: "change";
   readonly shard: number;
   /** The LSN of the record. */

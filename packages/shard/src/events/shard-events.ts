@@ -61,18 +61,18 @@ export class ShardEvents implements KeyWatcher {
     const upTo = this.machine.appliedLsn;
     const after = reader.begin(this.#shard, upTo, parents);
     if (after === undefined) return;
-    if (!reader.query.isPrefix) return this.#tellPresent(reader, after, upTo);
+    if (!reader.query.isPrefix) return this.#reportCurrent(reader, after, upTo);
     this.#waiting.push({ reader, after, upTo, found: [] });
     this.#searchAfter(0);
   }
 
-  #tellPresent(reader: EventReader, after: number, upTo: number): void {
+  #reportCurrent(reader: EventReader, after: number, upTo: number): void {
     const change = this.machine.lastChangeOf(reader.query);
     const hasChanged = after === 0 || change.position.lsn > after;
-    const told = hasChanged ? [this.#eventOf(change)] : [];
+    const reported = hasChanged ? [this.#eventOf(change)] : [];
     // A reader that begins now gets no old warnings.
     const missed = after === 0 ? [] : this.#warningsFor(reader, after, upTo);
-    reader.caughtUp(this.#shard, upTo, inOrder([...told, ...missed]), undefined);
+    reader.caughtUp(this.#shard, upTo, inOrder([...reported, ...missed]), undefined);
   }
 
   #eventOf({ database, key, value, position }: FoundChange): ChangeEvent {
@@ -114,20 +114,20 @@ export class ShardEvents implements KeyWatcher {
     }
     let operationOn: ReturnType<typeof lastOperations> | undefined;
     for (const [reader, own] of byReader) {
-      if (reader.query.tellsOperations !== true) {
+      if (reader.query.includesOperations !== true) {
         reader.changed(this.#shard, position, own, of(reader));
         continue;
       }
       const on = (operationOn ??= lastOperations(bytes, byScripts));
-      const told = own.map((change) => ({ ...change, changedBy: on(change) }));
-      reader.changed(this.#shard, position, told, of(reader));
+      const reported = own.map((change) => ({ ...change, changedBy: on(change) }));
+      reader.changed(this.#shard, position, reported, of(reader));
     }
-    if (!isWhole) for (const reader of readers) this.#tellPart(reader, position);
+    if (!isWhole) for (const reader of readers) this.#reportTruncated(reader, position);
     if (split !== undefined) for (const reader of readers) reader.split(this.#shard, split);
   }
 
   /** Handles a record that has changed more keys than it reports. */
-  #tellPart(reader: EventReader, position: WatchedRecord["position"]): void {
+  #reportTruncated(reader: EventReader, position: WatchedRecord["position"]): void {
     if (reader.query.isPrefix) return reader.lose("changes");
     const change = this.machine.lastChangeOf(reader.query);
     if (change.position.lsn === position) reader.changed(this.#shard, position, [change]);

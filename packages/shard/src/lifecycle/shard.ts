@@ -34,7 +34,7 @@ import {
   type SnapshotFetcherStatistics,
 } from "../snapshot/fetcher.ts";
 import { trimLimitOf } from "../snapshot/held-log.ts";
-import { installSnapshot, loadSnapshot, tellLogStart } from "../snapshot/install.ts";
+import { installSnapshot, loadSnapshot, restoreLogStart } from "../snapshot/install.ts";
 import { makeSnapshot } from "../snapshot/make.ts";
 import { ReceivedChunks } from "../snapshot/received-chunks.ts";
 import { defaultSnapshotSettings, type SnapshotSettings } from "../snapshot/settings.ts";
@@ -365,7 +365,7 @@ export class Shard {
       // A stopped load leaves only a part of the state.
       if (this.#isStopped) return;
       const logStart = await loadLogStart(store);
-      await this.#room.forWork(() => tellLogStart(logStart, this.#options.link.member, this.#replication));
+      await this.#room.forWork(() => restoreLogStart(logStart, this.#options.link.member, this.#replication));
       this.#held = machine;
       this.#storedLogStart = logStart?.bytes;
     } catch (error) {

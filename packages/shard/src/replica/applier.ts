@@ -10,7 +10,7 @@ import type { WriteTimes } from "../requests/write-times.ts";
 import { type Batch, placeFailure, placeRead, placeLocalReply } from "./batch.ts";
 import type { AppliedCommands } from "./forwarded-results.ts";
 import type { HeldReads } from "./held-reads.ts";
-import { OwedReplies, type Reply, replyOfRead, replyOfRun, tell } from "./owed-replies.ts";
+import { OwedReplies, type Reply, replyOfRead, replyOfRun, sendReply } from "./owed-replies.ts";
 import type { RememberedRecords } from "./remembered-records.ts";
 
 /** The progress of answering a batch. */
@@ -211,7 +211,8 @@ export class Applier {
    * replies.
    */
   read(caller: Caller, tag: number, request: ReadRequest): void {
-    if (!this.owed.takesRead(caller, tag, request)) tell(caller, tag, replyOfRead(this.#machine, request.operation));
+    if (!this.owed.takesRead(caller, tag, request))
+      sendReply(caller, tag, replyOfRead(this.#machine, request.operation));
   }
 
   /** Fails a request, after the replies that its caller is owed already. */
@@ -222,7 +223,7 @@ export class Applier {
   /** Sends a reply. If `isInOrder`, it waits behind the replies that the caller is owed already. */
   #reply(caller: Caller, tag: number, reply: Reply, isInOrder: boolean): void {
     if (isInOrder && this.owed.owes(caller)) this.owed.put(caller, tag, reply);
-    else tell(caller, tag, reply);
+    else sendReply(caller, tag, reply);
   }
 
   /** Answers a batch with nothing to log, from the present state: it has only reads, local replies and refusals. */

@@ -205,22 +205,22 @@ export class OwedReplies {
     const { caller } = owed;
     if (!owed.isInOrder) {
       this.#size -= 1;
-      tell(caller, owed.tag, owed.reply);
+      sendReply(caller, owed.tag, owed.reply);
       caller.flush();
       return;
     }
     const queue = this.#queues.get(caller);
     const ready = queue?.findIndex(({ reply }) => reply === undefined) ?? 0;
     if (queue === undefined || ready === 0) return;
-    const told = queue.splice(0, ready < 0 ? queue.length : ready);
+    const due = queue.splice(0, ready < 0 ? queue.length : ready);
     if (queue.length === 0) this.#queues.delete(caller);
-    this.#size -= told.length;
-    for (const { tag, reply } of told) tell(caller, tag, reply);
+    this.#size -= due.length;
+    for (const { tag, reply } of due) sendReply(caller, tag, reply);
     caller.flush();
   }
 }
 
-export function tell(caller: Caller, tag: number, reply: Reply | undefined): void {
+export function sendReply(caller: Caller, tag: number, reply: Reply | undefined): void {
   invariant(reply !== undefined, "told a reply that is not known");
   if (reply.type === "outcome") caller.deliver(tag, reply.outcome);
   else if (reply.type === "integer") caller.deliverInteger(tag, reply.value);

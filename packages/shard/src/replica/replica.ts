@@ -98,7 +98,7 @@ export class Replica implements ReplicaHandler {
     this.#knownLevel = new KnownLevel(options.machine, options.awaitsFeatureLevel === true);
     this.#newLogClock = () => LogClock.of(options, this.machine.logTimeMs, this.#limits.clockProbationMs);
     this.#logClock = this.#newLogClock();
-    options.machine.tellTime(() => Math.max(this.#logClock.nowMs(), this.#logClock.clockMs()));
+    options.machine.setClock(() => Math.max(this.#logClock.nowMs(), this.#logClock.clockMs()));
     const { log, clock, identity, groupCommit, failpoint } = options;
     const forwardingLimits = { ...defaultForwardingLimits, ...options.forwardingLimits };
     this.remembered = new RememberedRecords(
@@ -386,7 +386,7 @@ export class Replica implements ReplicaHandler {
         if (id.isRemote) this.remembered.apply(id, position);
         this.#applier.applyUnanswered();
         this.#batcher.checkDrained();
-        if (this.#isStarted && id.number === 1 && !id.isRemote) this.#ticker.tellNewcomer();
+        if (this.#isStarted && id.number === 1 && !id.isRemote) this.#ticker.tickForNewcomer();
       } else {
         const batch = proposer.resolve(own);
         // For our own record, the time of its timestamp is known exactly.

@@ -76,7 +76,7 @@ export class Ticker {
    * Called when another node has started, whose clock may be wrong. One node tells it the time with a tick, before it
    * timestamps anything. If all nodes have just started, none knows the time, and each reports its own clock.
    */
-  tellNewcomer(): void {
+  tickForNewcomer(): void {
     const { clock, machine, tick } = this.#options;
     const claims = !this.#leavesToOthers;
     const { logTimeMs } = machine;

@@ -4,7 +4,7 @@
  * The order matters. First, the snapshot replaces the state, its position, and the log start that belongs to it
  * (replacement.ts). A crash leaves either the old or the new state, never a mixture. Only then does the log start again
  * after the snapshot. A crash in between leaves a state that is ahead of its log; the next start repairs this with the
- * stored log start ({@link tellLogStart}). In the opposite order, a crash would leave a log that starts after the
+ * stored log start ({@link restoreLogStart}). In the opposite order, a crash would leave a log that starts after the
  * state. The records in between would be on no disk of this node, although the log reports them as stored; with enough
  * such nodes, they would be lost.
  */
@@ -99,7 +99,7 @@ export async function installSnapshot(fetched: FetchedSnapshot, options: Install
  * log. If the log already reaches the state, it only learns that everything below is committed, which it could not know
  * without a quorum.
  */
-export async function tellLogStart(
+export async function restoreLogStart(
   stored: StoredLogStart | undefined,
   member: number,
   replication: Pick<LogReplication, "installed"> | undefined,

@@ -252,7 +252,7 @@ export abstract class MachineView {
    * Sets the clock for the remaining time of keys in reads that are not logged. Whether a key exists depends only on
    * the log.
    */
-  tellTime(presentMs: () => number): void {
+  setClock(presentMs: () => number): void {
     this.#presentMs = presentMs;
   }
 

@@ -150,14 +150,14 @@ export class CounterMachine extends MachineView {
    */
   get outcome(): OutcomeValue {
     try {
-      if (this.#answer !== undefined) this.#tell(encodeStepAnswer(this.#answer));
+      if (this.#answer !== undefined) this.#finishWith(encodeStepAnswer(this.#answer));
     } catch (error) {
       throw this.failed("the answer to a step of a transaction", error);
     }
     return this.#outcome;
   }
 
-  #tell(outcome: OutcomeValue): typeof commandHasOutcome {
+  #finishWith(outcome: OutcomeValue): typeof commandHasOutcome {
     this.#outcome = outcome;
     this.#answer = undefined;
     return commandHasOutcome;
@@ -271,7 +271,7 @@ export class CounterMachine extends MachineView {
       }
     }
     this.state.index++;
-    return this.#tell(failure("INVALID_ARGUMENT"));
+    return this.#finishWith(failure("INVALID_ARGUMENT"));
   }
 
   /**
@@ -308,7 +308,7 @@ export class CounterMachine extends MachineView {
     const reader = this.#reader;
     if (reader.source[reader.position] !== opcodeRun) {
       this.state.index += operationsOf(readSent(reader)).length;
-      return this.#tell(failure("INTERNAL"));
+      return this.#finishWith(failure("INTERNAL"));
     }
     reader.u8();
     const { count, delta } = readRun(reader);
@@ -338,7 +338,7 @@ export class CounterMachine extends MachineView {
       return commandWasRun;
     }
     if (opcode === opcodes.once && (!isContended || isAddFree(state, reader)))
-      return this.#tell(applyEncodedOnce(state, reader));
+      return this.#finishWith(applyEncodedOnce(state, reader));
     const step = readStep(reader, opcode);
     if (step !== undefined) {
       const answer = applyStep(state, step);
@@ -352,18 +352,18 @@ export class CounterMachine extends MachineView {
 
   #applyCommand(command: Exclude<Command, TransactionStep>, isContended: boolean, start: number): 0 | 1 | 2 {
     const state = this.state;
-    if (command.type === "split") return this.#tell(applySplit(state, command, this.#header.commandCount === 1));
+    if (command.type === "split") return this.#finishWith(applySplit(state, command, this.#header.commandCount === 1));
     const stall = isContended ? stallOf(state, needsNow(state, command)) : undefined;
     if (stall !== undefined) return this.#wait(stall, start, null);
     if (command.type === "once") {
       const reader = this.#reader;
       reader.reset(reader.source, start + 1, reader.end);
-      return this.#tell(applyEncodedOnce(state, reader));
+      return this.#finishWith(applyEncodedOnce(state, reader));
     }
-    if (command.type === "session") return this.#tell(applySession(state, command));
-    if (command.type === "transaction") return this.#tell(applyTransaction(state, command));
+    if (command.type === "session") return this.#finishWith(applySession(state, command));
+    if (command.type === "transaction") return this.#finishWith(applyTransaction(state, command));
     if (command.type === "awaitLock") return this.#awaitLock(command);
-    return this.#tell(applyOperation(state, command));
+    return this.#finishWith(applyOperation(state, command));
   }
 
   #awaitLock(command: AwaitLock): 1 | 2 {
@@ -372,7 +372,8 @@ export class CounterMachine extends MachineView {
     const lock = isZero(outcome) ? state.locks.find(command) : undefined;
     const waiter = lock?.waiters.find(({ token }) => token === command.token);
     // A command that has waited for a transaction gets its outcome now, and the client's node asks again.
-    if (lock === undefined || waiter === undefined || state.waitQueue.running !== undefined) return this.#tell(outcome);
+    if (lock === undefined || waiter === undefined || state.waitQueue.running !== undefined)
+      return this.#finishWith(outcome);
     state.locks.answerLater(lock, waiter, { lsn: state.lsn, command: this.#commandIndex }, state);
     return commandWaits;
   }
@@ -387,7 +388,7 @@ export class CounterMachine extends MachineView {
     const reader = this.#reader;
     if (enqueue(this.state, stall, this.#commandIndex, reader.source.slice(start, reader.position), step))
       return commandWaits;
-    return this.#tell(failure("OVERLOADED"));
+    return this.#finishWith(failure("OVERLOADED"));
   }
 
   #run(waiting: Waiting): Resumed {

@@ -17,14 +17,14 @@ import { isStep } from "../record/opcodes.ts";
 export type ChangedBy = Operation["type"] | "setWithEnd" | "end" | "unknown";
 
 /**
- * Calls `tell` with each key that the operation names, and the kind of change. Returns false if it covers a whole
+ * Calls `onChange` with each key that the operation names, and the kind of change. Returns false if it covers a whole
  * database.
  */
-export function eachChange(operation: Operation, tell: (name: string, changedBy: ChangedBy) => void): boolean {
+export function eachChange(operation: Operation, onChange: (name: string, changedBy: ChangedBy) => void): boolean {
   const changedBy = changeOf(operation);
   return eachKey(operation, (database, key) => {
     if (database === systemDatabase) return;
-    tell(keyText(clientDatabaseOf(database), clientKeyOf(database, key)), changedBy);
+    onChange(keyText(clientDatabaseOf(database), clientKeyOf(database, key)), changedBy);
   });
 }
 

@@ -15,7 +15,7 @@ import type { CoreAdapter, CoreMessage } from "./core-adapter.ts";
  */
 const unhurriedMs = 10;
 
-export type CommitWords<Message extends CoreMessage> = Pick<CoreAdapter<Message>, "commitSaid" | "saysOnlyCommit">;
+export type CommitWords<Message extends CoreMessage> = Pick<CoreAdapter<Message>, "commitOf" | "carriesOnlyCommit">;
 
 export class CommitNotices<Message extends CoreMessage> {
   readonly #words: CommitWords<Message>;
@@ -30,7 +30,7 @@ export class CommitNotices<Message extends CoreMessage> {
   /** The index that each member is waiting for: that of its own records, or of a read barrier. */
   readonly #awaited: Map<MemberId, LogIndex> = new Map();
   /** The highest commit position sent to each member. */
-  readonly #told: Map<MemberId, LogIndex> = new Map();
+  readonly #sentCommits: Map<MemberId, LogIndex> = new Map();
   #cancelTimer: (() => void) | undefined;
 
   constructor(
@@ -46,16 +46,16 @@ export class CommitNotices<Message extends CoreMessage> {
   /** Sends the message at once, or holds it back if it only carries a commit position. */
   send(envelope: Envelope<Message>): void {
     const { to, message } = envelope;
-    const commit = this.#words.commitSaid(message);
+    const commit = this.#words.commitOf(message);
     if (commit !== undefined) {
-      const isNews = commit > this.#toldTo(to);
+      const isNews = commit > this.#commitSentTo(to);
       // Without a new position the message is a probe that needs an answer now.
-      if (isNews && this.#words.saysOnlyCommit(message)) {
+      if (isNews && this.#words.carriesOnlyCommit(message)) {
         this.#postpone(to, envelope);
         return;
       }
       this.#postpone(to, undefined);
-      if (isNews) this.#told.set(to, commit);
+      if (isNews) this.#sentCommits.set(to, commit);
     }
     this.#transmit(envelope);
   }
@@ -72,7 +72,7 @@ export class CommitNotices<Message extends CoreMessage> {
   endOfWork(): void {
     if (this.#postponedCount === 0) return;
     for (const [to, envelope] of this.#postponed) {
-      if (envelope !== undefined && (this.#awaited.get(to) ?? 0) > this.#toldTo(to)) this.#release(to, envelope);
+      if (envelope !== undefined && (this.#awaited.get(to) ?? 0) > this.#commitSentTo(to)) this.#release(to, envelope);
     }
     if (this.#postponedCount === 0 || this.#cancelTimer !== undefined) return;
     this.#cancelTimer = this.#clock.setTimer(unhurriedMs, () => {
@@ -98,13 +98,13 @@ export class CommitNotices<Message extends CoreMessage> {
 
   #release(to: MemberId, envelope: Envelope<Message>): void {
     this.#postpone(to, undefined);
-    const commit = this.#words.commitSaid(envelope.message);
-    if (commit !== undefined) this.#told.set(to, commit);
+    const commit = this.#words.commitOf(envelope.message);
+    if (commit !== undefined) this.#sentCommits.set(to, commit);
     this.#transmit(envelope);
   }
 
-  #toldTo(member: MemberId): LogIndex {
-    return this.#told.get(member) ?? (0 as LogIndex);
+  #commitSentTo(member: MemberId): LogIndex {
+    return this.#sentCommits.get(member) ?? (0 as LogIndex);
   }
 }
 

@@ -56,9 +56,9 @@ export interface CoreAdapter<Message extends CoreMessage> {
   /** Total size of the records in the message. */
   dataBytes(message: Message): number;
   /** Returns the commit position in the message, or undefined if it carries none. */
-  commitSaid(message: Message): LogIndex | undefined;
+  commitOf(message: Message): LogIndex | undefined;
   /** True if the message carries a commit position and nothing else. */
-  saysOnlyCommit(message: Message): boolean;
+  carriesOnlyCommit(message: Message): boolean;
   /**
    * True if the message tells the leader what this member has stored durably. False for other messages, and for those
    * that must not be delayed.
@@ -85,8 +85,8 @@ export const raftAdapter: CoreAdapter<RaftMessage> = {
   toPeer: (group, message) => ({ type: "raft", group, message }),
   fromPeer: (message) => (message.type === "raft" ? message.message : undefined),
   dataBytes: (message) => (message.type === "appendEntries" ? recordBytes(message.entries) : 0),
-  commitSaid: (message): LogIndex | undefined => (message.type === "appendEntries" ? message.commit : undefined),
-  saysOnlyCommit: (message) => message.type === "appendEntries" && message.entries.length === 0,
+  commitOf: (message): LogIndex | undefined => (message.type === "appendEntries" ? message.commit : undefined),
+  carriesOnlyCommit: (message) => message.type === "appendEntries" && message.entries.length === 0,
   isAcknowledgement: (message) => message.type === "appendAccepted",
   repeats: (later, earlier) =>
     later.type === "appendAccepted" &&
@@ -121,9 +121,9 @@ export const multiPaxosAdapter: CoreAdapter<PaxosMessage> = {
   toPeer: (group, message) => ({ type: "paxos", group, message }),
   fromPeer: (message) => (message.type === "paxos" ? message.message : undefined),
   dataBytes: (message) => (message.type === "accept" || message.type === "promised" ? recordBytes(message.entries) : 0),
-  commitSaid: (message): LogIndex | undefined =>
+  commitOf: (message): LogIndex | undefined =>
     message.type === "accept" || message.type === "chosen" ? message.chosen : undefined,
-  saysOnlyCommit: (message) => message.type === "chosen",
+  carriesOnlyCommit: (message) => message.type === "chosen",
   // Members do not answer Chosen.
   isAcknowledgement: () => false,
   repeats: () => false,

@@ -98,8 +98,8 @@ export class Preparations {
 
   /** Handles another member's message for a group that is not open here. Tells the sender if the group was dropped. */
   onStray(from: MemberId, group: number): void {
-    const saidTicks = this.#dropped.get(group);
-    if (saidTicks === undefined || saidTicks === this.#nowTicks) return;
+    const notifiedTicks = this.#dropped.get(group);
+    if (notifiedTicks === undefined || notifiedTicks === this.#nowTicks) return;
     this.#dropped.set(group, this.#nowTicks);
     this.#options.hub.send(from, { type: "groupDropped", group });
   }

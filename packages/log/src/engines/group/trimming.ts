@@ -26,7 +26,7 @@ export class Trimming {
   readonly #heardTicks: Map<MemberId, number> = new Map();
   /** The log began after this index at the last check. */
   #trimmed: number;
-  #saidTicks = 0;
+  #reportedTicks = 0;
 
   constructor(host: GroupHost, delivery: Delivery, sizes: LogSizes) {
     this.#host = host;
@@ -44,7 +44,7 @@ export class Trimming {
   checkpointed(upTo: LogIndex): void {
     if (upTo <= this.#own) return;
     this.#own = upTo;
-    this.#say();
+    this.#report();
     this.#trim();
   }
 
@@ -82,14 +82,14 @@ export class Trimming {
 
   /** Repeats this member's report for members that missed it, and trims entries that followers no longer need. */
   tick(): void {
-    if (this.#host.nowTicks - this.#saidTicks < this.#host.settings.checkpointRepeatTicks) return;
+    if (this.#host.nowTicks - this.#reportedTicks < this.#host.settings.checkpointRepeatTicks) return;
     // For a sealed log, report even 0: before the other members discard the log they wait for every live member.
-    if (this.#own > 0 || this.#delivery.sealedAt !== undefined) this.#say();
+    if (this.#own > 0 || this.#delivery.sealedAt !== undefined) this.#report();
     this.#trim();
   }
 
-  #say(): void {
-    this.#saidTicks = this.#host.nowTicks;
+  #report(): void {
+    this.#reportedTicks = this.#host.nowTicks;
     const { hub, group } = this.#host;
     for (const peer of hub.near()) hub.send(peer, { type: "checkpointed", group, upTo: this.#own });
   }
@@ -114,9 +114,9 @@ export class Trimming {
   /** Returns the position up to which a majority no longer needs the log. */
   #agreed(): number {
     if (this.#host.failpoint === "trim-on-own-checkpoint-only") return this.#own;
-    const said = (member: MemberId): number =>
+    const reportedBy = (member: MemberId): number =>
       member === this.#host.member ? this.#own : (this.#others.get(member) ?? 0);
-    return Math.min(this.#own, quorumIndex(this.#host.configuration, said));
+    return Math.min(this.#own, quorumIndex(this.#host.configuration, reportedBy));
   }
 
   /**

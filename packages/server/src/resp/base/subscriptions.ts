@@ -189,7 +189,7 @@ function queriesOf(name: Uint8Array, isPattern: boolean): readonly EventQuery[] 
     database,
     key: new Uint8Array(0),
     isPrefix: true,
-    tellsOperations: true,
+    includesOperations: true,
   });
   for (let database = 0; database < databaseCount; database++) {
     const keyspace = keyspaceOf(database);
