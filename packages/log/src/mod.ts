@@ -29,7 +29,7 @@ export { fileMetadataStore } from "./metadata/file-metadata-store.ts";
 export { memoryMetadataStore } from "./metadata/memory-metadata-store.ts";
 export { decodeChain, encodeChain, bootstrappedChain, isNamed } from "./virtual-log/chain.ts";
 export type { ChainMembers } from "./virtual-log/chain-members.ts";
-export { decodeLogWords, encodeLogWords } from "./virtual-log/chain-replication.ts";
+export { decodeSegmentStart, encodeSegmentStart } from "./virtual-log/chain-replication.ts";
 export type { VirtualLogFailpoint } from "./virtual-log/failpoint.ts";
 export { openVirtualLog, type VirtualLogOptions } from "./virtual-log/virtual-log.ts";
 export type { LogFailpoint } from "./write-ahead-log/failpoint.ts";

@@ -1,7 +1,7 @@
 /** Replication of a virtual log whose chain changes concurrently. */
 import { lsn, QuipuError } from "@quipu/core";
 import { expect, test } from "vitest";
-import { ChainReplication, encodeLogWords } from "../src/virtual-log/chain-replication.ts";
+import { ChainReplication, encodeSegmentStart } from "../src/virtual-log/chain-replication.ts";
 import type { OpenSegment } from "../src/virtual-log/open-segment.ts";
 
 test("a segment that is dropped while it is told of a snapshot needs no information; one that is closed with the log does", async () => {
@@ -18,7 +18,7 @@ test("a segment that is dropped while it is told of a snapshot needs no informat
     nextRead: () => lsn(1),
     refresh: () => Promise.resolve(),
   });
-  const start = encodeLogWords({ engine: "raft", parameters: "1", words: Uint8Array.of(1) });
+  const start = encodeSegmentStart({ engine: "raft", parameters: "1", engineData: Uint8Array.of(1) });
   segments = [segment];
   await replication.installed(start);
   segments = [segment];

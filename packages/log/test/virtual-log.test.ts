@@ -7,8 +7,8 @@ import { describe, expect, test } from "vitest";
 import {
   type Appended,
   fileMetadataStore,
-  decodeLogWords,
-  encodeLogWords,
+  decodeSegmentStart,
+  encodeSegmentStart,
   localEngine,
   type Loglet,
   type LogletEngine,
@@ -448,26 +448,26 @@ describe("replication", () => {
     const needed: unknown[] = [];
     log.replication?.()?.onSnapshotNeeded((source, atLeast) => needed.push([source, atLeast]));
     await log.append([record("a"), record("b"), record("c")]);
-    const words = (position: number): Uint8Array | undefined => {
+    const engineData = (position: number): Uint8Array | undefined => {
       const bytes = log.replication?.()?.startAt(lsn(position));
-      return bytes === undefined ? undefined : decodeLogWords(bytes)?.words;
+      return bytes === undefined ? undefined : decodeSegmentStart(bytes)?.engineData;
     };
-    expect(words(2)).toEqual(Uint8Array.of(2));
+    expect(engineData(2)).toEqual(Uint8Array.of(2));
     await log.reconfigure("memory");
     expect(log.replication?.()).toBeUndefined();
     await log.reconfigure("other");
     expect(log.chain().segments.at(-1)?.base).toBe(4);
-    expect(words(5)).toEqual(Uint8Array.of(2));
+    expect(engineData(5)).toEqual(Uint8Array.of(2));
     // Between two segments the later one answers; below that, the one that holds the position.
-    expect(words(3)).toEqual(Uint8Array.of(0));
-    expect(words(2)).toEqual(Uint8Array.of(2));
+    expect(engineData(3)).toEqual(Uint8Array.of(0));
+    expect(engineData(2)).toEqual(Uint8Array.of(2));
     const [first, , last] = log.chain().segments;
-    const told = { engine: "other", parameters: last?.parameters ?? "", words: Uint8Array.of(7) };
-    await log.replication?.()?.installed(encodeLogWords(told));
+    const told = { engine: "other", parameters: last?.parameters ?? "", engineData: Uint8Array.of(7) };
+    await log.replication?.()?.installed(encodeSegmentStart(told));
     expect(replicated.asked).toEqual(["installed 7"]);
     await expect(log.replication?.()?.installed(Uint8Array.of(7))).rejects.toMatchObject({ code: "LOG_CORRUPT" });
     // A state whose segment was dropped: the next segment needs no information.
-    await log.replication?.()?.installed(encodeLogWords({ ...told, parameters: "nine" }));
+    await log.replication?.()?.installed(encodeSegmentStart({ ...told, parameters: "nine" }));
     expect(replicated.asked).toEqual(["installed 7"]);
     // Both loglets ask for a snapshot. The first segment's request counts only while a reader is still there.
     replicated.need(1);

@@ -156,9 +156,9 @@ async function switchLog({ log, handler, clock }: SwitchParts, request: SwitchRe
   const probe = new WriteProbe(handler, clock);
   try {
     const { engine, endpoints, prefix } = request;
-    const words = isServiceEngine(engine) ? JSON.stringify({ endpoints, prefix }) : undefined;
+    const location = isServiceEngine(engine) ? JSON.stringify({ endpoints, prefix }) : undefined;
     await untilComplete(log, clock);
-    await log.reconfigure(engine, words);
+    await log.reconfigure(engine, location);
     await untilComplete(log, clock);
     const after = log.chain().segments.at(-1);
     if (after?.engine !== engine && after?.engine === from) {

@@ -1,7 +1,7 @@
 /** Writes a shard's state as of the end of its old log, so that a new log can begin above it, as in a recovery. */
 import { logIndex, type MemberId } from "@quipu/consensus";
 import { type Clock, type KeyValueStore, lsn, type Lsn } from "@quipu/core";
-import { encodeLogWords, bootstrapStart, type VirtualLog } from "@quipu/log";
+import { encodeSegmentStart, bootstrapStart, type VirtualLog } from "@quipu/log";
 import { encodeLogStart } from "@quipu/protocol";
 import { Checkpointer, putLogStart } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
@@ -41,6 +41,6 @@ export async function storeState(options: StoredStateOptions): Promise<void> {
  */
 export function logStartAbove(shard: number, initialMember: MemberId, position: Lsn): Uint8Array | undefined {
   if (position === lsn(0)) return undefined;
-  const words = encodeLogStart(bootstrapStart({ members: [initialMember], after: logIndex(position) }));
-  return encodeLogWords({ ...firstSegmentOf(shard, [initialMember], position, "raft"), words });
+  const engineData = encodeLogStart(bootstrapStart({ members: [initialMember], after: logIndex(position) }));
+  return encodeSegmentStart({ ...firstSegmentOf(shard, [initialMember], position, "raft"), engineData });
 }

@@ -88,11 +88,11 @@ export class ClusterMetadata implements MetadataStore {
     const found = await file.get(key);
     const state =
       found === undefined
-        ? { position: 0, words: new Uint8Array(), registers: new Map<string, Register>() }
+        ? { position: 0, logStart: new Uint8Array(), registers: new Map<string, Register>() }
         : decodeState(`the register ${key}`, found.value);
     const metadata = new ClusterMetadata(options, state, found?.version ?? 0);
     // Complete the installation of a state if a crash came between the writes to the file and to the log.
-    if (state.words.length > 0) await log.replication?.installed(state.words);
+    if (state.logStart.length > 0) await log.replication?.installed(state.logStart);
     metadata.#start();
     return metadata;
   }
@@ -205,8 +205,8 @@ export class ClusterMetadata implements MetadataStore {
     const { log } = this.#options;
     while (this.#stored.position < this.#applied && !this.#isClosed) {
       const position = lsn(this.#applied);
-      const words = log.replication?.startAt(position) ?? new Uint8Array();
-      if (!(await this.#store({ position, words, registers: new Map(this.#registers) }))) break;
+      const logStart = log.replication?.startAt(position) ?? new Uint8Array();
+      if (!(await this.#store({ position, logStart, registers: new Map(this.#registers) }))) break;
       await log.trim(position);
     }
     this.#isStoring = false;
@@ -259,14 +259,14 @@ export class ClusterMetadata implements MetadataStore {
   #onRequest(from: MemberId, { transfer, atLeast }: SnapshotRequest): void {
     const { log, link } = this.#options;
     const { position, registers } = this.#stored;
-    const words = log.replication?.startAt(lsn(position));
-    if (position < atLeast || words === undefined) {
+    const logStart = log.replication?.startAt(lsn(position));
+    if (position < atLeast || logStart === undefined) {
       link.send(from, { type: "snapshotRefused", shard: metadataShard, transfer, reason: "unavailable" });
       return;
     }
-    const data = encodeState({ position, words, registers });
+    const data = encodeState({ position, logStart, registers });
     const whole = { totalBytes: data.length, checksum: crc32(data), offset: 0, data };
-    link.send(from, { type: "snapshotChunk", shard: metadataShard, transfer, position, logStart: words, ...whole });
+    link.send(from, { type: "snapshotChunk", shard: metadataShard, transfer, position, logStart, ...whole });
   }
 
   #onState({ transfer, data, checksum }: SnapshotChunk): void {
@@ -295,7 +295,7 @@ export class ClusterMetadata implements MetadataStore {
       this.#registers = new Map(state.registers);
       this.#applied = state.position;
     }
-    await this.#options.log.replication?.installed(state.words).catch((error: unknown) => {
+    await this.#options.log.replication?.installed(state.logStart).catch((error: unknown) => {
       if (!this.#isClosed) this.#options.onFatal(error);
     });
     void this.#storeApplied();

@@ -4,7 +4,7 @@
  *
  * - Command: u8 format, f64 id (random), key, varint expected version, value, and optionally the key and varint version
  *   of a guard register.
- * - State: u8 format, f64 position, encoded log start (`words`), count, and for each register its key, varint version
+ * - State: u8 format, f64 position, encoded log start (`logStart`), count, and for each register its key, varint version
  *   and value.
  */
 import { ByteReader, ByteWriter, DecodeError, QuipuError } from "@quipu/core";
@@ -31,10 +31,10 @@ export interface MetadataCommand {
   readonly guard?: { readonly key: string; readonly version: number } | undefined;
 }
 
-/** The registers as of one log position. `words` encodes how the log continues above that position. */
+/** The registers as of one log position. `logStart` encodes how the log continues above that position. */
 export interface MetadataState {
   readonly position: number;
-  readonly words: Uint8Array;
+  readonly logStart: Uint8Array;
   readonly registers: ReadonlyMap<string, Register>;
 }
 
@@ -83,11 +83,11 @@ export function applyCommand(
   return true;
 }
 
-export function encodeState({ position, words, registers }: MetadataState): Uint8Array {
+export function encodeState({ position, logStart, registers }: MetadataState): Uint8Array {
   const writer = new ByteWriter();
   writer.u8(stateFormat);
   writer.f64(position);
-  writer.bytesWithLength(words);
+  writer.bytesWithLength(logStart);
   writer.varint(registers.size);
   for (const [key, { version, value }] of registers) {
     writer.bytesWithLength(new TextEncoder().encode(key));
@@ -102,13 +102,13 @@ export function decodeState(where: string, bytes: Uint8Array): MetadataState {
   return decoded(where, bytes, (reader) => {
     if (reader.u8() !== stateFormat) throw new DecodeError("another format");
     const position = reader.f64();
-    const words = reader.bytes().slice();
+    const logStart = reader.bytes().slice();
     const registers = new Map<string, Register>();
     for (let rest = reader.itemCount(registersMax, 3); rest > 0; rest--) {
       const key = text(reader);
       registers.set(key, { version: reader.varint(), value: reader.bytes().slice() });
     }
-    return { position, words, registers };
+    return { position, logStart, registers };
   });
 }
 

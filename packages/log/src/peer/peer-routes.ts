@@ -19,7 +19,7 @@ interface Heard {
 }
 
 /** Number of reports that may be lost before a route counts as gone. */
-const wordsPerSilence = 4;
+const reportsPerSilence = 4;
 
 export interface PeerRoutesOptions {
   readonly member: MemberId;
@@ -40,7 +40,7 @@ export class PeerRoutes {
   /** The last report that this member sent. */
   #lastReport: Links = { type: "links", hears: [], reaches: [] };
   /** Number of times the latest change must still be reported: as many as may be lost. */
-  #newsLeft = wordsPerSilence;
+  #newsLeft = reportsPerSilence;
   /** Counts down to the next report that is sent without a change. */
   #quiet = 0;
   /** Members that were sent a node heartbeat since the last report was due. */
@@ -101,7 +101,7 @@ export class PeerRoutes {
   /** Advances time by one tick. A member that is silent for `silenceTicks` no longer counts as heard. */
   tick(silenceTicks: number): void {
     this.#nowTicks++;
-    if (this.#nowTicks % Math.max(1, Math.floor(silenceTicks / wordsPerSilence)) !== 0) return;
+    if (this.#nowTicks % Math.max(1, Math.floor(silenceTicks / reportsPerSilence)) !== 0) return;
     for (const [member, { atTicks }] of this.#heard) {
       if (this.#nowTicks - atTicks > silenceTicks) this.#heard.delete(member);
     }
@@ -131,10 +131,10 @@ export class PeerRoutes {
    */
   #reportLinks(): void {
     const links = this.#own();
-    if (!isSame(links, this.#lastReport)) this.#newsLeft = wordsPerSilence;
+    if (!isSame(links, this.#lastReport)) this.#newsLeft = reportsPerSilence;
     this.#lastReport = links;
     const isForAll = this.#newsLeft > 0 || this.#quiet === 0;
-    this.#quiet = isForAll ? wordsPerSilence - 1 : this.#quiet - 1;
+    this.#quiet = isForAll ? reportsPerSilence - 1 : this.#quiet - 1;
     this.#newsLeft = Math.max(0, this.#newsLeft - 1);
     for (const peer of this.#options.network.peers() as readonly MemberId[]) {
       if (!this.#isNear(peer)) continue;

@@ -35,12 +35,14 @@ export class ChainReplication implements LogReplication {
   startAt(position: Lsn): Uint8Array | undefined {
     const segments = this.#options.segments();
     const segment = segments.findLast(({ base, isHere }) => isHere && base - 1 <= position);
-    const words = segment?.startAt(position);
-    return segment === undefined || words === undefined ? undefined : encodeLogWords({ ...segment.name, words });
+    const engineData = segment?.startAt(position);
+    return segment === undefined || engineData === undefined
+      ? undefined
+      : encodeSegmentStart({ ...segment.name, engineData });
   }
 
   async installed(start: Uint8Array, isOwn?: boolean): Promise<void> {
-    const decoded = decodeLogWords(start);
+    const decoded = decodeSegmentStart(start);
     if (decoded === undefined) throw new QuipuError("LOG_CORRUPT", "the log position in the snapshot does not decode");
     let segment = this.#options.segments().find((each) => each.is(decoded));
     if (segment === undefined) {
@@ -51,7 +53,7 @@ export class ChainReplication implements LogReplication {
     // If the segment is still unknown, it was dropped, and the state covers at least its end, so the next segment needs
     // no information. A reader that continues above an older state gets a gap.
     try {
-      await segment?.replication?.installed(decoded.words, isOwn);
+      await segment?.replication?.installed(decoded.engineData, isOwn);
     } catch (error) {
       // A newer chain has dropped the segment meanwhile, so it needs no information either.
       if (segment === undefined || this.#options.segments().includes(segment)) throw error;
@@ -93,22 +95,22 @@ const format = 2;
  *
  * Layout: u8 format, engine and parameters of the segment (length and UTF-8), the engine's data (length and bytes).
  */
-interface LogWords extends LogletName {
-  readonly words: Uint8Array;
+interface SegmentStart extends LogletName {
+  readonly engineData: Uint8Array;
 }
 
-export function encodeLogWords({ engine, parameters, words }: LogWords): Uint8Array {
+export function encodeSegmentStart({ engine, parameters, engineData }: SegmentStart): Uint8Array {
   const encoder = new TextEncoder();
   const writer = new ByteWriter();
   writer.u8(format);
   writer.bytesWithLength(encoder.encode(engine));
   writer.bytesWithLength(encoder.encode(parameters));
-  writer.bytesWithLength(words);
+  writer.bytesWithLength(engineData);
   return writer.copy();
 }
 
-/** Decodes the result of {@link encodeLogWords}. Returns undefined if the bytes are invalid. */
-export function decodeLogWords(bytes: Uint8Array): LogWords | undefined {
+/** Decodes the result of {@link encodeSegmentStart}. Returns undefined if the bytes are invalid. */
+export function decodeSegmentStart(bytes: Uint8Array): SegmentStart | undefined {
   const reader = new ByteReader();
   reader.reset(bytes);
   const decoder = new TextDecoder("utf8", { fatal: true });
@@ -116,8 +118,8 @@ export function decodeLogWords(bytes: Uint8Array): LogWords | undefined {
     if (reader.u8() !== format) return undefined;
     const engine = decoder.decode(reader.bytes());
     const parameters = decoder.decode(reader.bytes());
-    const words = reader.bytes().slice();
-    return reader.remaining === 0 ? { engine, parameters, words } : undefined;
+    const engineData = reader.bytes().slice();
+    return reader.remaining === 0 ? { engine, parameters, engineData } : undefined;
   } catch (error) {
     if (error instanceof DecodeError || error instanceof TypeError) return undefined;
     throw error;

@@ -379,8 +379,8 @@ export class Replica implements ReplicaHandler {
     const verdict = this.machine.beginRecord(position, record);
     const { proposer } = this.#batcher;
     const own = proposer.ownNumber(id);
-    const isOthersWord = id.node !== proposer.node && !id.isClockHeard;
-    if (this.#isStarted && isOthersWord) this.#logClock.heard(id.node, id.clockMs || id.stampMs);
+    const isOthersClock = id.node !== proposer.node && !id.isClockHeard;
+    if (this.#isStarted && isOthersClock) this.#logClock.heard(id.node, id.clockMs || id.stampMs);
     if (verdict === "apply") {
       if (own === undefined) {
         if (id.isRemote) this.remembered.apply(id, position);

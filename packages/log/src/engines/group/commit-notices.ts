@@ -15,10 +15,10 @@ import type { CoreAdapter, CoreMessage } from "./core-adapter.ts";
  */
 const unhurriedMs = 10;
 
-export type CommitWords<Message extends CoreMessage> = Pick<CoreAdapter<Message>, "commitOf" | "carriesOnlyCommit">;
+export type CommitAdapter<Message extends CoreMessage> = Pick<CoreAdapter<Message>, "commitOf" | "carriesOnlyCommit">;
 
 export class CommitNotices<Message extends CoreMessage> {
-  readonly #words: CommitWords<Message>;
+  readonly #adapter: CommitAdapter<Message>;
   readonly #clock: Pick<Clock, "setTimer">;
   readonly #transmit: (envelope: Envelope<Message>) => void;
   /**
@@ -34,11 +34,11 @@ export class CommitNotices<Message extends CoreMessage> {
   #cancelTimer: (() => void) | undefined;
 
   constructor(
-    words: CommitWords<Message>,
+    adapter: CommitAdapter<Message>,
     clock: Pick<Clock, "setTimer">,
     transmit: (envelope: Envelope<Message>) => void,
   ) {
-    this.#words = words;
+    this.#adapter = adapter;
     this.#clock = clock;
     this.#transmit = transmit;
   }
@@ -46,11 +46,11 @@ export class CommitNotices<Message extends CoreMessage> {
   /** Sends the message at once, or holds it back if it only carries a commit position. */
   send(envelope: Envelope<Message>): void {
     const { to, message } = envelope;
-    const commit = this.#words.commitOf(message);
+    const commit = this.#adapter.commitOf(message);
     if (commit !== undefined) {
       const isNews = commit > this.#commitSentTo(to);
       // Without a new position the message is a probe that needs an answer now.
-      if (isNews && this.#words.carriesOnlyCommit(message)) {
+      if (isNews && this.#adapter.carriesOnlyCommit(message)) {
         this.#postpone(to, envelope);
         return;
       }
@@ -98,7 +98,7 @@ export class CommitNotices<Message extends CoreMessage> {
 
   #release(to: MemberId, envelope: Envelope<Message>): void {
     this.#postpone(to, undefined);
-    const commit = this.#words.commitOf(envelope.message);
+    const commit = this.#adapter.commitOf(envelope.message);
     if (commit !== undefined) this.#sentCommits.set(to, commit);
     this.#transmit(envelope);
   }
@@ -108,7 +108,7 @@ export class CommitNotices<Message extends CoreMessage> {
   }
 }
 
-type AcknowledgementWords<Message extends CoreMessage> = Pick<CoreAdapter<Message>, "isAcknowledgement" | "repeats">;
+type AcknowledgementAdapter<Message extends CoreMessage> = Pick<CoreAdapter<Message>, "isAcknowledgement" | "repeats">;
 
 /**
  * Delays repeated acknowledgements: those that answer a message which carried only a commit position. The leader needs
@@ -116,20 +116,20 @@ type AcknowledgementWords<Message extends CoreMessage> = Pick<CoreAdapter<Messag
  * first. To a core this looks like a network that delays messages, or loses redundant ones.
  */
 export class RepeatedAnswers<Message extends CoreMessage> {
-  readonly #words: AcknowledgementWords<Message>;
+  readonly #adapter: AcknowledgementAdapter<Message>;
   /** The last acknowledgement that told the leader something new. */
   #last: Envelope<Message> | undefined;
   #held: Envelope<Message> | undefined;
 
-  constructor(words: AcknowledgementWords<Message>) {
-    this.#words = words;
+  constructor(adapter: AcknowledgementAdapter<Message>) {
+    this.#adapter = adapter;
   }
 
   /** Returns true if the message is held back. */
   holds(envelope: Envelope<Message>): boolean {
-    if (!this.#words.isAcknowledgement(envelope.message)) return false;
+    if (!this.#adapter.isAcknowledgement(envelope.message)) return false;
     const last = this.#last;
-    if (last?.to === envelope.to && this.#words.repeats(envelope.message, last.message)) {
+    if (last?.to === envelope.to && this.#adapter.repeats(envelope.message, last.message)) {
       this.#held = envelope;
       return true;
     }
