@@ -24,7 +24,7 @@ class Votes {
 
   look(world: BootstrapWorld): void {
     for (const { membership, name, wipes } of world.hosts) {
-      if (membership?.bootstrap.type !== "found") continue;
+      if (membership?.bootstrap.type !== "create") continue;
       const disk = `${name}/${wipes}`;
       const vote = `node ${membership.node} of ${membership.cluster}`;
       const [voter, cluster] = [this.#diskOf.get(vote) ?? disk, this.#clusterOf.get(disk) ?? membership.cluster];

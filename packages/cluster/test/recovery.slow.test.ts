@@ -364,7 +364,7 @@ describe("recovery of several shards", () => {
       if (!isOver && survives % 30 !== 0) continue;
       const cluster = new TestCluster(3, { shards: shardCount, settings, cluster: report?.toCluster as number });
       Object.assign(cluster.host(2), left);
-      void cluster.start(2, false, { bootstrap: { type: "found", initialMembers: [2] } });
+      void cluster.start(2, false, { bootstrap: { type: "create", initialMembers: [2] } });
       await cluster.until(() => cluster.host(2).node?.isServing === true);
       expect(await addAll({ cluster, number: 2 })).toEqual(keys.map(() => "1:3"));
       for (const number of [1, 3]) void cluster.start(number, true);

@@ -2,7 +2,7 @@
 import { lsn } from "@quipu/core";
 import { expect, test } from "vitest";
 import { encodeChain, bootstrappedChain } from "../src/virtual-log/chain.ts";
-import { found, type VirtualLogOptions } from "../src/virtual-log/virtual-log.ts";
+import { createChain, type VirtualLogOptions } from "../src/virtual-log/virtual-log.ts";
 
 test.each([
   { winner: "own", expected: [] },
@@ -15,7 +15,7 @@ test.each([
     prepare: () => Promise.resolve("own"),
     discard: (parameters: string) => Promise.resolve(void discarded.push(parameters)),
   };
-  await found({
+  await createChain({
     metadata,
     key: "chain",
     engines: { test: engine },

@@ -25,10 +25,10 @@ import { IdentityRegister, newGeneration } from "../metadata/identity.ts";
 import { KnownClusterRegister } from "../metadata/known-cluster.ts";
 import type { LogBackend, SnapshotPlaces } from "./log-backend.ts";
 
-/** The way in which a node without an identity enters a cluster: it bootstraps one (`found`), or joins one. */
+/** The way in which a node without an identity enters a cluster: it bootstraps one (`create`), or joins one. */
 export type ClusterBootstrap =
   /** Creates a new cluster. `initialMembers` has node numbers, includes this node, and is the same on all of them. */
-  { readonly type: "found"; readonly initialMembers: readonly number[] } | { readonly type: "join" };
+  { readonly type: "create"; readonly initialMembers: readonly number[] } | { readonly type: "join" };
 
 export interface ClusterLogOptions extends ClusterChainOptions, WalOptions {
   /** The network to other nodes. Undefined if this node is alone and no other can join while this process runs. */
@@ -257,8 +257,8 @@ async function identify(
   }
   const hasLog = await isUsed(options.disk, clusterWalDirectory);
   const damage = metadataDamage ?? (hasLog ? "there is a log, but nothing that says whose" : undefined);
-  const initialMembers = bootstrap.type === "found" ? bootstrap.initialMembers : [];
-  const isInitialMember = bootstrap.type === "found" && damage === undefined;
+  const initialMembers = bootstrap.type === "create" ? bootstrap.initialMembers : [];
+  const isInitialMember = bootstrap.type === "create" && damage === undefined;
   invariant(
     !isInitialMember || initialMembers.includes(node),
     `node ${node} is not among the initial members ${initialMembers.join()}`,

@@ -25,7 +25,7 @@ export function membershipOf(
   origin: ClusterMembership["origin"],
   accepted: Proposal | undefined,
 ): ClusterMembership {
-  const bootstrap: ClusterBootstrap = initialMembers.length > 0 ? { type: "found", initialMembers } : { type: "join" };
+  const bootstrap: ClusterBootstrap = initialMembers.length > 0 ? { type: "create", initialMembers } : { type: "join" };
   return {
     cluster,
     node,

@@ -183,7 +183,7 @@ export class BootstrapProtocol {
       standing.state === "member" ? [{ name, ...standing }] : [],
     );
     if (members.length > 0) this.#follow(members, isTick);
-    else await this.#found(fresh, isTick);
+    else await this.#bootstrap(fresh, isTick);
   }
 
   // A cluster exists
@@ -225,7 +225,7 @@ export class BootstrapProtocol {
 
   // No cluster exists yet
 
-  async #found(fresh: ReadonlyMap<string, Heard>, isTick: boolean): Promise<void> {
+  async #bootstrap(fresh: ReadonlyMap<string, Heard>, isTick: boolean): Promise<void> {
     const { link, kind } = this.#options;
     const { names } = link;
     const mismatch = [...fresh].find(([, heard]) => !isSameNames(heard.names, names));

@@ -38,7 +38,7 @@ export interface SplitControllerOptions extends ControllerContext {
    * Creates the log of a new shard with `base` as its first position, unless it exists. Resolves to its actual first
    * position.
    */
-  readonly found: (shard: number, engine: string, base: number) => Promise<{ readonly base: number }>;
+  readonly createLog: (shard: number, engine: string, base: number) => Promise<{ readonly base: number }>;
   /** Opens the log of a shard. Returns undefined if the shard has no log yet. */
   readonly open: (shard: number) => Promise<VirtualLog> | undefined;
   readonly onLog: (shard: number, log: VirtualLog) => void;
@@ -158,7 +158,7 @@ export class SplitController {
 
   /** Takes the next step of a split. */
   async #carryOn(register: ShardMap, split: ShardSplit): Promise<void> {
-    const { metadata, placements, shards, logs, clock, found } = this.#options;
+    const { metadata, placements, shards, logs, clock, createLog } = this.#options;
     const { shard, child, epoch } = split;
     const replica = shards.find(shard);
     const engine = logs.get(shard)?.segment?.engine;
@@ -176,7 +176,7 @@ export class SplitController {
       if (!this.#hasLog(child))
         await placements.change(child, (present) => present ?? splitChildPlacement(placement, shard));
     }
-    const { base } = await found(child, engine, firstPositionAbove(replica.machine.appliedLsn));
+    const { base } = await createLog(child, engine, firstPositionAbove(replica.machine.appliedLsn));
     const openedMsAgo = clock.monotonicMs() - (this.#openedMs.get(child) ?? Infinity);
     if (openedMsAgo < openedMs || !this.#prepare(split)) return;
     const { leaving } = split;

@@ -118,7 +118,7 @@ export interface OpeningChain {
   /** Resolves to the virtual logs. Rejects with SHUTTING_DOWN if the node closes first. */
   readonly opened: Promise<ShardLogs>;
   /** Creates the log of a new shard, beginning at position `base`, unless it exists. Resolves to its chain. */
-  found(shard: number, engine: string, base: number): Promise<Chain>;
+  createLog(shard: number, engine: string, base: number): Promise<Chain>;
   /** Opens the log of a shard that was created after the start. Returns undefined if the shard has no log yet. */
   openShard(shard: number): Promise<VirtualLog> | undefined;
   /** True if this node has a local copy of every chain, and can open the logs without other nodes. */
@@ -169,7 +169,7 @@ export async function openClusterChain(
       chainOf: (shard) => chain.chainOf(shard),
       isKnown: map?.shards.every((shard) => metadata.known(chainKey(shard)) !== undefined) === true,
       opened: chain.open(),
-      found: (shard, engine, base) => chain.found(shard, engine, base),
+      createLog: (shard, engine, base) => chain.createLog(shard, engine, base),
       openShard: (shard) => chain.openShard(shard),
       isOfService: (error) => chain.isOfService(error),
       close: () => chain.close(),
@@ -333,11 +333,12 @@ class ClusterChain {
     const { present } = this.#files.identity;
     const initialMembers = initialMembersOf(present);
     const { shards } = this.#options;
-    const mayFound = initialMembers.length > 0;
+    const mayCreate = initialMembers.length > 0;
     const given = givenMap(present);
-    const map = await this.#untilAnswered(() => openShardMap({ metadata, shards, mayFound, given }));
+    const map = await this.#untilAnswered(() => openShardMap({ metadata, shards, mayCreate, given }));
     const { replicas } = this.#options;
-    if (mayFound && replicas !== undefined) await this.#untilAnswered(async () => this.placements?.found(replicas));
+    if (mayCreate && replicas !== undefined)
+      await this.#untilAnswered(async () => this.placements?.initializeReplicas(replicas));
     const opening = map.shards.map(async (shard) => {
       const chain = this.#chainOf(shard, metadata);
       return [shard, await this.#untilAnswered(() => chain.open(initialMembers))] as const;
@@ -345,7 +346,7 @@ class ClusterChain {
     return { map, logs: new Map(await Promise.all(opening)) };
   }
 
-  async found(shard: number, engine: string, base: number): Promise<Chain> {
+  async createLog(shard: number, engine: string, base: number): Promise<Chain> {
     const { metadata } = this;
     invariant(metadata !== undefined, "no metadata store");
     const key = chainKey(shard);

@@ -12,7 +12,7 @@ export interface ShardMapOptions {
   /** The configured number of shards. If undefined, any number is accepted, and a new cluster gets one shard. */
   readonly shards: number | undefined;
   /** True if this node may create the map. Other nodes wait until it exists. */
-  readonly mayFound: boolean;
+  readonly mayCreate: boolean;
   /** The map of the state that the initial member of a recovered cluster brings. Undefined if it brings none. */
   readonly given: ShardMap | undefined;
 }
@@ -38,10 +38,10 @@ export function knownMap(metadata: MetadataStore): ShardMap | undefined {
   return stored === undefined ? undefined : decode(stored);
 }
 
-async function storedMap({ metadata, shards, mayFound, given }: ShardMapOptions): Promise<ShardMap> {
+async function storedMap({ metadata, shards, mayCreate, given }: ShardMapOptions): Promise<ShardMap> {
   const stored = await metadata.get(mapKey);
   if (stored !== undefined) return decode(stored);
-  if (!mayFound) return await appears(metadata);
+  if (!mayCreate) return await appears(metadata);
   if (given?.epoch === 1 && shards !== undefined && shards !== given.shards.length) {
     const text = `the data that are there make a cluster of ${count(given.shards.length)}, not of ${shards}`;
     throw new QuipuError("INVALID_CONFIGURATION", `${text}: bootstrap an empty cluster, or leave --shards out`);

@@ -297,8 +297,8 @@ export class ClusterNode {
     return new SplitController({
       ...this.#context,
       ...{ member, metadata, placements, chainOf, shards },
-      found: async (shard, engine, base) => {
-        const [first] = (await opening.found(shard, engine, base)).segments;
+      createLog: async (shard, engine, base) => {
+        const [first] = (await opening.createLog(shard, engine, base)).segments;
         invariant(first !== undefined, "a chain has a segment");
         return first;
       },

@@ -90,7 +90,7 @@ export class Placements {
   }
 
   /** Stores the default number of replicas at bootstrap. The first initial member to store a number wins. */
-  async found(replicas: number): Promise<void> {
+  async initializeReplicas(replicas: number): Promise<void> {
     const value = new TextEncoder().encode(String(replicas));
     if ((await this.#metadata.get(replicasKey)) === undefined)
       await this.#metadata.compareAndSet(replicasKey, 0, value);

@@ -70,7 +70,7 @@ export async function openVirtualLog(options: VirtualLogOptions): Promise<Virtua
       if (chain === undefined || chain.version === known.version) throw error;
     }
   }
-  return await startLog(options, (await load(options)) ?? (await found(options)));
+  return await startLog(options, (await load(options)) ?? (await createChain(options)));
 }
 
 async function startLog(options: VirtualLogOptions, chain: Chain): Promise<VirtualLog> {
@@ -535,7 +535,7 @@ async function load({ metadata, key }: VirtualLogOptions): Promise<Chain | undef
 }
 
 /** Creates the first chain of a log. If several nodes do, the first one wins. */
-export async function found(options: VirtualLogOptions): Promise<Chain> {
+export async function createChain(options: VirtualLogOptions): Promise<Chain> {
   const { metadata, key, engines, initialEngine, bootstrap } = options;
   if (bootstrap === "waits") return decodeStored(key, await appears(metadata, key));
   const engine = engines[initialEngine];

@@ -184,7 +184,7 @@ export class MemoryNode {
       ...{ disk: this.#disk, store: this.#store, clock, random, cluster: 7, node: 1, initialEngine: "local" },
       ...(isFirst ? { shards } : {}),
       failpoints: failpoint === undefined ? {} : { counters: failpoint },
-      bootstrap: { type: "found", initialMembers: [1] },
+      bootstrap: { type: "create", initialMembers: [1] },
       settings: {
         ...logSettings(requestBytesMax),
         checkpoints: { intervalMs: 2 ** 40 },

@@ -244,7 +244,7 @@ export class ClusterHost {
       engines: this.#service === undefined ? {} : { external: this.#service.engine },
       archive: this.#around.archive?.connect(this.node, clock),
       node: this.node,
-      bootstrap: this.#isInitialMember ? { type: "found", initialMembers } : { type: "join" },
+      bootstrap: this.#isInitialMember ? { type: "create", initialMembers } : { type: "join" },
       ...{ swarm, failpoints, planner: this.#around.planner, registry: this.#around.registry },
       onFatal: (error) => incarnation.alive && guard(() => this.#ended(error, "fatal")),
       observeLog: (inner, shard) => this.#observeLog(incarnation, inner, shard),

@@ -77,7 +77,7 @@ export interface IncarnationOptions {
   readonly random: Random;
   readonly node: number;
   readonly bootstrap:
-    | { readonly type: "found"; readonly initialMembers: readonly number[] }
+    | { readonly type: "create"; readonly initialMembers: readonly number[] }
     | { readonly type: "join" };
   readonly swarm: ClusterSwarm;
   readonly failpoints: ClusterFailpointSet;

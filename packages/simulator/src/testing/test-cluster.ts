@@ -80,7 +80,7 @@ export class TestCluster {
       random: new SeededRandom(this.#seed++),
       cluster: 7,
       node: number,
-      bootstrap: joins ? { type: "join" } : { type: "found", initialMembers: this.#initialMembers },
+      bootstrap: joins ? { type: "join" } : { type: "create", initialMembers: this.#initialMembers },
       onFatal: (error) => host.fatal.push(error),
       ...this.#options,
       ...options,
