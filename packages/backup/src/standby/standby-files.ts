@@ -30,7 +30,7 @@ import { createBackup } from "../source/create.ts";
 export const standbyDirectory = "standby";
 const idFile = "id";
 const markFile = "taking-over";
-const tookOverFile = "took-over";
+const promotionFile = "took-over";
 
 /** The data directory of a standby, which this process has locked. */
 export interface StandbyDirectory {
@@ -51,7 +51,7 @@ export interface StandbyDirectory {
   removeCopy(): Promise<void>;
 }
 
-interface TookOver {
+interface PromotionRecord {
   /** The id of the former primary cluster, until it has confirmed the notice of the promotion. Then null. */
   readonly untold: string | null;
   /** The id that this cluster had as a standby. */
@@ -70,10 +70,10 @@ export class StandbyFiles {
   }
 
   /** The kind of node that the data directory belongs to. `own` means a cluster that has never been a standby. */
-  get owner(): "none" | "standby" | "tookOver" | "own" {
+  get owner(): "none" | "standby" | "promoted" | "own" {
     // Check this first: after a power failure the deleted copy may reappear, although the cluster has accepted changes
     // since.
-    if (this.#directory.exists(tookOverFile)) return "tookOver";
+    if (this.#directory.exists(promotionFile)) return "promoted";
     if (this.#directory.exists(standbyDirectory)) return "standby";
     return this.#directory.exists(clusterMetadataDirectory) ? "own" : "none";
   }
@@ -163,12 +163,12 @@ export class StandbyFiles {
     return new ArchiveFiles({ ...this.#place, cluster });
   }
 
-  /** True once {@link beginTakeOver} has been called, even after a crash. */
-  get isTakingOver(): boolean {
+  /** True once {@link markPromotion} has been called, even after a crash. */
+  get isBecomingPrimary(): boolean {
     return this.#directory.exists(`${standbyDirectory}/${markFile}`);
   }
 
-  async beginTakeOver(): Promise<void> {
+  async markPromotion(): Promise<void> {
     await this.#place.blobs.put(markFile, new Uint8Array(0));
   }
 
@@ -176,25 +176,27 @@ export class StandbyFiles {
    * Completes the promotion: restores the copy, marks the data directory as that of an independent cluster, and removes
    * the copy. `skip` is the amount by which ONLYUP counters jump ahead. After a crash it begins again, up to the mark.
    */
-  async takeOver(skip: number): Promise<RestoreReport> {
+  async becomePrimary(skip: number): Promise<RestoreReport> {
     const backup = await this.stored();
     if (backup === undefined) throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `${this.#directory.path} has no state`);
     const report = await this.#directory.restore(backup, skip);
-    await this.#writeTookOver({ untold: backup.description.cluster, id: await this.id() });
+    await this.#writePromotion({ untold: backup.description.cluster, id: await this.id() });
     await this.#directory.removeCopy();
     return report;
   }
 
-  async tookOver(): Promise<TookOver> {
-    return JSON.parse(Buffer.from((await this.#directory.blobs.get(tookOverFile)) ?? []).toString()) as TookOver;
+  async promotion(): Promise<PromotionRecord> {
+    return JSON.parse(
+      Buffer.from((await this.#directory.blobs.get(promotionFile)) ?? []).toString(),
+    ) as PromotionRecord;
   }
 
   /** Records that the former primary cluster has confirmed the notice of the promotion. */
-  async told(): Promise<void> {
-    await this.#writeTookOver({ untold: null });
+  async markPrimaryNotified(): Promise<void> {
+    await this.#writePromotion({ untold: null });
   }
 
-  async #writeTookOver(tookOver: TookOver): Promise<void> {
-    await this.#directory.blobs.put(tookOverFile, Buffer.from(JSON.stringify(tookOver)));
+  async #writePromotion(promotion: PromotionRecord): Promise<void> {
+    await this.#directory.blobs.put(promotionFile, Buffer.from(JSON.stringify(promotion)));
   }
 }

@@ -56,7 +56,7 @@ export async function notifyReplaced({
   monitor,
 }: NoticeOptions): Promise<Controller | undefined> {
   const [files, { clock }] = [new StandbyFiles(directory), directory.place];
-  const { untold: cluster, id: by } = await files.tookOver();
+  const { untold: cluster, id: by } = await files.promotion();
   // External-log nodes form no cluster that could be notified.
   if (cluster === null || cluster.startsWith(serviceIdPrefix)) return undefined;
   const reconcile = async (): Promise<void> => {
@@ -66,7 +66,7 @@ export async function notifyReplaced({
     // Stop first: an operator may lift the fence again, and a repeated notice would undo that.
     void controller.close();
     await files
-      .told()
+      .markPrimaryNotified()
       .catch((error: unknown) => log.warn({ error: String(error) }, "the notice is sent again at the next start"));
   };
   const controller = new Controller(
@@ -96,7 +96,7 @@ export class Standby {
   #isClosed = false;
   /** True while a promotion request is being handled. */
   #isPromoting = false;
-  #isTakingOver = false;
+  #isBecomingPrimary = false;
 
   constructor(options: StandbyOptions) {
     this.#options = options;
@@ -120,13 +120,13 @@ export class Standby {
   }
 
   /** True from the moment at which the standby commits to a promotion. */
-  get isTakingOver(): boolean {
-    return this.#isTakingOver;
+  get isBecomingPrimary(): boolean {
+    return this.#isBecomingPrimary;
   }
 
   /** Starts following, or resumes an interrupted promotion, in the background. */
   open(): void {
-    const run = this.#files.isTakingOver ? this.#takeOver() : this.#follow();
+    const run = this.#files.isBecomingPrimary ? this.#becomePrimary() : this.#follow();
     run.catch((error: unknown) => this.#fail(error));
   }
 
@@ -159,14 +159,14 @@ export class Standby {
       ...{ monitor, failpoint },
       readOnly: () => this.readOnly(),
       onHandler: serve,
-      onAway: (error) => this.#tellAway(error),
+      onAway: (error) => this.#reportUnreachable(error),
       onStopped: (error) => {
         this.#copyingAgain = this.#copyAgain(follower, cluster, error)
           .catch((failure: unknown) => this.#fail(failure))
           .finally(() => (this.#copyingAgain = undefined));
       },
     });
-    if (this.#isClosed || this.#isTakingOver) return;
+    if (this.#isClosed || this.#isBecomingPrimary) return;
     const before = this.#follower;
     this.#follower = follower;
     this.#followed = cluster;
@@ -199,14 +199,14 @@ export class Standby {
    * stopping, or is being promoted with the data that it has.
    */
   async #copy(source: FollowedCluster): Promise<StoredBackup | undefined> {
-    while (!this.#isClosed && !this.#isTakingOver) {
+    while (!this.#isClosed && !this.#isBecomingPrimary) {
       try {
         this.#stateBytes = await this.#files.copy(source);
-        this.#tellAway(undefined);
+        this.#reportUnreachable(undefined);
         return await this.#files.stored();
       } catch (error) {
         if (!mayAnswerLater(error)) throw error;
-        this.#tellAway(error);
+        this.#reportUnreachable(error);
         this.#options.onWaiting(`the state of ${this.#primary.name}: ${error.message}`);
         await sleep(this.#options.directory.place.clock, retryMs);
       }
@@ -229,7 +229,7 @@ export class Standby {
     if ((await this.#copy(this.#options.link.ofCluster(cluster))) !== undefined) await this.#follow();
   }
 
-  #tellAway(error: QuipuError | undefined): void {
+  #reportUnreachable(error: QuipuError | undefined): void {
     const { log } = this.#options;
     if (error !== undefined && this.#problem === undefined) {
       log.warn({ error: error.message }, "the other cluster cannot be followed at present; this is tried again");
@@ -252,7 +252,7 @@ export class Standby {
    */
   async promote(force: boolean): Promise<string> {
     const follower = this.#follower;
-    if (this.#isPromoting || this.#isTakingOver) {
+    if (this.#isPromoting || this.#isBecomingPrimary) {
       throw new QuipuError(
         "CONFLICT",
         "this cluster is taking over already: quipu status says when it accepts changes",
@@ -274,7 +274,7 @@ export class Standby {
     await this.#requireFollowing(follower);
     if (isAnswering) await this.#moveHere(follower, force);
     await this.#stopFollowing(follower);
-    this.#takeOver().catch((error: unknown) => this.#fail(error));
+    this.#becomePrimary().catch((error: unknown) => this.#fail(error));
     const untilMs = follower.hasOnlyComplete ? upToDateMs : follower.completeMs;
     const what = isAnswering
       ? "every change until now"
@@ -331,7 +331,7 @@ export class Standby {
    * primary cluster again, or stops.
    */
   async #stopFollowing(follower: StandbyFollower): Promise<void> {
-    this.#isTakingOver = true;
+    this.#isBecomingPrimary = true;
     try {
       await this.#copyingAgain;
       await this.#renewing?.close();
@@ -342,19 +342,19 @@ export class Standby {
         const text = `${has}: a file is damaged. The server gets the rest again if the other cluster answers. Run the command again`;
         throw new QuipuError("DATA_DIRECTORY_UNUSABLE", text);
       }
-      await this.#files.beginTakeOver();
+      await this.#files.markPromotion();
     } catch (error) {
-      this.#isTakingOver = false;
+      this.#isBecomingPrimary = false;
       await this.#follow().catch((failure: unknown) => this.#fail(failure));
       throw error;
     }
   }
 
-  async #takeOver(): Promise<void> {
+  async #becomePrimary(): Promise<void> {
     const { log, openNode, serve } = this.#options;
     log.warn({}, "this cluster takes over from the one that it followed");
     // The follower keeps answering reads until the new state serves.
-    const { keys, skipped } = await this.#files.takeOver(skip);
+    const { keys, skipped } = await this.#files.becomePrimary(skip);
     if (this.#isClosed) return;
     serve(await openNode());
     await this.#follower?.close(stopping());

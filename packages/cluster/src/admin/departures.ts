@@ -127,7 +127,7 @@ export class Departures {
     while (group.inspect().leader !== to) {
       if (clock.monotonicMs() - startMs > transferMsMax) {
         const name = nameOf(nodeOf(to));
-        throw new QuipuError("OVERLOADED", `${name} did not take over within ${transferMsMax} ms; retry`);
+        throw new QuipuError("OVERLOADED", `${name} did not become the leader within ${transferMsMax} ms; retry`);
       }
       await new Promise<void>((resolve) => void clock.setTimer(pollMs, resolve));
     }

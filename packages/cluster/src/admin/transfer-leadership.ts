@@ -38,7 +38,10 @@ export const transferLeadership: AdminOperation<TransferRequest> = {
     while (group.inspect().leader !== target) {
       const elapsedMs = admin.clock.monotonicMs() - startMs;
       if (elapsedMs > transferMsMax) {
-        throw new QuipuError("OVERLOADED", `${name} did not take over within ${transferMsMax} ms; is it behind?`);
+        throw new QuipuError(
+          "OVERLOADED",
+          `${name} did not become the leader within ${transferMsMax} ms; is it behind?`,
+        );
       }
       await admin.pause();
     }

@@ -148,9 +148,9 @@ export class LeaderSpread {
     if (best !== undefined || !this.#options.isDraining(nodeOf(self))) return best;
     // A leader that lacks a link is better than one that is about to be shut down.
     const peers = this.#options.hub.peers();
-    const mayTakeOver = (member: MemberId): boolean =>
+    const mayReplace = (member: MemberId): boolean =>
       member !== self && !this.#options.isDraining(nodeOf(member)) && peers.includes(member) && keepsUp(member);
-    return order.find(mayTakeOver);
+    return order.find(mayReplace);
   }
 
   #mayGive(shard: number): boolean {

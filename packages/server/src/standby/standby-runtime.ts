@@ -47,7 +47,7 @@ export async function openStandbyRuntime(options: RuntimeOptions, endpoints: rea
   const real = standbyDirectoryAt(configuration.dataDirectory, release);
   const directory = { ...real, place: { ...real.place, clock: ports.clock } };
   const files = new StandbyFiles(directory);
-  taken = await takeDataDirectory(directory.path, files.isTakingOver);
+  taken = await takeDataDirectory(directory.path, files.isBecomingPrimary);
   closers.add("the data directory", release);
   // Both clusters have the same users, so this server's token is valid there.
   const token = process.env["QUIPU_TOKEN"] ?? configuration.adminSecrets[0];
@@ -77,7 +77,7 @@ export function requireNoStandby(dataDirectory: string): void {
   const directory = standbyDirectoryAt(dataDirectory);
   const files = new StandbyFiles(directory);
   if (files.owner !== "standby") return;
-  const next = files.isTakingOver
+  const next = files.isBecomingPrimary
     ? "It was taking over from that cluster, and goes on with that"
     : "To promote it, run quipu cluster promote-standby then";
   const text = `${directory.path} has the copy of another cluster: start the server with --standby-of as before, also if that cluster is gone. ${next}`;
@@ -172,7 +172,7 @@ class StandbyRuntime implements NodeRuntime {
 
   status(isHashed: boolean = false): RuntimeStatus {
     if (this.#promoted?.isServing === true) return this.#promoted.status(isHashed);
-    const { follower, problem, isTakingOver } = this.#standby;
+    const { follower, problem, isBecomingPrimary } = this.#standby;
     const shards = follower?.shards ?? [];
     return {
       node: 1,
@@ -189,7 +189,7 @@ class StandbyRuntime implements NodeRuntime {
         endpoint: this.#endpoint,
         lagMs: follower === undefined ? null : Math.round(follower.lagMs),
         problem: problem ?? null,
-        isTakingOver,
+        isTakingOver: isBecomingPrimary,
       },
     };
   }

@@ -330,13 +330,13 @@ export class RemoteShard implements ShardHandler {
   }
 
   /**
-   * Hands over to the node's new replica. When no record is in flight, calls `takeOver` with the commands that have
-   * arrived meanwhile, and the request handler changes. If `takeOver` returns false, the commands stay here.
+   * Hands over to the node's new replica. When no record is in flight, calls `adopt` with the commands that have
+   * arrived meanwhile, and the request handler changes. If `adopt` returns false, the commands stay here.
    */
-  async handOver(takeOver: (batches: readonly Batch[]) => boolean): Promise<void> {
+  async handOver(adopt: (batches: readonly Batch[]) => boolean): Promise<void> {
     await this.#batcher.hold();
     const batches = this.#batcher.handOver();
-    if (!takeOver(batches)) this.#batcher.adopt(batches);
+    if (!adopt(batches)) this.#batcher.adopt(batches);
     this.#batcher.resume();
   }
 
