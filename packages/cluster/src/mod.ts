@@ -45,8 +45,8 @@ export { AdmittedNodes, type AdmittedNodesOptions } from "./registry/admitted-no
 export {
   PlannerDriver,
   type PlannerDriverOptions,
-  type SeenCluster,
-  type SeenShard,
+  type ObservedCluster,
+  type ObservedShard,
 } from "./controllers/planner-driver.ts";
 export { isLogBeginning } from "./logs/log-beginning.ts";
 export { clusterWalDirectory, isUsed } from "./logs/node-wal.ts";
@@ -78,7 +78,7 @@ export type {
 export { ClusterNode, type ClusterNodeStatus, type ClusterView } from "./node/cluster-node.ts";
 export { isMoving, place, type Placement, replicaNodes, replicasMax } from "./placement/placement.ts";
 export { Placements } from "./placement/placements.ts";
-export { type ClusterPicture, systemShard } from "./planner/cluster-picture.ts";
+export { type PlannerInput, systemShard } from "./planner/planner-input.ts";
 export { defaultPlannerSettings } from "./planner/planner-settings.ts";
 export { planCluster } from "./planner/planner.ts";
 export { upperHalf } from "./planner/splits.ts";

@@ -118,7 +118,7 @@ describe("a single node", () => {
     const metadata = await fileMetadataStore(host.disk, "metadata");
     await storeExternalLog(metadata, 0, { engine: "etcd", prefix: "/quipu", log: "a", node: 1, incarnation: 1 });
     await metadata.close?.();
-    await expect(start(world, host)).rejects.toThrow("in front of etcd");
+    await expect(start(world, host)).rejects.toThrow("external-log node on etcd");
   });
 });
 

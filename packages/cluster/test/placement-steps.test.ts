@@ -98,7 +98,7 @@ describe("a node that is drained", () => {
 
   test("gives each replica to the node with the fewest, which does not lead", () => {
     const shards = new Map([on(1, 2, 3), on(4, 2, 3), on(4, 5, 1)].map((placement, i) => [i + 1, placement]));
-    const plan = drainPlan({ node: 1, placements: shards, takers: [2, 3, 4, 5], replicas: 3, nameOf });
+    const plan = drainPlan({ node: 1, placements: shards, targets: [2, 3, 4, 5], replicas: 3, nameOf });
     expect([...plan]).toEqual([
       [1, [2, 3, 5]],
       [3, [4, 5, 2]],
@@ -107,14 +107,14 @@ describe("a node that is drained", () => {
 
   test("gives up a replica that the shard does not need", () => {
     const shards = new Map([[4, on(5, 1, 2, 3, 4)]]);
-    const plan = drainPlan({ node: 1, placements: shards, takers: [2, 3, 4, 5], replicas: 3, nameOf });
+    const plan = drainPlan({ node: 1, placements: shards, targets: [2, 3, 4, 5], replicas: 3, nameOf });
     expect([...plan]).toEqual([[4, [5, 2, 3, 4]]]);
   });
 
   test("is refused if there are too few others", () => {
     const shards = new Map([[4, on(1, 2, 3)]]);
     const text = "shard 4 has 3 replicas, and only 2 other nodes than n1 can have one";
-    expect(() => drainPlan({ node: 1, placements: shards, takers: [2, 3], replicas: 3, nameOf })).toThrow(text);
+    expect(() => drainPlan({ node: 1, placements: shards, targets: [2, 3], replicas: 3, nameOf })).toThrow(text);
   });
 });
 

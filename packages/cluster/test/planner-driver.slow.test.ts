@@ -2,7 +2,7 @@
 import { SeededRandom } from "@quipu/core";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { afterEach, describe, expect, test } from "vitest";
-import { PlannerDriver, type SeenCluster } from "../src/controllers/planner-driver.ts";
+import { PlannerDriver, type ObservedCluster } from "../src/controllers/planner-driver.ts";
 import { defaultPlannerSettings } from "../src/planner/planner-settings.ts";
 import type { PlannerStep } from "../src/planner/draft.ts";
 
@@ -58,7 +58,7 @@ class PlannedCluster extends PlacedCluster {
     });
   }
 
-  #reconcile(): SeenCluster {
+  #reconcile(): ObservedCluster {
     const nowMs = this.clock.monotonicMs();
     const nodes = this.hosts.map(({ number, node }) => ({
       node: number,
@@ -70,7 +70,7 @@ class PlannedCluster extends PlacedCluster {
       cpuShare: 0,
       bytesMax: undefined,
     }));
-    const seen = (shard: number): SeenCluster["shards"] extends ReadonlyMap<number, infer Seen> ? Seen : never => ({
+    const seen = (shard: number): ObservedCluster["shards"] extends ReadonlyMap<number, infer Seen> ? Seen : never => ({
       // Large enough to be split, if these nodes could do that.
       ...{ bytes: 2 ** 40, commandsPerSecond: 0, busiestSlots: [], isBusy: false },
       serving: this.serving(shard),

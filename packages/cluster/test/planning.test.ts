@@ -4,7 +4,7 @@ import { describe, expect, test } from "vitest";
 import type { AdminContext } from "../src/admin/admin-context.ts";
 import { autoscale } from "../src/admin/planning.ts";
 import type { NodeReport } from "../src/peers/node-report.ts";
-import { type ClusterSight, ClusterWatch } from "../src/planning/cluster-watch.ts";
+import { type ClusterObservation, ClusterWatch } from "../src/planning/cluster-watch.ts";
 
 const idle = { busyPercent: 50, memoryMebibytes: 100, memoryMebibytesMax: 1_000, led: [], busiest: [], remarks: [] };
 
@@ -13,7 +13,7 @@ function report(node: number, change: Partial<NodeReport>): readonly [string, No
   return [`n${node}`, { ...known, ...change } as unknown as NodeReport];
 }
 
-function sightOf(...reports: readonly (readonly [string, NodeReport])[]): ClusterSight {
+function sightOf(...reports: readonly (readonly [string, NodeReport])[]): ClusterObservation {
   const address = { host: "127.0.0.1", port: 1 };
   const nodeRegistry = [1, 2, 3].map((node) => ({
     name: `n${node}`,

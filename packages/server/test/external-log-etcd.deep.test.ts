@@ -140,9 +140,9 @@ describe.skipIf(etcdMissing() !== undefined)("fronts of an etcd", () => {
     const ports = ["--resp-port", "0", "--http-port", "0"];
     const backend = ["--engine", "etcd", "--endpoints", etcd.endpoints.join(",")];
     const refusals: readonly (readonly [string, readonly string[], string])[] = [
-      [front, [], "in front of etcd"],
-      [front, [...backend, "--engine-prefix", "/other"], "in front of etcd, below /quipu"],
-      [front, ["--engine", "zookeeper", "--endpoints", "127.0.0.1:1"], "in front of etcd"],
+      [front, [], "external-log node on etcd"],
+      [front, [...backend, "--engine-prefix", "/other"], "external-log node on etcd, below /quipu"],
+      [front, ["--engine", "zookeeper", "--endpoints", "127.0.0.1:1"], "external-log node on etcd"],
       [single, backend, "which has a log of its own"],
     ];
     for (const [data, words, text] of refusals) {

@@ -35,7 +35,7 @@ test("a snapshot that cannot be read any more is deleted, and the next request g
   const manual = new ManualClock();
   const answers: string[] = [];
   const failures: unknown[] = [];
-  const lost = new QuipuError("OVERLOADED", "the state store was opened anew");
+  const lost = new QuipuError("OVERLOADED", "the state store was reopened");
   let timesClosed = 0;
   const source = new SnapshotSource({
     shard: 0,

@@ -67,7 +67,7 @@ export const moveNode: AdminOperation<MoveRequest> = {
       if (nodeNamed(present, name) === undefined) throw refuse(unknownNodeText(name));
       return moved(present, name, address);
     });
-    return { text: `${name} is looked for at ${formatAddress(address)}; its data and its vote stay` };
+    return { text: `${name} is now contacted at ${formatAddress(address)}; its data and its vote stay` };
   },
 };
 

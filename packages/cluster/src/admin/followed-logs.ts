@@ -83,18 +83,18 @@ export class FollowedLogs {
   votesOf(view: CoreView, node: number): string | undefined {
     const draining = this.#options.node.placements?.draining ?? [];
     const running = [view.member, ...view.progress.filter(({ active }) => active).map(({ member }) => member)];
-    const takers = running.filter((member) => !draining.includes(nodeOf(member)));
+    const targets = running.filter((member) => !draining.includes(nodeOf(member)));
     const name = this.#options.nameOf(node);
     const { voters, learners } = view.configuration;
-    if (isAmong(node, voters) && takers.some((member) => learners.includes(member)))
+    if (isAmong(node, voters) && targets.some((member) => learners.includes(member)))
       return `${name} still votes in the cluster`;
     return this.#first((shard) => {
       const { segmentMembers } = this.#options.node.logOf(shard);
       if (typeof segmentMembers !== "object" || !isAmong(node, segmentMembers.voters)) return undefined;
       // Each log promotes its own learners, so all nodes may vote in it while some are only learners in the metadata
       // group. In that case no node can take the vote.
-      const hasTaker = takers.some((member) => !segmentMembers.voters.includes(member));
-      return hasTaker ? `${name} still votes in ${this.#logName(shard)}` : undefined;
+      const hasTarget = targets.some((member) => !segmentMembers.voters.includes(member));
+      return hasTarget ? `${name} still votes in ${this.#logName(shard)}` : undefined;
     });
   }
 

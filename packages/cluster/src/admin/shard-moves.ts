@@ -73,7 +73,7 @@ export class ShardMoves {
     const isInProgress = { code: "INDOUBT", state: `${this.#options.nameOf(node)} is being drained` } as const;
     // Both throw if there are too few other nodes.
     this.#drainPlan(node);
-    this.#requireTakers(node);
+    this.#requireTargets(node);
     await this.beginDrain(node);
     await this.#until(
       untilMs,
@@ -86,7 +86,7 @@ export class ShardMoves {
   /**
    * Throws if all other running nodes are drained. Some node must take the leaders, even if every node has every shard.
    */
-  #requireTakers(node: number): void {
+  #requireTargets(node: number): void {
     const { nameOf } = this.#options;
     const others = this.#nodes().running.filter((each) => each !== node);
     if (others.length === 0 || others.some((each) => !this.#placements.draining.includes(each))) return;
@@ -99,8 +99,8 @@ export class ShardMoves {
 
   #drainPlan(node: number): ReadonlyMap<number, readonly number[]> {
     const { draining, replicas } = this.#placements;
-    const takers = this.#nodes().running.filter((each) => each !== node && !draining.includes(each));
-    return drainPlan({ node, placements: this.#placed, takers, replicas, nameOf: this.#options.nameOf });
+    const targets = this.#nodes().running.filter((each) => each !== node && !draining.includes(each));
+    return drainPlan({ node, placements: this.#placed, targets, replicas, nameOf: this.#options.nameOf });
   }
 
   /** Moves the remaining replicas off a removed node. Resolves when no placement names the node. */

@@ -5,7 +5,7 @@ import { z } from "zod";
 import { changeMap } from "../metadata/shard-map-register.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import { isMoving } from "../placement/placement.ts";
-import type { SlotSpan } from "../planner/cluster-picture.ts";
+import type { SlotSpan } from "../planner/planner-input.ts";
 import { upperHalf } from "../planner/splits.ts";
 import { type AdminOperation, shardField } from "./operation.ts";
 

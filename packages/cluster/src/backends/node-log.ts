@@ -19,7 +19,7 @@ import { type Rollback, RollbackCheck } from "../disk-rollback/rollback-check.ts
 import { WatermarkRegister } from "../disk-rollback/watermark-register.ts";
 import { type ClusterChainOptions, openClusterChain, type OpeningChain } from "../logs/cluster-chain.ts";
 import { clusterWalDirectory, isDamage, isUsed, openWal, type WalOptions } from "../logs/node-wal.ts";
-import { hasOnlyCopy, onlyVoterDamage, OnlyVoterRegister, onlyVoterSetBack } from "../logs/only-voter.ts";
+import { hasOnlyCopy, onlyVoterDamage, OnlyVoterRegister, onlyVoterRolledBack } from "../logs/only-voter.ts";
 import { isClusterEngine, metadataGroup } from "../metadata/group-numbers.ts";
 import { IdentityRegister, newGeneration } from "../metadata/identity.ts";
 import { KnownClusterRegister } from "../metadata/known-cluster.ts";
@@ -87,8 +87,8 @@ export async function openClusterLog(options: ClusterLogOptions): Promise<Cluste
       const metadata = closers.shift();
       await close();
       try {
-        if (isOnlyCopy) throw onlyVoterSetBack(text);
-        await becomeAnother(options, opened.identity);
+        if (isOnlyCopy) throw onlyVoterRolledBack(text);
+        await becomeNewMember(options, opened.identity);
       } finally {
         await metadata?.();
       }
@@ -138,7 +138,7 @@ async function open(options: ClusterLogOptions, closers: Closers): Promise<OpenF
     const isOnlyCopy = onlyVoter.isOnlyVoter(identity.present) || (await hasOnlyCopy(metadata, identity.present));
     if (isOnlyCopy) throw onlyVoterDamage(member);
     damage = member;
-    await becomeAnother(options, identity);
+    await becomeNewMember(options, identity);
     member = await openMember(options, files, closers);
     invariant(typeof member !== "string", "a log just made is damaged");
   }
@@ -186,7 +186,7 @@ async function openMember(
       return isOnlyVoter || (await hasOnlyCopy(metadata, identity.present, member));
     },
     onFatal: options.onFatal,
-    isBelieved: believesDisk(options),
+    trustsDisk: trustsDisk(options),
     hasPeers: options.network !== undefined,
   });
   closers.push(() => Promise.resolve(rollbackCheck.close()));
@@ -203,7 +203,7 @@ async function openMember(
     return { hub, opening, rollbackCheck, suspend: (reason) => wal.wal.suspend(reason) };
   } catch (error) {
     // If the write-ahead log is intact but the data of an engine or chain in it is not, the log also counts as lost.
-    if (isNew || !isDamage(error) || opening?.isOfService(error) === true) throw error;
+    if (isNew || !isDamage(error) || opening?.isServiceError(error) === true) throw error;
     while (closers.length > closersBefore) await closers.pop()?.();
     return error.message;
   }
@@ -212,7 +212,7 @@ async function openMember(
 const noNetwork: Network = { listen: () => undefined, send: () => undefined, peers: () => [] };
 
 /** Tests only. */
-function believesDisk({ failpoints }: ClusterLogOptions): boolean {
+function trustsDisk({ failpoints }: ClusterLogOptions): boolean {
   return failpoints?.cluster === "rolled-back-disk-trusted" || failpoints?.cluster === "rejoin-under-old-identity";
 }
 
@@ -274,7 +274,7 @@ async function identify(
  * Gives the node a new member id after it has lost all or part of its log, because the old member no longer knows what
  * it has promised.
  */
-async function becomeAnother(options: ClusterLogOptions, identity: IdentityRegister): Promise<void> {
+async function becomeNewMember(options: ClusterLogOptions, identity: IdentityRegister): Promise<void> {
   const { present } = identity;
   if (options.failpoints?.cluster === "rejoin-under-old-identity") await identity.store({ ...present, state: "new" });
   else {

@@ -56,7 +56,7 @@ export async function storeExternalLog(
  */
 export function describeExternalLog({ engine, prefix }: ExternalLogBackend): string {
   const how = `--engine ${engine} --endpoints ... --engine-prefix ${prefix}`;
-  return `is that of a node in front of ${engine}, below ${prefix}. Start it with ${how}, or use another --data.`;
+  return `is that of an external-log node on ${engine}, below ${prefix}. Start it with ${how}, or use another --data.`;
 }
 
 /**

@@ -23,7 +23,7 @@ export interface ChainControllerOptions extends ControllerContext {
   /** Returns the metadata group. The function is undefined on external-log nodes, which form no cluster. */
   readonly metadataGroup: (() => ConsensusGroup | undefined) | undefined;
   /** The engine to which a single node's log switches when the cluster gets more nodes. */
-  readonly engineOfSeveral: string;
+  readonly replicatedEngine: string;
 }
 
 /** The interval between two passes. */
@@ -139,7 +139,7 @@ class ChainMaintenance {
     const isSettled = !isJoint(view.configuration) && view.configurationIndex <= view.committed;
     const membersChange = wanted !== "" && isSettled && this.#wantedPasses >= passesBeforeChange;
     // Passing `segment` makes this a no-op if the log has just been switched to another segment.
-    const engine = membersChange && segment.engine === "local" ? this.#options.engineOfSeveral : segment.engine;
+    const engine = membersChange && segment.engine === "local" ? this.#options.replicatedEngine : segment.engine;
     if (membersChange || log.wearsOut()) await log.reconfigure(engine, undefined, segment);
   }
 

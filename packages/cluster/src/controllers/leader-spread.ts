@@ -41,7 +41,7 @@ const checkIntervalMs = 1_000;
 const healthyMs = 5_000;
 const healthyMsMax = 60_000;
 /** A backoff is reset after this long without a failure of the member or a transfer of the shard. */
-const forgivenMs = 300_000;
+const backoffResetMs = 300_000;
 /**
  * A node transfers at most one in this many of its leaderships per pass, so that not all of its clients wait for an
  * election at once.
@@ -79,10 +79,10 @@ interface Health {
   neededMs: number;
 }
 
-interface Given {
+interface LastTransfer {
   readonly atMs: number;
   /** The time to wait before the shard's leadership may be transferred again. */
-  readonly restMs: number;
+  readonly backoffMs: number;
 }
 
 /** The background task that transfers each shard that this node leads to its preferred leader. */
@@ -90,13 +90,13 @@ export class LeaderSpread {
   readonly #options: LeaderSpreadOptions;
   readonly #health: Map<MemberId, Health> = new Map();
   /** The last transfer of each shard whose leadership this node has given away. */
-  readonly #given: Map<number, Given> = new Map();
+  readonly #transfers: Map<number, LastTransfer> = new Map();
   /**
-   * The members that lack a direct link to some other member in this pass. `#apartBefore` has those of the previous
+   * The members that lack a direct link to some other member in this pass. `#partitionedBefore` has those of the previous
    * pass.
    */
-  #apart: ReadonlySet<MemberId> = new Set();
-  #apartBefore: ReadonlySet<MemberId> = new Set();
+  #partitioned: ReadonlySet<MemberId> = new Set();
+  #partitionedBefore: ReadonlySet<MemberId> = new Set();
   readonly #loop: Controller;
 
   constructor(options: LeaderSpreadOptions) {
@@ -119,12 +119,12 @@ export class LeaderSpread {
     const led = [...logs].flatMap(([shard, { group }]) => {
       return group?.leadership.role === "leader" ? [{ shard, group, view: group.inspect() }] : [];
     });
-    this.#examine();
+    this.#updateHealth();
     let rest = Math.ceil(led.length / shareAtOnce);
     for (const { shard, group, view } of led) {
       if (rest === 0) break;
       const best = this.#best(shard, view);
-      if (best === undefined || best === view.member || !this.#mayGive(shard)) continue;
+      if (best === undefined || best === view.member || !this.#mayTransfer(shard)) continue;
       group.transferLeadership(best);
       rest -= 1;
     }
@@ -139,7 +139,7 @@ export class LeaderSpread {
     const keepsUp = (member: MemberId): boolean =>
       progress.some((each) => each.member === member && each.state === "replicate" && committed - each.match <= lagMax);
     const isAble = (member: MemberId): boolean =>
-      member === self ? !this.#isApart(self) : this.#isHealthy(member) && keepsUp(member);
+      member === self ? !this.#isPartitioned(self) : this.#isHealthy(member) && keepsUp(member);
     const mayLead = (member: MemberId): boolean => isAble(member) && !this.#options.isDraining(nodeOf(member));
     const placement = this.#options.placementOf(shard);
     const members = placement === undefined ? cluster.voters : membersOf(cluster);
@@ -153,13 +153,14 @@ export class LeaderSpread {
     return order.find(mayReplace);
   }
 
-  #mayGive(shard: number): boolean {
+  #mayTransfer(shard: number): boolean {
     const nowMs = this.#options.clock.monotonicMs();
-    const last = this.#given.get(shard);
+    const last = this.#transfers.get(shard);
     const sinceMs = last === undefined ? Number.POSITIVE_INFINITY : nowMs - last.atMs;
-    if (last !== undefined && sinceMs < last.restMs) return false;
-    const restMs = last === undefined || sinceMs >= forgivenMs ? healthyMs : Math.min(2 * last.restMs, healthyMsMax);
-    this.#given.set(shard, { atMs: nowMs, restMs });
+    if (last !== undefined && sinceMs < last.backoffMs) return false;
+    const backoffMs =
+      last === undefined || sinceMs >= backoffResetMs ? healthyMs : Math.min(2 * last.backoffMs, healthyMsMax);
+    this.#transfers.set(shard, { atMs: nowMs, backoffMs });
     return true;
   }
 
@@ -167,17 +168,17 @@ export class LeaderSpread {
    * Updates the members' health from the network links. The groups' view of it is as old as their last heartbeat, and
    * quiesced groups send none.
    */
-  #examine(): void {
+  #updateHealth(): void {
     const { hub } = this.#options;
-    this.#apartBefore = this.#apart;
-    this.#apart = new Set([hub.member, ...hub.peers()].filter((member) => !hub.isLinkedWithAll(member)));
-    const peers = new Set(hub.peers().filter((member) => !this.#isApart(member)));
+    this.#partitionedBefore = this.#partitioned;
+    this.#partitioned = new Set([hub.member, ...hub.peers()].filter((member) => !hub.isLinkedWithAll(member)));
+    const peers = new Set(hub.peers().filter((member) => !this.#isPartitioned(member)));
     const nowMs = this.#options.clock.monotonicMs();
     for (const [member, health] of this.#health) {
       const isHealthy = peers.delete(member);
       if (health.isHealthy === isHealthy) continue;
       if (!isHealthy) {
-        const wasLong = nowMs - health.sinceMs >= forgivenMs;
+        const wasLong = nowMs - health.sinceMs >= backoffResetMs;
         health.neededMs = wasLong ? healthyMs : Math.min(2 * health.neededMs, healthyMsMax);
       }
       health.isHealthy = isHealthy;
@@ -186,7 +187,7 @@ export class LeaderSpread {
     for (const member of peers) this.#health.set(member, { isHealthy: true, sinceMs: nowMs, neededMs: healthyMs });
     // Forget members that have been down this long. They usually belong to a disk that was replaced.
     for (const [member, { isHealthy, sinceMs }] of this.#health) {
-      if (!isHealthy && nowMs - sinceMs >= forgivenMs) this.#health.delete(member);
+      if (!isHealthy && nowMs - sinceMs >= backoffResetMs) this.#health.delete(member);
     }
   }
 
@@ -194,8 +195,8 @@ export class LeaderSpread {
    * True if the member lacked a link in two consecutive passes. One is not enough: when a node dies, the others notice
    * at different moments, and each briefly seems to lack a link.
    */
-  #isApart(member: MemberId): boolean {
-    return this.#apart.has(member) && this.#apartBefore.has(member);
+  #isPartitioned(member: MemberId): boolean {
+    return this.#partitioned.has(member) && this.#partitionedBefore.has(member);
   }
 
   #isHealthy(member: MemberId): boolean {

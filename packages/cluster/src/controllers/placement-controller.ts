@@ -26,7 +26,7 @@ export interface PlacementControllerOptions extends ControllerContext {
   readonly cluster: () => Configuration | undefined;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   /** The engine to which a single node's log switches when it gets other replicas. */
-  readonly engineOfSeveral: string;
+  readonly replicatedEngine: string;
   /** Tests only. */
   readonly failpoint?: ClusterFailpoint | undefined;
 }
@@ -112,7 +112,7 @@ export class PlacementController {
         this.#leadsSinceMs.delete(shard);
         continue;
       }
-      await this.#loop.attempt(() => this.#keep(shard, placement, view), shard);
+      await this.#loop.attempt(() => this.#advance(shard, placement, view), shard);
       if (this.#loop.isClosed) return;
     }
   }
@@ -124,7 +124,7 @@ export class PlacementController {
     return leadsLog({ member, members, view, chain: chainOf(shard), nodes });
   }
 
-  async #keep(shard: number, placement: Placement, view: LogView): Promise<void> {
+  async #advance(shard: number, placement: Placement, view: LogView): Promise<void> {
     const { placements, clock } = this.#options;
     if (!this.#leadsSinceMs.has(shard)) this.#leadsSinceMs.set(shard, clock.monotonicMs());
     const log = this.#logOf(shard, view);
@@ -176,7 +176,7 @@ export class PlacementController {
     // In a group with fixed members, learners must either become voters of the next group or leave.
     const hasFollowers = segmentMembers !== undefined && segmentMembers.members.length > segmentMembers.voters.length;
     const isOther = areFixed && (hasFollowers || initialMembers.join() !== segmentMembers?.voters.join());
-    const next = isOther && engine === "local" ? this.#options.engineOfSeveral : engine;
+    const next = isOther && engine === "local" ? this.#options.replicatedEngine : engine;
     if (mustRenew || isOther) await log.reconfigure(next, undefined, segment);
   }
 }

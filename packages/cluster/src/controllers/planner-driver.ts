@@ -7,13 +7,13 @@ import type { ShardMap } from "@quipu/routing";
 import { Controller, type ControllerContext } from "@quipu/shard";
 import { place, type Placement, replicaNodes } from "../placement/placement.ts";
 import type { Placements } from "../placement/placements.ts";
-import type { ClusterPicture, PlannedNode, PlannedShard, SlotSpan } from "../planner/cluster-picture.ts";
+import type { PlannerInput, PlannedNode, PlannedShard, SlotSpan } from "../planner/planner-input.ts";
 import type { PlannerStep } from "../planner/draft.ts";
 import { planCluster } from "../planner/planner.ts";
 import { defaultPlannerSettings, type PlannerSettings } from "../planner/planner-settings.ts";
 
 /** The facts about a shard that come from the nodes' reports rather than from the metadata. */
-export interface SeenShard extends Pick<
+export interface ObservedShard extends Pick<
   PlannedShard,
   "bytes" | "commandsPerSecond" | "leader" | "busiestSlots" | "isBusy" | "isJustSplit"
 > {
@@ -21,9 +21,9 @@ export interface SeenShard extends Pick<
   readonly serving: readonly number[];
 }
 
-export interface SeenCluster {
+export interface ObservedCluster {
   readonly nodes: readonly PlannedNode[];
-  readonly shards: ReadonlyMap<number, SeenShard>;
+  readonly shards: ReadonlyMap<number, ObservedShard>;
 }
 
 export interface PlannerDriverOptions extends ControllerContext {
@@ -34,7 +34,7 @@ export interface PlannerDriverOptions extends ControllerContext {
   /** True if the node belongs to the cluster. A removed node may keep running for a while. */
   readonly isMember: (node: number) => boolean;
   /** Returns the reported state of nodes and shards, or undefined until all nodes have reported. */
-  readonly observe: () => SeenCluster | undefined;
+  readonly observe: () => ObservedCluster | undefined;
   /** Requests a split that moves `slots` to a new shard. Absent if shards cannot be split. */
   readonly split?: (shard: number, slots: readonly SlotSpan[]) => Promise<void>;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs" | "wallMs">;
@@ -99,13 +99,13 @@ export class PlannerDriver {
     }
     this.#inChargeSinceMs ??= clock.monotonicMs();
     if (clock.monotonicMs() - this.#inChargeSinceMs < listenMs) return;
-    const picture = this.#picture();
-    if (picture === undefined) return;
-    const { steps, remarks } = planCluster(picture, this.#settings);
+    const input = this.#input();
+    if (input === undefined) return;
+    const { steps, remarks } = planCluster(input, this.#settings);
     this.#remarks = remarks;
     for (const step of steps) {
       if (this.#loop.isClosed || !isInCharge()) return;
-      await this.#carryOut(step, picture);
+      await this.#carryOut(step, input);
     }
   }
 
@@ -115,7 +115,7 @@ export class PlannerDriver {
     return split === undefined ? { ...settings, shardsPerNodeMax: 0 } : settings;
   }
 
-  #picture(): ClusterPicture | undefined {
+  #input(): PlannerInput | undefined {
     const { observe, map: presentMap, placements, clock, isMember } = this.#options;
     const seen = observe();
     if (seen === undefined) return undefined;
@@ -148,7 +148,7 @@ export class PlannerDriver {
     return { nodes, shards, replicas: placements.replicas };
   }
 
-  async #carryOut(step: PlannerStep, { nodes }: ClusterPicture): Promise<void> {
+  async #carryOut(step: PlannerStep, { nodes }: PlannerInput): Promise<void> {
     const { clock, split, onStep, onFailure } = this.#options;
     onStep?.(step);
     const memory = this.#memoryOf(step.shard);

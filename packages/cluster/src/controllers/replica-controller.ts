@@ -101,13 +101,13 @@ export class ReplicaController {
     const chain = chainOf(shard);
     const isWanted = this.#isWanted(placement);
     if (!chain.hasReplica) {
-      if (isWanted) await this.#take(shard, chain);
+      if (isWanted) await this.#addReplica(shard, chain);
       else await this.#clearAfterCrash(shard, chain);
       return isWanted;
     }
     if (!isWanted) {
       if (!this.#isRemoved(chain, placement) || !shards.mayLeave(shard)) return false;
-      return await this.#giveUpUnlessNeeded(shard, chain, placement);
+      return await this.#removeUnlessNeeded(shard, chain, placement);
     }
     const { blockedBy } = chain;
     if (blockedBy > placement.renewAbove) {
@@ -152,7 +152,7 @@ export class ReplicaController {
     if (replica?.isServing === true && storedUpTo(replica) < chain.base - 1) await replica.checkpoint();
   }
 
-  async #take(shard: number, chain: ShardChain): Promise<void> {
+  async #addReplica(shard: number, chain: ShardChain): Promise<void> {
     const { shards, logs } = this.#options;
     // Delete an incomplete state left by an earlier replica. A complete state of the same log can be reused.
     if (chain.hasRenounced || (await shards.isStateRejected(shard))) await shards.removeState(shard);
@@ -195,28 +195,28 @@ export class ReplicaController {
   }
 
   #isWanted(placement: Placement): boolean {
-    const isHasty = this.#options.failpoint === "forgets-while-it-votes";
-    return replicaNodes(isHasty ? { ...placement, drained: [] } : placement).includes(this.#node);
+    const skipsChecks = this.#options.failpoint === "forgets-while-it-votes";
+    return replicaNodes(skipsChecks ? { ...placement, drained: [] } : placement).includes(this.#node);
   }
 
   /** Removes the replica unless it is needed again. Resolves to false if the removal has to wait. */
-  async #giveUpUnlessNeeded(shard: number, chain: ShardChain, { settled }: Placement): Promise<boolean> {
+  async #removeUnlessNeeded(shard: number, chain: ShardChain, { settled }: Placement): Promise<boolean> {
     // If the shard is placed here again from this point on, the group must not add this node while it is erasing its
     // vote.
     chain.isForgetting = true;
     try {
-      const isHasty = this.#options.failpoint === "forgets-while-it-votes";
-      if (!isHasty && !(await chain.confirmRemoval(settled.group))) return false;
+      const skipsChecks = this.#options.failpoint === "forgets-while-it-votes";
+      if (!skipsChecks && !(await chain.confirmRemoval(settled.group))) return false;
       const placement = this.#options.placements.of(shard);
       if (placement === undefined || this.#isWanted(placement)) return true;
-      await this.#giveUp(shard, chain);
+      await this.#removeReplica(shard, chain);
       return true;
     } finally {
       chain.isForgetting = false;
     }
   }
 
-  async #giveUp(shard: number, chain: ShardChain): Promise<void> {
+  async #removeReplica(shard: number, chain: ShardChain): Promise<void> {
     const { shards, logs } = this.#options;
     // Read this before closing, which can take long. If the shard is placed here again meanwhile, a newer group relies
     // on this node's vote.

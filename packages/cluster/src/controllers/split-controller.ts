@@ -131,7 +131,7 @@ export class SplitController {
     for (const split of register.splits) this.#prepare(split);
     for (const split of register.splits) {
       if (this.#loop.isClosed) return;
-      if (this.#leads(split.shard)) await this.#loop.attempt(() => this.#carryOn(register, split), split.shard);
+      if (this.#leads(split.shard)) await this.#loop.attempt(() => this.#advance(register, split), split.shard);
     }
     for (const shard of register.shards) {
       const isLeft = this.#options.placements.of(shard)?.isPinned === true && register.splitOf(shard) === undefined;
@@ -157,7 +157,7 @@ export class SplitController {
   }
 
   /** Takes the next step of a split. */
-  async #carryOn(register: ShardMap, split: ShardSplit): Promise<void> {
+  async #advance(register: ShardMap, split: ShardSplit): Promise<void> {
     const { metadata, placements, shards, logs, clock, createLog } = this.#options;
     const { shard, child, epoch } = split;
     const replica = shards.find(shard);

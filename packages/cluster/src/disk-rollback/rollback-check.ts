@@ -40,7 +40,7 @@ export interface RollbackCheckOptions {
   /** Called with any error except a full disk. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only: trusts the disk and ignores the watermarks that peers remember. */
-  readonly isBelieved: boolean;
+  readonly trustsDisk: boolean;
   /** False if there is no other node to ask. */
   readonly hasPeers: boolean;
 }
@@ -98,14 +98,14 @@ export class RollbackCheck {
   #isClosed = false;
   readonly #beganMs: number;
   #cancelTimer: () => void = () => undefined;
-  #onSetBack: (found: Rollback) => void = () => undefined;
+  #onRollback: (found: Rollback) => void = () => undefined;
   #onSettled: () => void = () => undefined;
 
   constructor(options: RollbackCheckOptions) {
     this.#options = options;
     this.#beganMs = options.clock.monotonicMs();
     this.#start = { tag: options.tag, frames: options.durableFrames() };
-    this.rollback = new Promise((resolve) => (this.#onSetBack = resolve));
+    this.rollback = new Promise((resolve) => (this.#onRollback = resolve));
     this.settled = new Promise((resolve) => (this.#onSettled = resolve));
     const { hub } = options;
     this.hub = new ConfirmedHub(hub, (member) => this.#isSettled && this.#confirmed.has(member));
@@ -185,14 +185,14 @@ export class RollbackCheck {
   #onSeen(from: MemberId, seen: DiskWatermarkSeen): void {
     const own = this.#watermark;
     if (own === undefined || this.#isClosed) return;
-    const { register, isBelieved } = this.#options;
-    if (!isBelieved && isRolledBack(register.history, own.frames, seen)) {
+    const { register, trustsDisk } = this.#options;
+    if (!trustsDisk && isRolledBack(register.history, own.frames, seen)) {
       this.close();
       this.#confirmed.clear();
-      this.#onSetBack({ text: textOf(from, own, seen), isOnlyCopy: seen.alone });
+      this.#onRollback({ text: textOf(from, own, seen), isOnlyCopy: seen.alone });
       return;
     }
-    if (isBelieved || seen.tag === own.tag) this.#confirmed.add(from);
+    if (trustsDisk || seen.tag === own.tag) this.#confirmed.add(from);
     else if (this.#follows.get(from) !== seen.tag) {
       this.#follows.set(from, seen.tag);
       this.#sendWatermark(from);

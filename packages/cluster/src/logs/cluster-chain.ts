@@ -124,7 +124,7 @@ export interface OpeningChain {
   /** True if this node has a local copy of every chain, and can open the logs without other nodes. */
   readonly isKnown: boolean;
   /** True if the error came from an external service, and so does not indicate damage on this node. */
-  isOfService(error: unknown): boolean;
+  isServiceError(error: unknown): boolean;
   close(): Promise<void>;
 }
 
@@ -144,10 +144,10 @@ export async function openClusterChain(
   const { identity, file } = files;
   const { generation, attempt } = identity.present;
   const floors = new GroupFloors(file, `group-floor/${generation}.${attempt}`);
-  const givenUp = new GroupFloors(file, `group-given-up/${generation}.${attempt}`);
-  for (const register of [floors, givenUp]) await register.load();
+  const renounced = new GroupFloors(file, `group-given-up/${generation}.${attempt}`);
+  for (const register of [floors, renounced]) await register.load();
   const links = new ShardLinks(hub);
-  const chain = new ClusterChain(options, hub, files, { floors, givenUp }, links);
+  const chain = new ClusterChain(options, hub, files, { floors, renounced }, links);
   const { engines } = chain;
   try {
     const first = encodeGroupParameters({ group: metadataGroup, members: initialMembersOf(identity.present) });
@@ -171,7 +171,7 @@ export async function openClusterChain(
       opened: chain.open(),
       createLog: (shard, engine, base) => chain.createLog(shard, engine, base),
       openShard: (shard) => chain.openShard(shard),
-      isOfService: (error) => chain.isOfService(error),
+      isServiceError: (error) => chain.isServiceError(error),
       close: () => chain.close(),
     };
   } catch (error) {
@@ -202,7 +202,7 @@ function givenMap({ shards, startsAfter }: ClusterIdentity): ShardMap | undefine
 /** This node's durable records of the groups that it has discarded or left for good. */
 interface GroupNumbers {
   readonly floors: GroupFloors;
-  readonly givenUp: GroupFloors;
+  readonly renounced: GroupFloors;
 }
 
 class ClusterChain {
@@ -260,7 +260,7 @@ class ClusterChain {
     });
     const writer = new OneWriter({ hub, clock, random, leader: () => this.#metadataView().leader });
     this.#services = Object.fromEntries(
-      Object.entries(options.engines ?? {}).map(([name, engine]) => [name, writer.over(this.#outside(engine))]),
+      Object.entries(options.engines ?? {}).map(([name, engine]) => [name, writer.over(this.#wrapService(engine))]),
     );
     wal.onSegmentBegun = (): void => this.engines.rewritePinned();
     this.#local = localInCluster(wal.wal, hub.member, (shard) => this.#plan("local", shard));
@@ -419,7 +419,7 @@ class ClusterChain {
     return chain;
   }
 
-  isOfService(error: unknown): boolean {
+  isServiceError(error: unknown): boolean {
     return error instanceof QuipuError && this.#fromServices.has(error);
   }
 
@@ -439,7 +439,7 @@ class ClusterChain {
         return await action();
       } catch (error) {
         if (!isTemporary(error)) throw error;
-        if (this.isOfService(error)) this.#options.onWaiting?.(error as QuipuError);
+        if (this.isServiceError(error)) this.#options.onWaiting?.(error as QuipuError);
       }
       await new Promise<void>((resolve) => void this.#options.clock.setTimer(retryMs, resolve));
     }
@@ -480,7 +480,7 @@ class ClusterChain {
    * Wraps an external engine to remember its errors: a service that has lost a log reports the same error code as a
    * damaged disk.
    */
-  #outside(engine: LogletEngine): LogletEngine {
+  #wrapService(engine: LogletEngine): LogletEngine {
     return {
       prepare: (request) => engine.prepare(request),
       open: (parameters) =>

@@ -23,7 +23,7 @@ export interface OneWriterOptions {
 /** Sends appends to external services through the cluster's leader, and performs them if this node is the leader. */
 export class OneWriter {
   readonly #options: OneWriterOptions;
-  readonly #logs: Map<number, WrittenForAll> = new Map();
+  readonly #logs: Map<number, SingleWriterLoglet> = new Map();
   readonly #senders: SendersInOrder = new SendersInOrder();
 
   constructor(options: OneWriterOptions) {
@@ -42,7 +42,7 @@ export class OneWriter {
         const inner = await engine.open(parameters);
         if (inner === undefined) return undefined;
         const number = crc32(parameters);
-        const log = new WrittenForAll(inner, this.#appendsTo(inner, number), () => this.#logs.delete(number));
+        const log = new SingleWriterLoglet(inner, this.#appendsTo(inner, number), () => this.#logs.delete(number));
         this.#logs.set(number, log);
         return log;
       },
@@ -87,7 +87,7 @@ export class OneWriter {
 /**
  * A loglet in an external service whose appends go through the leader. This node reads, seals and trims it directly.
  */
-class WrittenForAll implements Loglet {
+class SingleWriterLoglet implements Loglet {
   readonly inner: Loglet;
   readonly appends: ServiceAppends;
   readonly #onClose: () => void;

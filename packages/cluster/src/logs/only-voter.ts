@@ -118,7 +118,7 @@ export function onlyVoterDamage(damage: string): QuipuError {
 }
 
 /** Returns the error for a rolled-back disk whose missing data no other node has. */
-export function onlyVoterSetBack(text: string): QuipuError {
+export function onlyVoterRolledBack(text: string): QuipuError {
   const what =
     "It was its cluster's only voter, or alone kept a part of its log, so no other node can give back what is missing";
   const advice =

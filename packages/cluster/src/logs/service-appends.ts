@@ -30,7 +30,7 @@ const checkIntervalMs = 100;
 /** The maximum number of appends without an outcome. A replica has only a few records in flight. */
 const appendsMax = 1024;
 /** The number of requests in one stream. A request's number encodes its stream and its index in the stream. */
-const placesOfStream = 0x1_0000;
+const requestsPerStream = 0x1_0000;
 const streamsMax = 2 ** 32;
 /** The maximum number of senders that the writer remembers: more than any cluster has, counting replaced members. */
 const sendersMax = 256;
@@ -146,7 +146,7 @@ export class ServiceAppends {
 
   #mayAsk(writer: MemberId): boolean {
     if (this.#sent.length === 0) return true;
-    return !this.#isBroken && writer === this.#writer && this.#nextRequest % placesOfStream !== 0;
+    return !this.#isBroken && writer === this.#writer && this.#nextRequest % requestsPerStream !== 0;
   }
 
   #write({ records, resolve, reject }: Append): void {
@@ -162,10 +162,10 @@ export class ServiceAppends {
 
   #ask(writer: MemberId, append: Append): void {
     const { send, log, clock } = this.#options;
-    if (writer !== this.#writer || this.#nextRequest % placesOfStream === 0) {
+    if (writer !== this.#writer || this.#nextRequest % requestsPerStream === 0) {
       this.#writer = writer;
       this.#stream = (this.#stream + 1) % streamsMax;
-      this.#nextRequest = this.#stream * placesOfStream;
+      this.#nextRequest = this.#stream * requestsPerStream;
       this.#appended = -1;
     }
     const request = this.#nextRequest++;
@@ -229,7 +229,7 @@ export class SendersInOrder {
    * "repeated" request needs no reply.
    */
   take(from: MemberId, { log, request }: ServiceAppend, leads: boolean): "taken" | "refused" | "repeated" {
-    const [stream, number] = [Math.floor(request / placesOfStream), request % placesOfStream];
+    const [stream, number] = [Math.floor(request / requestsPerStream), request % requestsPerStream];
     const key = `${log}/${from}`;
     const known = this.#places.get(key);
     if (known !== undefined && known.stream > stream && known.stream - stream <= lateStreamsMax) return "refused";

@@ -52,7 +52,7 @@ export interface ShardChainOptions {
   readonly services: Readonly<Record<string, LogletEngine>>;
   readonly floors: GroupFloors;
   /** By shard, the highest group that this node has renounced. It never takes part in groups up to that one again. */
-  readonly givenUp: GroupFloors;
+  readonly renounced: GroupFloors;
   readonly identity: IdentityRegister;
   readonly onlyVoter: OnlyVoterRegister;
   /** Returns the members of the cluster. */
@@ -90,13 +90,13 @@ export class ShardChain {
       link,
       clock,
       configuration: () => this.configuration,
-      isNeeded: () => this.#hasReplica && this.#goesByStored,
+      isNeeded: () => this.#hasReplica && this.#needsStoredPositions,
     });
     const present = placement();
     // A node that still has groups of the shard on disk may still be needed. It keeps its replica until the usual
     // checks release it.
     const isPlacedHere = present === undefined || replicaNodes(present).includes(this.#node);
-    this.#hasReplica = isPlacedHere || this.groupsMade.some((group) => group > options.givenUp.of(shard));
+    this.#hasReplica = isPlacedHere || this.groupsMade.some((group) => group > options.renounced.of(shard));
   }
 
   get #node(): number {
@@ -107,7 +107,7 @@ export class ShardChain {
     return this.#hasReplica;
   }
 
-  get #isForgetful(): boolean {
+  get #ignoresRenounced(): boolean {
     return this.#options.clusterFailpoint === "comes-back-without-memory";
   }
 
@@ -227,8 +227,8 @@ export class ShardChain {
    * replica.
    */
   get hasRenounced(): boolean {
-    const { givenUp, shard } = this.#options;
-    return this.groupsMade.some((group) => group <= givenUp.of(shard));
+    const { renounced, shard } = this.#options;
+    return this.groupsMade.some((group) => group <= renounced.of(shard));
   }
 
   /** The highest group of the log that this node knows; 0 if there is none. */
@@ -240,17 +240,17 @@ export class ShardChain {
    * Records durably that this node will take no part in any group up to `newest`. Its disk may still have some of them.
    */
   async renounce(newest: number): Promise<void> {
-    const { floors, givenUp } = this.#options;
+    const { floors, renounced } = this.#options;
     if (newest === 0) return;
-    await givenUp.raise(newest);
+    await renounced.raise(newest);
     await floors.raise(newest);
   }
 
   /** Deletes the renounced groups from the disk. */
   async discardRenounced(): Promise<void> {
-    const { groups, givenUp, shard } = this.#options;
+    const { groups, renounced, shard } = this.#options;
     for (const group of this.groupsMade) {
-      if (group > givenUp.of(shard)) continue;
+      if (group > renounced.of(shard)) continue;
       await groups.discardGroup(group);
     }
   }
@@ -261,8 +261,8 @@ export class ShardChain {
    */
   get blockedBy(): number {
     const group = Math.max(0, ...this.groupsNamed);
-    const renounced = this.#options.givenUp.of(this.#options.shard);
-    const isBlocked = group > 0 && group <= renounced && !this.#isForgetful;
+    const renounced = this.#options.renounced.of(this.#options.shard);
+    const isBlocked = group > 0 && group <= renounced && !this.#ignoresRenounced;
     return isBlocked ? renounced : 0;
   }
 
@@ -294,7 +294,7 @@ export class ShardChain {
       : undefined;
     const bootstrap = initialMembers.length === 0 ? ("waits" as const) : first;
     const ofCluster = Object.entries(engines).map(([name, engine]) => [name, this.#ofShard(engine)] as const);
-    const outside = Object.entries(services).map(([name, engine]) => [name, this.#outside(engine)] as const);
+    const outside = Object.entries(services).map(([name, engine]) => [name, this.#wrapService(engine)] as const);
     const log = await openVirtualLog({
       metadata,
       key: chainKey(shard),
@@ -332,7 +332,7 @@ export class ShardChain {
    * True if the replicas must report their stored positions to each other. They need not if a single consensus group
    * stores the log and the shard is not moving, since the group knows its members' progress.
    */
-  get #goesByStored(): boolean {
+  get #needsStoredPositions(): boolean {
     const placement = this.#options.placement();
     if (this.#chain === undefined || (placement !== undefined && isMoving(placement))) return true;
     const { segments, next } = this.#chain;
@@ -368,7 +368,7 @@ export class ShardChain {
       prepare: () => engine.prepare(String(shard)),
       open: (parameters) => {
         const group = groupOf({ engine: "raft", parameters }) ?? 0;
-        const takesPart = this.#hasReplica && (group > this.#options.givenUp.of(shard) || this.#isForgetful);
+        const takesPart = this.#hasReplica && (group > this.#options.renounced.of(shard) || this.#ignoresRenounced);
         return takesPart ? engine.open(parameters) : Promise.resolve(undefined);
       },
       discard: async (parameters) => {
@@ -381,7 +381,7 @@ export class ShardChain {
   }
 
   /** Wraps an external engine so that nodes without a replica do not read the log. */
-  #outside(engine: LogletEngine): LogletEngine {
+  #wrapService(engine: LogletEngine): LogletEngine {
     return {
       prepare: (request) => engine.prepare(request),
       open: (parameters) => (this.#hasReplica ? engine.open(parameters) : Promise.resolve(undefined)),

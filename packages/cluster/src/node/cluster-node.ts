@@ -268,7 +268,7 @@ export class ClusterNode {
       logs: this.#logs,
       cluster: (): Configuration | undefined => this.metadataGroup?.inspect().configuration,
       isDraining: (node: number): boolean => this.placements?.draining.includes(node) === true,
-      engineOfSeveral: initialEngine === "multi-paxos" ? initialEngine : "raft",
+      replicatedEngine: initialEngine === "multi-paxos" ? initialEngine : "raft",
       failpoint: failpoints?.cluster,
     };
   }
@@ -578,6 +578,6 @@ const noGroups = { group: (): undefined => undefined };
 function rolledBackWhileServing(text: string): QuipuError {
   return new QuipuError(
     "LOG_CORRUPT",
-    `${text}. This process ends; at its next start the node joins its cluster anew.`,
+    `${text}. This process ends; at its next start the node rejoins its cluster as a new member.`,
   );
 }

@@ -136,14 +136,14 @@ export class ControlChannel {
   #ask(id: number, open: OpenRequest): void {
     this.#send(open.to, { kind: "request", id, request: open.request });
     open.cancel = this.#clock.setTimer(repeatMs, () => {
-      const why = this.#whyHopeless(open);
+      const why = this.#reasonToGiveUp(open);
       if (why === undefined) return this.#ask(id, open);
       this.#open.delete(id);
       open.reject(new QuipuError("INDOUBT", `${open.to} ${why}; look at quipu status`));
     });
   }
 
-  #whyHopeless(open: OpenRequest): string | undefined {
+  #reasonToGiveUp(open: OpenRequest): string | undefined {
     if (this.#clock.monotonicMs() >= open.untilMs) return `did not answer within ${answerMsMax} ms`;
     const peer = this.#peer(open.to);
     // Any link may be down for a moment, so give up only after two failed checks in a row.

@@ -190,7 +190,7 @@ interface DrainRequest {
   /** The placements of all placed shards, by shard. */
   readonly placements: ReadonlyMap<number, Placement>;
   /** The nodes that may take a replica: the other running nodes that are not being drained. */
-  readonly takers: readonly number[];
+  readonly targets: readonly number[];
   /** The number of replicas that a shard should have. */
   readonly replicas: number;
   readonly nameOf: (node: number) => string;
@@ -203,8 +203,8 @@ interface DrainRequest {
  * fewest; a surplus replica is dropped. Throws INVALID_ARGUMENT if there are too few nodes.
  */
 export function drainPlan(request: DrainRequest): ReadonlyMap<number, readonly number[]> {
-  const { node, placements, takers, nameOf } = request;
-  const replicas = new Map(takers.map((taker) => [taker, 0]));
+  const { node, placements, targets, nameOf } = request;
+  const replicas = new Map(targets.map((target) => [target, 0]));
   for (const { nodes } of placements.values()) {
     for (const each of nodes) if (replicas.has(each)) replicas.set(each, (replicas.get(each) ?? 0) + 1);
   }
@@ -212,25 +212,25 @@ export function drainPlan(request: DrainRequest): ReadonlyMap<number, readonly n
   for (const [shard, { nodes }] of placements) {
     if (!nodes.includes(node)) continue;
     const staying = nodes.filter((each) => each !== node);
-    const [taker] = takers
+    const [target] = targets
       .filter((each) => !staying.includes(each))
       .toSorted((left, right) => (replicas.get(left) ?? 0) - (replicas.get(right) ?? 0) || left - right);
     if (staying.length >= request.replicas) {
       plan.set(shard, staying);
       continue;
     }
-    if (taker === undefined) {
+    if (target === undefined) {
       const needed = nodes.length === 1 ? "1 replica" : `${nodes.length} replicas`;
-      const others = takers.length === 1 ? "1 other node" : `${takers.length} other nodes`;
+      const others = targets.length === 1 ? "1 other node" : `${targets.length} other nodes`;
       const what = `shard ${shard} has ${needed}, and only ${others} than ${nameOf(node)} can have one`;
       throw new QuipuError(
         "INVALID_ARGUMENT",
         `${what}. Start or add another node first, or lower the number: quipu cluster replicas`,
       );
     }
-    replicas.set(taker, (replicas.get(taker) ?? 0) + 1);
+    replicas.set(target, (replicas.get(target) ?? 0) + 1);
     // The new node goes last, because the first node is the preferred leader.
-    plan.set(shard, [...staying, taker]);
+    plan.set(shard, [...staying, target]);
   }
   return plan;
 }

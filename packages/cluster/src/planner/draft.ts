@@ -4,13 +4,7 @@
  * with every step that it adds.
  */
 import { invariant } from "@quipu/core";
-import {
-  type ClusterPicture,
-  type PlannedNode,
-  type PlannedShard,
-  type SlotSpan,
-  systemShard,
-} from "./cluster-picture.ts";
+import { type PlannerInput, type PlannedNode, type PlannedShard, type SlotSpan, systemShard } from "./planner-input.ts";
 import type { PlannerSettings } from "./planner-settings.ts";
 
 /** The planner's output. A step may safely be repeated or dropped, because each plan starts from the actual state. */
@@ -78,15 +72,15 @@ export class Draft {
   readonly replicas: number;
   readonly #byNumber: ReadonlyMap<number, DraftNode>;
 
-  constructor(picture: ClusterPicture, settings: PlannerSettings) {
+  constructor(input: PlannerInput, settings: PlannerSettings) {
     this.settings = settings;
-    const zones = this.#zonesOf(picture.nodes);
-    this.nodes = picture.nodes
+    const zones = this.#zonesOf(input.nodes);
+    this.nodes = input.nodes
       .map((node) => draftNode(node, zones, settings))
       .toSorted((left, right) => left.node - right.node);
     this.#byNumber = new Map(this.nodes.map((node) => [node.node, node]));
-    this.replicas = Math.min(picture.replicas, this.nodes.length);
-    this.shards = picture.shards
+    this.replicas = Math.min(input.replicas, this.nodes.length);
+    this.shards = input.shards
       .toSorted((left, right) => left.shard - right.shard)
       .map((shard) => ({ ...shard, nodes: this.#placementOf(shard), isTaken: shard.isBusy }));
     for (const shard of this.shards) this.#count(shard);
@@ -138,7 +132,7 @@ export class Draft {
   }
 
   /** Returns the number of pairs of these nodes that share a zone. 0 is best. */
-  crowding(nodes: readonly number[]): number {
+  zoneConflicts(nodes: readonly number[]): number {
     const counts = new Map<string, number>();
     let pairs = 0;
     for (const number of nodes) {
@@ -200,7 +194,7 @@ export function isSettled(draft: Draft, shard: DraftShard): boolean {
 }
 
 /** Returns the node's load relative to its size. */
-export function burden({ work, size }: DraftNode): number {
+export function relativeLoad({ work, size }: DraftNode): number {
   return work / size;
 }
 

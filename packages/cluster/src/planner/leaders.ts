@@ -38,38 +38,38 @@ export function planLeaders(draft: Draft): void {
  */
 function leaveDraining(draft: Draft, shard: DraftShard): void {
   if (shard.leader === undefined || draft.availabilityOf(shard.leader) !== "draining") return;
-  const taker = smallest(leaderCandidates(draft, shard), (node) => [(node.leading + leaderWork(shard)) / node.size]);
-  if (taker === undefined) return;
-  handOver(draft, shard, taker, `${draft.nameOf(shard.leader)} is drained`);
+  const target = smallest(leaderCandidates(draft, shard), (node) => [(node.leading + leaderWork(shard)) / node.size]);
+  if (target === undefined) return;
+  handOver(draft, shard, target, `${draft.nameOf(shard.leader)} is drained`);
 }
 
 function evenOut(draft: Draft): boolean {
   const members = draft.nodes.filter(({ availability }) => availability === "healthy");
   const average = sum(members, ({ leading }) => leading) / sum(members, ({ size }) => size);
   if (members.every((node) => Math.abs(share(node) - average) <= unevenMin * average)) return false;
-  for (const giver of members.toSorted((left, right) => share(right) - share(left))) {
-    const most = share(giver) - gainMin * average;
+  for (const source of members.toSorted((left, right) => share(right) - share(left))) {
+    const most = share(source) - gainMin * average;
     const options = draft.shards.flatMap((shard) => {
-      if (shard.leader !== giver.node || !mayHandOver(draft, shard)) return [];
-      return leaderCandidates(draft, shard).map((taker) => ({
+      if (shard.leader !== source.node || !mayHandOver(draft, shard)) return [];
+      return leaderCandidates(draft, shard).map((target) => ({
         shard,
-        taker,
-        busier: busierAfter(shard, giver, taker),
+        target,
+        busier: busierAfter(shard, source, target),
       }));
     });
     const best = smallest(options, ({ busier }) => [busier]);
     if (best === undefined || best.busier >= most) continue;
     const percent = (node: DraftNode): string => `${Math.round((100 * share(node)) / average)} %`;
-    const why = `${giver.name} leads ${percent(giver)} of the average load, ${best.taker.name} ${percent(best.taker)}`;
-    handOver(draft, best.shard, best.taker, why);
+    const why = `${source.name} leads ${percent(source)} of the average load, ${best.target.name} ${percent(best.target)}`;
+    handOver(draft, best.shard, best.target, why);
     return true;
   }
   return false;
 }
 
-function busierAfter(shard: DraftShard, giver: DraftNode, taker: DraftNode): number {
+function busierAfter(shard: DraftShard, source: DraftNode, target: DraftNode): number {
   const work = leaderWork(shard);
-  return Math.max((giver.leading - work) / giver.size, (taker.leading + work) / taker.size);
+  return Math.max((source.leading - work) / source.size, (target.leading + work) / target.size);
 }
 
 function share({ leading, size }: DraftNode): number {

@@ -10,7 +10,7 @@
  *   4. balance the load over the nodes
  *   5. balance the leaders over the nodes
  */
-import type { ClusterPicture } from "./cluster-picture.ts";
+import type { PlannerInput } from "./planner-input.ts";
 import { Draft, type Plan, sizeLabel } from "./draft.ts";
 import { planLeaders } from "./leaders.ts";
 import { defaultPlannerSettings, type PlannerSettings } from "./planner-settings.ts";
@@ -18,14 +18,14 @@ import { repairReplicas, spreadReplicas } from "./replicas.ts";
 import { planSplit } from "./splits.ts";
 
 /** Returns the next steps for a cluster. Plans none unless a majority of its nodes is reachable. */
-export function planCluster(picture: ClusterPicture, settings: PlannerSettings = defaultPlannerSettings): Plan {
-  const alive = picture.nodes.filter(({ isAlive }) => isAlive).length;
-  if (alive * 2 <= picture.nodes.length) {
-    const text = `only ${alive} of ${picture.nodes.length} nodes can be reached`;
+export function planCluster(input: PlannerInput, settings: PlannerSettings = defaultPlannerSettings): Plan {
+  const alive = input.nodes.filter(({ isAlive }) => isAlive).length;
+  if (alive * 2 <= input.nodes.length) {
+    const text = `only ${alive} of ${input.nodes.length} nodes can be reached`;
     return { steps: [], remarks: [`nothing is moved, because ${text}: the others may have lost their network only`] };
   }
-  const draft = new Draft(picture, settings);
-  remarkUnmetSettings(draft, picture.replicas);
+  const draft = new Draft(input, settings);
+  remarkUnmetSettings(draft, input.replicas);
   repairReplicas(draft);
   planSplit(draft);
   spreadReplicas(draft);
@@ -46,14 +46,14 @@ function remarkUnmetSettings(draft: Draft, replicas: number): void {
     if (size === undefined || sizeLabel(node) !== undefined) continue;
     remarks.push(`the size of ${node.name} is no number from 0 to 1000: ${JSON.stringify(size)}; it counts as 1`);
   }
-  remarkLonelyZones(draft);
+  remarkSingleNodeZones(draft);
 }
 
 /**
  * Warns of zones with a single node. With no more zones than replicas, each zone gets a replica of every shard, so that
  * node gets them all.
  */
-function remarkLonelyZones({ nodes, replicas, remarks }: Draft): void {
+function remarkSingleNodeZones({ nodes, replicas, remarks }: Draft): void {
   const zones = new Map<string, string[]>();
   for (const { zone, name } of nodes) {
     if (zone !== undefined) zones.set(zone, [...(zones.get(zone) ?? []), name]);

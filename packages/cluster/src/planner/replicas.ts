@@ -5,9 +5,9 @@
  * A step only names the new nodes. The controllers keep the old replicas until the new ones have the data, so a shard
  * never has fewer than before.
  */
-import { systemShard } from "./cluster-picture.ts";
+import { systemShard } from "./planner-input.ts";
 import {
-  burden,
+  relativeLoad,
   type Draft,
   type DraftNode,
   type DraftShard,
@@ -29,7 +29,7 @@ const remarkMs = 30_000;
 export function repairReplicas(draft: Draft): void {
   for (const shard of placed(draft)) {
     if (isOnEveryNode(draft, shard)) continue;
-    if (shard.placement === undefined) settleOnFew(draft, shard);
+    if (shard.placement === undefined) placeOnFew(draft, shard);
     else if (hasMajority(draft, shard)) repair(draft, shard);
     else
       draft.remarks.push(`shard ${shard.shard}: nothing can be moved, because half of its replicas or more are away`);
@@ -77,7 +77,7 @@ function hasMajority(draft: Draft, shard: DraftShard): boolean {
  * Places a shard that is on all nodes on only some of them, once the cluster has more nodes than it needs. This copies
  * nothing, so any number of shards can do it at once.
  */
-function settleOnFew(draft: Draft, shard: DraftShard): void {
+function placeOnFew(draft: Draft, shard: DraftShard): void {
   const stays = (node: number): boolean =>
     draft.find(node)?.isAlive === true && draft.availabilityOf(node) !== "draining";
   const able = shard.nodes.filter((node) => isServing(shard, node) && stays(node));
@@ -107,24 +107,24 @@ function repair(draft: Draft, shard: DraftShard): void {
 
 function onlyNeeded(draft: Draft, nodes: readonly number[]): readonly number[] {
   let needed = nodes;
-  while (needed.length > draft.replicas) needed = without(needed, leastMissed(draft, needed));
+  while (needed.length > draft.replicas) needed = without(needed, bestToDrop(draft, needed));
   return needed;
 }
 
 function addReplica(draft: Draft, shard: DraftShard, staying: readonly number[], why: string): void {
-  const taker = bestTaker(draft, shard, staying);
-  if (taker === undefined) {
+  const target = bestTarget(draft, shard, staying);
+  if (target === undefined) {
     // A node that has left the cluster never comes back, so drop it from the placement even without a replacement.
     const hasLeft = shard.nodes.some((node) => !staying.includes(node) && draft.find(node) === undefined);
-    return hasLeft && staying.length > 0 ? place(draft, shard, staying, why) : remarkNoTaker(draft, shard, why);
+    return hasLeft && staying.length > 0 ? place(draft, shard, staying, why) : remarkNoTarget(draft, shard, why);
   }
-  taker.copies += 1;
-  place(draft, shard, [...staying, taker.node], `${why}; ${taker.name} gets a replica`);
+  target.copies += 1;
+  place(draft, shard, [...staying, target.node], `${why}; ${target.name} gets a replica`);
 }
 
 /** Remarks that no node can take a replica, unless waiting will solve that. */
-function remarkNoTaker(draft: Draft, { shard, nodes }: DraftShard, text: string): void {
-  const others = draft.nodes.filter(({ node, availability }) => !nodes.includes(node) && isPromising(availability));
+function remarkNoTarget(draft: Draft, { shard, nodes }: DraftShard, text: string): void {
+  const others = draft.nodes.filter(({ node, availability }) => !nodes.includes(node) && mayGetWork(availability));
   if (others.some((node) => node.copies >= draft.settings.copiesPerNodeMax)) return;
   const drained = draft.nodes.find(({ node, isDraining }) => isDraining && !nodes.includes(node));
   const ofNone =
@@ -135,15 +135,15 @@ function remarkNoTaker(draft: Draft, { shard, nodes }: DraftShard, text: string)
   draft.remarks.push(`shard ${shard}: ${text}, but no node can take another replica: ${why}`);
 }
 
-function isPromising(availability: DraftNode["availability"]): boolean {
+function mayGetWork(availability: DraftNode["availability"]): boolean {
   return availability === "healthy" || availability === "new";
 }
 
 /** Returns the best node for a new replica: preferably in another zone than the others, and then the least loaded. */
-function bestTaker(draft: Draft, shard: DraftShard, others: readonly number[]): DraftNode | undefined {
+function bestTarget(draft: Draft, shard: DraftShard, others: readonly number[]): DraftNode | undefined {
   const work = replicaWork(shard);
   const able = draft.nodes.filter((node) => !others.includes(node.node) && canTake(draft, node, shard));
-  return smallest(able, (node) => [draft.crowding([...others, node.node]), (node.work + work) / node.size]);
+  return smallest(able, (node) => [draft.zoneConflicts([...others, node.node]), (node.work + work) / node.size]);
 }
 
 function canTake({ settings }: Draft, node: DraftNode, { bytes }: DraftShard): boolean {
@@ -155,41 +155,41 @@ function canTake({ settings }: Draft, node: DraftNode, { bytes }: DraftShard): b
  * Returns the node whose replica is best dropped: a lost one, or else the one whose removal leaves the best spread over
  * zones, and then the most loaded.
  */
-function leastMissed(draft: Draft, nodes: readonly number[]): number {
+function bestToDrop(draft: Draft, nodes: readonly number[]): number {
   const rank = (number: number): readonly number[] => {
     const node = draft.find(number);
     if (node === undefined || node.availability === "lost") return [-1];
-    return [draft.crowding(without(nodes, number)), -burden(node)];
+    return [draft.zoneConflicts(without(nodes, number)), -relativeLoad(node)];
   };
   return smallest(nodes, rank) as number;
 }
 
 function spreadOverZones(draft: Draft, shard: DraftShard): void {
-  const present = draft.crowding(shard.nodes);
-  const taker = present === 0 ? undefined : bestTaker(draft, shard, shard.nodes);
-  if (taker === undefined) return;
-  const next = onlyNeeded(draft, [...shard.nodes, taker.node]);
-  if (draft.crowding(next) >= present) return;
-  taker.copies += 1;
-  place(draft, shard, next, `${taker.name} gets a replica: it is in zone ${taker.zone}, where no other one is`);
+  const present = draft.zoneConflicts(shard.nodes);
+  const target = present === 0 ? undefined : bestTarget(draft, shard, shard.nodes);
+  if (target === undefined) return;
+  const next = onlyNeeded(draft, [...shard.nodes, target.node]);
+  if (draft.zoneConflicts(next) >= present) return;
+  target.copies += 1;
+  place(draft, shard, next, `${target.name} gets a replica: it is in zone ${target.zone}, where no other one is`);
 }
 
 /** Plans one move from a busy node to a less busy one. Returns false if no move is worthwhile. */
 function evenOut(draft: Draft): boolean {
   const members = draft.nodes.filter(({ availability }) => availability === "healthy");
   const average = sum(members, ({ work }) => work) / sum(members, ({ size }) => size);
-  const isEven = members.every((node) => Math.abs(burden(node) - average) <= unevenMin * average);
+  const isEven = members.every((node) => Math.abs(relativeLoad(node) - average) <= unevenMin * average);
   if (isEven) return false;
-  const busiestFirst = members.toSorted((left, right) => burden(right) - burden(left));
-  const takers = busiestFirst.toReversed().filter(({ cpuShare }) => cpuShare < draft.settings.cpuShareMax);
-  for (const giver of busiestFirst) {
-    const found = bestMove(draft, giver, takers, burden(giver) - gainMin * average);
+  const busiestFirst = members.toSorted((left, right) => relativeLoad(right) - relativeLoad(left));
+  const targets = busiestFirst.toReversed().filter(({ cpuShare }) => cpuShare < draft.settings.cpuShareMax);
+  for (const source of busiestFirst) {
+    const found = bestMove(draft, source, targets, relativeLoad(source) - gainMin * average);
     if (found === undefined) continue;
-    const { shard, taker } = found;
-    const percent = (node: DraftNode): string => `${Math.round((100 * burden(node)) / average)} %`;
-    const why = `${giver.name} has ${percent(giver)} of the average work, ${taker.name} ${percent(taker)}`;
-    taker.copies += 1;
-    place(draft, shard, [...without(shard.nodes, giver.node), taker.node], `${why}; the replica moves there`, true);
+    const { shard, target } = found;
+    const percent = (node: DraftNode): string => `${Math.round((100 * relativeLoad(node)) / average)} %`;
+    const why = `${source.name} has ${percent(source)} of the average work, ${target.name} ${percent(target)}`;
+    target.copies += 1;
+    place(draft, shard, [...without(shard.nodes, source.node), target.node], `${why}; the replica moves there`, true);
     return true;
   }
   return false;
@@ -197,35 +197,35 @@ function evenOut(draft: Draft): boolean {
 
 interface Move {
   readonly shard: DraftShard;
-  readonly taker: DraftNode;
+  readonly target: DraftNode;
 }
 
 /**
- * Returns the move from `giver` that leaves the busier of the two nodes with the lowest load, if that is below
- * `burdenMax`.
+ * Returns the move from `source` that leaves the busier of the two nodes with the lowest load, if that is below
+ * `loadMax`.
  */
-function bestMove(draft: Draft, giver: DraftNode, takers: readonly DraftNode[], burdenMax: number): Move | undefined {
+function bestMove(draft: Draft, source: DraftNode, targets: readonly DraftNode[], loadMax: number): Move | undefined {
   let best: Move | undefined;
-  let least = burdenMax;
+  let least = loadMax;
   for (const shard of draft.shards) {
-    if (!shard.nodes.includes(giver.node) || !mayMove(draft, shard)) continue;
+    if (!shard.nodes.includes(source.node) || !mayMove(draft, shard)) continue;
     const work = replicaWork(shard);
-    const rest = without(shard.nodes, giver.node);
-    const present = draft.crowding(shard.nodes);
+    const rest = without(shard.nodes, source.node);
+    const present = draft.zoneConflicts(shard.nodes);
     // The takers are sorted by load, so the first eligible one is the best, apart from differences in size.
-    const taker = takers.find(
+    const target = targets.find(
       ({ node, sinceMs }) =>
         !shard.nodes.includes(node) &&
         // The pause after a move does not apply to a node that has come up since, because nodes often join one after
         // another.
         shard.movedAgoMs >= Math.min(draft.settings.restMs, sinceMs + 1) &&
-        draft.crowding([...rest, node]) <= present &&
+        draft.zoneConflicts([...rest, node]) <= present &&
         canTake(draft, draft.node(node), shard),
     );
-    if (taker === undefined) continue;
-    const busier = Math.max((giver.work - work) / giver.size, (taker.work + work) / taker.size);
+    if (target === undefined) continue;
+    const busier = Math.max((source.work - work) / source.size, (target.work + work) / target.size);
     if (busier >= least) continue;
-    best = { shard, taker };
+    best = { shard, target };
     least = busier;
   }
   return best;

@@ -8,7 +8,7 @@
  * Shards are split only if the cluster has more nodes than a shard has replicas. Otherwise every node has all data
  * anyway, and one log is faster.
  */
-import { type SlotSpan, systemShard } from "./cluster-picture.ts";
+import { type SlotSpan, systemShard } from "./planner-input.ts";
 import { type Draft, type DraftShard, isSettled, replicaWork, smallest, sum } from "./draft.ts";
 
 /**

@@ -17,7 +17,7 @@ import { cutRemarks, type NodeReport, type ProcessUsage, type WorkReport } from 
 import { registryOf } from "../registry/node-registry.ts";
 import { planningOf } from "../registry/planning-entry.ts";
 import { AutoscaleController } from "./autoscale-controller.ts";
-import { type ClusterSight, ClusterWatch } from "./cluster-watch.ts";
+import { type ClusterObservation, ClusterWatch } from "./cluster-watch.ts";
 
 export interface ClusterPlanningOptions extends Omit<NodeContext, "node"> {
   /** This node, which must already be serving. */
@@ -60,7 +60,7 @@ export class ClusterPlanning {
       },
       isInCharge: () => this.#leads && !planningOf(node.machine).isPaused,
       isMember: (number) => membersOfCluster(node).some((member) => nodeOf(member) === number),
-      observe: () => this.#watch.observe(clock.monotonicMs(), this.#sight),
+      observe: () => this.#watch.observe(clock.monotonicMs(), this.#observation),
       onStep: ({ shard, reason }) => log.info({ shard }, `the planner: ${reason}`),
       onFailure: ({ shard, reason }, error) =>
         log.warn({ shard, error: error.message }, `the planner tries this later: ${reason}`),
@@ -85,7 +85,7 @@ export class ClusterPlanning {
   /** Samples the load of this node and of the cluster. Call it a few times per second. */
   measure(): void {
     this.#usage = this.#options.machine.measure();
-    this.#watch.sample(this.#options.clock.monotonicMs(), this.#sight);
+    this.#watch.sample(this.#options.clock.monotonicMs(), this.#observation);
   }
 
   get report(): WorkReport {
@@ -112,7 +112,7 @@ export class ClusterPlanning {
     void this.#autoscaler.close();
   }
 
-  get #sight(): ClusterSight {
+  get #observation(): ClusterObservation {
     const { node, reports } = this.#options;
     return {
       nodeRegistry: registryOf(node.machine)?.nodes ?? [],

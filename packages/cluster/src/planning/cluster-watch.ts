@@ -3,11 +3,11 @@
  * node watches all the time, so that a new leader knows at once how long each node has been down.
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
-import type { SeenCluster, SeenShard } from "../controllers/planner-driver.ts";
+import type { ObservedCluster, ObservedShard } from "../controllers/planner-driver.ts";
 import type { NodeReport } from "../peers/node-report.ts";
 import type { RegisteredNode } from "../registry/node-registry.ts";
 
-export interface ClusterSight {
+export interface ClusterObservation {
   readonly nodeRegistry: readonly RegisteredNode[];
   /** The reports of this node and of all reachable nodes, by name. */
   readonly reports: ReadonlyMap<string, NodeReport>;
@@ -59,7 +59,7 @@ export class ClusterWatch {
   #lastMs: number | undefined;
 
   /** Updates the liveness of nodes and the average loads. Call it a few times per second. */
-  sample(nowMs: number, { nodeRegistry, reports, shards, epochOf }: ClusterSight): void {
+  sample(nowMs: number, { nodeRegistry, reports, shards, epochOf }: ClusterObservation): void {
     for (const { name } of nodeRegistry) {
       const isAlive = reports.has(name);
       const watched = this.#nodes.get(name);
@@ -91,8 +91,8 @@ export class ClusterWatch {
    * Returns the planner's view. Undefined if the node registry is unknown, or if a reachable node has not reported its
    * load yet.
    */
-  observe(nowMs: number, sight: ClusterSight): SeenCluster | undefined {
-    const { nodeRegistry, reports, draining } = sight;
+  observe(nowMs: number, observation: ClusterObservation): ObservedCluster | undefined {
+    const { nodeRegistry, reports, draining } = observation;
     if (nodeRegistry.length === 0) return undefined;
     if ([...reports.values()].some(({ work }) => work === undefined)) return undefined;
     const nodes = nodeRegistry.map(({ name, node, labels = [] }) => {
@@ -109,14 +109,17 @@ export class ClusterWatch {
         bytesMax: work === undefined ? undefined : work.memoryMebibytesMax * mebibyte,
       };
     });
-    return { nodes, shards: this.#shards(nowMs, sight) };
+    return { nodes, shards: this.#shards(nowMs, observation) };
   }
 
   /**
    * Collects the data of all shards. It reads each report only once, since a hundred nodes may report on a thousand
    * shards every second.
    */
-  #shards(nowMs: number, { reports, shards, epochOf, isSwitching }: ClusterSight): ReadonlyMap<number, SeenShard> {
+  #shards(
+    nowMs: number,
+    { reports, shards, epochOf, isSwitching }: ClusterObservation,
+  ): ReadonlyMap<number, ObservedShard> {
     const found = new Map<number, FoundShard>(
       shards.map((shard) => {
         const known = this.#loads.get(shard);
@@ -146,6 +149,6 @@ export class ClusterWatch {
   }
 }
 
-function slotsOf({ busiestSlots }: FoundShard): SeenShard["busiestSlots"] {
+function slotsOf({ busiestSlots }: FoundShard): ObservedShard["busiestSlots"] {
   return [...busiestSlots].map(([slot, commandsPerSecond]) => ({ slot, commandsPerSecond }));
 }

@@ -35,16 +35,16 @@ import { fromStoredMap, toStoredMap } from "../metadata/stored-map.ts";
 import { type OtherDirectory, withOthers } from "./surviving-copies.ts";
 import {
   type SurvivingLogs,
-  type LeftLogsOptions,
+  type SurvivingLogsOptions,
   type SurvivingShard,
   type ShardElsewhere,
   nothing,
-  replayLeftLogs,
+  replaySurvivingLogs,
   storeLacks,
   storesOf,
 } from "./surviving-logs.ts";
 
-export interface RecoverClusterOptions extends LeftLogsOptions {
+export interface RecoverClusterOptions extends SurvivingLogsOptions {
   /** False for a dry run, which only reports what would be done. */
   readonly isConfirmed: boolean;
   /** The data directories of other surviving nodes. */
@@ -89,7 +89,7 @@ export async function recoverCluster(options: RecoverClusterOptions): Promise<Re
         `is that of node ${present.node} of cluster ${hex(present.cluster)}, which it has never been a part of`,
       );
     }
-    const own = await replayLeftLogs(options, metadata, present);
+    const own = await replaySurvivingLogs(options, metadata, present);
     const left = await withOthers(options, present, own, options.others ?? []);
     const { shards, elsewhere, voters } = left;
     const report = { node: present.node, fromCluster: present.cluster, shards, elsewhere, oldVoters: voters };

@@ -10,21 +10,21 @@ import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts"
 import { toStoredMap } from "../metadata/stored-map.ts";
 import {
   type SurvivingLogs,
-  type LeftLogsOptions,
+  type SurvivingLogsOptions,
   type SurvivingShard,
   nothing,
-  replayLeftLogs,
+  replaySurvivingLogs,
 } from "./surviving-logs.ts";
 
 /** The data directory of another stopped node of the same cluster. It is only read. */
-export type OtherDirectory = Pick<LeftLogsOptions, "disk" | "store">;
+export type OtherDirectory = Pick<SurvivingLogsOptions, "disk" | "store">;
 
 /**
  * Adds the shards of the other directories to `own`. Rejects with INVALID_CONFIGURATION if one belongs to another
  * cluster or has another shard map.
  */
 export async function withOthers(
-  options: LeftLogsOptions,
+  options: SurvivingLogsOptions,
   present: ClusterIdentity,
   own: SurvivingLogs,
   others: readonly OtherDirectory[],
@@ -34,7 +34,7 @@ export async function withOthers(
   return all;
 }
 
-async function leftOf(options: LeftLogsOptions, { cluster, node }: ClusterIdentity): Promise<SurvivingLogs> {
+async function leftOf(options: SurvivingLogsOptions, { cluster, node }: ClusterIdentity): Promise<SurvivingLogs> {
   const { disk, onFatal } = options;
   if (!(await isUsed(disk, clusterMetadataDirectory))) throw nothing("of another node lacks its metadata/");
   const metadata = await fileMetadataStore(disk, clusterMetadataDirectory, onFatal);
@@ -45,7 +45,7 @@ async function leftOf(options: LeftLogsOptions, { cluster, node }: ClusterIdenti
       const needed = `another node of cluster ${cluster.toString(16)}`;
       throw new QuipuError("INVALID_CONFIGURATION", `a data directory is that of ${whose}, not of ${needed}`);
     }
-    return await replayLeftLogs(options, metadata, other);
+    return await replaySurvivingLogs(options, metadata, other);
   } finally {
     await metadata.close?.();
   }

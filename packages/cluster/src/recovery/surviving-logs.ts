@@ -17,7 +17,7 @@ import { decodeState } from "../metadata/registers.ts";
 import { mapIn } from "../metadata/shard-map-register.ts";
 import { decodePlacement, type Placement, replicaNodes } from "../placement/placement.ts";
 
-export interface LeftLogsOptions {
+export interface SurvivingLogsOptions {
   /** The disk, rooted in the data directory. This process has locked it, so no node runs on it. */
   readonly disk: Disk;
   readonly store: KeyValueStore;
@@ -86,8 +86,8 @@ export function storesOf(store: KeyValueStore, { shards }: ShardMap): (shard: nu
  * Replays all shards of a stopped node in memory. Rejects with INVALID_CONFIGURATION if there is nothing to recover
  * from this node, and with LOG_CORRUPT or STORE_CORRUPT if its data is damaged.
  */
-export async function replayLeftLogs(
-  options: LeftLogsOptions,
+export async function replaySurvivingLogs(
+  options: SurvivingLogsOptions,
   metadata: MetadataStore,
   present: ClusterIdentity,
 ): Promise<SurvivingLogs> {
@@ -95,7 +95,7 @@ export async function replayLeftLogs(
   const { map: stored, segmentsOf, placementOf, voided } = await chainsOf(metadata, present);
   const wal = await WriteAheadLog.open(clusterWal(options));
   try {
-    const { voters, isMember, isAlone } = await decidersOf(wal, present);
+    const { voters, isMember, isAlone } = await votersOf(wal, present);
     if (!isMember) throw outsider(voters);
     let map = stored;
     const stores = new ShardStores(options.store);
@@ -178,7 +178,7 @@ async function replayShard(
 }
 
 /** Returns the cluster's voters according to the last configuration in the metadata group's log, committed or not. */
-async function decidersOf(
+async function votersOf(
   wal: WriteAheadLog,
   present: ClusterIdentity,
 ): Promise<{ readonly voters: readonly MemberId[]; readonly isMember: boolean; readonly isAlone: boolean }> {
@@ -268,7 +268,7 @@ interface RecoverableSegment {
   readonly group: number | undefined;
 }
 
-interface LeftChains {
+interface SurvivingChains {
   readonly voided: VoidedCommands;
   readonly map: ShardMap;
   /** Returns the shard's segments, or undefined if this node never learned its chain. */
@@ -277,7 +277,7 @@ interface LeftChains {
   readonly placementOf: (shard: number) => Placement | undefined;
 }
 
-async function chainsOf(metadata: MetadataStore, present: ClusterIdentity): Promise<LeftChains> {
+async function chainsOf(metadata: MetadataStore, present: ClusterIdentity): Promise<SurvivingChains> {
   const key = metadataKey(present);
   const stored = await metadata.get(key);
   const registers = stored === undefined ? new Map() : decodeState(`the register ${key}`, stored.value).registers;

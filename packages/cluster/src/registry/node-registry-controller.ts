@@ -48,7 +48,7 @@ export class NodeRegistryController {
   /** The nodes that are newer than the local copy of the node registry, by name. */
   readonly #newer: Map<string, RegisteredNode> = new Map();
   /** The joining nodes to which this node connects as a test of their address, by name. */
-  readonly #triedOut: Map<string, PeerAddress> = new Map();
+  readonly #probed: Map<string, PeerAddress> = new Map();
   /** The labels in each node's latest report, by name. */
   readonly #labels: Map<string, readonly string[]> = new Map();
   /** The names of the nodes that serve or have served. */
@@ -91,9 +91,9 @@ export class NodeRegistryController {
   }
 
   /** Connects to a node that is not in the node registry. Call it with an undefined `address` to disconnect. */
-  tryOut(name: string, address: PeerAddress | undefined, transport: PeerLinks): void {
-    if (address === undefined) this.#triedOut.delete(name);
-    else this.#triedOut.set(name, address);
+  probe(name: string, address: PeerAddress | undefined, transport: PeerLinks): void {
+    if (address === undefined) this.#probed.delete(name);
+    else this.#probed.set(name, address);
     this.#connect(transport);
   }
 
@@ -127,7 +127,7 @@ export class NodeRegistryController {
     const peers = transport.peers();
     const reachable = new Set(peers.filter((peer) => peer.reachable).map((peer) => peer.name));
     const chosen = this.#addresses.choose(this.#known(), (name) => reachable.has(name));
-    const all = new Map([...chosen, ...this.#triedOut]);
+    const all = new Map([...chosen, ...this.#probed]);
     const shown = JSON.stringify([...all]);
     if (shown !== this.#chosen) transport.setPeers(all);
     this.#chosen = shown;

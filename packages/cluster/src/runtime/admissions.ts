@@ -81,7 +81,7 @@ export class Admissions {
   async #unreachable(name: string, address: PeerAddress): Promise<string | undefined> {
     const { nodeRegistry, transport, clock } = this.#options;
     const endMs = clock.monotonicMs() + reachMsMax;
-    nodeRegistry.tryOut(name, address, transport);
+    nodeRegistry.probe(name, address, transport);
     try {
       for (;;) {
         const peer = transport.peers().find((each) => each.name === name);
@@ -90,7 +90,7 @@ export class Admissions {
         await new Promise<void>((resolve) => void clock.setTimer(pollMs, resolve));
       }
     } finally {
-      nodeRegistry.tryOut(name, undefined, transport);
+      nodeRegistry.probe(name, undefined, transport);
     }
   }
 }

@@ -472,9 +472,9 @@ class KeptLogs {
    * The number of positions that are kept for standby clusters. While there are any, the logs of new shards are kept
    * whole too.
    */
-  #newLately = 0;
+  #standbyPositionCount = 0;
   /** By shard, the lowest position from which a standby cluster has read recently. */
-  readonly #lately = new Map<number, number>();
+  readonly #standbyPositions = new Map<number, number>();
   readonly #isArchived: () => boolean;
   readonly #kept = new Map<number, Set<KeptLog>>();
 
@@ -493,15 +493,15 @@ class KeptLogs {
 
   /** Keeps the log above `position` for a while, because a standby cluster is reading from there and will return. */
   expectAgain(shard: number, position: number, recordBytesBefore: number, clock: Pick<Clock, "setTimer">): void {
-    if (position >= (this.#lately.get(shard) ?? Infinity)) return;
-    this.#lately.set(shard, position);
+    if (position >= (this.#standbyPositions.get(shard) ?? Infinity)) return;
+    this.#standbyPositions.set(shard, position);
     const release = this.add(shard, position, recordBytesBefore);
-    this.#newLately += 1;
+    this.#standbyPositionCount += 1;
     // After this time, the standby's next request sets a newer position.
-    clock.setTimer(absenceMsMax, () => this.#lately.delete(shard));
+    clock.setTimer(absenceMsMax, () => this.#standbyPositions.delete(shard));
     clock.setTimer(2 * absenceMsMax, () => {
       release();
-      this.#newLately -= 1;
+      this.#standbyPositionCount -= 1;
     });
   }
 
@@ -510,7 +510,7 @@ class KeptLogs {
    * will find a gap.
    */
   limitOf(shard: number, recordBytes: number): number {
-    if ((this.#isArchived() || this.#newLately > 0) && !this.#kept.has(shard))
+    if ((this.#isArchived() || this.#standbyPositionCount > 0) && !this.#kept.has(shard))
       return recordBytes > defaultSnapshotSettings.heldLogBytesMax ? Infinity : 0;
     let limit = Infinity;
     for (const { position, recordBytesBefore } of this.#kept.get(shard) ?? []) {

@@ -4,7 +4,7 @@
  */
 import { type Random } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
-import type { ClusterPicture, PlannedNode, PlannedShard, SlotSpan } from "../../src/planner/cluster-picture.ts";
+import type { PlannerInput, PlannedNode, PlannedShard, SlotSpan } from "../../src/planner/planner-input.ts";
 import { planCluster } from "../../src/planner/planner.ts";
 import type { Plan, PlannerStep } from "../../src/planner/draft.ts";
 
@@ -97,7 +97,7 @@ export class ToyCluster {
     this.commands.fill(commandsPerSecond / slotCount);
   }
 
-  get picture(): ClusterPicture {
+  get picture(): PlannerInput {
     return { nodes: this.nodes, shards: this.shards.map((shard) => this.#describe(shard)), replicas: this.replicas };
   }
 

@@ -447,7 +447,7 @@ class ChainedLog implements VirtualLog {
   async #adopt(chain: Chain): Promise<void> {
     const before = this.#segments;
     const segments = await this.#openAll(chain);
-    const goOver = (): void => {
+    const switchOver = (): void => {
       chain.segments.forEach(({ end }, i) => {
         const segment = segments[i];
         if (segment !== undefined) segment.end = end;
@@ -461,12 +461,12 @@ class ChainedLog implements VirtualLog {
     // If the last segment stays, appends continue without a pause.
     const last = before.at(-1);
     if (last !== undefined && last.name.engine !== segments.at(-1)?.name.engine) this.#engineSwitches += 1;
-    if (last === undefined || last === segments.at(-1)) goOver();
+    if (last === undefined || last === segments.at(-1)) switchOver();
     else {
       await this.#withAppendsPaused(async () => {
         // Appends that the old last segment refuses must be queued before the new one gets any.
         await last.idle();
-        goOver();
+        switchOver();
       });
     }
     this.#options.onChain?.(chain);

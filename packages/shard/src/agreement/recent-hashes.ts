@@ -86,14 +86,14 @@ export class RecentHashes {
         ...(hash === own ? [self] : []),
         ...difference.others.filter((other) => other.hash === hash).map(({ member }) => member),
       ];
-      const strange = difference.others.filter(({ hash }) => hash !== own);
-      for (const hash of new Set([own, ...strange.map((other) => other.hash)])) {
+      const different = difference.others.filter(({ hash }) => hash !== own);
+      for (const hash of new Set([own, ...different.map((other) => other.hash)])) {
         const holders = holdersOf(hash);
         if (!isQuorum(configuration, (member) => holders.includes(member))) continue;
         if (hash !== own) return { type: "diverged", holders, ...difference };
         return undecided ?? { type: "agreed", position, differing: this.#differing(configuration, self) };
       }
-      if (strange.length > 0) undecided ??= { type: "undecided", ...difference };
+      if (different.length > 0) undecided ??= { type: "undecided", ...difference };
     }
     return undecided ?? { type: "unknown" };
   }

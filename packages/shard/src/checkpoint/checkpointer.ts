@@ -464,7 +464,7 @@ function usableView(view: KeyValueView, isReopened: () => boolean): KeyValueView
       yield* view.entries(from, to, pageLength);
     } catch (cause) {
       if (!isReopened()) throw cause;
-      throw new QuipuError("OVERLOADED", "the state store was opened anew under its reader", { cause });
+      throw new QuipuError("OVERLOADED", "the state store was reopened under its reader", { cause });
     }
   }
   return { entries, close: () => view.close() };

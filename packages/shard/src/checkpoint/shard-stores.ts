@@ -184,5 +184,5 @@ function join(prefix: Uint8Array, key: Uint8Array): Uint8Array {
 }
 
 function openedAnew(cause?: unknown): QuipuError {
-  return new QuipuError("DISK_FULL", "the state store was opened anew meanwhile", { cause });
+  return new QuipuError("DISK_FULL", "the state store was reopened meanwhile", { cause });
 }

@@ -52,7 +52,7 @@ import { ParkedCommands } from "./parked-commands.ts";
 import { isOnOneKey, isWhole, onlyShard, type Reach, reachOf, shardOfKey, slotOf, systemShard } from "./reach.ts";
 import { ReplyQueue, type ReplyQueueOwner } from "./reply-queue.ts";
 import { commandOf, type TransactionalCommand } from "./requests.ts";
-import { askingAgain, joinShares, resend, sendAgain, type Ways } from "./sending-again.ts";
+import { askingAgain, joinShares, resend, sendAgain, type Routes } from "./sending-again.ts";
 import { joinReads, readShares, sessionShares, type Share } from "./shares.ts";
 import { divideMulti, type MultiWays, runDivided, spreadTogether } from "./whole-in-multi.ts";
 import { type Spread, spread } from "./whole-operations.ts";
@@ -273,7 +273,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     if (replyQueue.admits(slot)) return replyQueue.send(this.#presentHandler(only), place, request);
     this.#parked.park(replyQueue, slot, operation, (copy) =>
       replyQueue.sendInTurn(place, () =>
-        resend(this.#ways, replyQueue, place, { type: "readInOrder", operation: copy, ifReserved }),
+        resend(this.#routes, replyQueue, place, { type: "readInOrder", operation: copy, ifReserved }),
       ),
     );
   }
@@ -385,7 +385,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
    * are those of the shard before the split.
    */
   sendAgain(takenBack: readonly TakenBack[], slots: SlotSet): void {
-    sendAgain(this.#ways, takenBack, slots);
+    sendAgain(this.#routes, takenBack, slots);
   }
 
   /** Returns the function that resends parts of the command at `place`, if their shards are split meanwhile. */
@@ -400,7 +400,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     return askingAgain(options, (ask) => replyQueue.sendInTurn(place, ask));
   }
 
-  readonly #ways: Ways = {
+  readonly #routes: Routes = {
     map: () => this.#presentMap(),
     replyQueueOf: (caller) => this.#replyQueueOf(caller),
     owner: this,
@@ -448,7 +448,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   /** Parks a command. It is routed again when it begins, because its shard may be split until then. */
   #park(replyQueue: ReplyQueue, place: number, slot: number, command: Command): void {
     this.#parked.park(replyQueue, slot, command, (copy) =>
-      replyQueue.sendInTurn(place, () => resend(this.#ways, replyQueue, place, { type: "write", command: copy })),
+      replyQueue.sendInTurn(place, () => resend(this.#routes, replyQueue, place, { type: "write", command: copy })),
     );
   }
 
@@ -493,11 +493,11 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     const divided = hasWhole ? divideMulti(new Copier().copy(command)) : undefined;
     // The coordinator refuses what cannot be divided.
     if (divided === undefined) return this.#run(replyQueue, place, command, () => undefined);
-    const ways: MultiWays = {
+    const routes: MultiWays = {
       toEveryShard: (operations, answered) => {
         const { requests, combine } = spreadTogether(operations, (operation) => this.#spreadOf(operation));
         const finish = guarded(replyQueue, (answers) => {
-          if (answers.some(({ outcome }) => outcome instanceof SentBack)) ways.toEveryShard(operations, answered);
+          if (answers.some(({ outcome }) => outcome instanceof SentBack)) routes.toEveryShard(operations, answered);
           else answered(joinAnswers(answers, !operations.every(isRead), combine));
         });
         new Gathering(requests, finish, () => undefined, this.#askAgain(replyQueue, place)).ask(
@@ -507,7 +507,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       },
       asTransaction: (onKeys, answered) => this.#transactions.run(onKeys, answered, answered, replyQueue.user),
     };
-    runDivided(divided, ways, (outcome) => {
+    runDivided(divided, routes, (outcome) => {
       if (outcome instanceof QuipuError) replyQueue.fail(place, outcome);
       else replyQueue.deliver(place, outcome);
       replyQueue.flush();
@@ -609,7 +609,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     if (replyQueue.admits(slotMany)) this.#writeShares(replyQueue, place, shares);
     else {
       this.#parked.park(replyQueue, slotMany, command, (copy) =>
-        replyQueue.sendInTurn(place, () => this.#ways.asShares(replyQueue, place, copy)),
+        replyQueue.sendInTurn(place, () => this.#routes.asShares(replyQueue, place, copy)),
       );
     }
   }

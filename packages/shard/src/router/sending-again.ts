@@ -26,7 +26,7 @@ import { spreadTogether } from "./whole-in-multi.ts";
 import { type Spread, spread } from "./whole-operations.ts";
 
 /** The paths on which the router can send a command. Each answers at `place`. */
-export interface Ways {
+export interface Routes {
   readonly map: () => ShardMap;
   /** Returns the reply queue of a caller. Needed for callers that used the handler of the only shard directly. */
   readonly replyQueueOf: (caller: Caller) => ReplyQueue;
@@ -39,41 +39,41 @@ export interface Ways {
 }
 
 /** Resends the requests. `slots` are those that the shard had before the split. */
-export function sendAgain(ways: Ways, takenBack: readonly TakenBack[], slots: SlotSet): void {
+export function sendAgain(routes: Routes, takenBack: readonly TakenBack[], slots: SlotSet): void {
   for (const { caller, tag, request } of takenBack) {
     if (caller.sentBack !== undefined && request.type !== "refused") caller.sentBack(request, slots);
     else if (isOfNode(request)) {
       caller.fail(tag, new SentBack());
       caller.flush();
-    } else if (caller instanceof ReplyQueue && caller.owner !== ways.owner) {
+    } else if (caller instanceof ReplyQueue && caller.owner !== routes.owner) {
       // Redis Cluster clients have a router of their own.
       caller.owner.sendAgain([{ caller, tag, request }], slots);
     } else if (caller instanceof ReplyQueue) {
       caller.sendInTurn(tag, () => {
         if (request.type === "refused") caller.fail(tag, request.error);
-        else resend(ways, caller, tag, request);
+        else resend(routes, caller, tag, request);
         caller.flush();
       });
     } else if (request.type === "refused") {
-      const replyQueue = ways.replyQueueOf(caller);
+      const replyQueue = routes.replyQueueOf(caller);
       replyQueue.fail(replyQueue.take(tag, slotNone), request.error);
       replyQueue.flush();
-    } else ways.submit(caller, tag, request);
+    } else routes.submit(caller, tag, request);
   }
 }
 
 /** Routes one request again. `place` is the place that it has had in its reply queue since it arrived. */
-export function resend(ways: Ways, replyQueue: ReplyQueue, place: number, request: HandlerRequest<Lsn>): void {
+export function resend(routes: Routes, replyQueue: ReplyQueue, place: number, request: HandlerRequest<Lsn>): void {
   if (request.type === "localReply") return replyQueue.localReply(place);
   const command = commandOf(request);
-  if (isWhole(command)) return replyQueue.sendAlone(place, () => ways.toEveryShard(replyQueue, place, command));
+  if (isWhole(command)) return replyQueue.sendAlone(place, () => routes.toEveryShard(replyQueue, place, command));
   // A hold may now have parts on the other shard. A session batch only takes holds whose counters are all in one slot.
   const isOnHold = command.type !== "session" && operationsOf(command).some(isHoldCommand);
-  const only = isOnHold ? undefined : onlyShard(reachOf(ways.map(), command));
-  if (only !== undefined) return ways.toShard(only, replyQueue, place, request);
+  const only = isOnHold ? undefined : onlyShard(reachOf(routes.map(), command));
+  if (only !== undefined) return routes.toShard(only, replyQueue, place, request);
   replyQueue.sendAlone(place, () => {
-    if (command.type === "session") ways.asShares(replyQueue, place, command);
-    else ways.asTransaction(replyQueue, place, command);
+    if (command.type === "session") routes.asShares(replyQueue, place, command);
+    else routes.asTransaction(replyQueue, place, command);
   });
 }
 

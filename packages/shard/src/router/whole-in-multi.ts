@@ -55,18 +55,18 @@ export interface MultiWays {
   readonly asTransaction: (command: TransactionCommand, answered: Answered) => void;
 }
 
-export function runDivided({ before, onKeys, after }: DividedMulti, ways: MultiWays, answered: Answered): void {
-  if (onKeys === undefined) return ways.toEveryShard(before, answered);
+export function runDivided({ before, onKeys, after }: DividedMulti, routes: MultiWays, answered: Answered): void {
+  if (onKeys === undefined) return routes.toEveryShard(before, answered);
   // As in any MULTI, commands that fail do not stop the others.
   const read = (operations: readonly DatabaseOperation[], next: (items: readonly OutcomeValue[]) => void): void => {
     if (operations.length === 0) return next([]);
-    ways.toEveryShard(operations, (answer) => {
+    routes.toEveryShard(operations, (answer) => {
       const outcome = asOutcome(answer);
       next(outcome.type === "array" ? outcome.items : operations.map(() => outcome));
     });
   };
   read(before, (first) =>
-    ways.asTransaction(onKeys, (outcome) => {
+    routes.asTransaction(onKeys, (outcome) => {
       if (outcome instanceof QuipuError || outcome.type !== "array") return answered(outcome);
       read(after, (last) => answered({ type: "array", items: [...first, ...outcome.items, ...last] }));
     }),

@@ -19,7 +19,7 @@ import { isSentBack, keysPerTurn, type StepResult, type Steps } from "./steps.ts
 import type { Tidying } from "./tidying.ts";
 
 /** The reason why an attempt failed. No shard has changed anything, and none will. */
-export type No =
+export type AttemptFailure =
   /**
    * Make a new attempt: an older transaction was in the way, the shards took too long, a step was lost, or an
    * assumption of the coordinator was wrong (see `revise`).
@@ -32,7 +32,7 @@ export type No =
   | { readonly type: "failed"; readonly error: QuipuError };
 
 export type AttemptResult =
-  | No
+  | AttemptFailure
   /** The outcomes of all operations, by place. */
   | { readonly type: "done"; readonly outcomes: readonly OutcomeValue[] }
   /** The transaction is committed, or may be, but its reply is not known. */
@@ -56,7 +56,7 @@ export interface AttemptOptions {
    * Called when all participants have voted yes, with the outcomes by place. Outcomes of additions are still undefined.
    * Returns a reason to stop.
    */
-  readonly objection: (outcomes: readonly (OutcomeValue | undefined)[]) => No | undefined;
+  readonly objection: (outcomes: readonly (OutcomeValue | undefined)[]) => AttemptFailure | undefined;
   /** Returns the value to store under the idempotency key if the transaction commits with these outcomes. */
   readonly toStore: (outcomes: readonly OutcomeValue[]) => OutcomeValue;
   /**
@@ -110,23 +110,23 @@ export class Attempt {
    * Prepares the branches. Resolves to undefined if all have voted yes. Otherwise the attempt has failed, and its
    * reservations are released. `before` is a refusal that is already known.
    */
-  async prepare(branches: readonly Branch[], before?: No): Promise<No | undefined> {
+  async prepare(branches: readonly Branch[], before?: AttemptFailure): Promise<AttemptFailure | undefined> {
     const targets = branches.filter(isRenameTarget);
-    let no = await this.#votesOf(
+    let attemptFailure = await this.#votesOf(
       branches.filter((branch) => !targets.includes(branch)),
       before,
     );
     // The keys to rename are reserved now, so their values stay as the votes have shown them.
-    if (targets.length > 0 && !endsAtOnce(no)) {
-      no = await this.#votesOf(this.options.withValues(targets, this.#outcomes), no);
+    if (targets.length > 0 && !endsAtOnce(attemptFailure)) {
+      attemptFailure = await this.#votesOf(this.options.withValues(targets, this.#outcomes), attemptFailure);
     }
     const isGivenUp = this.isGivenUp ? ({ type: "again", because: "loss" } as const) : undefined;
-    const outcome = no ?? isGivenUp ?? this.options.objection(this.#outcomes);
+    const outcome = attemptFailure ?? isGivenUp ?? this.options.objection(this.#outcomes);
     if (outcome !== undefined) this.abort();
     return outcome;
   }
 
-  #votesOf(branches: readonly Branch[], before: No | undefined): Promise<No | undefined> {
+  #votesOf(branches: readonly Branch[], before: AttemptFailure | undefined): Promise<AttemptFailure | undefined> {
     return new Promise((resolve) => {
       let outstanding = branches.length;
       if (outstanding === 0) resolve(undefined);
@@ -135,14 +135,14 @@ export class Attempt {
         this.#holders.push(branch);
         void this.#prepareOne(branch).then((vote) => {
           outstanding -= 1;
-          if (vote !== undefined) worst = worst === undefined ? vote : weightier(worst, vote);
+          if (vote !== undefined) worst = worst === undefined ? vote : toReport(worst, vote);
           if (outstanding === 0 || endsAtOnce(vote)) resolve(worst);
         });
       }
     });
   }
 
-  async #prepareOne(branch: Branch): Promise<No | undefined> {
+  async #prepareOne(branch: Branch): Promise<AttemptFailure | undefined> {
     const { steps, protocol, transaction, startedAtMs, deadlineMs, once, user } = this.options;
     const isPrimary = branch.slot === transaction.primarySlot;
     const step: PrepareCommand = {
@@ -166,7 +166,7 @@ export class Attempt {
       this.#holders = this.#holders.filter((holder) => holder !== branch);
     // The shard counts only its own conditions.
     const place = result.type === "refused" ? branch.conditionPlaces[-1 - result.place] : undefined;
-    return noOf(result.type === "refused" && place !== undefined ? { ...result, place } : result);
+    return failureOf(result.type === "refused" && place !== undefined ? { ...result, place } : result);
   }
 
   take(outcomes: readonly PlacedOutcome[]): void {
@@ -249,7 +249,7 @@ function isRenameTarget({ work }: Branch): boolean {
  * True if the vote ends the attempt at once. A refusal does not, because all votes are needed to choose among several
  * refusals.
  */
-function endsAtOnce(vote: No | undefined): boolean {
+function endsAtOnce(vote: AttemptFailure | undefined): boolean {
   return vote !== undefined && vote.type !== "refused" && vote.type !== "changed";
 }
 
@@ -257,18 +257,18 @@ function endsAtOnce(vote: No | undefined): boolean {
  * Returns the failure to report: a stored reply before a refusal, and a refusal before a conflict. Among two refusals,
  * the first in the order of the command wins.
  */
-function weightier(left: No, right: No): No {
+function toReport(left: AttemptFailure, right: AttemptFailure): AttemptFailure {
   const difference = weightOf(left) - weightOf(right);
   if (difference !== 0) return difference > 0 ? left : right;
   return left.type === "refused" && right.type === "refused" && right.place < left.place ? right : left;
 }
 
-function weightOf({ type }: No): number {
+function weightOf({ type }: AttemptFailure): number {
   return ["again", "failed", "refused", "changed", "pending", "replied"].indexOf(type);
 }
 
 /** Converts an answer other than "yes" into the reason why the attempt fails. */
-export function noOf(result: StepResult): No {
+export function failureOf(result: StepResult): AttemptFailure {
   switch (result.type) {
     case "changed":
     case "refused":

@@ -35,7 +35,7 @@ import {
 import { Controller, type ControllerMonitor } from "../common/controller.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import type { ShardSet } from "../requests/shard-set.ts";
-import { carryOn } from "./carry-on.ts";
+import { completeAbandoned } from "./abandoned.ts";
 import { askHold, knownHoldOf } from "./hold-shares.ts";
 import { type CoordinatorLimits, defaultCoordinatorLimits } from "./limits.ts";
 import { findInProgress, type ListedTransaction, listInProgress } from "./listing.ts";
@@ -239,7 +239,7 @@ export class Coordinator implements TransactionRunner {
     const { clock, random } = this.#options;
     const untilMs = clock.monotonicMs() + this.#limits.requestMs / 2;
     const isPreparedHere = found.state === "prepared";
-    if (await carryOn(found, { steps: this.#steps, clock, random, untilMs, isPreparedHere })) return;
+    if (await completeAbandoned(found, { steps: this.#steps, clock, random, untilMs, isPreparedHere })) return;
     const code = this.#steps.isLeaderless(found.participants) ? "NOQUORUM" : "OVERLOADED";
     throw new QuipuError(code, `shards of transaction ${id} do not answer; try again`);
   }

@@ -1,12 +1,12 @@
 /**
  * Completes transactions of coordinators that did not finish them in time. Every node with a replica of a shard does
- * this for the shard, its leader first. Nothing is decided here (`carry-on.ts`), so several nodes may work on the same
+ * this for the shard, its leader first. Nothing is decided here (`abandoned.ts`), so several nodes may work on the same
  * transaction.
  */
 import type { Clock, Random } from "@quipu/core";
 import type { TransactionInProgress } from "@quipu/state";
 import { Controller, type ControllerMonitor } from "../common/controller.ts";
-import { carryOn, type CarryOnOptions } from "./carry-on.ts";
+import { completeAbandoned, type AbandonedOptions } from "./abandoned.ts";
 import { transactionText } from "./listing.ts";
 import type { Steps } from "./steps.ts";
 
@@ -121,12 +121,12 @@ export class Recovery {
   async #carryOn(shard: number, entry: TransactionInProgress): Promise<void> {
     const { steps, clock, random } = this.#options;
     const untilMs = clock.monotonicMs() + timeoutMs;
-    const options: CarryOnOptions = { steps, clock, random, untilMs, isPreparedHere: entry.state === "prepared" };
+    const options: AbandonedOptions = { steps, clock, random, untilMs, isPreparedHere: entry.state === "prepared" };
     const { transaction, protocol, slot: here } = entry;
     const isPrimary = steps.shardOf(transaction.primarySlot) === shard;
-    if (isPrimary && entry.state !== "prepared") await carryOn(entry, options);
+    if (isPrimary && entry.state !== "prepared") await completeAbandoned(entry, options);
     else if (entry.state === "finished") await forgetIfComplete(entry, here, options);
-    else if (protocol === "three") await carryOn(entry, options);
+    else if (protocol === "three") await completeAbandoned(entry, options);
     else await finishHere(entry, here, options);
   }
 }
@@ -135,7 +135,7 @@ export class Recovery {
 async function finishHere(
   entry: TransactionInProgress,
   here: number,
-  { steps, untilMs }: CarryOnOptions,
+  { steps, untilMs }: AbandonedOptions,
 ): Promise<void> {
   const { transaction, deadlineMs } = entry;
   const decision = await steps.insist(transaction.primarySlot, { type: "resolve", transaction, deadlineMs }, untilMs);
@@ -153,7 +153,7 @@ async function finishHere(
 async function forgetIfComplete(
   entry: TransactionInProgress,
   here: number,
-  { steps, untilMs }: CarryOnOptions,
+  { steps, untilMs }: AbandonedOptions,
 ): Promise<void> {
   const { transaction, protocol, deadlineMs, decidedAtMs } = entry;
   const question =

@@ -14,9 +14,9 @@ import {
   type TransactionId,
   type TransactionOnce,
 } from "@quipu/state";
-import { Attempt, type AttemptResult, type No } from "./attempt.ts";
+import { Attempt, type AttemptResult, type AttemptFailure } from "./attempt.ts";
 import { type Branch, branchesOf } from "./branches.ts";
-import { carryOn, type CarryOnOptions } from "./carry-on.ts";
+import { completeAbandoned, type AbandonedOptions } from "./abandoned.ts";
 import { differInValuesOnly, hasSameShares, type Probed, slotsOf } from "./command-shares.ts";
 import { type Assumption, Copier, flatten, type FlatTransaction, nothingAssumed } from "./flat-transaction.ts";
 import { askHold, type HoldCommand, isHoldCommand, lastingHold } from "./hold-shares.ts";
@@ -34,7 +34,7 @@ import { threePhase } from "./three-phase.ts";
 import type { Tidying } from "./tidying.ts";
 import { twoPhase } from "./two-phase.ts";
 
-export interface RequestOptions extends Pick<CarryOnOptions, "steps" | "clock" | "random"> {
+export interface RequestOptions extends Pick<AbandonedOptions, "steps" | "clock" | "random"> {
   readonly tidying: Tidying;
   readonly limits: CoordinatorLimits;
   readonly protocol: CommitProtocol;
@@ -242,13 +242,13 @@ export class Request {
     }));
   }
 
-  #objection(outcomes: readonly (OutcomeValue | undefined)[]): No | undefined {
-    const { assumptions, no } = revise(this.#flat, outcomes, this.#isAtLimit);
+  #objection(outcomes: readonly (OutcomeValue | undefined)[]): AttemptFailure | undefined {
+    const { assumptions, attemptFailure } = revise(this.#flat, outcomes, this.#isAtLimit);
     this.#revised = assumptions;
     // A RENAMENX whose new name is taken has nothing but its probes. That is a refusal, like an unmet condition.
     const isTaken =
       this.#command.type === "rename" && this.#flat.replies.every(({ count, probes }) => count === probes);
-    return no ?? (isTaken ? { type: "refused", place: -1, code: "PRECONDITION_FAILED" } : undefined);
+    return attemptFailure ?? (isTaken ? { type: "refused", place: -1, code: "PRECONDITION_FAILED" } : undefined);
   }
 
   /**
@@ -277,31 +277,32 @@ export class Request {
     }
   }
 
-  async #isRefused(no: No): Promise<boolean> {
-    switch (no.type) {
+  async #isRefused(attemptFailure: AttemptFailure): Promise<boolean> {
+    switch (attemptFailure.type) {
       case "replied":
-        this.#answer(this.#repeated(no.reply));
+        this.#answer(this.#repeated(attemptFailure.reply));
         return true;
       case "changed":
         return await this.#refuse(changed);
       case "refused": {
         // The hold was created, or a transaction has put intents on its counters, after the coordinator read it.
-        if (no.code === "CONFLICT") return false;
-        if (!this.#isJoint && this.#mayHideOther(no)) {
+        if (attemptFailure.code === "CONFLICT") return false;
+        if (!this.#isJoint && this.#mayHideOther(attemptFailure)) {
           this.#isJoint = true;
           return false;
         }
-        const { code, detail } = no;
+        const { code, detail } = attemptFailure;
         const failure: OutcomeValue = detail === undefined ? { type: "error", code } : { type: "error", code, detail };
-        const isUnmet = no.place < 0 && code === "PRECONDITION_FAILED";
+        const isUnmet = attemptFailure.place < 0 && code === "PRECONDITION_FAILED";
         return await this.#refuse(isUnmet ? this.#flat.unmet : failure);
       }
       case "pending":
-        await this.#carryOn(no);
+        await this.#carryOn(attemptFailure);
         return false;
       case "again":
-        this.#hadConflict ||= no.because === "conflict" || no.because === "assumption";
-        if (no.because === "late") this.#attemptMs = Math.min(this.#attemptMs * 2, this.#options.limits.attemptMsMax);
+        this.#hadConflict ||= attemptFailure.because === "conflict" || attemptFailure.because === "assumption";
+        if (attemptFailure.because === "late")
+          this.#attemptMs = Math.min(this.#attemptMs * 2, this.#options.limits.attemptMsMax);
         return false;
       default:
         return true;
@@ -312,7 +313,7 @@ export class Request {
    * True if the refusal may hide another one. A shard stops at its first error, but a single machine might have found
    * another error of the same command first.
    */
-  #mayHideOther({ place, code }: Extract<No, { readonly type: "refused" }>): boolean {
+  #mayHideOther({ place, code }: Extract<AttemptFailure, { readonly type: "refused" }>): boolean {
     let end = 0;
     const plan = this.#flat.replies.find(({ count }) => place < (end += count));
     if (plan === undefined || place < 0 || code === "WRONG_TYPE") return false;
@@ -356,11 +357,11 @@ export class Request {
    * Handles another transaction with the same idempotency key. The first call leaves its coordinator time to finish it;
    * later calls complete it.
    */
-  async #carryOn(pending: Extract<No, { readonly type: "pending" }>): Promise<void> {
+  async #carryOn(pending: Extract<AttemptFailure, { readonly type: "pending" }>): Promise<void> {
     if (this.#isPending) {
       const toStore = (outcomes: readonly OutcomeValue[]): OutcomeValue =>
         this.#toStore(outcomes, this.#flatOf(outcomes));
-      await carryOn(pending, { ...this.#options, untilMs: this.untilMs, isPreparedHere: false, toStore });
+      await completeAbandoned(pending, { ...this.#options, untilMs: this.untilMs, isPreparedHere: false, toStore });
     }
     this.#isPending = true;
   }
@@ -436,7 +437,7 @@ interface Revision {
   /** The assumptions for the next attempt, one for each command. */
   readonly assumptions: readonly Assumption[];
   /** The reason why the attempt must not commit, or undefined if it may. */
-  readonly no: No | undefined;
+  readonly attemptFailure: AttemptFailure | undefined;
 }
 
 /**
@@ -445,7 +446,7 @@ interface Revision {
  */
 function revise(flat: FlatTransaction, outcomes: readonly (OutcomeValue | undefined)[], isAtLimit: boolean): Revision {
   const assumptions: Assumption[] = [];
-  let no: No | undefined;
+  let attemptFailure: AttemptFailure | undefined;
   let from = 0;
   for (const [index, plan] of flat.replies.entries()) {
     const { operation, assumption } = flat.commands[index] as FlatTransaction["commands"][number];
@@ -460,14 +461,15 @@ function revise(flat: FlatTransaction, outcomes: readonly (OutcomeValue | undefi
     const isShardFull = isPartly && refusal.code === "OVERLOADED" && !isAtLimit;
     const isOutOfSteps = isPartly && refusal.code === "TOO_MANY_STEPS" && own[plan.probes]?.type !== "error";
     if (refusal !== undefined && (flat.atomicity === "all" || isShardFull || isOutOfSteps)) {
-      no ??= { ...refusal, type: "refused", place: from };
+      attemptFailure ??= { ...refusal, type: "refused", place: from };
     }
     const withheld = isPartly ? own.slice(plan.probes).map((outcome) => outcome?.type !== "error") : [];
-    if (!isAsAssumed || withheld.join() !== assumption.withheld.join()) no ??= { type: "again", because: "assumption" };
+    if (!isAsAssumed || withheld.join() !== assumption.withheld.join())
+      attemptFailure ??= { type: "again", because: "assumption" };
     assumptions.push({ probed: isAsAssumed ? assumption.probed : probed, withheld });
     from += plan.count;
   }
-  return { assumptions, no };
+  return { assumptions, attemptFailure };
 }
 
 // Finds the original reply to a repeated command that can no longer be executed. It may have been executed while its

@@ -11,8 +11,8 @@ export async function threePhase(
 ): Promise<AttemptResult> {
   const { branches, steps, transaction, deadlineMs, untilMs } = attempt.options;
   const { participants } = attempt;
-  const no = await attempt.prepare(branches);
-  if (no !== undefined) return no;
+  const attemptFailure = await attempt.prepare(branches);
+  if (attemptFailure !== undefined) return attemptFailure;
   if (attempt.isReadOnly) return attempt.release();
   attempt.isDeciding = true;
   const proposal = { transaction, deadlineMs, participants };

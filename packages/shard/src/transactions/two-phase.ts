@@ -2,17 +2,18 @@
  * Two-phase commit. The primary shard's vote and the decision are one record: the other participants prepare, the
  * primary shard does its work and commits, and the others finish.
  */
-import { type Attempt, type AttemptResult, noOf } from "./attempt.ts";
+import { type Attempt, type AttemptResult, failureOf } from "./attempt.ts";
 import type { Branch } from "./branches.ts";
 import type { StepResult } from "./steps.ts";
 
 export async function twoPhase(attempt: Attempt): Promise<AttemptResult> {
   const { branches } = attempt.options;
-  const no = await attempt.prepare(attempt.isReadOnly ? branches : branches.slice(1));
+  const attemptFailure = await attempt.prepare(attempt.isReadOnly ? branches : branches.slice(1));
   // A single machine would report the first refusal in the order of the command, and that may be one of the primary
   // shard.
-  if (no?.type === "refused" && !attempt.isReadOnly) return (await attempt.prepare(branches.slice(0, 1), no)) ?? no;
-  if (no !== undefined) return no;
+  if (attemptFailure?.type === "refused" && !attempt.isReadOnly)
+    return (await attempt.prepare(branches.slice(0, 1), attemptFailure)) ?? attemptFailure;
+  if (attemptFailure !== undefined) return attemptFailure;
   if (attempt.isReadOnly) return attempt.release();
   attempt.isDeciding = true;
   const primary = branches[0] as Branch;
@@ -25,7 +26,7 @@ export async function twoPhase(attempt: Attempt): Promise<AttemptResult> {
   }
   attempt.isDeciding = false;
   attempt.abort();
-  return noOf(decision);
+  return failureOf(decision);
 }
 
 /** Sends the decide step to the primary shard. Resolves to undefined if the decision is not known. */

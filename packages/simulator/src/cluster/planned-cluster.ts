@@ -7,7 +7,7 @@ import {
   defaultPlannerSettings,
   PlannerDriver,
   type PlannerDriverOptions,
-  type SeenCluster,
+  type ObservedCluster,
 } from "@quipu/cluster";
 import { membersOf, nodeOf } from "@quipu/consensus";
 
@@ -31,7 +31,7 @@ export class PlannerView {
     this.#hosts = hosts;
   }
 
-  look(nowMs: number, shards: readonly number[], draining: readonly number[]): SeenCluster {
+  look(nowMs: number, shards: readonly number[], draining: readonly number[]): ObservedCluster {
     const present = this.#hosts().filter(({ isRetired }) => !isRetired);
     const nodes = present.map(({ node, isReachable: isAlive }) => {
       const seen = this.#seen.get(node);

@@ -2,7 +2,7 @@
  * Models how long a cluster takes to rebalance after it has lost a node permanently. The real planner, with its real
  * settings, runs on a modelled cluster every second, and the copies that it requests take time.
  */
-import { type ClusterPicture, defaultPlannerSettings, planCluster, type PlannerStep } from "@quipu/cluster";
+import { type PlannerInput, defaultPlannerSettings, planCluster, type PlannerStep } from "@quipu/cluster";
 import { invariant } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import { placeEvenly } from "./placement.ts";
@@ -100,7 +100,7 @@ class ShrunkCluster {
     );
   }
 
-  #picture(nowMs: number): ClusterPicture {
+  #picture(nowMs: number): PlannerInput {
     const { nodes, bytesPerShard } = this.#options;
     const { lostMs } = defaultPlannerSettings;
     const slotsPerShard = slotCount / this.#shards.length;

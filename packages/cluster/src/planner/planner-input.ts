@@ -65,7 +65,7 @@ export interface PlannedShard {
 }
 
 /** The state of a cluster from which the planner makes one plan. */
-export interface ClusterPicture {
+export interface PlannerInput {
   readonly nodes: readonly PlannedNode[];
   readonly shards: readonly PlannedShard[];
   /** The number of replicas that a shard should have. */

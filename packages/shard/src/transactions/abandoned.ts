@@ -18,7 +18,7 @@ export interface Abandoned {
   readonly participants: readonly number[];
 }
 
-export interface CarryOnOptions {
+export interface AbandonedOptions {
   readonly steps: Steps;
   readonly clock: Clock;
   readonly random: Random;
@@ -39,7 +39,7 @@ interface Decision extends Verdict {
 }
 
 /** Completes an abandoned transaction. Resolves to false if a shard that is needed did not answer in time. */
-export async function carryOn(abandoned: Abandoned, options: CarryOnOptions): Promise<boolean> {
+export async function completeAbandoned(abandoned: Abandoned, options: AbandonedOptions): Promise<boolean> {
   const { transaction, protocol, participants, deadlineMs } = abandoned;
   const { steps, untilMs } = options;
   const decision = protocol === "two" ? await askPrimary(abandoned, options) : await askMajority(abandoned, options);
@@ -61,7 +61,7 @@ export async function carryOn(abandoned: Abandoned, options: CarryOnOptions): Pr
  * Asks the primary shard for the decision. It answers "unknown" for transactions that are complete, so reservations
  * that are still left belong to an aborted one.
  */
-async function askPrimary(abandoned: Abandoned, { steps, untilMs }: CarryOnOptions): Promise<Decision | undefined> {
+async function askPrimary(abandoned: Abandoned, { steps, untilMs }: AbandonedOptions): Promise<Decision | undefined> {
   const { transaction, deadlineMs } = abandoned;
   const result = await steps.insist(transaction.primarySlot, { type: "resolve", transaction, deadlineMs }, untilMs);
   if (result.type === "committed") return { commit: true, ...result };
@@ -69,7 +69,7 @@ async function askPrimary(abandoned: Abandoned, { steps, untilMs }: CarryOnOptio
   return isAborted ? { commit: false, decidedAtMs: 0, outcomes: [] } : undefined;
 }
 
-async function askMajority(abandoned: Abandoned, options: CarryOnOptions): Promise<Decision | undefined> {
+async function askMajority(abandoned: Abandoned, options: AbandonedOptions): Promise<Decision | undefined> {
   const { steps, clock, random, untilMs, isPreparedHere } = options;
   const nowMs = (): number => clock.monotonicMs();
   const verdict = await terminate(steps, abandoned, { random, untilMs, nowMs, isPreparedHere });
@@ -80,13 +80,13 @@ async function askMajority(abandoned: Abandoned, options: CarryOnOptions): Promi
  * Returns the reply to store, made of the outcomes by place. Null if some are missing, which happens only if no shard
  * has to remember them.
  */
-function replyOf(placed: readonly PlacedOutcome[], { toStore = storedReply }: CarryOnOptions): OutcomeValue | null {
+function replyOf(placed: readonly PlacedOutcome[], { toStore = storedReply }: AbandonedOptions): OutcomeValue | null {
   const items: OutcomeValue[] = [];
   for (const { place, outcome } of placed) items[place] = outcome;
   return Object.keys(items).length === items.length ? toStore(items) : null;
 }
 
-async function tidy(abandoned: Abandoned, reply: OutcomeValue | null, options: CarryOnOptions): Promise<boolean> {
+async function tidy(abandoned: Abandoned, reply: OutcomeValue | null, options: AbandonedOptions): Promise<boolean> {
   const { transaction, participants } = abandoned;
   const { steps, untilMs } = options;
   const complete = { type: "complete", transactions: [{ transaction, reply }] } as const;
