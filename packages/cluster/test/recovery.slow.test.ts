@@ -193,7 +193,7 @@ describe("recovery", () => {
         disk.fault = undefined;
       } else {
         const started = await prepared(world, { disk: disk.clone(), store });
-        if ((started as Error).message?.includes("is not through") === true) seen.pending += 1;
+        if ((started as Error).message?.includes("is not finished") === true) seen.pending += 1;
         else if ((started as { readonly cluster?: number }).cluster === 7) seen.before += 1;
         else seen.after += 1;
       }

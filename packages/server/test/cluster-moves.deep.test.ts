@@ -110,7 +110,7 @@ test(
     await operate(leader.server.httpUrl, "replace", node.name, "--force");
     const restarted = node.server.restart();
     restarted.catch(() => undefined);
-    await whenStatus(cluster, node, ({ waitingFor }) => waitingFor?.includes("was replaced or removed since") === true);
+    await whenStatus(cluster, node, ({ waitingFor }) => waitingFor?.includes("was replaced or removed") === true);
     await node.server.stop("SIGKILL");
     await expect(restarted).rejects.toThrow("ended");
     rmSync(node.dataDirectory, { recursive: true });

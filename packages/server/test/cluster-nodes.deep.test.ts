@@ -148,7 +148,7 @@ test("operators can run quipu cluster at any node", { timeout: 180_000 }, async 
   expect(transfer).toMatchObject({ code: 0, stderr: "" });
   expect(transfer.stdout).toContain(`${target.name} leads`);
   expect(await operate("remove", "n9")).toMatchObject({ code: 1, stdout: "" });
-  expect((await operate("replace", third.name)).stderr).toContain("is alive; stop it first, or say --force");
+  expect((await operate("replace", third.name)).stderr).toContain("is alive; stop it first, or add --force");
   expect((await operate("promote", third.name)).stdout).toContain("is a voter already");
   expect(await operate("add", "n 4")).toMatchObject({ code: 2 });
 });

@@ -140,7 +140,7 @@ test("the first node of a grown cluster can be removed", { timeout: 240_000 }, a
   };
   await expect
     .poll(sentence, { timeout: 60_000 })
-    .toMatch(/^This server serves no clients: n1 was (taken out of the cluster|replaced or removed since)\. Stop it/);
+    .toMatch(/^This server serves no clients: n1 was (taken out of the cluster|replaced or removed)\. Stop it/);
   await one.server.stop("SIGKILL");
   expect(await addToAll(three)).toEqual(keys.map(() => 2));
 });

@@ -135,7 +135,7 @@ describe.skipIf(etcdMissing() !== undefined || missing !== undefined)("engine sw
     await server.restart();
     expect(await ask(server, "GET", "moved")).toBe(String(added));
     const { stderr } = await runCli(["engine", "switch", "raft", "--endpoint", server.httpUrl]);
-    expect(stderr).toContain("raft is of several nodes, and this one is alone");
+    expect(stderr).toContain("raft needs several nodes, and this one is alone");
   });
 
   test(

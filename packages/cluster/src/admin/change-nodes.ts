@@ -38,7 +38,7 @@ export const addNode: AdminOperation<AddRequest> = {
       const node = present.nextNode;
       if (node > nodeNumberMax) {
         throw refuse(
-          `the cluster has given out all ${nodeNumberMax} numbers; a node that was removed leaves its own unused`,
+          `the cluster has given out all ${nodeNumberMax} numbers; the number of a removed node is not reused`,
         );
       }
       return { nodes: [...present.nodes, { name, node, address }], nextNode: node + 1 };
@@ -96,7 +96,7 @@ export const promoteNode: AdminOperation<PromoteRequest> = {
         throw refuse(`${name} follows the cluster, and votes as soon as there is one more node: ${why}`);
       }
       if (voter === undefined && (progress?.state !== "replicate" || !progress.active)) {
-        throw refuse(`${name} is behind (${progress?.state ?? "unknown"}); as a voter now it would hold everybody up`);
+        throw refuse(`${name} is behind (${progress?.state ?? "unknown"}); as a voter now it would delay every write`);
       }
       await admin.members.promote(member, untilMs);
       return { text: voter === undefined ? `${name} is a voter` : `${name} is a voter already` };
@@ -122,7 +122,7 @@ export const replaceNode: AdminOperation<ReplaceRequest> = {
       const { view } = admin.members.leading();
       if (nodeOf(view.member) === node) throw refuse(`${name} leads, so it is alive; it need not be replaced`);
       const isAlive = view.progress.some(({ member, active }) => active && nodeOf(member) === node);
-      if (isAlive && !force) throw refuse(`${name} is alive; stop it first, or say --force`);
+      if (isAlive && !force) throw refuse(`${name} is alive; stop it first, or add --force`);
       admin.departures.requireOthers(node);
       const nodeRegistry = registryOf(admin.node.machine);
       if (address !== undefined && nodeRegistry !== undefined) requireFree(nodeRegistry, name, address);

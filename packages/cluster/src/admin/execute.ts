@@ -45,7 +45,7 @@ export async function execute(request: LeaderRequest, admin: AdminContext): Prom
   if (!operation.runsOn.includes(admin.kind)) {
     throw refuse(
       admin.kind === "single"
-        ? `this server was started alone, without others to belong to its cluster: ${howToFormCluster}`
+        ? `this server was started alone, so no other node can join its cluster: ${howToFormCluster}`
         : "these nodes do not form a cluster: you can start and stop them at any time",
     );
   }

@@ -123,7 +123,7 @@ export class FollowedLogs {
     const log = this.#options.node.logOf(shard);
     if (log.log.chain().next !== undefined) return `${this.#logName(shard)} is moving to another segment`;
     const { segmentMembers } = log;
-    if (segmentMembers === undefined) return `the leader of the cluster has no part in ${this.#logName(shard)} yet`;
+    if (segmentMembers === undefined) return `the leader of the cluster has no replica of ${this.#logName(shard)} yet`;
     if (segmentMembers === "service" || segmentMembers.isSettled) return undefined;
     return `the members of ${this.#logName(shard)} are being changed`;
   }

@@ -81,7 +81,7 @@ export const autoscale: AdminOperation<AutoscaleRequest> = {
     members.leading();
     if (limits === null) {
       await changePlanning(node.handler, (present) => ({ ...present, autoscale: null }));
-      return { text: "the cluster does not say any more how many nodes it wants" };
+      return { text: "the autoscaler is off" };
     }
     const { min, max, calmSeconds } = limits;
     if (min > max) throw refuse(`--min ${min} is above --max ${max}`);

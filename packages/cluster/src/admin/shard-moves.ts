@@ -242,7 +242,7 @@ export function moveText(
   }
   if (!isCopied) return `the data is copied to each of ${names(nodes)} that lacks it`;
   return leaving.length > 0
-    ? `what is in progress on ${names(leaving)} is answered`
+    ? `the requests in progress on ${names(leaving)} are being answered`
     : "the old replicas are removed from the log";
 }
 

@@ -43,7 +43,7 @@ export const switchEngine: AdminOperation<SwitchRequest> = {
     const { engine } = request;
     if (kind === "single" && (engine === "raft" || engine === "multi-paxos")) {
       throw refuse(
-        `${engine} is of several nodes, and this one is alone: ${howToFormCluster}; its log follows by itself`,
+        `${engine} needs several nodes, and this one is alone: ${howToFormCluster}; its log follows by itself`,
       );
     }
     if (kind !== "external-log") return admin.inTurn(() => switchCluster(request, admin));

@@ -140,7 +140,7 @@ async function open(options: ClusterLogOptions, closers: Closers): Promise<OpenF
     damage = member;
     await becomeNewMember(options, identity);
     member = await openMember(options, files, closers);
-    invariant(typeof member !== "string", "a log just made is damaged");
+    invariant(typeof member !== "string", "a newly created log is damaged");
   }
   return { identity, known: new KnownClusterRegister(metadata), ...member, damage };
 }
@@ -256,7 +256,7 @@ async function identify(
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
   const hasLog = await isUsed(options.disk, clusterWalDirectory);
-  const damage = metadataDamage ?? (hasLog ? "there is a log, but nothing that says whose" : undefined);
+  const damage = metadataDamage ?? (hasLog ? "there is a log, but no identity of its node" : undefined);
   const initialMembers = bootstrap.type === "create" ? bootstrap.initialMembers : [];
   const isInitialMember = bootstrap.type === "create" && damage === undefined;
   invariant(

@@ -69,7 +69,7 @@ export class NodeNumbers {
     if (own !== undefined) {
       const fronts = await this.#numbers();
       if (fronts?.value.log === own.identity.log) return own.identity.node;
-      const found = fronts === undefined ? "nothing of it is there" : "what is there now is another log";
+      const found = fronts === undefined ? "the service has no such log" : "the service now has another log";
       throw new QuipuError(
         "INVALID_CONFIGURATION",
         `the data directory ${describeExternalLog(this.#backend)} But ${found}.`,
@@ -96,7 +96,8 @@ export class NodeNumbers {
       const { version, value } = await this.#starts(node);
       if (value.isRetired === true) throw retired(node);
       const last = Math.max(own.identity.incarnation, value.incarnation);
-      if (last >= incarnationMax) throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `node ${node} has no number left`);
+      if (last >= incarnationMax)
+        throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `node ${node} has used up its incarnation numbers`);
       const incarnation = last + 1;
       if (!(await this.#registers.compareAndSet(startsKey(node), version, encode({ incarnation })))) continue;
       const identity: ExternalLogIdentity = { ...own.identity, incarnation };
@@ -105,7 +106,7 @@ export class NodeNumbers {
     }
     throw new QuipuError(
       "DATA_DIRECTORY_IN_USE",
-      `others start as node ${node} again and again: is the directory a copy?`,
+      `other processes keep starting as node ${node}: is the directory a copy?`,
     );
   }
 
@@ -181,7 +182,7 @@ export class NodeNumbers {
       const value = encode({ log, next: next + 1 } satisfies StoredNumbers);
       if (await this.#registers.compareAndSet(numbersKey, stored?.version ?? 0, value)) return { log, node: next };
     }
-    throw new QuipuError("OVERLOADED", "others take node numbers at the same time, again and again");
+    throw new QuipuError("OVERLOADED", "too many nodes take a number at the same time; retry");
   }
 
   async #numbers(): Promise<{ readonly version: number; readonly value: StoredNumbers } | undefined> {

@@ -72,7 +72,7 @@ export async function requireSameService(
   if (identity === undefined) {
     for await (const page of store.entries(...stateRange)) {
       if (page.length === 0) continue;
-      const what = "the state store holds counts, but metadata/ does not say whose: was it removed?";
+      const what = "the state store holds counts, but metadata/ has no identity of the node: was it removed?";
       throw new QuipuError("LOG_CORRUPT", `${what} Restore the data directory as a whole.`);
     }
     return;

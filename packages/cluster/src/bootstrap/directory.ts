@@ -38,7 +38,7 @@ export async function kindOfDirectory(
  * another.
  */
 export function withoutIdentity(what: string): QuipuError {
-  const text = `${what}, but ${clusterMetadataDirectory}/ does not say whose: was it removed?`;
+  const text = `${what}, but ${clusterMetadataDirectory}/ has no identity of the node: was it removed?`;
   return new QuipuError("LOG_CORRUPT", `${text} Restore the data directory as a whole.`);
 }
 

@@ -152,7 +152,7 @@ export async function openClusterChain(
   try {
     const first = encodeGroupParameters({ group: metadataGroup, members: initialMembersOf(identity.present) });
     const log = await engines.raft.open(first);
-    invariant(log !== undefined, "every member has a part of the metadata group");
+    invariant(log !== undefined, "every member has a replica of the metadata group");
     const key = metadataKey(identity.present);
     const link = links.of(metadataShard);
     const metadata = await ClusterMetadata.open({ log, file, key, link, clock, random, onFatal });

@@ -122,7 +122,7 @@ export function onlyVoterRolledBack(text: string): QuipuError {
   const what =
     "It was its cluster's only voter, or alone kept a part of its log, so no other node can give back what is missing";
   const advice =
-    "Put the newer disk back. If it is gone, make the node that has most a new cluster (quipu cluster recover)";
+    "Put the newer disk back. If it is gone, create a new cluster from the node with the most data (quipu cluster recover)";
   return new QuipuError("LOG_CORRUPT", `${text}. ${what}. ${advice}`);
 }
 

@@ -110,7 +110,7 @@ export class ServiceAppends {
       this.#appended = Math.max(this.#appended, request);
       append.resolve({ first: lsn(outcome.first), last: lsn(outcome.last) });
     } else if (outcome.kind === "sealed") append.reject(new QuipuError("LOG_SEALED", "the log is sealed"));
-    else append.reject(unknown("the node that writes to the log does not know"));
+    else append.reject(unknown("the node that writes to the log does not know the outcome"));
   }
 
   /**

@@ -182,7 +182,7 @@ export class ClusterMetadata implements MetadataStore {
   #onDelivery(delivery: LogDelivery): void {
     if (delivery.type === "gap") {
       if (delivery.trimmedUpTo <= this.#applied) return;
-      const what = `the metadata log begins after ${delivery.trimmedUpTo}, the registers stand at ${this.#applied}`;
+      const what = `the metadata log begins after ${delivery.trimmedUpTo}, but the registers are at ${this.#applied}`;
       throw new QuipuError("LOG_CORRUPT", `${what}: was ${this.#options.key} removed?`);
     }
     delivery.records.forEach((record, i) => {

@@ -53,12 +53,12 @@ export async function takeGroupNumber(metadata: MetadataStore, shard: number): P
     const stored = await metadata.get(numbersKey(shard));
     const next = stored === undefined ? firstGroupOf(shard) + 1 : Number(new TextDecoder().decode(stored.value));
     if (!Number.isSafeInteger(next) || shardOfGroup(next) !== shard) {
-      throw new QuipuError("LOG_CORRUPT", `the number of the next group of shard ${shard} is none: ${next}`);
+      throw new QuipuError("LOG_CORRUPT", `the number of the next group of shard ${shard} is invalid: ${next}`);
     }
     const value = new TextEncoder().encode(String(next + 1));
     if (await metadata.compareAndSet(numbersKey(shard), stored?.version ?? 0, value)) return next;
   }
-  throw new QuipuError("OVERLOADED", "too many want the number of a new group");
+  throw new QuipuError("OVERLOADED", "too many nodes take a group number at the same time; retry");
 }
 
 /** The built-in engines, which store the log in groups on the cluster's own nodes. */

@@ -79,7 +79,10 @@ export class IdentityRegister extends OwnRegister<ClusterIdentity> {
     const identity = this.present;
     const incarnation = Math.max(identity.incarnation, above) + 1;
     if (incarnation > incarnationMax) {
-      throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `${incarnationMax} replicas were started; no number is left`);
+      throw new QuipuError(
+        "DATA_DIRECTORY_UNUSABLE",
+        `${incarnationMax} replicas were started; no incarnation number is left`,
+      );
     }
     await this.store({ ...identity, incarnation });
     return incarnation;

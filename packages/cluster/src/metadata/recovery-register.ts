@@ -36,7 +36,7 @@ export async function requireNoRecovery(metadata: MetadataStore, identity: Clust
   await register.load();
   const pending = register.pendingFor(identity);
   if (pending === undefined) return;
-  const what = `the recovery of this data directory from cluster ${pending.from.toString(16)} is not through`;
+  const what = `the recovery of this data directory from cluster ${pending.from.toString(16)} is not finished`;
   throw new QuipuError("INVALID_CONFIGURATION", `${what}. Finish it: quipu cluster recover --data DIR --yes`);
 }
 

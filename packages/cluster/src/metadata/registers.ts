@@ -127,7 +127,7 @@ function decoded<Result>(where: string, bytes: Uint8Array, read: (reader: ByteRe
   reader.reset(bytes);
   try {
     const result = read(reader);
-    if (reader.remaining > 0) throw new DecodeError("bytes behind the end");
+    if (reader.remaining > 0) throw new DecodeError("bytes after the end");
     return result;
   } catch (cause) {
     if (!(cause instanceof DecodeError || cause instanceof TypeError)) throw cause;

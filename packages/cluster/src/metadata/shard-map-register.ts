@@ -28,7 +28,7 @@ export async function openShardMap(options: ShardMapOptions): Promise<ShardMap> 
   const { shards } = options;
   // After a split, the number of shards no longer has to match the configuration.
   if (shards === undefined || shards === map.shards.length || map.epoch > 1) return map;
-  const text = `the cluster has ${count(map.shards.length)}, and this node was told ${shards}`;
+  const text = `the cluster has ${count(map.shards.length)}, and this node is configured for ${shards}`;
   throw new QuipuError("INVALID_CONFIGURATION", `${text}: the number is fixed when a cluster is bootstrapped`);
 }
 
@@ -43,7 +43,7 @@ async function storedMap({ metadata, shards, mayCreate, given }: ShardMapOptions
   if (stored !== undefined) return decode(stored);
   if (!mayCreate) return await appears(metadata);
   if (given?.epoch === 1 && shards !== undefined && shards !== given.shards.length) {
-    const text = `the data that are there make a cluster of ${count(given.shards.length)}, not of ${shards}`;
+    const text = `the existing data is that of a cluster of ${count(given.shards.length)}, not of ${shards}`;
     throw new QuipuError("INVALID_CONFIGURATION", `${text}: bootstrap an empty cluster, or leave --shards out`);
   }
   const map = given ?? ShardMap.even(shards ?? 1);

@@ -68,7 +68,10 @@ export class Placements {
       if (next === undefined || next === present) return present;
       if (await this.#metadata.compareAndSet(key, stored?.version ?? 0, encodePlacement(next))) return next;
     }
-    throw new QuipuError("OVERLOADED", `the placement of shard ${shard} was not changed: too many change it at once`);
+    throw new QuipuError(
+      "OVERLOADED",
+      `the placement of shard ${shard} was not changed: too many nodes change it at once`,
+    );
   }
 
   /** The default number of replicas of a shard, used unless an operator places it by hand. */

@@ -45,7 +45,7 @@ export function spreadReplicas(draft: Draft): void {
   if (away !== undefined) {
     // A node that is only joining or restarting needs no remark.
     if (away.sinceMs < remarkMs) return;
-    draft.remarks.push(`nothing is moved for the sake of balance while ${away.name} is away`);
+    draft.remarks.push(`nothing is moved for balance while ${away.name} is away`);
     return;
   }
   for (const shard of placed(draft)) if (isSettled(draft, shard)) spreadOverZones(draft, shard);

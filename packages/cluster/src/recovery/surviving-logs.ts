@@ -140,7 +140,7 @@ export async function replaySurvivingLogs(
     }
     // If this node is the only voter, the cluster can have lost only a log in an external service.
     if (isAlone && elsewhere.length === 0 && shards.every(({ missing }) => missing === undefined)) {
-      throw nothing("is that of its cluster's only voter, which needs nobody else: start it, as ever");
+      throw nothing("is that of its cluster's only voter, which needs no other node: start it as usual");
     }
     if (shards.every(({ position }) => position === 0)) {
       throw nothing("holds no record: start its node empty instead");
@@ -298,7 +298,7 @@ async function chainsOf(metadata: MetadataStore, present: ClusterIdentity): Prom
 }
 
 function damaged(what: string): QuipuError {
-  return new QuipuError("LOG_CORRUPT", `${what}: this node cannot vouch for what it had. Recover another one instead.`);
+  return new QuipuError("LOG_CORRUPT", `${what}: this node may have lost data. Recover another one instead.`);
 }
 
 /**
@@ -314,7 +314,7 @@ function outsider(voters: readonly MemberId[]): QuipuError {
 
 /** Returns the error for a state store that is behind the position at which the log continues. */
 export function storeLacks(found: number, needed: number): QuipuError {
-  const what = `the state store stands at position ${found}, the log goes on only after ${needed}`;
+  const what = `the state store is at position ${found}, but the log continues only after ${needed}`;
   return new QuipuError("STORE_CORRUPT", `${what}: was store/ removed? Recover another node instead.`);
 }
 

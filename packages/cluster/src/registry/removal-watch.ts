@@ -81,5 +81,5 @@ function removalText(name: string, node: ClusterNode | undefined, reports: reado
   }
   const others = reports.filter(({ leader, members }) => leader !== null && members.length > 0);
   const isKnown = others.length === 0 || others.some(({ members }) => members.includes(view.member));
-  return isKnown ? undefined : `${name} was replaced or removed since`;
+  return isKnown ? undefined : `${name} was replaced or removed`;
 }

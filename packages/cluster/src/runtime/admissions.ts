@@ -57,7 +57,7 @@ export class Admissions {
       }
       const { name, labels, featureLevelMax, shards } = request;
       const { admitted } = await ask({ type: "admit", name, address, labels, featureLevelMax, shards });
-      if (admitted === undefined) throw new QuipuError("OVERLOADED", "the leader runs a version that lets no nodes in");
+      if (admitted === undefined) throw new QuipuError("OVERLOADED", "the leader's answer names no admitted node");
       return { type: "joined", cluster, ...admitted };
     } catch (error) {
       const isFinal = error instanceof QuipuError && error.code === "INVALID_ARGUMENT";

@@ -133,7 +133,7 @@ describe("a node that is away", () => {
     cluster.lose(3, defaultPlannerSettings.lostMs - 1);
     const plan = planCluster(cluster.picture);
     expect(plan.steps).toEqual([]);
-    expect(plan.remarks).toEqual(["nothing is moved for the sake of balance while n3 is away"]);
+    expect(plan.remarks).toEqual(["nothing is moved for balance while n3 is away"]);
   });
 
   test("is replaced also if it was to get the second replica of a shard, and never got it", () => {
