@@ -9,20 +9,11 @@ export { MemberChanges, type MemberChangesOptions } from "./admin/member-changes
 export type { ClusterAnswer } from "./admin/answer.ts";
 export { withOrder } from "./admin/planning.ts";
 export { moveText, ShardMoves, type ShardMovesOptions } from "./admin/shard-moves.ts";
-export { requestSplit, untilSplit } from "./admin/split-shard.ts";
+export { requestSplit } from "./admin/split-shard.ts";
 export { keyTextOf } from "./admin/void-command.ts";
-export {
-  type AutoscaleLimits,
-  defaultAutoscaleSettings,
-  type NodeLoad,
-  usefulNodes,
-  type Recommendation,
-  recommend,
-} from "./autoscaler/autoscaler.ts";
-export { slotsPerDay } from "./autoscaler/day-shape.ts";
+export { type AutoscaleLimits, type NodeLoad, type Recommendation, recommend } from "./autoscaler/autoscaler.ts";
 export { type ClusterBootstrap, clusterMetadataDirectory, type ServiceOf } from "./backends/node-log.ts";
 export {
-  describeExternalLog,
   type ExternalLogBackend,
   type ExternalLogIdentity,
   loadExternalLog,
@@ -31,7 +22,7 @@ export {
 export type { ServiceBackendOptions } from "./backends/service-backend.ts";
 export { prepareAlone, type PrepareAloneOptions } from "./bootstrap/alone.ts";
 export { requireExternalLog } from "./bootstrap/directory.ts";
-export { joinCluster, type JoinClusterOptions, requireSameCluster } from "./bootstrap/join.ts";
+export { joinCluster, type JoinClusterOptions } from "./bootstrap/join.ts";
 export type { JoiningLink } from "./bootstrap/joining.ts";
 export { type KnownDirectory, readKnownDirectory } from "./bootstrap/known-directory.ts";
 export type { ClusterMembership } from "./bootstrap/membership.ts";
@@ -58,11 +49,9 @@ export {
   type JoinReply,
   type JoinRequest,
   type KnownNode,
-  joinReplyNodesMax,
   type Proposal,
   type BootstrapState,
 } from "./metadata/bootstrap-messages.ts";
-export { isClusterEngine } from "./metadata/group-numbers.ts";
 export { type ClusterIdentity, IdentityRegister, newGeneration, type RecoveredShards } from "./metadata/identity.ts";
 export type { KnownCluster } from "./metadata/known-cluster.ts";
 export { fromStoredMap, isStoredMap, type StoredMap, toStoredMap } from "./metadata/stored-map.ts";
@@ -76,7 +65,7 @@ export type {
   ServiceMember,
 } from "./node/cluster-node-options.ts";
 export { ClusterNode, type ClusterNodeStatus, type ClusterView } from "./node/cluster-node.ts";
-export { isMoving, place, type Placement, replicaNodes, replicasMax } from "./placement/placement.ts";
+export { isMoving, place, type Placement, replicaNodes } from "./placement/placement.ts";
 export { Placements } from "./placement/placements.ts";
 export { type PlannerInput, systemShard } from "./planner/planner-input.ts";
 export { defaultPlannerSettings } from "./planner/planner-settings.ts";

@@ -3,20 +3,11 @@ export { appendCommand, encodeCommand } from "./command.ts";
 export { splitInline } from "./inline-arguments.ts";
 export { prefixPattern } from "./prefix-pattern.ts";
 export { ReplyError, replyText, type ReplyValue } from "./reply-value.ts";
-export {
-  bigNumberDigitsMax,
-  lineBytesMax,
-  type ReplyLimits,
-  replyLimits,
-  type RequestLimits,
-  requestLimits,
-  unauthenticatedArgumentsMax,
-  unauthenticatedBulkBytesMax,
-} from "./resp-limits.ts";
+export { lineBytesMax, type ReplyLimits, replyLimits, type RequestLimits, requestLimits } from "./resp-limits.ts";
 export { type ReplyEvent, RespReplyParser } from "./resp-reply-parser.ts";
 export { type RequestEvent, RespRequestParser } from "./resp-request-parser.ts";
 export { type RespVersion, RespWriter } from "./resp-writer.ts";
-export { decodeUtf8, encodeUtf8, utf8Length, writeUtf8 } from "./utf8.ts";
+export { decodeUtf8, encodeUtf8, utf8Length } from "./utf8.ts";
 export { decodeEntry, encodeEntry } from "./peer/entry.ts";
 export {
   decodeGroupState,
@@ -28,7 +19,6 @@ export {
   type GroupState,
 } from "./peer/group-state.ts";
 export {
-  beatBytes,
   controlBytesMax,
   decodeControl,
   encodeControl,

@@ -20,7 +20,7 @@ export {
   type SessionCommand,
   type TransactionCommand,
 } from "./record/command.ts";
-export { compareDecimals, type Decimal, type DecimalFailure, formatDecimal, parseDecimal } from "./common/decimal.ts";
+export { type Decimal, type DecimalFailure } from "./common/decimal.ts";
 export { featureLevelMax, firstFeatureLevel } from "@quipu/tables/common/feature-level";
 export { globMatches } from "./common/glob.ts";
 export {
@@ -60,12 +60,11 @@ export {
   type Operation,
   operationCodec,
   type ReadOperation,
-  readOperation,
   type WriteOperation,
   writeOperation,
 } from "./operations/operations.ts";
 export type { ExpireConditions } from "./operations/keys.ts";
-export { isThrottleRate, type ThrottleRate } from "./operations/counters.ts";
+export { type ThrottleRate } from "./operations/counters.ts";
 export { type OutcomeValue, RunOutcome } from "@quipu/tables/common/outcome";
 export { commandOf, commandsOf, eachKeyIn, featureLevelOf, RecordBuilder } from "./record/record.ts";
 export {

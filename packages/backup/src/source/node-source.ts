@@ -211,7 +211,7 @@ const idleMs = 500;
  * Throttles a node's reading of its state for a backup. Each page blocks clients, so while they send commands, pages
  * are short and have pauses between them.
  *
- * Chooses the page length and the pauses for reading a state, from how busy the node is.
+ * Both depend on how busy the node is.
  */
 export class Pace {
   readonly #clock: Pick<Clock, "setTimer" | "monotonicMs">;

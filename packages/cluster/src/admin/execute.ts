@@ -36,8 +36,8 @@ const electionMsMax = 2_000;
 const lostLeadershipCodes: ReadonlySet<ErrorCode> = new Set(["OVERLOADED", "NOQUORUM"]);
 
 /**
- * Executes a request on this node. Rejects with OVERLOADED (definite) if it needs the leader and this node does not lead,
- * and with INVALID_ARGUMENT if it is not for this kind of node.
+ * Executes a request on this node. Rejects with OVERLOADED (definite) if it needs the leader and this node does not
+ * lead, and with INVALID_ARGUMENT if it is not for this kind of node.
  */
 export async function execute(request: LeaderRequest, admin: AdminContext): Promise<ClusterAnswer> {
   const operation = all.find(({ type }) => type === request.type);

@@ -25,7 +25,9 @@ const endpoint = z
 export interface SwitchRequest {
   readonly type: "switchEngine";
   readonly engine: EngineName;
-  /** The endpoints of the external service, chosen from those that the node was started with. If absent, all are used. */
+  /**
+   * The endpoints of the external service, chosen from those that the node was started with. If absent, all are used.
+   */
   readonly endpoints?: readonly string[] | undefined;
   readonly prefix?: string | undefined;
 }

@@ -305,7 +305,7 @@ const replicasEnough = 3;
  * Decides when a cluster stores snapshots in an external service: if the service stores the log and fewer than three
  * nodes have the state. Otherwise the nodes themselves have enough copies.
  *
- * Creates the {@link SnapshotPlaces} of a cluster node. Returns undefined if the node can use no external service.
+ * Returns undefined if the node can use no external service.
  */
 function snapshotPlaces(
   options: { readonly cluster: number; readonly serviceOf?: ServiceOf; readonly clock: Clock; readonly random: Random },

@@ -92,8 +92,8 @@ export class LeaderSpread {
   /** The last transfer of each shard whose leadership this node has given away. */
   readonly #transfers: Map<number, LastTransfer> = new Map();
   /**
-   * The members that lack a direct link to some other member in this pass. `#partitionedBefore` has those of the previous
-   * pass.
+   * The members that lack a direct link to some other member in this pass. `#partitionedBefore` has those of the
+   * previous pass.
    */
   #partitioned: ReadonlySet<MemberId> = new Set();
   #partitionedBefore: ReadonlySet<MemberId> = new Set();

@@ -1,6 +1,6 @@
 /**
- * The register in a node's metadata file with the history of starts on this disk, and the highest disk watermark that
- * each other member has reported.
+ * Disk watermarks, and the register in a node's metadata file with the history of starts on this disk, and the highest
+ * disk watermark that each other member has reported.
  */
 import type { MemberId } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";

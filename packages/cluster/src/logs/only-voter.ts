@@ -127,11 +127,9 @@ export function onlyVoterRolledBack(text: string): QuipuError {
 }
 
 /**
- * Checks whether a part of a log exists only on the disk of one node, according to the chains in this node's metadata
- * file.
- *
- * Resolves to true if a segment is stored only by `member`, which defaults to this node. Needs neither an open log nor
- * a quorum. Rejects with LOG_CORRUPT if the file does not decode.
+ * Resolves to true if a segment of a log is stored only by `member`, which defaults to this node, according to the
+ * chains in this node's metadata file. Needs neither an open log nor a quorum. Rejects with LOG_CORRUPT if the file
+ * does not decode.
  */
 export async function hasOnlyCopy(
   file: MetadataStore,

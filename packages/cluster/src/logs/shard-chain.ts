@@ -423,10 +423,8 @@ interface LeadsLogOptions {
 }
 
 /**
- * Chooses the replica that runs the maintenance tasks of a shard's log, such as moves and splits.
- *
- * True if this node runs the log's maintenance: it leads the log's group, or is the log's only member, or is the first
- * serving replica of a log in an external service.
+ * True if this node runs the maintenance tasks of a shard's log, such as moves and splits: it leads the log's group, or
+ * is the log's only member, or is the first serving replica of a log in an external service.
  */
 export function leadsLog({ member, members, view, chain, nodes }: LeadsLogOptions): boolean {
   const { segment, group, segmentMembers } = view;

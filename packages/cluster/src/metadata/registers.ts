@@ -4,8 +4,8 @@
  *
  * - Command: u8 format, f64 id (random), key, varint expected version, value, and optionally the key and varint version
  *   of a guard register.
- * - State: u8 format, f64 position, encoded log start (`logStart`), count, and for each register its key, varint version
- *   and value.
+ * - State: u8 format, f64 position, encoded log start (`logStart`), count, and for each register its key, varint
+ *   version and value.
  */
 import { ByteReader, ByteWriter, DecodeError, QuipuError } from "@quipu/core";
 import type { Register } from "@quipu/log";

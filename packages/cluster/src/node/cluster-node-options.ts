@@ -1,4 +1,7 @@
-/** The options of a node: its log backend, ports, settings and callbacks. */
+/**
+ * The options of a node (its log backend, ports, settings and callbacks), and those of its shards that follow from
+ * them.
+ */
 import type { MultiPaxosFailpoint, RaftFailpoint } from "@quipu/consensus";
 import type { Clock, Disk, KeyValueStore, Network, QuipuError, Random } from "@quipu/core";
 import type {

@@ -197,10 +197,8 @@ interface DrainRequest {
 }
 
 /**
- * Chooses new nodes for the replicas of a node that is being drained. Pure.
- *
- * Returns the new nodes of each shard that has a replica on the drained node. Each replica goes to the node with the
- * fewest; a surplus replica is dropped. Throws INVALID_ARGUMENT if there are too few nodes.
+ * Returns the new nodes of each shard that has a replica on a node that is being drained. Each replica goes to the node
+ * with the fewest; a surplus replica is dropped. Throws INVALID_ARGUMENT if there are too few nodes.
  */
 export function drainPlan(request: DrainRequest): ReadonlyMap<number, readonly number[]> {
   const { node, placements, targets, nameOf } = request;

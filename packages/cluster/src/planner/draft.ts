@@ -33,8 +33,8 @@ export interface Plan {
 }
 
 /**
- * A node's availability for planning. `healthy`: may be given work. `new`: alive, but not long enough to be given work. `away`:
- * down, but expected back. `lost`: not expected back.
+ * A node's availability for planning. `healthy`: may be given work. `new`: alive, but not long enough to be given work.
+ * `away`: down, but expected back. `lost`: not expected back.
  */
 export type Availability = "healthy" | "new" | "draining" | "away" | "lost";
 

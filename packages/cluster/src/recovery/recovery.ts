@@ -118,8 +118,8 @@ async function finish(
   const { present } = identity;
   const initialMember = memberOf(present.node, generation);
   const storeOf = storesOf(options.store, map);
-  // Store split children first. A child may exist only in the replay of its parent's log, and once the parent is stored,
-  // a recovery that is repeated after a crash no longer replays the split.
+  // Store split children first. A child may exist only in the replay of its parent's log, and once the parent is
+  // stored, a recovery that is repeated after a crash no longer replays the split.
   for (const { shard, machine, storedPosition: storedUpTo, store: from, isOwn } of shards.toReversed()) {
     const store = storeOf(shard);
     if (!isOwn) await copyState(from, store);

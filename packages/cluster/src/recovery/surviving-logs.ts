@@ -134,7 +134,8 @@ export async function replaySurvivingLogs(
       ) {
         map = map.divide(next.child);
       }
-      // The state and the map reach a node separately. If only one has a split, the keys of the new shard would be lost.
+      // The state and the map reach a node separately. If only one has a split, the keys of the new shard would be
+      // lost.
       if (machine.epoch !== map.epochOf(shard)) throw damaged(`this node has only a part of a split of shard ${shard}`);
       shards.push({ shard, storedPosition, ...replayed, position: machine.appliedLsn, machine, store, isOwn: true });
     }

@@ -20,7 +20,7 @@ export interface AutoscalePolicy {
 
 export interface Planning {
   readonly isPaused: boolean;
-  /** The limits and the state of the autoscaler, or null if autoscaling is off. */
+  /** The limits of the autoscaler and its last recommendation (`wish`), or null if autoscaling is off. */
   readonly autoscale: (AutoscalePolicy & { readonly wish: Recommendation | null }) | null;
   /** The machines that a provider still has to take back. Absent if there are none. */
   readonly machines?: readonly LeftMachine[] | undefined;

@@ -463,9 +463,7 @@ interface KeptLog {
 const absenceMsMax = 30_000;
 
 /**
- * Tracks the part of each log that a backup or the archive still has to read.
- *
- * Limits the trimming of logs for backups, the archive and standby clusters.
+ * Limits the trimming of each log to what backups, the archive and standby clusters have read.
  */
 class KeptLogs {
   /**

@@ -164,7 +164,7 @@ interface Stretch {
 /**
  * Selects the live records of groups from frames that are scanned in order, and skips overwritten ones.
  *
- * Collects records of the given groups, each from a given index on.
+ * Each group has an index from which its records are collected.
  */
 class RecordCollector {
   /** The next index of each group. */

@@ -518,9 +518,8 @@ function addGroups(head: FrameBuilder, groups: ReadonlyMap<number, GroupState>):
 }
 
 /**
- * Removes the oldest segments once no group needs anything in them.
- *
- * Removes unneeded segments, oldest first. Never removes the last one, which is being written.
+ * Removes the segments in which no group needs anything, oldest first. Never removes the last one, which is being
+ * written.
  */
 async function removeUnneeded(disk: Disk, directory: string, tables: LogTables, onRemoved: () => void): Promise<void> {
   for (;;) {
@@ -538,7 +537,7 @@ async function removeUnneeded(disk: Disk, directory: string, tables: LogTables, 
 }
 
 /**
- * Makes the end of the log, as found at start, durable before anything relies on it.
+ * Opens the segment that new frames are appended to, and makes its whole content durable before anything relies on it.
  *
  * A start reads through the page cache, which may return bytes that are not on the disk: those of a process that was
  * killed before its sync returned, and those whose sync failed. After a failed sync the kernel marks the pages as clean
@@ -548,8 +547,6 @@ async function removeUnneeded(disk: Disk, directory: string, tables: LogTables, 
  * This concerns every byte written since the last successful sync. At most one frame is unsynced at any time, so these
  * are the last frame, or the sectors of a torn frame that an earlier start wiped. Nothing before the last frame needs
  * to be written again.
- *
- * Opens the segment that new frames are appended to. Its whole content is on disk when this resolves.
  */
 async function openActive(
   disk: Disk,
@@ -602,9 +599,7 @@ async function wipeTorn(file: DiskFile, segment: Segment, recovered: Recovered):
 }
 
 /**
- * Tests only: faulty writes for failpoints that break the rules of a commit.
- *
- * Like `writeAllAndSync`, but with the failpoint's bug.
+ * Tests only: like `writeAllAndSync`, but with the bug of a failpoint that breaks the rules of a commit.
  */
 async function writeWithFailpoint(
   failpoint: LogFailpoint,

@@ -242,10 +242,10 @@ const seldomPositions = 32_768;
  * The log contains log time. The record that moves log time into a new second is such a position: one per second under
  * load, and every record of a nearly idle log. In addition, the state is hashed at fixed intervals of LSNs: a replica
  * with a wrong log time would otherwise never hash where the others do. If a log becomes idle, the idle rule covers the
- * records after the last such position (comparison.ts): all replicas that have applied everything hash at the end of
+ * records after the last such position : all replicas that have applied everything hash at the end of
  * the log.
  *
- * Decides whether to hash the state at `after`. `before` is the state before the last record.
+ * `before` is the state before the last record, and `after` the one that may be hashed.
  */
 function occasionOf(before: Moment, after: Moment): Occasion {
   const crosses = (ms: number, positions: number): boolean =>

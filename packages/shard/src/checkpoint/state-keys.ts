@@ -1,4 +1,6 @@
-/** The key layout of a state store: the range of the state, and the metadata keys beside it. */
+/**
+ * The key layout of a state store: the range of the state, the metadata keys beside it, and the chunks of a snapshot.
+ */
 import { type KeyValueStore, type Lsn, QuipuError } from "@quipu/core";
 import type { ChangeSink } from "@quipu/state";
 

@@ -465,7 +465,7 @@ const tailRetryMs = 100;
 /**
  * Finds the tail of the log when a replica starts. All records below it are replayed before any client is served.
  *
- * Returns the tail, and retries while the log has no quorum. Once the replica is stopped, rejects with the error of
+ * Retries while the log has no quorum. Once the replica is stopped, rejects with the error of
  * `throwIfStopped`.
  */
 async function firstTail(

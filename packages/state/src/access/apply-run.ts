@@ -172,10 +172,8 @@ function refuse(run: RunOutcome, code: ErrorCode): void {
 }
 
 /**
- * Checks that a field can be created: its hash must exist, or be possible to create.
- *
- * False if the key of the hash is a counter or a string, or if a hold has reserved that name for a counter.
- * `bytes[start, end)` is the key of the field.
+ * Checks that a field can be created: its hash must exist, or be possible to create. False if the key of the hash is a
+ * counter or a string, or if a hold has reserved that name for a counter. `bytes[start, end)` is the key of the field.
  */
 export function mayHaveField(
   { counters }: State,

@@ -1,6 +1,6 @@
 /**
- * The table of all operations, and what follows from it. Each file of this folder has the operations of one subject, and
- * lists them at its end.
+ * The table of all operations, and what follows from it. Each file of this folder has the operations of one subject,
+ * and lists them at its end.
  *
  * Times are log time in milliseconds since the Unix epoch. A relative time is resolved when the record is applied, so a
  * retry has the same bytes.

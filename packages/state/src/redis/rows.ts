@@ -137,7 +137,9 @@ export interface OperationRow
   readonly plan: (args: CommandArguments, context: PlanContext) => Plan;
 }
 
-/** Completes the rows: arity and key positions follow from the syntax. `group` is the default for rows that name none. */
+/**
+ * Completes the rows: arity and key positions follow from the syntax. `group` is the default for rows that name none.
+ */
 export function operationRows(group: CommandGroup, rows: readonly OperationRow[]): readonly OperationCommand[] {
   return rows.map(({ plan, ...row }) => {
     const all = readSyntax(row.syntax ?? "");

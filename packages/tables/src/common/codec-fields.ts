@@ -1,4 +1,6 @@
-/** The codecs of fields that many operations and entries have: databases, keys, expiry changes, positions and others. */
+/**
+ * The codecs of fields that many operations and entries have: databases, keys, expiry changes, positions and others.
+ */
 import {
   type ByteReader,
   type Codec,

@@ -608,9 +608,7 @@ function endCounter(counters: CounterStore, id: number, context: EndContext): vo
 }
 
 /**
- * Adds a counter, or a hash, of a snapshot or checkpoint to the store.
- *
- * Throws DecodeError.
+ * Adds a counter, or a hash, of a snapshot or checkpoint to the store. Throws DecodeError.
  */
 function loadCounter(store: CounterStore, slot: number, storeKey: Uint8Array, reader: ByteReader): void {
   const database = storeKey[3] as number;

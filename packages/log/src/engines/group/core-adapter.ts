@@ -1,6 +1,6 @@
 /**
- * The interface that hides the differences between the consensus cores from a group, including features that only one
- * core has.
+ * The adapters of Raft and Multi-Paxos. They hide the differences between the consensus cores from a group, including
+ * features that only one core has.
  */
 import {
   type ConsensusCore,
@@ -68,6 +68,7 @@ export interface CoreAdapter<Message extends CoreMessage> {
   repeats(later: Message, earlier: Message): boolean;
 }
 
+/** The adapter of the Raft core: a log without gaps, and members that can change. */
 export const raftAdapter: CoreAdapter<RaftMessage> = {
   engine: "raft",
   membersChange: true,
@@ -96,7 +97,6 @@ export const raftAdapter: CoreAdapter<RaftMessage> = {
     later.match <= earlier.match,
 };
 
-/** The adapter of the Raft core: a log without gaps, and members that can change. */
 function recordBytes(entries: readonly Entry[]): number {
   let bytes = 0;
   for (const entry of entries) if (entry.kind === "record") bytes += entry.data.length;
