@@ -1,6 +1,6 @@
 /** Serves backups from a node: the state of a replica as its store has it, and the log above it. */
 import { type NodeShards, toStoredMap } from "@quipu/cluster";
-import { type Clock, lsn, type Lsn, QuipuError } from "@quipu/core";
+import { type Clock, lsn, type Lsn, QuipuError, sleep } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { notYet, type Replica, replicaStopped } from "@quipu/shard";
 import { LogArchiver, type LogArchiverOptions } from "../archive/archiver.ts";
@@ -150,7 +150,7 @@ export class NodeBackupSource implements FollowedCluster {
     for (let replica = this.#replica(shard); !holds(replica); replica = this.#replica(shard)) {
       if (clock.monotonicMs() - sinceMs > timeoutMs) throw stalled(shard);
       push?.(replica);
-      await new Promise<void>((resolve) => void clock.setTimer(checkIntervalMs, resolve));
+      await sleep(clock, checkIntervalMs);
     }
   }
 }
@@ -242,6 +242,6 @@ export class Pace {
       this.#answered = answered;
       this.#sinceMs = nowMs;
     }
-    if (this.#isBusy) await new Promise<void>((resolve) => void this.#clock.setTimer(pauseMs, resolve));
+    if (this.#isBusy) await sleep(this.#clock, pauseMs);
   }
 }

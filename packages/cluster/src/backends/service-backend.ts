@@ -7,7 +7,7 @@
  *            └→ blobs: snapshots ↔ publisher, fetcher
  */
 import { emptyConfiguration, memberId } from "@quipu/consensus";
-import { type Clock, QuipuError, type Random } from "@quipu/core";
+import { type Clock, QuipuError, type Random, sleep } from "@quipu/core";
 import {
   type ExternalService,
   type LogletEngine,
@@ -174,6 +174,6 @@ async function untilAnswered<Result>(
       if (!isFull && !isTemporary(error)) throw error;
       onWaiting?.(error as QuipuError);
     }
-    await new Promise<void>((resolve) => void clock.setTimer(retryMs, resolve));
+    await sleep(clock, retryMs);
   }
 }

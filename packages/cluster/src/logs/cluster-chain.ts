@@ -18,7 +18,7 @@ import {
   nodeOf,
   type RaftFailpoint,
 } from "@quipu/consensus";
-import { type Clock, invariant, lsn, QuipuError, type Random } from "@quipu/core";
+import { type Clock, invariant, lsn, QuipuError, type Random, sleep } from "@quipu/core";
 import {
   bootstrappedChain,
   type Chain,
@@ -441,7 +441,7 @@ class ClusterChain {
         if (!isTemporary(error)) throw error;
         if (this.isServiceError(error)) this.#options.onWaiting?.(error as QuipuError);
       }
-      await new Promise<void>((resolve) => void this.#options.clock.setTimer(retryMs, resolve));
+      await sleep(this.#options.clock, retryMs);
     }
   }
 

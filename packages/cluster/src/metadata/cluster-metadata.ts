@@ -8,7 +8,7 @@
  */
 import { crc32 } from "node:zlib";
 import type { MemberId } from "@quipu/consensus";
-import { type Clock, lsn, QuipuError, type Random } from "@quipu/core";
+import { type Clock, lsn, QuipuError, type Random, sleep } from "@quipu/core";
 import type { LogDelivery, Loglet, MetadataStore, Register, Subscription } from "@quipu/log";
 import type { SnapshotChunk, SnapshotRequest } from "@quipu/protocol";
 import type { SnapshotLink } from "@quipu/shard";
@@ -230,7 +230,7 @@ export class ClusterMetadata implements MetadataStore {
           onFatal(error);
           return false;
         }
-        await new Promise<void>((resolve) => void this.#options.clock.setTimer(retryMs, resolve));
+        await sleep(this.#options.clock, retryMs);
       }
     }
     this.#fileVersion += 1;

@@ -6,6 +6,7 @@ import { invariant, lsn, type Lsn, QuipuError } from "@quipu/core";
 import type { Appended, LogDelivery, Loglet, LogletEngine, Subscription, Tail } from "../loglet.ts";
 import { RecordWindow } from "../record-window.ts";
 import type { WriteAheadLog } from "../write-ahead-log/write-ahead-log.ts";
+import { durably } from "../write-ahead-log/write-queue.ts";
 import { Readers, type ReaderSource } from "./reader.ts";
 
 /**
@@ -112,12 +113,6 @@ class LocalLoglet implements Loglet, ReaderSource {
   fail(error: unknown): void {
     this.#wal.fail(error);
   }
-}
-
-function durably(start: (done: (error: QuipuError | undefined) => void) => void): Promise<void> {
-  return new Promise((resolve, reject) => {
-    start((error) => (error === undefined ? resolve() : reject(error)));
-  });
 }
 
 export interface LocalEngine extends LogletEngine<Loglet> {

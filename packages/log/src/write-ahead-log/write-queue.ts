@@ -284,3 +284,10 @@ function replaces(write: QueuedWrite): boolean {
 export function mayFree(write: QueuedWrite): boolean {
   return write.removes || (write.firstNeeded ?? write.restartAt ?? write.truncateFrom) !== undefined;
 }
+
+/** Turns the callback of a write into a promise, which resolves when the write is durable. */
+export function durably(start: (done: Completion) => void): Promise<void> {
+  return new Promise((resolve, reject) => {
+    start((error) => (error === undefined ? resolve() : reject(error)));
+  });
+}

@@ -16,11 +16,12 @@ import {
   lsn,
   type Lsn,
   QuipuError,
+  sleep,
 } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { CounterMachine, FrozenChanges } from "@quipu/state";
-import { isForOperator, isTemporary } from "../common/log-errors.ts";
 import type { CheckpointerFailpoint } from "../common/failpoint.ts";
+import { isForOperator, isTemporary } from "../common/log-errors.ts";
 import { putLogStart } from "./log-start.ts";
 import { putStateHash, stateRange } from "./state-keys.ts";
 
@@ -348,7 +349,7 @@ export class Checkpointer {
     await this.#hashChanges();
     while (this.#isHeld()) {
       if (this.#isRetired) throw retired();
-      await new Promise<void>((resolve) => void this.#clock.setTimer(heldPauseMs, resolve));
+      await sleep(this.#clock, heldPauseMs);
       // A split leaves entries to sweep.
       if (!this.#machine.isSplitting) await this.#hashChanges();
     }

@@ -1,5 +1,5 @@
 /** Retries work that fails with DISK_FULL until there is space. */
-import { type Clock, type KeyValueStore, QuipuError } from "@quipu/core";
+import { type Clock, type KeyValueStore, QuipuError, sleep } from "@quipu/core";
 
 export interface RoomOptions {
   readonly clock: Pick<Clock, "setTimer">;
@@ -36,6 +36,6 @@ export class Room {
   }
 
   pause(): Promise<void> {
-    return new Promise((resolve) => void this.#options.clock.setTimer(retryMs, resolve));
+    return sleep(this.#options.clock, retryMs);
   }
 }

@@ -9,10 +9,10 @@ import type { MemberId } from "@quipu/consensus";
 import { ByteReader, type Clock, DecodeError, type Int64, type Lsn, QuipuError, type Random } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { forwardedBytesMax, randomIdEnd, type ShardRequest } from "@quipu/protocol";
-import { type Operation, type OutcomeValue, readRecordId, type RecordId } from "@quipu/state";
+import { commandPlaceText, type Operation, type OutcomeValue, readRecordId, type RecordId } from "@quipu/state";
 import type { ForwardingFailpoint } from "../common/failpoint.ts";
 import { defaultForwardingLimits, type ForwardingLimits } from "../replica/forwarding-limits.ts";
-import { placeText, type RememberedListener, type RememberedRecords } from "../replica/remembered-records.ts";
+import type { RememberedListener, RememberedRecords } from "../replica/remembered-records.ts";
 import type { Caller, HandlerRequest, ReplicaHandler } from "../requests/caller.ts";
 import { searchShard, type ShardSearch } from "../requests/shard-search.ts";
 import type { SnapshotLink } from "../snapshot/settings.ts";
@@ -116,7 +116,7 @@ export class ForwardingService implements RememberedListener {
         if (asked.epoch < this.#handler.machine.epoch) return this.#answer(asker, { type: "split", lastNumber: 0 });
         return this.#read(asker, asked);
       case "waiting":
-        return this.#await(asker, asked.places.map(placeText), remembered);
+        return this.#await(asker, asked.places.map(commandPlaceText), remembered);
       case "search":
         return void this.#search(asker, asked.search);
       case "figures": {

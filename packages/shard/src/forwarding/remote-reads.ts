@@ -6,7 +6,7 @@
  * A read that has to wait for a prepared transaction would delay its whole group. So the service refuses it, and it is
  * sent again with only the later reads of its own caller.
  */
-import { ByteReader, ByteWriter, type Clock, type Lsn, lsn, QuipuError } from "@quipu/core";
+import { ByteReader, ByteWriter, type Clock, type Lsn, lsn, QuipuError, sleep } from "@quipu/core";
 import { type OutcomeValue, readCommand, type ReadOperation, writeOperation } from "@quipu/state";
 import type { RemoteShardLimits } from "../replica/forwarding-limits.ts";
 import type { TakenBack } from "../replica/taken-back.ts";
@@ -153,7 +153,7 @@ export class RemoteReads {
         const definite = error instanceof QuipuError && error.outcome === "definite" ? error : undefined;
         const why = this.#closedBecause ?? definite ?? late("no node with a replica has answered the read");
         if (isOver || definite !== undefined) group.outcomes = operations.map(() => why);
-        else await new Promise<void>((resolve) => void clock.setTimer(repeatMs, resolve));
+        else await sleep(clock, repeatMs);
       }
     }
     return group;

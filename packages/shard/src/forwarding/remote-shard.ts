@@ -20,6 +20,7 @@ import {
   lsn,
   QuipuError,
   type Random,
+  sleep,
 } from "@quipu/core";
 import type { Appended } from "@quipu/log";
 import {
@@ -214,7 +215,7 @@ export class RemoteShard implements ShardHandler {
     this.#hasAskedIdentity = true;
     void this.#batcher.hold();
     const { identity, clock } = this.#options;
-    const pause = (): Promise<void> => new Promise((resolve) => void clock.setTimer(beginRetryMs, resolve));
+    const pause = (): Promise<void> => sleep(clock, beginRetryMs);
     while (!this.#isStopped) {
       try {
         // Wait for a clock. Otherwise the first record of a log would start log time in the past.
@@ -607,7 +608,7 @@ class WaitingCommands {
         if (answer.type === "waited") left = this.#end(left, answer.ended, service);
       } catch {
         // No command has ended within the timeout of the request, or the service has failed.
-        await new Promise<void>((resolve) => void clock.setTimer(repeatMs, resolve));
+        await sleep(clock, repeatMs);
       }
       const nowMs = clock.monotonicMs();
       if (this.#isClosed) return;

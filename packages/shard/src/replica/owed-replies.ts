@@ -8,7 +8,14 @@
  * may also wait for prepared transactions (`held-reads.ts`).
  */
 import { type Int64, InternalError, invariant, type QuipuError } from "@quipu/core";
-import { commandOf, type CommandPlace, type OutcomeValue, type ReadOperation, type Resumed } from "@quipu/state";
+import {
+  commandOf,
+  type CommandPlace,
+  commandPlaceText,
+  type OutcomeValue,
+  type ReadOperation,
+  type Resumed,
+} from "@quipu/state";
 import { type Caller, type ReadRequest, type RunResult, runResult, valueAt } from "../requests/caller.ts";
 import type { AppliedCommands } from "./forwarded-results.ts";
 import { type HeldReads, reservedError } from "./held-reads.ts";
@@ -78,7 +85,7 @@ export class OwedReplies {
   /** Records that a caller waits for the command at `place`. */
   wait(place: CommandPlace, caller: Caller, tag: number, isInOrder: boolean): void {
     const owed = this.#owe(caller, tag, { isWrite: true, isInOrder });
-    append(this.#commands, placeText(place), owed);
+    append(this.#commands, commandPlaceText(place), owed);
   }
 
   /** Queues a known reply behind the replies that the caller waits for. */
@@ -98,7 +105,7 @@ export class OwedReplies {
     const owed = this.#owe(caller, tag, { isWrite: false, isInOrder: true });
     const places = isBehind && type === "readInOrder" ? this.#machine.waitingBefore(operation) : [];
     const read = { owed, request, ahead: places.length + 1 };
-    for (const place of places) append(this.#reads, placeText(place), read);
+    for (const place of places) append(this.#reads, commandPlaceText(place), read);
     const end = (error?: QuipuError): void => {
       this.#held.delete(read);
       if (error !== undefined) owed.reply ??= { type: "failure", error };
@@ -167,7 +174,7 @@ export class OwedReplies {
 
   /** Called right after a waiting command was executed, and before any command behind it. */
   resumed(resumed: Resumed): void {
-    const text = placeText(resumed);
+    const text = commandPlaceText(resumed);
     if (resumed.type === "returned") return this.#returned(text, resumed.bytes);
     const callers = this.#commands.get(text) ?? [];
     this.#commands.delete(text);
@@ -241,10 +248,6 @@ export function replyOfRead(machine: Pick<AppliedCommands, "read">, operation: R
 export function replyOfRun({ first, delta, admitted, rejection }: RunResult, ordinal: number): Reply {
   if (ordinal >= admitted) return { type: "outcome", outcome: rejection };
   return { type: "integer", value: valueAt(first, delta, ordinal) };
-}
-
-function placeText({ lsn, command }: CommandPlace): string {
-  return `${lsn}/${command}`;
 }
 
 function append<Key, Item>(lists: Map<Key, Item[]>, key: Key, item: Item): void {

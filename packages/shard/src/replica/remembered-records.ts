@@ -6,9 +6,9 @@
 import { ByteWriter, type Lsn } from "@quipu/core";
 import {
   commandHasOutcome,
+  commandPlaceText,
   commandWasRun,
   type CounterMachine,
-  type CommandPlace,
   type RecordId,
   type Resumed,
 } from "@quipu/state";
@@ -68,7 +68,7 @@ export class RememberedRecords {
       else if (result === commandHasOutcome) writeResult(writer, machine.outcome);
       else {
         writeWaits(writer);
-        this.#waiting.add(placeText({ lsn: position, command }));
+        this.#waiting.add(commandPlaceText({ lsn: position, command }));
       }
     }
     const results = writer.copy();
@@ -108,7 +108,7 @@ export class RememberedRecords {
 
   /** Called when a waiting command of any writer has its outcome. */
   resumed(resumed: Resumed): void {
-    const place = placeText(resumed);
+    const place = commandPlaceText(resumed);
     if (!this.#waiting.delete(place)) return;
     const writer = this.#writer;
     writer.reset();
@@ -127,8 +127,4 @@ export class RememberedRecords {
   ofWaiting(place: string): Uint8Array | "waits" | undefined {
     return this.#waiting.has(place) ? "waits" : this.#remembered.get(place)?.results;
   }
-}
-
-export function placeText({ lsn, command }: CommandPlace): string {
-  return `${lsn}/${command}`;
 }

@@ -5,7 +5,7 @@
  * The code is synchronous between two callbacks: a call adds to the open batch; the end of the turn, or a finished
  * record, closes it; a delivery applies and answers. There is no await between a check and its use.
  */
-import { type Clock, invariant, type Lsn, lsn, QuipuError } from "@quipu/core";
+import { type Clock, invariant, type Lsn, lsn, QuipuError, sleep } from "@quipu/core";
 import type { LogDelivery, Subscription, VirtualLog } from "@quipu/log";
 import type { ShardSplit } from "@quipu/routing";
 import { ApplyFailure, type CounterMachine, readRecordId } from "@quipu/state";
@@ -482,7 +482,7 @@ async function firstTail(
       throwIfStopped();
       if (!isTemporary(error)) throw error;
     }
-    await new Promise<void>((resolve) => void clock.setTimer(tailRetryMs, resolve));
+    await sleep(clock, tailRetryMs);
     throwIfStopped();
   }
 }

@@ -3,7 +3,7 @@
  * (docs/design/security.md#user-isolation). The search runs on a node with a replica, in slices, outside the log. Other
  * nodes ask such a node to run it.
  */
-import type { Clock } from "@quipu/core";
+import { type Clock, sleep } from "@quipu/core";
 import {
   type Breach,
   BreachSearch,
@@ -48,7 +48,7 @@ export interface SearchPort {
 
 /** Runs a search on the local machine, which must be up to date. */
 export async function searchShard({ machine, clock, run }: SearchPort, search: ShardSearch): Promise<SearchResult> {
-  const pause = (): Promise<void> => new Promise((resolve) => void clock.setTimer(0, resolve));
+  const pause = (): Promise<void> => sleep(clock, 0);
   if (search.type === "breaches") {
     const breaches = new BreachSearch(search.database, search.present, search.next);
     while (machine.search(breaches)) await pause();

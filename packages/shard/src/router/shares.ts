@@ -6,8 +6,9 @@
  * - MGET, EXISTS, TOUCH and Q.AVAILABLE in the read modes `session` and `stale`, which do not promise one moment for
  *   all keys.
  */
-import { eachKey, type Operation, type OutcomeValue, type ReadOperation, type SessionCommand } from "@quipu/state";
 import { keySlot, type ShardMap } from "@quipu/routing";
+import { eachKey, type Operation, type OutcomeValue, type ReadOperation, type SessionCommand } from "@quipu/state";
+import { itemsOf } from "../transactions/outcome-parts.ts";
 import { isOnOneKey, shardOfKey } from "./reach.ts";
 
 export interface Share<Request> {
@@ -103,8 +104,4 @@ export function joinReads(shares: readonly Share<ManyKeys>[], outcomes: readonly
     for (const [at, item] of itemsOf(outcome).entries()) items[places[at] as number] = item;
   }
   return shares[0]?.request.type === "exists" ? { type: "integer", value: count } : { type: "array", items };
-}
-
-function itemsOf(outcome: OutcomeValue | undefined): readonly OutcomeValue[] {
-  return outcome?.type === "array" ? outcome.items : [];
 }

@@ -2,6 +2,7 @@
  * Commands on whole databases: DBSIZE, KEYS, SCAN, RANDOMKEY, Q.HOLDS, Q.LOCKS, FLUSHDB, FLUSHALL. They go to every
  * shard, and the answers are combined to what one machine would reply. They are not atomic.
  */
+import { keySlot, type ShardMap, slotCount, type SlotRange } from "@quipu/routing";
 import {
   type DatabaseOperation,
   defaultLimits,
@@ -10,7 +11,7 @@ import {
   scanCursor,
   slotOfCursor,
 } from "@quipu/state";
-import { keySlot, type ShardMap, slotCount, type SlotRange } from "@quipu/routing";
+import { itemsOf, numberOf } from "../transactions/outcome-parts.ts";
 
 export interface Spread<Request = Operation> {
   readonly requests: readonly { readonly shard: number; readonly request: Request }[];
@@ -204,12 +205,4 @@ function nearest(outcomes: readonly OutcomeValue[], chosenSlot: number): Outcome
 
 function slotOf(key: OutcomeValue): number {
   return key.type === "bytes" ? keySlot(key.value) : 0;
-}
-
-function numberOf(outcome: OutcomeValue | undefined): number {
-  return outcome?.type === "integer" ? Number(outcome.value) : 0;
-}
-
-function itemsOf(outcome: OutcomeValue | undefined): readonly OutcomeValue[] {
-  return outcome?.type === "array" ? outcome.items : [];
 }

@@ -7,7 +7,7 @@
  *
  * A snapshot without a manifest is still being written by a node, or was left incomplete.
  */
-import { type Clock, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
+import { type Clock, lsn, type Lsn, QuipuError, type Random, sleep } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import type { SnapshotIdentity } from "../checkpoint/snapshot-format.ts";
 import { decodeManifest, encodeManifest, type Manifest } from "./manifest.ts";
@@ -187,7 +187,7 @@ export class SnapshotRepository {
     const startMs = clock.monotonicMs();
     await blobs.put(name, bytes);
     const tookMs = clock.monotonicMs() - startMs;
-    if (tookMs >= 1) await new Promise<void>((resolve) => void clock.setTimer(tookMs, resolve));
+    if (tookMs >= 1) await sleep(clock, tookMs);
   }
 
   /**

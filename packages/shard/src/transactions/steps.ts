@@ -1,5 +1,5 @@
 /** Sends the steps of transactions to their shards, and returns the answers. */
-import { type Clock, type Int64, InternalError, type QuipuError } from "@quipu/core";
+import { type Clock, type Int64, InternalError, type QuipuError, sleep } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import {
   decodeStepAnswer,
@@ -227,7 +227,7 @@ export class Steps {
   }
 
   pause(ms: number): Promise<void> {
-    return new Promise((resolve) => void this.#clock.setTimer(ms, resolve));
+    return sleep(this.#clock, ms);
   }
 
   /**

@@ -6,6 +6,7 @@ import { type Configuration, isVoter, type LogStart, type MemberId, membersOf } 
 import { type Clock, invariant, QuipuError, SeededRandom } from "@quipu/core";
 import type { GroupEngine } from "@quipu/protocol";
 import type { PeerHub } from "../../peer/peer-hub.ts";
+import { durably } from "../../write-ahead-log/write-queue.ts";
 import { type CoreAdapter, type CoreMessage, multiPaxosAdapter, raftAdapter } from "./core-adapter.ts";
 import { type AnyGroup, DrivenGroup } from "./group.ts";
 import type { GroupHost } from "./group-host.ts";
@@ -148,7 +149,7 @@ export class NodeGroups {
       const { wal, beforeForgotten } = this.#options;
       if (wal.hardState(group) === undefined) return;
       await beforeForgotten?.(group);
-      await written((done) => wal.removeGroup(group, done));
+      await durably((done) => wal.removeGroup(group, done));
     });
   }
 
@@ -175,12 +176,12 @@ export class NodeGroups {
     const { group, members, learners } = parameters;
     this.#requireOpen(group);
     // Wait for the writes of the group from before it was closed.
-    if (this.#groups.has(group)) await written((done) => wal.write(group, {}, done));
+    if (this.#groups.has(group)) await durably((done) => wal.write(group, {}, done));
     if (wal.hardState(group) === undefined) {
       const isInitialMember = members.includes(hub.member) || learners?.includes(hub.member) === true;
       if (!isInitialMember && !mayJoin) return undefined;
       const start: LogStart = isInitialMember ? bootstrapStart(parameters) : joiningStart;
-      await written((done) => wal.write(group, initialWrite(engine, start), done));
+      await durably((done) => wal.write(group, initialWrite(engine, start), done));
     }
     const restored = await restoreGroup(wal, group);
     if (restored.engine !== engine) throw corrupt(group, `it is of engine ${restored.engine}, not ${engine}`);
@@ -239,12 +240,6 @@ export class NodeGroups {
     turn.then(ended, ended);
     return turn;
   }
-}
-
-function written(start: (done: (error: QuipuError | undefined) => void) => void): Promise<void> {
-  return new Promise((resolve, reject) => {
-    start((error) => (error === undefined ? resolve() : reject(error)));
-  });
 }
 
 /** More ticks than any core waits before it stands for election. */
