@@ -123,7 +123,7 @@ test("a node that keeps the log, and had left the cluster when the shard was pla
   expect(placement.leaving).toEqual([3]);
   const members = [1, 2, 4] as MemberId[];
   const log = {
-    ...{ cluster: [1, 2, 3] as MemberId[], at: { group: 9, index: 5 }, isWhole: true },
+    ...{ cluster: [1, 2, 3] as MemberId[], at: { group: 9, index: 5 }, hasOneSegment: true },
     ...{ serves: () => true, isGone: () => false },
   };
   const copied = nextPlacement(placement, { ...log, segmentMembers: { voters: members, members, isSettled: true } });

@@ -150,7 +150,7 @@ export class EtcdLog implements ExternalLog {
       sealed: of("s") !== undefined,
       token: stored?.mod_revision ?? "0",
       // Revisions are int64, so they do not run out.
-      wearsOut: false,
+      needsRollover: false,
     };
   }
 

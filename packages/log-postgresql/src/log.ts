@@ -168,7 +168,7 @@ export class PostgresqlLog implements ExternalLog {
       sealed: row.sealed,
       token: chain,
       // Numbers are int8, and a row is never changed, so nothing runs out.
-      wearsOut: false,
+      needsRollover: false,
     };
   }
 

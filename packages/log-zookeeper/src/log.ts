@@ -24,7 +24,7 @@ import { anyVersion, code, type Node, type Operation } from "./wire/protocol.ts"
 export interface LogLimits {
   /** Maximum size of a batch. */
   readonly valueBytesMax: number;
-  /** Maximum number of appends in the lifetime of a log; at half of it the log reports `wearsOut`. */
+  /** Maximum number of appends in the lifetime of a log; at half of it the log reports `needsRollover`. */
   readonly appendsMax: number;
 }
 
@@ -223,10 +223,10 @@ export class ZooKeeperLog implements ExternalLog {
     return this.#shown({ ...decoded, firstBatch, trimmedUpTo, sealed }, version);
   }
 
-  #shown(head: Omit<LogHead, "token" | "wearsOut">, version: number): LogHead {
+  #shown(head: Omit<LogHead, "token" | "needsRollover">, version: number): LogHead {
     const { nextBatch, tail, firstBatch, trimmedUpTo, sealed } = head;
-    const wearsOut = version >= this.#limits.appendsMax / 2;
-    return { nextBatch, tail, firstBatch, trimmedUpTo, sealed, token: String(version), wearsOut };
+    const needsRollover = version >= this.#limits.appendsMax / 2;
+    return { nextBatch, tail, firstBatch, trimmedUpTo, sealed, token: String(version), needsRollover };
   }
 
   #decodeSealed(open: Node | undefined): boolean {

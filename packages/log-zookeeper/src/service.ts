@@ -34,7 +34,7 @@ export interface ZooKeeperOptions {
   readonly timeoutMs?: number;
   /** Maximum size of one value; reduce it only if the servers have a lower `jute.maxbuffer`. */
   readonly valueBytesMax?: number;
-  /** Maximum number of appends to one log; at half of it the log reports `wearsOut`. Tests reduce it. */
+  /** Maximum number of appends to one log; at half of it the log reports `needsRollover`. Tests reduce it. */
   readonly appendsMax?: number;
 }
 

@@ -180,9 +180,9 @@ describe.skipIf(missing !== undefined)(`zookeeper, one server${missing === undef
     const service = serviceAt(prefix, { appendsMax: 6 });
     await service.createLog("a");
     const log = await service.openLog("a");
-    expect(await append(log, "1", "2")).toMatchObject({ nextBatch: 3, wearsOut: false });
-    expect(await append(log, "3")).toMatchObject({ nextBatch: 4, wearsOut: true });
-    expect(await log.head()).toMatchObject({ wearsOut: true });
+    expect(await append(log, "1", "2")).toMatchObject({ nextBatch: 3, needsRollover: false });
+    expect(await append(log, "3")).toMatchObject({ nextBatch: 4, needsRollover: true });
+    expect(await log.head()).toMatchObject({ needsRollover: true });
     const head = await append(log, "4", "5", "6");
     await expect(log.append(head, bytes("7"), lsn(8))).rejects.toMatchObject({ code: "LOG_FULL", outcome: "definite" });
     expect(await log.head()).toEqual(head);

@@ -103,7 +103,7 @@ export interface Loglet {
   readonly replication?: LogReplication;
 
   /** True if the log approaches a limit of its service (an int32 version), and should soon get a successor. */
-  readonly wearsOut?: boolean;
+  readonly needsRollover?: boolean;
 
   /**
    * For a log on an external service: the reason why the service has been unreachable for a while, as readable text.
@@ -209,8 +209,8 @@ export interface VirtualLog {
   finishSealedChain(): Promise<void>;
   /** Removes leading segments that no node needs any more. Best effort. */
   dropTrimmed(): Promise<void>;
-  /** True if the current segment approaches a limit of its service: see {@link Loglet.wearsOut}. */
-  wearsOut(): boolean;
+  /** True if the current segment approaches a limit of its service: see {@link Loglet.needsRollover}. */
+  needsRollover(): boolean;
   /** The current segment's {@link Loglet.problem}. */
   problem?(): string | undefined;
   /** The current segment's {@link Loglet.isLeaderless}. */

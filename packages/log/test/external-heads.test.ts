@@ -11,7 +11,7 @@ const head = (nextBatch: number, firstBatch: number, sealed = false): LogHead =>
   trimmedUpTo: firstBatch - 1,
   sealed,
   token: String(nextBatch),
-  wearsOut: false,
+  needsRollover: false,
 });
 
 function heads(first: LogHead, next?: LogHead): { readonly heads: Heads; readonly damages: unknown[] } {

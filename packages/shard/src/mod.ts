@@ -44,7 +44,7 @@ export { EventReader } from "./events/event-reader.ts";
 export { type ChangeEvent, type EventQuery, parsePositions, type ReadEvent } from "./events/event.ts";
 export { KeyEvents, type WatchedShards } from "./events/key-events.ts";
 export { RemoteShard } from "./forwarding/remote-shard.ts";
-export { noFigures } from "./forwarding/remote-summary.ts";
+export { emptyTotals } from "./forwarding/remote-summary.ts";
 export { ShardLinks } from "./lifecycle/shard-links.ts";
 export type { ShardOptions, ShardSplits } from "./lifecycle/shard-options.ts";
 export { Shard, type ShardStatus } from "./lifecycle/shard.ts";

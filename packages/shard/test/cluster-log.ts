@@ -156,7 +156,7 @@ export class ClusterLog implements VirtualLog, LogReplication {
     return Promise.resolve();
   }
 
-  wearsOut(): boolean {
+  needsRollover(): boolean {
     return false;
   }
 

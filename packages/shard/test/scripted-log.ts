@@ -117,7 +117,7 @@ export class ScriptedLog implements VirtualLog {
     return Promise.resolve();
   }
 
-  wearsOut(): boolean {
+  needsRollover(): boolean {
     return false;
   }
 

@@ -1,6 +1,6 @@
 /**
  * Prepares the data directory of a single-node cluster. The first start creates the cluster without a node name and
- * without contacting other nodes, so that it can later be opened to others under any name ({@link Opening}).
+ * without contacting other nodes, so that it can later be opened to others under any name ({@link PeerCheck}).
  */
 import { type Disk, type KeyValueStore, QuipuError, type Random } from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";

@@ -5,7 +5,7 @@
 import { type Clock, QuipuError } from "@quipu/core";
 
 /** A protocol that a node runs with other nodes until it has a result. Calls never overlap. */
-export interface Conversation<Result> {
+export interface NodeProtocol<Result> {
   /** The result of the protocol. Undefined until it is set, which happens once. */
   readonly result: Result | undefined;
   /** Runs one round. Like `receive`, rejects with the reason if the node cannot continue. */
@@ -13,7 +13,7 @@ export interface Conversation<Result> {
   receive(from: string, message: unknown): Promise<void>;
 }
 
-export interface ConversationOptions {
+export interface NodeProtocolOptions {
   readonly clock: Clock;
   readonly link: { onMessage(handler: (from: string, message: unknown) => void): void };
   /** Called with a description of what the node is waiting for, whenever that changes. */
@@ -29,10 +29,10 @@ const refusalMs = 2_000;
 /** The maximum number of messages that wait during a disk write. Further ones are dropped, as a network might do. */
 const inboxMax = 256;
 
-/** Runs a conversation. Resolves when it has a result and `onResult` has made the result durable. */
-export function converse<Result>(
-  conversation: Conversation<Result>,
-  { clock, link, signal, onWaiting }: ConversationOptions,
+/** Runs a protocol. Resolves when it has a result and `onResult` has made the result durable. */
+export function runProtocol<Result>(
+  protocol: NodeProtocol<Result>,
+  { clock, link, signal, onWaiting }: NodeProtocolOptions,
   onResult: (result: Result) => Promise<void>,
 ): Promise<Result> {
   return new Promise((resolve, reject) => {
@@ -59,8 +59,8 @@ export function converse<Result>(
       queue = queue
         .then(async () => {
           // Tell no other node about a result that is not stored yet, as on a full disk.
-          if (conversation.result === undefined || isOver) await action();
-          const { result } = conversation;
+          if (protocol.result === undefined || isOver) await action();
+          const { result } = protocol;
           if (result === undefined || isOver) return;
           await onResult(result);
           settle(() => resolve(result));
@@ -73,11 +73,11 @@ export function converse<Result>(
       if (signal?.isStopped === true) {
         return settle(() => reject(new QuipuError("SHUTTING_DOWN", "the server is stopping")));
       }
-      if (failure === undefined) enqueue(() => conversation.tick());
+      if (failure === undefined) enqueue(() => protocol.tick());
       clock.setTimer(askIntervalMs, tick);
     };
     // Keep answering after the cluster exists, to inform the nodes that still wait.
-    link.onMessage((from, message) => enqueue(() => conversation.receive(from, message)));
+    link.onMessage((from, message) => enqueue(() => protocol.receive(from, message)));
     tick();
   });
 }

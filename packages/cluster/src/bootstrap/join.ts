@@ -2,11 +2,11 @@
 import { openMetadata } from "../backends/node-log.ts";
 import type { BootstrapLink, JoinRequest } from "../metadata/bootstrap-messages.ts";
 import { type KnownCluster, KnownClusterRegister } from "../metadata/known-cluster.ts";
-import { converse } from "./conversation.ts";
+import { runProtocol } from "./conversation.ts";
 import { kindOfDirectory } from "./directory.ts";
 import { Joining, type JoiningLink } from "./joining.ts";
 import type { ClusterMembership } from "./membership.ts";
-import { Opening } from "./opening.ts";
+import { PeerCheck } from "./opening.ts";
 import type { PrepareClusterOptions } from "./prepare.ts";
 
 export interface JoinClusterOptions extends Omit<PrepareClusterOptions, "link" | "failpoint"> {
@@ -27,7 +27,7 @@ export async function joinCluster(
   try {
     await kindOfDirectory(disk, store, metadata, damage);
     const register = new KnownClusterRegister(metadata);
-    const result = await converse(new Joining({ link, random, request, onWaiting }), options, ({ name, nodes }) =>
+    const result = await runProtocol(new Joining({ link, random, request, onWaiting }), options, ({ name, nodes }) =>
       register.store({ name, nodes }),
     );
     const { cluster, node, name, nodes } = result;
@@ -60,5 +60,5 @@ export async function requireSameCluster(
     send: (to, message) => link.send(to, message),
     onMessage: (handler) => link.onMessage(handler),
   };
-  await converse(new Opening(asking, cluster), options, () => Promise.resolve());
+  await runProtocol(new PeerCheck(asking, cluster), options, () => Promise.resolve());
 }

@@ -13,7 +13,7 @@ import { type BootstrapLink, parseBootstrapMessage } from "../metadata/bootstrap
 const roundsMax = 4;
 
 /** Asks the listed peers for their cluster, to check that none belongs to another one. */
-export class Opening {
+export class PeerCheck {
   readonly #link: BootstrapLink;
   readonly #cluster: number;
   readonly #silent: Set<string>;

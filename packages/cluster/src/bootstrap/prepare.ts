@@ -9,10 +9,10 @@ import { checkNames, type BootstrapLink, type Proposal } from "../metadata/boots
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { requireNoRecovery } from "../metadata/recovery-register.ts";
 import { isBootstrappedAlone } from "./alone.ts";
-import { converse } from "./conversation.ts";
+import { runProtocol } from "./conversation.ts";
 import { kindOfDirectory } from "./directory.ts";
 import { type ClusterMembership, membershipOf } from "./membership.ts";
-import { Opening } from "./opening.ts";
+import { PeerCheck } from "./opening.ts";
 import { BootstrapProtocol } from "./protocol.ts";
 import { BootstrapRegister } from "./register.ts";
 
@@ -54,13 +54,13 @@ export async function prepareCluster(options: PrepareClusterOptions): Promise<Cl
       if (register.present === undefined && isBootstrappedAlone(present)) {
         const { cluster } = present;
         const { name: coordinator, names } = link;
-        await converse(new Opening(link, cluster), options, () => register.store({ cluster, coordinator, names }));
+        await runProtocol(new PeerCheck(link, cluster), options, () => register.store({ cluster, coordinator, names }));
       }
       return membershipOf(present, "member", register.present);
     }
     const kind = await kindOfDirectory(disk, store, metadata, damage);
     const protocol = new BootstrapProtocol({ link, random, register, kind, onWaiting, failpoint });
-    const result = await converse(protocol, options, async (reached) => {
+    const result = await runProtocol(protocol, options, async (reached) => {
       if (reached.type === "initialMember") await identity.store(initialMemberOf(reached.proposal, link.name));
     });
     if (result.type === "initialMember") return membershipOf(identity.present, "bootstrapped", register.present);

@@ -1,6 +1,6 @@
 /**
  * Maintains the segment chains of a node's logs, once a second. It completes an engine switch whose initiator died, and
- * drops segments that no node needs any more. If a segment approaches a limit of its external service ("wears out"), it
+ * drops segments that no node needs any more. If a segment approaches a limit of its external service, it
  * starts a new one on the same engine.
  *
  * In a cluster, only the leader of the metadata group starts new segments. It also does so when the cluster's members
@@ -128,7 +128,7 @@ class ChainMaintenance {
     if (segment === undefined) return;
     if (this.#options.metadataGroup === undefined) {
       // Any external-log node may do this. If another one was faster, its segment is kept.
-      if (log.wearsOut()) await log.reconfigure(segment.engine, undefined, segment);
+      if (log.needsRollover()) await log.reconfigure(segment.engine, undefined, segment);
       return;
     }
     const view = this.#options.metadataGroup()?.inspect();
@@ -140,7 +140,7 @@ class ChainMaintenance {
     const membersChange = wanted !== "" && isSettled && this.#wantedPasses >= passesBeforeChange;
     // Passing `segment` makes this a no-op if the log has just been switched to another segment.
     const engine = membersChange && segment.engine === "local" ? this.#options.replicatedEngine : segment.engine;
-    if (membersChange || log.wearsOut()) await log.reconfigure(engine, undefined, segment);
+    if (membersChange || log.needsRollover()) await log.reconfigure(engine, undefined, segment);
   }
 
   /**

@@ -44,14 +44,14 @@ export interface PlacedLog {
   /** Identifies the current group and its configuration. */
   readonly at: SettledAt;
   /** True if no earlier segment is needed any more, and no switch is in progress. */
-  readonly isWhole: boolean;
+  readonly hasOneSegment: boolean;
   readonly serves: (member: MemberId) => boolean;
   readonly isGone: (member: MemberId) => boolean;
 }
 
 /** Returns the placement after the next step of a move, or the same object if no step is possible yet. */
 export function nextPlacement(placement: Placement, log: PlacedLog): Placement {
-  const { cluster, segmentMembers, at, isWhole, serves, isGone } = log;
+  const { cluster, segmentMembers, at, hasOneSegment, serves, isGone } = log;
   const { nodes, leaving, drained, settled } = placement;
   const memberOn = (node: number): MemberId | undefined => cluster.find((member) => nodeOf(member) === node);
   const isReady = (node: number): boolean => {
@@ -60,19 +60,19 @@ export function nextPlacement(placement: Placement, log: PlacedLog): Placement {
   };
   if (!placement.isCopied) {
     // A node that left the cluster just before the shard was placed may still be a member of the log's group.
-    const keeping = (segmentMembers?.members ?? [])
+    const leftOver = (segmentMembers?.members ?? [])
       .map(nodeOf)
       .filter((node) => !replicaNodes(placement).includes(node));
-    const still = ascending([...leaving, ...new Set(keeping)]);
-    return nodes.every(isReady) ? { ...placement, leaving: still, isCopied: true } : placement;
+    const allLeaving = ascending([...leaving, ...new Set(leftOver)]);
+    return nodes.every(isReady) ? { ...placement, leaving: allLeaving, isCopied: true } : placement;
   }
   const gone = leaving.filter((node) => {
     const member = memberOn(node);
     return member === undefined || isGone(member);
   });
   if (gone.length > 0) return drain(placement, gone);
-  const isOthers = segmentMembers?.members.some((member) => !nodes.includes(nodeOf(member))) === true;
-  if (leaving.length > 0 || !isWhole || segmentMembers?.isSettled === false || isOthers) return placement;
+  const hasOtherMembers = segmentMembers?.members.some((member) => !nodes.includes(nodeOf(member))) === true;
+  if (leaving.length > 0 || !hasOneSegment || segmentMembers?.isSettled === false || hasOtherMembers) return placement;
   // The log may have switched to a new segment since the copy. The old replicas stay until the new ones have the
   // records of the previous segment.
   if (!nodes.every(isReady)) return placement;
@@ -139,15 +139,15 @@ export class PlacementController {
     const { chainOf, clock, failpoint, placements } = this.#options;
     const cluster = this.#options.cluster();
     if (cluster === undefined || segment === undefined || segmentMembers === undefined) return undefined;
-    const isUnseen = segmentMembers === "service" || failpoint === "settles-too-early";
+    const hasNoMembers = segmentMembers === "service" || failpoint === "settles-too-early";
     const chain = chainOf(shard);
     const { segments, next } = log.chain();
     const leadsForMs = clock.monotonicMs() - (this.#leadsSinceMs.get(shard) ?? 0);
     return {
       cluster: membersOf(cluster),
-      segmentMembers: isUnseen ? undefined : segmentMembers,
+      segmentMembers: hasNoMembers ? undefined : segmentMembers,
       at: { group: groupOf(segment) ?? 0, index: group?.inspect().configurationIndex ?? 0 },
-      isWhole: failpoint === "moves-before-copied" || (segments.length === 1 && next === undefined),
+      hasOneSegment: failpoint === "moves-before-copied" || (segments.length === 1 && next === undefined),
       // A draining node may leave at any moment, so no shard may depend on a new replica there.
       serves: (member) => this.#serves(chain, member) && !placements.draining.includes(nodeOf(member)),
       isGone: (member) => leadsForMs >= goneMs && !chain.isAlive(member),
@@ -168,15 +168,15 @@ export class PlacementController {
     const cluster = this.#options.cluster();
     if (segment === undefined || cluster === undefined) return;
     const { engine } = segment;
-    const mustRenew = log.wearsOut() || (isClusterEngine(engine) && at.group <= placement.renewAbove);
+    const mustRenew = log.needsRollover() || (isClusterEngine(engine) && at.group <= placement.renewAbove);
     const chain = this.#options.chainOf(shard);
     const serves = (member: MemberId): boolean => this.#serves(chain, member);
     const areFixed = engine === "multi-paxos" || engine === "local";
     const initialMembers = nextInitialMembers({ cluster, placement, segmentMembers, serves, areFixed });
     // In a group with fixed members, learners must either become voters of the next group or leave.
     const hasFollowers = segmentMembers !== undefined && segmentMembers.members.length > segmentMembers.voters.length;
-    const isOther = areFixed && (hasFollowers || initialMembers.join() !== segmentMembers?.voters.join());
-    const next = isOther && engine === "local" ? this.#options.replicatedEngine : engine;
-    if (mustRenew || isOther) await log.reconfigure(next, undefined, segment);
+    const needsOtherMembers = areFixed && (hasFollowers || initialMembers.join() !== segmentMembers?.voters.join());
+    const next = needsOtherMembers && engine === "local" ? this.#options.replicatedEngine : engine;
+    if (mustRenew || needsOtherMembers) await log.reconfigure(next, undefined, segment);
   }
 }

@@ -105,7 +105,7 @@ const log: VirtualLog = {
   reconfigure: notOpen,
   finishSealedChain: notOpen,
   dropTrimmed: notOpen,
-  wearsOut: () => false,
+  needsRollover: () => false,
   close: () => Promise.resolve(),
 };
 

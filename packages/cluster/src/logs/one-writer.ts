@@ -102,8 +102,8 @@ class SingleWriterLoglet implements Loglet {
     return this.inner.engine;
   }
 
-  get wearsOut(): boolean {
-    return this.inner.wearsOut === true;
+  get needsRollover(): boolean {
+    return this.inner.needsRollover === true;
   }
 
   get problem(): string | undefined {

@@ -42,13 +42,13 @@ export function nextInitialMembers({
 }: NextInitialMembers): readonly MemberId[] {
   const placed = membersOf(placedMembers(cluster, placement));
   // With fixed members, learners are kept too: they could not follow the next group otherwise.
-  const keeping = areFixed ? segmentMembers?.members : segmentMembers?.voters;
+  const current = areFixed ? segmentMembers?.members : segmentMembers?.voters;
   // The fallback for a node without a replica, which knows neither the segment's members nor which replicas serve.
   // Drained replicas are left out, because they may delete the log at any moment.
   const staying = placed.filter((member) => !placement.drained.includes(nodeOf(member)));
   // Also leave out a member that the placement has dropped but that is still in the current group. It too may delete
   // the log at any moment.
-  const present = keeping?.filter((member) => placed.includes(member)) ?? staying.filter(serves);
+  const present = current?.filter((member) => placed.includes(member)) ?? staying.filter(serves);
   if (!areFixed) return present.length > 0 ? present : staying.length > 0 ? staying : placed;
   const wanted = placed.filter((member) => placement.nodes.includes(nodeOf(member)));
   const mayGo = (member: MemberId): boolean => {

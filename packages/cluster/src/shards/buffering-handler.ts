@@ -8,7 +8,7 @@ import {
   commandOf,
   defaultReplicaLimits,
   type HandlerRequest,
-  noFigures,
+  emptyTotals,
   type ShardHandler,
   ParkedCommands,
   type ShardSummary,
@@ -39,7 +39,7 @@ export class BufferingHandler implements ShardHandler {
   constructor(clock: Pick<Clock, "setTimer" | "monotonicMs">, stampNowMs: () => number) {
     this.#clock = clock;
     this.#stampNowMs = stampNowMs;
-    const { statistics, databases, position: appliedLsn } = noFigures;
+    const { statistics, databases, position: appliedLsn } = emptyTotals;
     this.summary = { statistics, databases, appliedLsn, logTimeMs: stampNowMs(), presentMs: stampNowMs() };
   }
 

@@ -46,7 +46,7 @@ async function readAll(log: ExternalLog, from: number, bytesMax: number = 1_000)
   }
 }
 
-const emptyHead = { nextBatch: 1, tail: 1, firstBatch: 1, trimmedUpTo: 0, sealed: false, wearsOut: false };
+const emptyHead = { nextBatch: 1, tail: 1, firstBatch: 1, trimmedUpTo: 0, sealed: false, needsRollover: false };
 
 /** Defines the suite for one service. */
 export function externalServiceConformance(name: string, makeSubject: () => Promise<ExternalServiceSubject>): void {

@@ -41,8 +41,8 @@ export class OpenSegment {
     return this.#loglet !== undefined;
   }
 
-  get wearsOut(): boolean {
-    return this.#loglet?.wearsOut === true;
+  get needsRollover(): boolean {
+    return this.#loglet?.needsRollover === true;
   }
 
   get problem(): string | undefined {

@@ -208,8 +208,8 @@ class ChainedLog implements VirtualLog {
     return this.#chain;
   }
 
-  wearsOut(): boolean {
-    return this.#last().wearsOut;
+  needsRollover(): boolean {
+    return this.#last().needsRollover;
   }
 
   problem(): string | undefined {

@@ -6,7 +6,7 @@ import { type Clock, type Lsn, lsn } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
 import { type DatabaseStatistics, firstFeatureLevel, type MachineStatistics } from "@quipu/state";
 import type { ShardSummary } from "../requests/caller.ts";
-import type { ShardFigures, ShardReport } from "./requests.ts";
+import type { ShardTotals, ShardReport } from "./requests.ts";
 import type { ServiceLink } from "./service-link.ts";
 
 /** A report of overload expires after this time, because the service may have recovered. */
@@ -53,7 +53,7 @@ export class RemoteState {
 }
 
 /** The figures of a shard of which nothing is known yet. */
-export const noFigures: ShardFigures = {
+export const emptyTotals: ShardTotals = {
   statistics: {
     keys: 0,
     keysWithExpiry: 0,
@@ -79,7 +79,7 @@ export class RemoteSummary implements ShardSummary {
   readonly #nowMs: () => number;
   readonly #clock: Pick<Clock, "monotonicMs">;
   readonly #ageMsMax: number;
-  #figures = noFigures;
+  #figures = emptyTotals;
   #askedMs = Number.NEGATIVE_INFINITY;
 
   constructor(
@@ -116,7 +116,7 @@ export class RemoteSummary implements ShardSummary {
     return this.#present().databases;
   }
 
-  #present(): ShardFigures {
+  #present(): ShardTotals {
     const nowMs = this.#clock.monotonicMs();
     if (nowMs - this.#askedMs >= this.#ageMsMax) {
       this.#askedMs = nowMs;

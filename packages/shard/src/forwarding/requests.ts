@@ -61,7 +61,7 @@ export interface ShardReport {
   readonly leader: MemberId | undefined;
 }
 
-export interface ShardFigures {
+export interface ShardTotals {
   readonly statistics: MachineStatistics;
   readonly databases: readonly DatabaseStatistics[];
   readonly position: Lsn;
@@ -91,7 +91,7 @@ export type ForwardedAnswer =
       readonly type: "waited";
       readonly ended: readonly { readonly index: number; readonly results: Uint8Array | undefined }[];
     }
-  | { readonly type: "figures"; readonly figures: ShardFigures }
+  | { readonly type: "figures"; readonly figures: ShardTotals }
   | { readonly type: "searched"; readonly result: SearchResult };
 
 const { flag, varint } = codec;
@@ -166,7 +166,7 @@ const ended = codec.struct<{ readonly index: number; readonly results: Uint8Arra
   ),
 });
 
-const figures = codec.struct<ShardFigures>({
+const figures = codec.struct<ShardTotals>({
   statistics: codec.struct<MachineStatistics>({
     keys: varint,
     keysWithExpiry: varint,

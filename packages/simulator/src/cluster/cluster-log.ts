@@ -182,8 +182,8 @@ export class ClusterLog implements VirtualLog {
     return this.#options.inner.dropTrimmed();
   }
 
-  wearsOut(): boolean {
-    return this.#options.inner.wearsOut();
+  needsRollover(): boolean {
+    return this.#options.inner.needsRollover();
   }
 
   finishSealedChain(): Promise<void> {

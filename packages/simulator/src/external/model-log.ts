@@ -63,7 +63,7 @@ export class ModelLog {
       trimmedUpTo: this.#trimmedUpTo,
       sealed: this.#sealed,
       token: this.#token,
-      wearsOut: this.#revision > 1_000_000,
+      needsRollover: this.#revision > 1_000_000,
     };
   }
 

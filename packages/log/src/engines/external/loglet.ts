@@ -49,8 +49,8 @@ export class ExternalLoglet implements Loglet {
     this.#appends = new Appends({ ...options, follower, checksumSeed: checksumSeed(options.name) });
   }
 
-  get wearsOut(): boolean {
-    return this.#follower.heads.newest.wearsOut;
+  get needsRollover(): boolean {
+    return this.#follower.heads.newest.needsRollover;
   }
 
   get isLeaderless(): boolean {

@@ -55,7 +55,7 @@ export interface LogHead {
   /**
    * True if the log approaches a limit of the service (an int32 version), and should soon continue in another segment.
    */
-  readonly wearsOut: boolean;
+  readonly needsRollover: boolean;
 }
 
 /** One handle on a log. Calls may overlap, except `append`. */
