@@ -62,11 +62,11 @@ async function chaos({ seed, wipes, failpoint }: Chaos): Promise<BootstrapWorld>
   expect(new Set(world.hosts.map(({ membership }) => membership?.cluster)).size).toBe(1);
   expect(world.hosts.map(({ membership }) => membership?.node)).toEqual([1, 2, 3]);
   // Every node that kept its disk must be an initial member, otherwise the cluster would start without a majority.
-  for (const host of world.hosts) if (host.wipes === 0 && !wipes) expect(host.membership?.bootstrap.type).toBe("found");
+  for (const host of world.hosts) if (host.wipes === 0 && !wipes) expect(host.membership?.bootstrap.type).toBe("create");
   return world;
 }
 
-describe("three nodes found one cluster", () => {
+describe("three nodes create one cluster", () => {
   test("despite crashes at any moment and a network that loses, repeats and delays messages", async () => {
     for (let seed = 1; seed <= 40; seed++) await chaos({ seed, wipes: false });
   });
