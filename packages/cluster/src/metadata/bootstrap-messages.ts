@@ -2,7 +2,9 @@
  * The messages of nodes that do not belong to a cluster yet, and the port that carries them. Messages are JSON values
  * and are validated here; no input from a peer makes the parser throw.
  */
-import { QuipuError } from "@quipu/core";
+import { nodeNumberMax } from "@quipu/consensus";
+import { labelsMax, QuipuError } from "@quipu/core";
+import { z } from "zod";
 
 /**
  * The server's authenticated control channel between the listed nodes. Messages may be lost, duplicated, delayed or
@@ -111,10 +113,72 @@ const clusterMax = 2 ** 48 - 1;
  * only a few running nodes, and learns the others from the log.
  */
 export const joinReplyNodesMax = 32;
-const labelsMax = 16;
 const labelCharactersMax = 128;
 const textCharactersMax = 1_000;
-const nodeNumberMax = 1023;
+/** The maximum length of a joining node's settings: enough for a few addresses, host names and hashes. */
+const settingsCharactersMax = 32 * 1024;
+
+const count = z.number().int().min(0);
+const cluster = count.min(1).max(clusterMax);
+const nodeNumber = count.min(1).max(nodeNumberMax);
+const port = count.min(1).max(65_535);
+const nameSchema = z.string().min(1).max(nameCharactersMax);
+const namesSchema = z
+  .array(nameSchema)
+  .min(1)
+  .max(listedNodesMax)
+  .refine((names) => names.every((name, i) => i === 0 || (names[i - 1] as string) < name));
+
+export const knownNodeSchema: z.ZodType<KnownNode> = z.object({
+  name: nameSchema,
+  node: nodeNumber,
+  host: nameSchema,
+  port,
+});
+
+const proposalSchema = z
+  .object({ cluster, coordinator: nameSchema, names: namesSchema })
+  .refine(({ coordinator, names }) => names.includes(coordinator));
+
+const stateSchema = z.discriminatedUnion("state", [
+  z.object({ state: z.literal("empty") }),
+  z.object({ state: z.literal("damaged") }),
+  z.object({ state: z.literal("bootstrap"), cluster, coordinator: nameSchema }),
+  z.object({ state: z.literal("member"), cluster, number: nodeNumber.or(z.literal("unknown")).nullable() }),
+]);
+
+const joinRequestSchema = z.object({
+  name: nameSchema.nullable(),
+  host: nameSchema.nullable(),
+  port,
+  dialled: z.string().max(2 * nameCharactersMax),
+  labels: z.array(z.string().max(labelCharactersMax)).max(labelsMax),
+  featureLevelMax: count,
+  shards: count.nullable().default(null),
+  settings: z.string().max(settingsCharactersMax).optional(),
+});
+
+const messageSchema: z.ZodType<BootstrapMessage> = z.discriminatedUnion("type", [
+  z.object({ type: z.literal("ask"), question: count }),
+  z.object({ type: z.literal("answer"), question: count, standing: stateSchema, names: namesSchema }),
+  z.object({ type: z.literal("propose"), proposal: proposalSchema, expects: count.max(clusterMax) }),
+  z.object({ type: z.literal("accepted"), cluster }),
+  z.object({ type: z.literal("join"), question: count, request: joinRequestSchema }),
+  z.object({
+    type: z.literal("joined"),
+    question: count,
+    cluster,
+    node: nodeNumber,
+    name: nameSchema,
+    nodes: z.array(knownNodeSchema).max(joinReplyNodesMax),
+  }),
+  z.object({
+    type: z.literal("notJoined"),
+    question: count,
+    text: z.string().max(textCharactersMax),
+    isFinal: z.boolean(),
+  }),
+]);
 
 /** Throws INVALID_CONFIGURATION unless a cluster can be bootstrapped with this list of names. */
 export function checkNames({ name, names }: Pick<BootstrapLink, "name" | "names">): void {
@@ -122,7 +186,7 @@ export function checkNames({ name, names }: Pick<BootstrapLink, "name" | "names"
   if (!names.includes(name)) {
     throw new QuipuError("INVALID_CONFIGURATION", `the node's own name, ${name}, is not among the listed: ${listed}`);
   }
-  if (isNames(names)) return;
+  if (namesSchema.safeParse(names).success) return;
   const wanted = `1 to ${listedNodesMax} names, ascending, without repeats, each at most ${nameCharactersMax} characters`;
   throw new QuipuError("INVALID_CONFIGURATION", `a cluster is bootstrapped by ${wanted}; listed: ${listed}`);
 }
@@ -133,134 +197,10 @@ export function isSameNames(left: readonly string[], right: readonly string[]): 
 
 /** Validates a message from a peer. Returns undefined if it is malformed or of an unknown type. */
 export function parseBootstrapMessage(value: unknown): BootstrapMessage | undefined {
-  if (!isObject(value)) return undefined;
-  const { type, question, cluster, expects, names } = value;
-  switch (type) {
-    case "ask":
-      return isCount(question) ? { type, question } : undefined;
-    case "answer": {
-      const standing = parseBootstrapState(value["standing"]);
-      if (standing === undefined || !isCount(question) || !isNames(names)) return undefined;
-      return { type, question, standing, names };
-    }
-    case "propose": {
-      const proposal = parseProposal(value["proposal"]);
-      const isSound = proposal !== undefined && (expects === 0 || isCluster(expects));
-      return isSound ? { type, proposal, expects: expects as number } : undefined;
-    }
-    case "accepted":
-      return isCluster(cluster) ? { type, cluster } : undefined;
-    case "join": {
-      const request = parseJoinRequest(value["request"]);
-      return isCount(question) && request !== undefined ? { type, question, request } : undefined;
-    }
-    case "joined":
-    case "notJoined": {
-      const reply = parseJoinReply(type, value);
-      return isCount(question) && reply !== undefined ? { ...reply, question } : undefined;
-    }
-    default:
-      return undefined;
-  }
+  return messageSchema.safeParse(value).data;
 }
 
-/** The maximum length of a joining node's settings: enough for a few addresses, host names and hashes. */
-const settingsCharactersMax = 32 * 1024;
-
-function parseJoinRequest(value: unknown): JoinRequest | undefined {
-  if (!isObject(value)) return undefined;
-  const { name, host, port, dialled, labels, featureLevelMax, shards = null, settings } = value;
-  const isSound =
-    (name === null || isName(name)) &&
-    (host === null || isName(host)) &&
-    isPort(port) &&
-    isText(dialled, 2 * nameCharactersMax) &&
-    Array.isArray(labels) &&
-    labels.length <= labelsMax &&
-    labels.every((label) => isText(label, labelCharactersMax)) &&
-    isCount(featureLevelMax) &&
-    (shards === null || isCount(shards)) &&
-    (settings === undefined || isText(settings, settingsCharactersMax));
-  return isSound ? { name, host, port, dialled, labels, featureLevelMax, shards, settings } : undefined;
-}
-
-function parseJoinReply(type: JoinReply["type"], value: Readonly<Record<string, unknown>>): JoinReply | undefined {
-  const { cluster, node, name, nodes, text, isFinal } = value;
-  if (type === "notJoined") {
-    return isText(text, textCharactersMax) && typeof isFinal === "boolean" ? { type, text, isFinal } : undefined;
-  }
-  const isSound =
-    isCluster(cluster) &&
-    isNodeNumber(node) &&
-    isName(name) &&
-    Array.isArray(nodes) &&
-    nodes.length <= joinReplyNodesMax &&
-    nodes.every(isKnownNode);
-  return isSound ? { type, cluster, node, name, nodes } : undefined;
-}
-
-export function isKnownNode(value: unknown): value is KnownNode {
-  return isObject(value) && isName(value["name"]) && isNodeNumber(value["node"]) && isAddress(value);
-}
-
-function isAddress({ host, port }: Readonly<Record<string, unknown>>): boolean {
-  return isName(host) && isPort(port);
-}
-
-function isPort(value: unknown): value is number {
-  return isCount(value) && value >= 1 && value <= 65_535;
-}
-
-function isNodeNumber(value: unknown): value is number {
-  return isCount(value) && value >= 1 && value <= nodeNumberMax;
-}
-
-function isText(value: unknown, charactersMax: number): value is string {
-  return typeof value === "string" && value.length <= charactersMax;
-}
-
+/** Validates a stored proposal. Returns undefined if it is malformed. */
 export function parseProposal(value: unknown): Proposal | undefined {
-  if (!isObject(value)) return undefined;
-  const { cluster, coordinator, names } = value;
-  if (!isCluster(cluster) || !isName(coordinator) || !isNames(names)) return undefined;
-  return names.includes(coordinator) ? { cluster, coordinator, names } : undefined;
-}
-
-function parseBootstrapState(value: unknown): BootstrapState | undefined {
-  if (!isObject(value)) return undefined;
-  const { state, cluster, coordinator, number } = value;
-  switch (state) {
-    case "empty":
-    case "damaged":
-      return { state };
-    case "bootstrap":
-      return isCluster(cluster) && isName(coordinator) ? { state, cluster, coordinator } : undefined;
-    case "member":
-      if (!isCluster(cluster)) return undefined;
-      if (number === "unknown" || number === null) return { state, cluster, number };
-      return isNodeNumber(number) ? { state, cluster, number } : undefined;
-    default:
-      return undefined;
-  }
-}
-
-function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
-}
-
-function isCount(value: unknown): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 0;
-}
-
-function isCluster(value: unknown): value is number {
-  return isCount(value) && value >= 1 && value <= clusterMax;
-}
-
-function isName(value: unknown): value is string {
-  return typeof value === "string" && value.length >= 1 && value.length <= nameCharactersMax;
-}
-
-function isNames(value: unknown): value is readonly string[] {
-  if (!Array.isArray(value) || value.length === 0 || value.length > listedNodesMax) return false;
-  return value.every((name, i) => isName(name) && (i === 0 || (value[i - 1] as string) < name));
+  return proposalSchema.safeParse(value).data;
 }

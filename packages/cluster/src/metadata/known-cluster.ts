@@ -3,7 +3,8 @@
  * restart needs neither a list of nodes nor a join address.
  */
 import type { MetadataStore } from "@quipu/log";
-import { isKnownNode, type KnownNode } from "./bootstrap-messages.ts";
+import { z } from "zod";
+import { type KnownNode, knownNodeSchema } from "./bootstrap-messages.ts";
 
 export interface KnownCluster {
   /** The name of this node. */
@@ -13,6 +14,7 @@ export interface KnownCluster {
 }
 
 const key = "neighbours";
+const schema = z.object({ name: z.string(), nodes: z.array(knownNodeSchema) });
 
 export class KnownClusterRegister {
   readonly #metadata: MetadataStore;
@@ -44,13 +46,9 @@ export class KnownClusterRegister {
  * Returns undefined for an invalid value. That is harmless, because the node can learn everything again from any peer.
  */
 function decode(value: Uint8Array): KnownCluster | undefined {
-  let cluster: unknown;
   try {
-    cluster = JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(value));
+    return schema.parse(JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(value)));
   } catch {
     return undefined;
   }
-  const { name, nodes } = (cluster ?? {}) as Partial<KnownCluster>;
-  const isValid = typeof name === "string" && Array.isArray(nodes) && nodes.every(isKnownNode);
-  return isValid ? { name, nodes } : undefined;
 }

@@ -13,6 +13,7 @@
  */
 import { nodeNumberMax } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
+import { z } from "zod";
 
 /** The nodes of a shard's replicas, and the progress of its last move. */
 export interface Placement {
@@ -140,41 +141,28 @@ export function encodePlacement(placement: Placement): Uint8Array {
   return new TextEncoder().encode(JSON.stringify(stored));
 }
 
+const count = z.number().int().min(0);
+const nodeList = z.array(count.min(1).max(nodeNumberMax));
+const storedSchema = z.object({
+  nodes: nodeList,
+  leaving: nodeList.default([]),
+  drained: nodeList.default([]),
+  isCopied: z.boolean().default(false),
+  isPinned: z.boolean().default(false),
+  renewAbove: count.default(0),
+  reason: z.string(),
+  sinceMs: count,
+  settled: z.tuple([count, count]).default([0, 0]),
+});
+
 /** Decodes a placement. Throws LOG_CORRUPT if the bytes are invalid. */
 export function decodePlacement(key: string, bytes: Uint8Array): Placement {
   try {
-    const stored = JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(bytes)) as Record<string, unknown> | null;
-    const { nodes, leaving = [], drained = [], isCopied = false, renewAbove = 0, settled = [0, 0] } = stored ?? {};
-    const { reason, sinceMs, isPinned = false } = stored ?? {};
-    const isWhole =
-      [nodes, leaving, drained].every(isNodes) &&
-      typeof isCopied === "boolean" &&
-      typeof isPinned === "boolean" &&
-      typeof reason === "string" &&
-      [renewAbove, sinceMs].every(isCount) &&
-      Array.isArray(settled) &&
-      settled.length === 2 &&
-      settled.every(isCount);
-    if (isWhole) {
-      const [group, index] = settled as [number, number];
-      const rest = { nodes, leaving, drained, isCopied, isPinned, renewAbove, reason, sinceMs } as Omit<
-        Placement,
-        "settled"
-      >;
-      return { ...rest, settled: { group, index } };
-    }
+    const { settled, ...rest } = storedSchema.parse(JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(bytes)));
+    return { ...rest, settled: { group: settled[0], index: settled[1] } };
   } catch (cause) {
     throw new QuipuError("LOG_CORRUPT", `the register ${key} does not decode`, { cause });
   }
-  throw new QuipuError("LOG_CORRUPT", `the register ${key} holds no placement`);
-}
-
-function isNodes(value: unknown): boolean {
-  return Array.isArray(value) && value.every((node) => isCount(node) && node >= 1 && node <= nodeNumberMax);
-}
-
-function isCount(value: unknown): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 0;
 }
 
 function isSame(left: readonly number[], right: readonly number[]): boolean {
