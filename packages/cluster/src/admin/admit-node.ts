@@ -40,7 +40,7 @@ export const admitNode: AdminOperation<AdmitRequest> = {
   },
   runsOn: ["cluster"],
   async run(request, admin) {
-    const { view } = admin.members.leading();
+    const { view } = admin.members.requireLeader();
     const { featureLevel } = admin.node.machine;
     if (request.featureLevelMax < featureLevel) {
       throw refuse(

@@ -24,7 +24,7 @@ export const addNode: AdminOperation<AddRequest> = {
   fields: { name: nameField, address: addressField },
   runsOn: ["cluster"],
   async run({ name, address }, admin) {
-    admin.members.leading();
+    admin.members.requireLeader();
     const nodeRegistry = await changeRegistry(admin.node.handler, (present) => {
       const known = nodeNamed(present, name);
       if (known !== undefined && !isSameAddress(known.address, address)) {
@@ -62,7 +62,7 @@ export const moveNode: AdminOperation<MoveRequest> = {
   fields: { name: nameField, address: addressField },
   runsOn: ["cluster"],
   async run({ name, address }, admin) {
-    admin.members.leading();
+    admin.members.requireLeader();
     await changeRegistry(admin.node.handler, (present) => {
       if (nodeNamed(present, name) === undefined) throw refuse(unknownNodeText(name));
       return moved(present, name, address);
@@ -85,7 +85,7 @@ export const promoteNode: AdminOperation<PromoteRequest> = {
   run: ({ name }, admin) =>
     admin.inTurn(async (untilMs) => {
       const { node } = admin.registered(name);
-      const { view } = admin.members.leading();
+      const { view } = admin.members.requireLeader();
       const { voters, learners } = view.configuration;
       const voter = voters.find((each) => nodeOf(each) === node);
       const member = voter ?? learners.find((each) => nodeOf(each) === node);
@@ -119,14 +119,14 @@ export const replaceNode: AdminOperation<ReplaceRequest> = {
   run: ({ name, address, force }, admin) =>
     admin.inTurn(async (untilMs) => {
       const { node } = admin.registered(name);
-      const { view } = admin.members.leading();
+      const { view } = admin.members.requireLeader();
       if (nodeOf(view.member) === node) throw refuse(`${name} leads, so it is alive; it need not be replaced`);
       const isAlive = view.progress.some(({ member, active }) => active && nodeOf(member) === node);
       if (isAlive && !force) throw refuse(`${name} is alive; stop it first, or add --force`);
       admin.departures.requireOthers(node);
       const nodeRegistry = registryOf(admin.node.machine);
       if (address !== undefined && nodeRegistry !== undefined) requireFree(nodeRegistry, name, address);
-      await admin.members.takeOut(node, untilMs);
+      await admin.members.removeMembers(node, untilMs);
       // Change the node registry only after the old member is out, as `remove` does.
       if (address !== undefined) await changeRegistry(admin.node.handler, (present) => moved(present, name, address));
       const where = address === undefined ? "" : ` at ${formatAddress(address)}`;

@@ -67,7 +67,7 @@ export class Departures {
       await moves.endDrain(node);
       throw error;
     }
-    await this.#takeOut(node, untilMs);
+    await this.#removeMembers(node, untilMs);
     // Decommission only after that: nodes do not connect to an unlisted node, and the logs may have needed this one
     // until here.
     await decommission(node);
@@ -75,24 +75,24 @@ export class Departures {
     // of it.
     await this.#options.node.metadata?.get(drainingKey);
     // The node may have asked to rejoin before it was decommissioned.
-    await this.#takeOut(node, untilMs);
+    await this.#removeMembers(node, untilMs);
     await moves.endDrain(node);
     return true;
   }
 
   /** Removes the node's members. Resolves when no log of any shard needs the node any more. */
-  async #takeOut(node: number, untilMs: number): Promise<void> {
+  async #removeMembers(node: number, untilMs: number): Promise<void> {
     const { members, moves } = this.#options;
-    await members.takeOut(node, untilMs);
+    await members.removeMembers(node, untilMs);
     // At the last moment, the planner or another operator may have placed a shard that had been on every node, or
     // chosen this node for a shard.
-    await moves.letGo(node, untilMs);
+    await moves.releaseShards(node, untilMs);
   }
 
   /** Throws INVALID_ARGUMENT unless a majority of the voters that would remain without the node is running. */
   requireOthers(node: number): void {
     const { members, nameOf } = this.#options;
-    const { view } = members.leading();
+    const { view } = members.requireLeader();
     const voters = view.configuration.voters.filter((member) => nodeOf(member) !== node);
     if (voters.length === 0) {
       throw refuse(`${nameOf(node)} is the last voter of the cluster. Let another node join first`);
@@ -107,7 +107,7 @@ export class Departures {
   /** Transfers leadership to another voter if the node leads the cluster. Resolves to true if it did. */
   async #handOver(node: number): Promise<boolean> {
     const { members, nameOf, node: own } = this.#options;
-    const { group, view } = members.leading();
+    const { group, view } = members.requireLeader();
     if (nodeOf(view.member) !== node) return false;
     const able = view.progress.filter(({ member, active }) => active && view.configuration.voters.includes(member));
     const [best] = able.toSorted((left, right) => right.match - left.match);
@@ -139,7 +139,7 @@ export class Departures {
    */
   #requireEmpty(node: number): void {
     const { members, moves, nameOf } = this.#options;
-    const present = membersOf(members.leading().view.configuration);
+    const present = membersOf(members.requireLeader().view.configuration);
     if (!present.some((member) => nodeOf(member) === node)) return;
     const shards = moves.placedOn(node);
     if (shards.length === 0) return;

@@ -33,7 +33,7 @@ export class MemberChanges {
    * Returns the metadata group and its current state.
    * @throws {QuipuError} OVERLOADED or NOQUORUM if this node does not lead the cluster.
    */
-  leading(): { readonly group: ConsensusGroup; readonly view: CoreView } {
+  requireLeader(): { readonly group: ConsensusGroup; readonly view: CoreView } {
     const group = this.#options.node.metadataGroup;
     const view = group?.inspect();
     if (group === undefined || view?.role !== "leader") {
@@ -45,24 +45,24 @@ export class MemberChanges {
 
   /** Returns the reason why the node may not be shut down yet, or undefined if it may. */
   behind(node: number): string | undefined {
-    const { view } = this.leading();
+    const { view } = this.requireLeader();
     return this.#logs.behind(view, node) ?? this.#logs.votesOf(view, node);
   }
 
   /** True if the node votes in any group. The cluster then tolerates one failure fewer while the node is down. */
   votes(node: number): boolean {
-    return this.#logs.votes(this.leading().view, node);
+    return this.#logs.votes(this.requireLeader().view, node);
   }
 
   /** Removes all members of a node from the cluster. Resolves when the node can be stopped. */
-  async takeOut(node: number, untilMs: number): Promise<void> {
+  async removeMembers(node: number, untilMs: number): Promise<void> {
     const name = this.#options.nameOf(node);
     const isIn = ({ configuration }: CoreView): boolean =>
       membersOf(configuration).some((each) => nodeOf(each) === node);
-    if (isIn(this.leading().view)) {
+    if (isIn(this.requireLeader().view)) {
       const isStillIn = { code: "OVERLOADED", state: `${name} is still in the cluster` } as const;
       await this.#until(untilMs, isStillIn, (view) => this.#logs.behind(view, node));
-      const { group, view } = this.leading();
+      const { group, view } = this.requireLeader();
       const { voters, learners } = view.configuration;
       if (isIn(view)) await group.changeMembers(without(voters, node), without(learners, node));
     }
@@ -73,9 +73,9 @@ export class MemberChanges {
   /** Makes a learner a voter. Resolves when it votes in the logs, too. */
   async promote(member: MemberId, untilMs: number): Promise<void> {
     const name = this.#options.nameOf(nodeOf(member));
-    const { voters, learners } = this.leading().view.configuration;
+    const { voters, learners } = this.requireLeader().view.configuration;
     if (!voters.includes(member)) {
-      await this.leading().group.changeMembers(
+      await this.requireLeader().group.changeMembers(
         [...voters, member],
         learners.filter((each) => each !== member),
       );
@@ -92,7 +92,7 @@ export class MemberChanges {
   ): Promise<void> {
     const { clock } = this.#options;
     for (;;) {
-      const reason = reasonToWait(this.leading().view);
+      const reason = reasonToWait(this.requireLeader().view);
       if (reason === undefined || this.#options.failpoint === "leaves-while-a-log-needs-it") return;
       if (clock.monotonicMs() >= untilMs) {
         throw new QuipuError(reached.code, `${reached.state}: ${reason}. Run the command again to go on waiting`);

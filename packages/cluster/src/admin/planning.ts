@@ -28,7 +28,7 @@ export const pausePlanner: AdminOperation<PlannerRequest> = {
   fields: { isPaused: z.boolean() },
   runsOn: ["cluster"],
   async run({ isPaused }, { node, members }) {
-    members.leading();
+    members.requireLeader();
     await changePlanning(node.handler, (present) => ({ ...present, isPaused }));
     return { text: isPaused ? "the planner moves and splits nothing from now on" : "the planner is at work" };
   },
@@ -45,7 +45,7 @@ export const setReplicas: AdminOperation<ReplicasRequest> = {
   fields: { count: z.number().int().min(1).max(replicasMax) },
   runsOn: ["cluster"],
   async run({ count }, { node: { placements, machine }, members }) {
-    members.leading();
+    members.requireLeader();
     if (placements === undefined) throw refuse("these are external-log nodes, and each has all data");
     const { autoscale, isPaused } = planningOf(machine);
     if (autoscale !== null && autoscale.min < count) {
@@ -78,7 +78,7 @@ export const autoscale: AdminOperation<AutoscaleRequest> = {
   fields: { limits: z.object({ min: nodeCount, max: nodeCount, calmSeconds: seconds }).nullable() },
   runsOn: ["cluster"],
   async run({ limits }, { node, members }) {
-    members.leading();
+    members.requireLeader();
     if (limits === null) {
       await changePlanning(node.handler, (present) => ({ ...present, autoscale: null }));
       return { text: "the autoscaler is off" };
@@ -106,7 +106,7 @@ export const recordMachine: AdminOperation<MachineRequest> = {
   fields: { machine: leftMachineSchema, isOwed: z.boolean() },
   runsOn: ["cluster"],
   async run({ machine, isOwed }, { node, members }) {
-    members.leading();
+    members.requireLeader();
     await changePlanning(node.handler, (present) => withMachine(present, machine, isOwed));
     return { text: `the machine of ${machine.name} ${isOwed ? "is to be given back" : "was given back"}` };
   },
@@ -141,7 +141,7 @@ export const orderMachine: AdminOperation<MachineOrder> = {
   },
   runsOn: ["cluster"],
   async run(request, { node, members, clock }) {
-    members.leading();
+    members.requireLeader();
     const nodeRegistry = registryOf(node.machine) ?? { nodes: [], nextNode: 0 };
     await changePlanning(node.handler, (present) => withOrder(present, request, nodeRegistry, clock.wallMs()));
     return { text: request.isOver ? "no machine is expected" : "a machine may be asked for" };

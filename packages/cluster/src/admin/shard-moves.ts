@@ -104,7 +104,7 @@ export class ShardMoves {
   }
 
   /** Moves the remaining replicas off a removed node. Resolves when no placement names the node. */
-  async letGo(node: number, untilMs: number): Promise<void> {
+  async releaseShards(node: number, untilMs: number): Promise<void> {
     const isOut = {
       code: "INDOUBT",
       state: `${this.#options.nameOf(node)} is out of the cluster, but do not stop it yet`,
@@ -195,14 +195,14 @@ export class ShardMoves {
   }
 
   #nodes(): { readonly running: readonly number[]; readonly all: readonly number[] } {
-    const { configuration, progress, member } = this.#leading();
+    const { configuration, progress, member } = this.#requireLeader();
     const members = membersOf(configuration);
     const isActive = (each: MemberId): boolean =>
       each === member || progress.some((other) => other.member === each && other.active);
     return { running: nodesOf(members.filter(isActive)), all: nodesOf(members) };
   }
 
-  #leading(): CoreView {
+  #requireLeader(): CoreView {
     const view = this.#options.node.metadataGroup?.inspect();
     if (view?.role === "leader") return view;
     throw new QuipuError("OVERLOADED", "this node does not lead the cluster any more; retry");
@@ -217,7 +217,7 @@ export class ShardMoves {
   ): Promise<void> {
     const { clock } = this.#options;
     for (;;) {
-      this.#leading();
+      this.#requireLeader();
       await goOn();
       const reason = reasonToWait();
       if (reason === undefined) return;

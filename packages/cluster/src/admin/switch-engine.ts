@@ -93,7 +93,7 @@ interface Switched {
 }
 
 async function switchCluster(request: SwitchRequest, admin: AdminContext): Promise<ClusterAnswer> {
-  admin.members.leading();
+  admin.members.requireLeader();
   const { shards } = admin.node;
   const [split] = shards.map.splits;
   if (split !== undefined) {

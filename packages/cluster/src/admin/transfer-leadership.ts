@@ -22,7 +22,7 @@ export const transferLeadership: AdminOperation<TransferRequest> = {
   runsOn: ["cluster"],
   async run({ to: name }, admin) {
     const { node } = admin.registered(name);
-    const { group: cluster } = admin.members.leading();
+    const { group: cluster } = admin.members.requireLeader();
     // If an external service stores the log, only the metadata group has a leader. With one shard, transfer the shard's
     // log: its leader soon leads the cluster too. With several shards, each node leads some, and hands them over by
     // itself when it leaves.

@@ -95,7 +95,7 @@ export class Joining {
 
   tick(): Promise<void> {
     this.#round += 1;
-    if (this.#round === roundsMax) this.#beginAnew();
+    if (this.#round === roundsMax) this.#restartNumbering();
     const { link } = this.#options;
     for (const seed of link.seeds) link.send(seed, { type: "ask", question: this.#questionTo(seed) });
     const fresh = [...this.#heard].filter(([, { round }]) => this.#round - round < freshRounds);
@@ -134,7 +134,7 @@ export class Joining {
   }
 
   /** Restarts the numbering of questions, which runs out after a few hours of waiting. */
-  #beginAnew(): void {
+  #restartNumbering(): void {
     this.#incarnation = this.#options.random.uint32();
     this.#round = 0;
     this.#heard.clear();

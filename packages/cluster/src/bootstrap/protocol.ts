@@ -95,7 +95,7 @@ export class BootstrapProtocol {
   async tick(): Promise<void> {
     if (this.#result !== undefined) return;
     this.#round += 1;
-    if (this.#round === roundsMax) this.#beginAnew();
+    if (this.#round === roundsMax) this.#restartNumbering();
     for (const name of this.#others) this.#options.link.send(name, { type: "ask", question: this.#question });
     await this.#advance(true);
   }
@@ -135,7 +135,7 @@ export class BootstrapProtocol {
   }
 
   /** Restarts the numbering of questions, which runs out after a few days of waiting. */
-  #beginAnew(): void {
+  #restartNumbering(): void {
     this.#incarnation = this.#options.random.uint32();
     this.#round = 0;
     this.#heard.clear();

@@ -78,7 +78,7 @@ function share({ leading, size }: DraftNode): number {
 
 function mayHandOver(draft: Draft, shard: DraftShard): boolean {
   if (shard.isTaken || shard.placement === undefined) return false;
-  return shard.ledAgoMs >= draft.settings.leaderRestMs && isSettled(draft, shard);
+  return shard.ledAgoMs >= draft.settings.leaderCooldownMs && isSettled(draft, shard);
 }
 
 /** Returns the nodes that can take over as the shard's leader. */

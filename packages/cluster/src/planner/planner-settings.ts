@@ -5,9 +5,9 @@ export interface PlannerSettings {
   /** The time for which a node must be alive before it gets replicas or leaderships. */
   readonly healthyMs: number;
   /** The minimum time between two moves of a shard for balance, except to a node that has come up since the first. */
-  readonly restMs: number;
+  readonly moveCooldownMs: number;
   /** The minimum time between two changes of a shard's leader for balance. Each costs its clients an election. */
-  readonly leaderRestMs: number;
+  readonly leaderCooldownMs: number;
   /** The maximum number of replicas that are copied to one node at the same time. */
   readonly copiesPerNodeMax: number;
   /** A node above this processor share gets no replicas for balance, because copying would slow down its clients. */
@@ -30,8 +30,8 @@ export const defaultPlannerSettings: PlannerSettings = {
   lostMs: 600_000,
   healthyMs: 5_000,
   // Load changes within minutes, and a move pays off only if it lasts.
-  restMs: 300_000,
-  leaderRestMs: 60_000,
+  moveCooldownMs: 300_000,
+  leaderCooldownMs: 60_000,
   copiesPerNodeMax: 2,
   cpuShareMax: 0.9,
   memoryShareMax: 0.8,

@@ -218,7 +218,7 @@ function bestMove(draft: Draft, source: DraftNode, targets: readonly DraftNode[]
         !shard.nodes.includes(node) &&
         // The pause after a move does not apply to a node that has come up since, because nodes often join one after
         // another.
-        shard.movedAgoMs >= Math.min(draft.settings.restMs, sinceMs + 1) &&
+        shard.movedAgoMs >= Math.min(draft.settings.moveCooldownMs, sinceMs + 1) &&
         draft.zoneConflicts([...rest, node]) <= present &&
         canTake(draft, draft.node(node), shard),
     );

@@ -42,10 +42,10 @@ export class AbandonedJoins {
     }
     // One node per pass, since the others may come back while it is removed.
     const [name] = [...this.#awayMs].find(([, sinceMs]) => nowMs - sinceMs >= abandonedMs) ?? [];
-    if (name !== undefined) await this.#takeOut(name);
+    if (name !== undefined) await this.#remove(name);
   }
 
-  async #takeOut(name: string): Promise<void> {
+  async #remove(name: string): Promise<void> {
     const { operate, log, clock } = this.#options;
     try {
       await operate({ type: "drain", name, isCancelled: false });

@@ -11,7 +11,13 @@ import {
 } from "@quipu/cluster";
 import { membersOf, nodeOf } from "@quipu/consensus";
 
-const settings = { ...defaultPlannerSettings, lostMs: 2_000, healthyMs: 200, restMs: 500, leaderRestMs: 300 };
+const settings = {
+  ...defaultPlannerSettings,
+  lostMs: 2_000,
+  healthyMs: 200,
+  moveCooldownMs: 500,
+  leaderCooldownMs: 300,
+};
 const paces = { listenMs: 100, checkIntervalMs: 100 };
 
 interface HeardHost {
