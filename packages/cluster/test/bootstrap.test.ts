@@ -62,7 +62,8 @@ async function chaos({ seed, wipes, failpoint }: Chaos): Promise<BootstrapWorld>
   expect(new Set(world.hosts.map(({ membership }) => membership?.cluster)).size).toBe(1);
   expect(world.hosts.map(({ membership }) => membership?.node)).toEqual([1, 2, 3]);
   // Every node that kept its disk must be an initial member, otherwise the cluster would start without a majority.
-  for (const host of world.hosts) if (host.wipes === 0 && !wipes) expect(host.membership?.bootstrap.type).toBe("create");
+  for (const host of world.hosts)
+    if (host.wipes === 0 && !wipes) expect(host.membership?.bootstrap.type).toBe("create");
   return world;
 }
 
@@ -83,7 +84,7 @@ describe("three nodes create one cluster", () => {
         await chaos({ seed, wipes, failpoint }).catch((error: unknown) => found.push(`${seed}: ${String(error)}`));
       }
       expect(found).toHaveLength(1);
-      expect(found[0]).toMatch(wipes ? /is n\d\/\d and n\d/ : /found/);
+      expect(found[0]).toMatch(wipes ? /is n\d\/\d and n\d/ : /create/);
     });
   }
 });

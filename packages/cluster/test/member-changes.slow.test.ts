@@ -33,7 +33,7 @@ async function ended(cluster: TestCluster, action: Promise<unknown>): Promise<st
 }
 
 const takeOut = (cluster: TestCluster, node: number, timeoutMs = 30_000): Promise<string> =>
-  ended(cluster, changesOf(cluster).takeOut(node, cluster.clock.nowMs + timeoutMs));
+  ended(cluster, changesOf(cluster).removeMembers(node, cluster.clock.nowMs + timeoutMs));
 
 async function lead(cluster: TestCluster, number: number): Promise<void> {
   await cluster.until(() => {
