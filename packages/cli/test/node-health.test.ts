@@ -2,24 +2,18 @@
  * The reports of `quipu status`, `/readyz` and `/metrics` about a cluster that lost nodes: a sentence, a code, an exit
  * code.
  */
+import type { ClusterPeerStatus, ClusterShardStatus, ClusterStatus, NodeStatus, ShardStatus } from "@quipu/cluster";
 import type { Replica } from "@quipu/shard";
 import { testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { healthOf } from "quipudb-client/admin";
 import { Metrics } from "quipudb/metrics/metrics";
-import { healthOf } from "quipudb/status/node-health";
-import type {
-  ClusterNodeStatus,
-  ClusterShardStatus,
-  ClusterStatus,
-  NodeStatus,
-  ShardStatus,
-} from "quipudb/status/node-status";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { runCommandLine } from "../src/command-line.ts";
 
 const address = { host: "127.0.0.1", port: 1 };
 
-function node(name: string, change: Partial<ClusterNodeStatus> = {}): ClusterNodeStatus {
+function node(name: string, change: Partial<ClusterPeerStatus> = {}): ClusterPeerStatus {
   return {
     name,
     node: Number(name.slice(1)),
@@ -61,7 +55,7 @@ function shard(number: number, change: Partial<ClusterShardStatus> = {}): Cluste
 const away = { isReachable: false, isReady: false } as const;
 
 function clusterOf(
-  nodes: readonly ClusterNodeStatus[],
+  nodes: readonly ClusterPeerStatus[],
   shards: readonly ClusterShardStatus[] = [shard(0)],
 ): ClusterStatus {
   return {

@@ -92,3 +92,19 @@ export { SystemEntry } from "./registry/system-entry.ts";
 export { ClusterPeers } from "./runtime/cluster-peers.ts";
 export { ControlPlane } from "./runtime/control-plane.ts";
 export { NodeShards, watchedShards } from "./shards/node-shards.ts";
+export { clusterStatus, leaderlessText, leadershipOf } from "./status/cluster-status.ts";
+export type {
+  ArchiveStatus,
+  ClusterPeerStatus,
+  ClusterShardStatus,
+  ClusterStatus,
+  ListenAddress,
+  NodeEndpoints,
+  NodeStatus,
+  PlanningStatus,
+  SettingsStatus,
+  ShardMoveStatus,
+  ShardStatus,
+  StandbyStatus,
+} from "./status/node-status.ts";
+export { awayText, chainOf, presentEngine, shardStatus } from "./status/shard-status.ts";

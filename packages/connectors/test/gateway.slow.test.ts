@@ -2,6 +2,7 @@
 import { once } from "node:events";
 import { createServer as createHttpServer, type IncomingMessage, type ServerResponse } from "node:http";
 import { connect, createServer, type Server, type Socket } from "node:net";
+import type { NodeStatus } from "@quipu/cluster";
 import { SeededRandom } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { silentLog } from "@quipu/platform/process/log";
@@ -9,7 +10,6 @@ import { policyNames } from "@quipu/routing";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
-import type { NodeStatus } from "quipudb/status/node-status";
 import { describe, expect, test } from "vitest";
 import { nodesIn } from "../src/gateway/discovery.ts";
 import { type Gateway, type GatewayOptions, startGateway } from "../src/gateway/gateway.ts";

@@ -1,7 +1,14 @@
 /** The provisioner gives a cluster as many nodes as it wants, with providers that work, fail, hang or lie. */
-import { type ClusterRequest, type LeftMachine, noPlanning, type Planning, withOrder } from "@quipu/cluster";
+import {
+  type ClusterPeerStatus,
+  type ClusterRequest,
+  type ClusterStatus,
+  type LeftMachine,
+  noPlanning,
+  type Planning,
+  withOrder,
+} from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
-import type { ClusterNodeStatus, ClusterStatus } from "quipudb/status/node-status";
 import { describe, expect, test } from "vitest";
 import { type NodeProvider, ProviderFailure } from "../src/provisioner/node-provider.ts";
 import { Provisioner } from "../src/provisioner/provisioner.ts";
@@ -135,7 +142,7 @@ class PaperCluster implements NodeProvider {
   }
 
   get #status(): ClusterStatus {
-    const nodes = [...this.nodes].map(([name, { node, isReachable }]): Partial<ClusterNodeStatus> => ({
+    const nodes = [...this.nodes].map(([name, { node, isReachable }]): Partial<ClusterPeerStatus> => ({
       ...{ name, node, isReachable, isReady: isReachable, isLeader: node === 1 },
     }));
     const autoscale = { min: 3, max: 9, wanted: this.wanted, reason: "of the load" };

@@ -40,6 +40,7 @@ export { type Lsn, lsn } from "./lsn.ts";
 export { nodeVersionMin, nodeVersionProblem } from "./node-version.ts";
 export {
   clusterNodesMax,
+  clusterText,
   formatAddress,
   isJoiningName,
   isLoopback,

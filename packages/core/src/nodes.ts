@@ -43,3 +43,8 @@ export function isSameAddress(left: PeerAddress, right: PeerAddress): boolean {
 export function isLoopback(address: string): boolean {
   return address === "localhost" || address === "::1" || /^127\.\d{1,3}\.\d{1,3}\.\d{1,3}$/.test(address);
 }
+
+/** A cluster's id in the form that is shown to people. */
+export function clusterText(cluster: number): string {
+  return cluster.toString(16).padStart(12, "0");
+}

@@ -3,14 +3,13 @@
  * and a node is killed. The nodes join with nothing but an address and the secret; the cluster moves its shards by
  * itself. At the end every counter has what an independent ledger says.
  */
-import type { ClusterRequest } from "@quipu/cluster";
+import type { ClusterRequest, ClusterStatus } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import type { ProgressOutput } from "@quipu/platform/terminal/progress";
 import { delay } from "@quipu/testkit/delay";
 import { connect } from "quipudb-client";
-import { askCluster } from "quipudb/api/endpoint";
+import { askCluster } from "quipudb-client/admin";
 import { LocalCluster } from "quipudb/local-cluster/local-cluster";
-import type { ClusterStatus } from "quipudb/status/node-status";
 import type { DemoResources } from "./demo.ts";
 import { type GrowthDifference, GrowthLoad } from "./growth-load.ts";
 import { GrowthPicture } from "./growth-picture.ts";

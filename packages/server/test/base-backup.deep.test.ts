@@ -1,19 +1,18 @@
 /** A server with --archive ensures that there is a base backup of its own cluster. */
-import path from "node:path";
 import { cpSync, rmSync } from "node:fs";
+import path from "node:path";
 import { BackupFiles, RestoreChoice, StandbyFiles } from "@quipu/backup";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
+import { askCluster, healthOf } from "quipudb-client/admin";
 import { expect, test } from "vitest";
-import { askCluster } from "../src/api/endpoint.ts";
 import { placeOf } from "../src/backup/place.ts";
 import { restoreInto } from "../src/backup/restore-into.ts";
 import type { Configuration } from "../src/config/settings.ts";
 import { holdDataDirectory, restoreBegun } from "../src/data-directory/data-directory.ts";
 import type { QuipuServer } from "../src/node/node.ts";
 import { standbyDirectoryAt } from "../src/standby/standby-runtime.ts";
-import { healthOf } from "../src/status/node-health.ts";
 
 const root = temporaryDirectory();
 

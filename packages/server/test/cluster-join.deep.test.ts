@@ -2,16 +2,16 @@
  * Clusters of real processes that grow by `--join`: from one node to five while clients write, without a list of nodes
  * anywhere. A node that does not fit is refused with one clear line, and the cluster stays as it was.
  */
-import path from "node:path";
 import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
+import path from "node:path";
+import type { ClusterPeerStatus } from "@quipu/cluster";
 import { freePorts } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
+import { fetchStatus } from "quipudb-client/admin";
 import { afterEach, expect, test } from "vitest";
-import { fetchStatus } from "../src/api/endpoint.ts";
 import { ChildServer } from "../src/local-cluster/child-server.ts";
-import type { ClusterNodeStatus } from "../src/status/node-status.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 90_000;
@@ -58,7 +58,7 @@ interface Machine {
   readonly address: string;
 }
 
-async function nodesSeenBy({ server }: Machine): Promise<readonly ClusterNodeStatus[]> {
+async function nodesSeenBy({ server }: Machine): Promise<readonly ClusterPeerStatus[]> {
   return (await fetchStatus(server.httpUrl, {})).cluster?.nodes ?? [];
 }
 
@@ -131,7 +131,7 @@ test("a server grows to five nodes while clients write, and each count is exact"
   const [again] = await Promise.all([machines.start("2"), ...others.map(({ server }) => server.restart())]);
   expect(await RawConnection.askOnce(again.server.respPort, "GET", "key0")).toBe(String(counts[0]));
   // It has another port now, and no --label. The cluster writes down the port, and keeps the label.
-  const second = async (): Promise<ClusterNodeStatus | undefined> => (await nodesSeenBy(five))[1];
+  const second = async (): Promise<ClusterPeerStatus | undefined> => (await nodesSeenBy(five))[1];
   await until(async () => (await second())?.address?.split(":")[1] === again.address.split(":")[1]);
   expect((await second())?.labels).toEqual(["zone=b"]);
 });

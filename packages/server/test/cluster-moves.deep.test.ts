@@ -3,12 +3,12 @@
  * while it was down.
  */
 import { cpSync, rmSync } from "node:fs";
+import type { ClusterStatus } from "@quipu/cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
 import { isWhole, LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
-import type { ClusterStatus } from "../src/status/node-status.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 60_000;

@@ -2,13 +2,13 @@
  * Real clusters whose leader is unknown to another node, because that node's settings and disk are older than the
  * leader's membership. The node must still find its way back to the cluster.
  */
+import type { ClusterStatus } from "@quipu/cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
 import { ChildServer } from "../src/local-cluster/child-server.ts";
 import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
-import type { ClusterStatus } from "../src/status/node-status.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 60_000;

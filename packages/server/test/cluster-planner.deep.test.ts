@@ -2,12 +2,12 @@
  * The planner in a cluster of real processes: joining nodes get their share of the shards automatically, and a dead
  * node is replaced. Meanwhile clients count through every node, and each count is exact.
  */
+import type { ClusterShardStatus, ClusterStatus } from "@quipu/cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
 import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
-import type { ClusterShardStatus, ClusterStatus } from "../src/status/node-status.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 90_000;

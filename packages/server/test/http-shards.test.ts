@@ -1,4 +1,5 @@
 /** POST /v1/transactions with several shards: an idempotency key is valid for the whole cluster. */
+import type { NodeStatus } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { silentLog } from "@quipu/platform/process/log";
 import { submit } from "@quipu/shard";
@@ -8,7 +9,6 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import type { HttpApplication } from "../src/http/application.ts";
 import { createHttpApplication } from "../src/http/http-server.ts";
 import { Metrics } from "../src/metrics/metrics.ts";
-import type { NodeStatus } from "../src/status/node-status.ts";
 import { Users } from "../src/users/users.ts";
 
 let cluster: ShardedReplica;

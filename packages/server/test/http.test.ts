@@ -1,6 +1,7 @@
 /** The HTTP server on a real state machine: injected requests, and some through a real socket. */
 import { once } from "node:events";
 import { connect as connectSocket } from "node:net";
+import type { NodeStatus } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { silentLog } from "@quipu/platform/process/log";
 import { type ListedTransaction, type Replica, submit } from "@quipu/shard";
@@ -12,7 +13,6 @@ import type { HttpApplication } from "../src/http/application.ts";
 import { HeldPort } from "../src/http/held-port.ts";
 import { createHttpApplication, type HttpServerOptions, startHttpServer } from "../src/http/http-server.ts";
 import { Metrics } from "../src/metrics/metrics.ts";
-import type { NodeStatus } from "../src/status/node-status.ts";
 import { Users } from "../src/users/users.ts";
 
 const status: NodeStatus = {

@@ -1,15 +1,15 @@
 /** A complete node in this process: state after restarts, the lock, and clean-up after a failed start. */
-import path from "node:path";
 import { spawnSync } from "node:child_process";
 import { cpSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import type { NodeStatus } from "@quipu/cluster";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
+import { healthOf } from "quipudb-client/admin";
 import { expect, test } from "vitest";
 import type { Configuration } from "../src/config/settings.ts";
 import type { QuipuServer } from "../src/node/node.ts";
-import { healthOf } from "../src/status/node-health.ts";
-import type { NodeStatus } from "../src/status/node-status.ts";
 
 const root = temporaryDirectory();
 

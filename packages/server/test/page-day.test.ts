@@ -1,4 +1,5 @@
 /** Tests the data that a node records for its web page: curves in bounded memory, and events. */
+import type { NodeStatus } from "@quipu/cluster";
 import { type Replica, submit, type WatchedShards, WriteTimes } from "@quipu/shard";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { expect, test } from "vitest";
@@ -7,7 +8,6 @@ import type { HistoryQuestion } from "../src/history/history-reader.ts";
 import { eventsBetween } from "../src/page/cluster-events.ts";
 import { Curve } from "../src/page/curve.ts";
 import { Day } from "../src/page/day.ts";
-import type { NodeStatus } from "../src/status/node-status.ts";
 
 const hourMs = 3_600_000;
 const beginMs = 1_800_000_000_000;

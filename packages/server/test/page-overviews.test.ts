@@ -1,13 +1,13 @@
 /** Tests that the web page costs the node little, and shows nothing stale. */
+import type { NodeStatus } from "@quipu/cluster";
 import { engineNames } from "@quipu/core";
 import { clusterEngines, type Overview } from "@quipu/page";
 import { submit, WriteTimes } from "@quipu/shard";
 import type { CounterMachine, Operation } from "@quipu/state";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { expect, test, vi } from "vitest";
-import type { OpenTransactions } from "../src/api/transaction-requests.ts";
+import type { OpenTransactions } from "../src/common/open-transactions.ts";
 import { type OverviewReader, Overviews } from "../src/page/overviews.ts";
-import type { NodeStatus } from "../src/status/node-status.ts";
 import { everyone, User } from "../src/users/rights.ts";
 import { HandClock } from "./hand-clock.ts";
 

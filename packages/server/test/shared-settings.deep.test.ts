@@ -1,22 +1,21 @@
 /** Complete nodes adopt the settings of their cluster, or refuse to start. */
-import path from "node:path";
 import { cpSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
+import path from "node:path";
 import { RestoreChoice } from "@quipu/backup";
 import { silentLog } from "@quipu/platform/process/log";
 import { etcdMissing, freePort, startEtcd } from "@quipu/processes";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
+import { askCluster, healthOf } from "quipudb-client/admin";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { askCluster } from "../src/api/endpoint.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { placeOf } from "../src/backup/place.ts";
 import { restoreInto } from "../src/backup/restore-into.ts";
 import { loadConfiguration } from "../src/config/load.ts";
 import { openNode, type QuipuServer } from "../src/node/node.ts";
-import { healthOf } from "../src/status/node-health.ts";
 
 const root = temporaryDirectory();
 const token = "the-token-of-the-admin";

@@ -1,8 +1,9 @@
 /** Wrong ports, forms, paths and addresses: one line that says what happened and what to do. */
-import path from "node:path";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { connect as connectSocket } from "node:net";
+import path from "node:path";
+import type { NodeStatus } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { silentLog } from "@quipu/platform/process/log";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
@@ -15,7 +16,6 @@ import { HeldPort } from "../src/http/held-port.ts";
 import { startHttpServer } from "../src/http/http-server.ts";
 import { Metrics } from "../src/metrics/metrics.ts";
 import { open } from "../src/mod.ts";
-import type { NodeStatus } from "../src/status/node-status.ts";
 import { Users } from "../src/users/users.ts";
 
 /** Returns the port. */

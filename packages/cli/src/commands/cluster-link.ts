@@ -2,11 +2,10 @@
  * Reaches a cluster through any of its nodes. Long-running commands need this, because the node that they were given
  * may be removed.
  */
-import type { ClusterAnswer, ClusterRequest } from "@quipu/cluster";
+import type { ClusterAnswer, ClusterRequest, ClusterStatus, NodeStatus } from "@quipu/cluster";
 import { nodesIn, urlOf } from "@quipu/connectors/gateway/discovery";
 import { QuipuError } from "@quipu/core";
-import { askCluster, type ClientEnvironment, fetchStatus } from "quipudb/api/endpoint";
-import type { ClusterStatus, NodeStatus } from "quipudb/status/node-status";
+import { askCluster, type ClientEnvironment, fetchStatus } from "quipudb-client/admin";
 
 export class ClusterLink {
   readonly #told: readonly string[];

@@ -2,9 +2,9 @@
 import type { ClusterRequest } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { Command } from "commander";
-import { askCluster } from "quipudb/api/endpoint";
+import { askCluster } from "quipudb-client/admin";
 import { parseNamedPeer, parseNodeName } from "quipudb/config/cluster-settings";
-import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+import { endpointOption, type OutputForm, outputOption, printResult } from "./output.ts";
 import { autoscaleCommand, plannerCommand, replicasCommand } from "./planning.ts";
 
 interface ClusterOptions {

@@ -2,14 +2,13 @@
  * `quipu dev --autoscale`: starts and stops processes on this machine to match the number of nodes that the cluster
  * wants.
  */
-import type { ClusterRequest } from "@quipu/cluster";
+import type { ClusterRequest, ClusterStatus } from "@quipu/cluster";
 import type { NodeProvider } from "@quipu/connectors/provisioner/node-provider";
 import { Provisioner } from "@quipu/connectors/provisioner/provisioner";
 import { QuipuError } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
-import { askCluster } from "quipudb/api/endpoint";
+import { askCluster } from "quipudb-client/admin";
 import type { LocalCluster, LocalNode } from "quipudb/local-cluster/local-cluster";
-import type { ClusterStatus } from "quipudb/status/node-status";
 
 /**
  * Autoscaling limits that react fast enough to watch. A real cluster keeps a node for longer, because copying its

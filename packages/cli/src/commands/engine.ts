@@ -1,9 +1,9 @@
 /** `quipu engine …`: shows which engine stores the log, and moves the log to another one while clients write. */
+import type { NodeStatus } from "@quipu/cluster";
 import { engineDescriptions, type EngineName, engineNames } from "@quipu/core";
 import { Command, Option } from "commander";
-import { askCluster, fetchStatus } from "quipudb/api/endpoint";
-import type { NodeStatus } from "quipudb/status/node-status";
-import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+import { askCluster, fetchStatus } from "quipudb-client/admin";
+import { endpointOption, type OutputForm, outputOption, printResult } from "./output.ts";
 
 interface CommonOptions {
   readonly endpoint: string;

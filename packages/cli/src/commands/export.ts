@@ -10,7 +10,7 @@ import { fileProblem } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount } from "@quipu/platform/terminal/table";
 import { Command, Option } from "commander";
-import { respAddressOf } from "quipudb/api/endpoint";
+import { respAddressOf } from "quipudb-client/admin";
 import { databaseCount } from "quipudb/common/limits";
 import { databaseOption, requireOnlyDatabaseZero } from "./databases.ts";
 import { AlreadyReported } from "./exit.ts";

@@ -1,7 +1,7 @@
 /** `quipu lock` runs a command while it holds a lock. `quipu locks` lists the holders and waiters of locks. */
 import { formatTable } from "@quipu/platform/terminal/table";
 import { Command, InvalidArgumentError, Option } from "commander";
-import { requestDocument } from "quipudb/api/endpoint";
+import { requestDocument } from "quipudb-client/admin";
 import type { ListedLock } from "quipudb/http/lock-schemas";
 import { formatDuration, parseDuration } from "quipudb/rules/durations";
 import { endpointOption, type OutputForm, outputOption, printResult, wholeNumber } from "./output.ts";

@@ -1,6 +1,6 @@
 /** Options and output that client commands share: the server's address, and a table for people or JSON for scripts. */
 import { InvalidArgumentError, Option } from "commander";
-import { defaultEndpoint } from "quipudb/api/endpoint";
+import { defaultEndpoint } from "quipudb-client/admin";
 
 export const outputForms = ["table", "json"] as const;
 export type OutputForm = (typeof outputForms)[number];

@@ -3,10 +3,10 @@
  * `quipu cluster autoscale` shows how many nodes the cluster wants, sets the limits, or runs a provider that adds and
  * removes nodes.
  */
+import type { PlanningStatus } from "@quipu/cluster";
 import { clusterNodesMax, QuipuError } from "@quipu/core";
 import { Argument, Command } from "commander";
-import { askCluster } from "quipudb/api/endpoint";
-import type { PlanningStatus } from "quipudb/status/node-status";
+import { askCluster } from "quipudb-client/admin";
 import { ClusterLink, clusterOf } from "./cluster-link.ts";
 import { endpointOption, type OutputForm, outputOption, printResult, wholeNumber } from "./output.ts";
 

@@ -3,7 +3,7 @@ import { readFile } from "node:fs/promises";
 import { QuipuError } from "@quipu/core";
 import { formatTable } from "@quipu/platform/terminal/table";
 import { Command } from "commander";
-import { requestDocument } from "quipudb/api/endpoint";
+import { requestDocument } from "quipudb-client/admin";
 import type { RuleChangesReply, RuleListReply } from "quipudb/http/rules";
 import type { RuleDocument } from "quipudb/rules/rule-document";
 import { parse as parseYaml } from "yaml";

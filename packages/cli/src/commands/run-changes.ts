@@ -10,7 +10,7 @@ import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { createLog, type LogLevel } from "@quipu/platform/process/log";
 import { replyText, type ReplyValue } from "@quipu/protocol";
 import type { WatchOptions } from "quipudb-client";
-import { connectTo, respAddressOf } from "quipudb/api/endpoint";
+import { connectTo, respAddressOf } from "quipudb-client/admin";
 import { changesOf, checkDatabaseAddress, leadUntilStopped, type LeadWorkOptions, whenReachable } from "./lead-work.ts";
 
 export interface ChangesOptions {

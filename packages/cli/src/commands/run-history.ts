@@ -1,7 +1,7 @@
 /** Implements `quipu history`. */
 import { readHistory } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
-import { openStream } from "quipudb/api/endpoint";
+import { openStream } from "quipudb-client/admin";
 import { openPlace } from "quipudb/backup/place";
 import { type HistoryDocument, historyDocument, historyTable } from "quipudb/history/history-document";
 import { archivedName, wrongName } from "quipudb/history/history-name";

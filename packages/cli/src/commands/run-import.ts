@@ -16,7 +16,7 @@ import { QuipuError } from "@quipu/core";
 import { sizeOf } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
 import type { Client } from "quipudb-client";
-import { connectTo, respAddressOf } from "quipudb/api/endpoint";
+import { connectTo, respAddressOf } from "quipudb-client/admin";
 import { requireOnlyDatabaseZero } from "./databases.ts";
 import { AlreadyReported } from "./exit.ts";
 import { describeComparison, describeReport } from "./import-texts.ts";

@@ -2,7 +2,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { QuipuError } from "@quipu/core";
 import type { Lock } from "quipudb-client";
-import { connectTo } from "quipudb/api/endpoint";
+import { connectTo } from "quipudb-client/admin";
 import { ExitWith } from "./exit.ts";
 import { LockedJob } from "./locked-job.ts";
 

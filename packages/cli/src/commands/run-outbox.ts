@@ -9,7 +9,7 @@ import { Waker } from "@quipu/connectors/outbox/waker";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { createLog, type LogLevel } from "@quipu/platform/process/log";
 import type { Lock } from "quipudb-client";
-import { connectTo, respAddressOf } from "quipudb/api/endpoint";
+import { connectTo, respAddressOf } from "quipudb-client/admin";
 import { changesOf, checkDatabaseAddress, leadUntilStopped, whenReachable } from "./lead-work.ts";
 
 export interface CommandsOptions {

@@ -8,7 +8,7 @@ import { QuipuError } from "@quipu/core";
 import { sizeOf } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
-import { connectTo, respAddressOf } from "quipudb/api/endpoint";
+import { connectTo, respAddressOf } from "quipudb-client/admin";
 import { AlreadyReported } from "./exit.ts";
 import { type OutputForm, printResult } from "./output.ts";
 

@@ -5,7 +5,7 @@
 import { QuipuError } from "@quipu/core";
 import { type Overview, readEvent } from "@quipu/page";
 import { Screen } from "@quipu/platform/terminal/screen";
-import { type ClientEnvironment, openStream, requestDocument } from "quipudb/api/endpoint";
+import { type ClientEnvironment, openStream, requestDocument } from "quipudb-client/admin";
 import { counterRows, type TopAmounts, topText, type TopView } from "./top-text.ts";
 
 /** The timeout of the stream. The server sends something every five seconds. */

@@ -2,13 +2,13 @@
  * `quipu shards` shows the slots, leader, replicas and load of each shard. Its subcommands move a shard to other nodes
  * (`move`), split it (`split`), or let it skip a command that has stopped it (`void`).
  */
+import type { ClusterShardStatus, NodeStatus, PlanningStatus, ShardMoveStatus } from "@quipu/cluster";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { keySlot, shardsMax, slotCount } from "@quipu/routing";
 import { Command, InvalidArgumentError, Option } from "commander";
-import { askCluster, fetchStatus } from "quipudb/api/endpoint";
+import { askCluster, fetchStatus } from "quipudb-client/admin";
 import { parseNodeName } from "quipudb/config/cluster-settings";
-import type { ClusterShardStatus, NodeStatus, PlanningStatus, ShardMoveStatus } from "quipudb/status/node-status";
-import { commandFor, drainedLines, endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+import { commandFor, drainedLines, endpointOption, type OutputForm, outputOption, printResult } from "./output.ts";
 
 export function shardsCommand(): Command {
   const command = new Command("shards")

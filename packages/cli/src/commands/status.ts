@@ -1,11 +1,10 @@
 /** `quipu status`: shows the health of a server. */
+import type { ClusterStatus, NodeStatus } from "@quipu/cluster";
 import { formatCount, formatPairs, formatTable } from "@quipu/platform/terminal/table";
 import { Command } from "commander";
-import { fetchStatus } from "quipudb/api/endpoint";
-import { healthOf, isArchiveBehind } from "quipudb/status/node-health";
-import type { ClusterStatus, NodeStatus } from "quipudb/status/node-status";
+import { fetchStatus, healthOf, isArchiveBehind } from "quipudb-client/admin";
 import { AlreadyReported } from "./exit.ts";
-import { drainedLines, endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+import { drainedLines, endpointOption, type OutputForm, outputOption, printResult } from "./output.ts";
 
 export function statusCommand(): Command {
   return new Command("status")

@@ -1,13 +1,18 @@
 /** `quipu transactions`: lists the cross-shard transactions in progress, and resolves one manually. */
+import type { ClusterAnswer } from "@quipu/cluster";
 import { formatTable } from "@quipu/platform/terminal/table";
 import type { ListedTransaction } from "@quipu/shard";
 import { Command } from "commander";
-import { fetchTransactions, resolveTransaction } from "quipudb/api/endpoint";
-import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+import { requestDocument } from "quipudb-client/admin";
+import { endpointOption, type OutputForm, outputOption, printResult } from "./output.ts";
 
 interface CommonOptions {
   readonly endpoint: string;
   readonly output: OutputForm;
+}
+
+interface TransactionList {
+  readonly transactions: readonly ListedTransaction[];
 }
 
 export function transactionsCommand(): Command {
@@ -26,7 +31,7 @@ Examples:
   quipu transactions resolve 1203-2-7-4711`,
     )
     .action(async ({ endpoint, output }: CommonOptions) => {
-      const document = await fetchTransactions(endpoint, process.env);
+      const document = (await requestDocument(endpoint, "GET", "/v1/transactions", process.env)) as TransactionList;
       printResult(output, document, () => describe(document.transactions));
     });
   command.addCommand(
@@ -35,7 +40,8 @@ Examples:
       .argument("<ID>", "id of the transaction, as quipu transactions shows it")
       .action(async (id: string, _: unknown, self: Command) => {
         const { endpoint, output } = self.optsWithGlobals<CommonOptions>();
-        const answer = await resolveTransaction(endpoint, id, process.env);
+        const path = `/v1/transactions/${encodeURIComponent(id)}/resolve`;
+        const answer = (await requestDocument(endpoint, "POST", path, process.env, {})) as ClusterAnswer;
         printResult(output, answer, () => answer.text);
       }),
   );

@@ -2,10 +2,10 @@
 import { QuipuError } from "@quipu/core";
 import { formatTable } from "@quipu/platform/terminal/table";
 import { Command, InvalidArgumentError } from "commander";
-import { requestDocument } from "quipudb/api/endpoint";
+import { requestDocument } from "quipudb-client/admin";
 import { type Resource, resources, wordOf } from "quipudb/common/user-limits";
 import type { LimitsOfUser, UserEnded, UserList, UserToken, UserUsage } from "quipudb/http/users";
-import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+import { endpointOption, type OutputForm, outputOption, printResult } from "./output.ts";
 
 interface CommonOptions {
   readonly endpoint: string;

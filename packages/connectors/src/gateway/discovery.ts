@@ -1,6 +1,6 @@
 /** Finds the nodes of a cluster from the status of one of them. */
+import type { ListenAddress, NodeStatus } from "@quipu/cluster";
 import { isLoopback } from "@quipu/core";
-import type { ListenAddress, NodeStatus } from "quipudb/status/node-status";
 
 export interface NodeAddresses {
   /** The node's name in the cluster, or its HTTP address if it is not in a cluster. */

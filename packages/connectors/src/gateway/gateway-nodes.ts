@@ -7,7 +7,7 @@ import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { type Balancer, createBalancer, type PolicyName } from "@quipu/routing";
 import { Controller } from "@quipu/shard";
-import { fetchStatus } from "quipudb/api/endpoint";
+import { fetchStatus } from "quipudb-client/admin";
 import { type NodeAddresses, nodesIn, urlOf } from "./discovery.ts";
 import { discoveryMs, probeMs, probeTimeoutMs } from "./limits.ts";
 

@@ -7,9 +7,16 @@
  * meanwhile.
  */
 import { randomUUID } from "node:crypto";
-import { type ClusterAnswer, type ClusterRequest, type LeftMachine, unknownNodeText } from "@quipu/cluster";
+import {
+  type ClusterAnswer,
+  type ClusterPeerStatus,
+  type ClusterRequest,
+  type ClusterStatus,
+  type LeftMachine,
+  type PlanningStatus,
+  unknownNodeText,
+} from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
-import type { ClusterNodeStatus, ClusterStatus, PlanningStatus } from "quipudb/status/node-status";
 import { type NodeProvider, ProviderFailure } from "./node-provider.ts";
 
 export interface ProvisionerOptions {
@@ -127,7 +134,7 @@ export class Provisioner {
     if (newest !== undefined) await this.#giveBack(newest);
   }
 
-  #isLost({ name, isReachable }: ClusterNodeStatus): boolean {
+  #isLost({ name, isReachable }: ClusterPeerStatus): boolean {
     const nowMs = this.#options.clock.monotonicMs();
     if (isReachable) this.#away.delete(name);
     else if (!this.#away.has(name)) this.#away.set(name, nowMs);
@@ -139,7 +146,7 @@ export class Provisioner {
    * Records in the cluster that a machine is being ordered, for the next run if this one is stopped, and for other
    * provisioners that run at the same time. Resolves to false if another run has already ordered one.
    */
-  async #order(present: readonly ClusterNodeStatus[]): Promise<boolean> {
+  async #order(present: readonly ClusterPeerStatus[]): Promise<boolean> {
     try {
       await this.#options.ask(this.#orderOf(present, false, endingMs));
       return true;
@@ -150,7 +157,7 @@ export class Provisioner {
     }
   }
 
-  #orderOf(present: readonly ClusterNodeStatus[], isOver: boolean, extraMs: number = 0): ClusterRequest {
+  #orderOf(present: readonly ClusterPeerStatus[], isOver: boolean, extraMs: number = 0): ClusterRequest {
     const newest = Math.max(0, ...present.map(({ node }) => node ?? 0));
     return {
       type: "order",
@@ -161,7 +168,7 @@ export class Provisioner {
     };
   }
 
-  async #add(present: readonly ClusterNodeStatus[], owed: readonly LeftMachine[]): Promise<void> {
+  async #add(present: readonly ClusterPeerStatus[], owed: readonly LeftMachine[]): Promise<void> {
     const { provider } = this.#options;
     const { timeoutMs } = this.#settings;
     // Updates the order, because the machine's time to join starts when the provider has finished. It does no harm if
@@ -174,7 +181,7 @@ export class Provisioner {
       throw error;
     });
     await say(false);
-    const isKnown = (node: ClusterNodeStatus): boolean => present.some((each) => each.name === node.name);
+    const isKnown = (node: ClusterPeerStatus): boolean => present.some((each) => each.name === node.name);
     // Each call may have started a machine that costs money. So the next call waits, whatever went wrong with this one.
     if (name !== undefined && present.some((node) => node.name === name)) {
       const text = `${provider.name} add printed ${name}, which was in the cluster before: it has to print the name of the new node, or nothing`;
@@ -194,7 +201,7 @@ export class Provisioner {
   }
 
   /** Drains a node, removes it from the cluster, and only then returns its machine. */
-  async #giveBack({ name, node }: ClusterNodeStatus): Promise<void> {
+  async #giveBack({ name, node }: ClusterPeerStatus): Promise<void> {
     this.#tell(`draining ${name}`);
     await this.#repeat({ type: "drain", name, isCancelled: false });
     const machine = node === null ? undefined : { name, node };
@@ -210,7 +217,7 @@ export class Provisioner {
     if (machine !== undefined) await this.#returnMachine(machine);
   }
 
-  async #returnMachines(nodes: readonly ClusterNodeStatus[], { machines, draining }: PlanningStatus): Promise<void> {
+  async #returnMachines(nodes: readonly ClusterPeerStatus[], { machines, draining }: PlanningStatus): Promise<void> {
     for (const machine of machines) {
       const present = nodes.find(({ name }) => name === machine.name);
       if (present === undefined) {
@@ -273,7 +280,7 @@ export class Provisioner {
    * Polls the status until `find` returns a value. Resolves to undefined after the timeout, or if the provisioner is
    * stopped.
    */
-  async #until<T>(find: (nodes: readonly ClusterNodeStatus[]) => T | undefined): Promise<T | undefined> {
+  async #until<T>(find: (nodes: readonly ClusterPeerStatus[]) => T | undefined): Promise<T | undefined> {
     const untilMs = this.#options.clock.monotonicMs() + this.#settings.timeoutMs;
     for (;;) {
       const status = await this.#options.status().catch(() => undefined);

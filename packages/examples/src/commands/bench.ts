@@ -1,10 +1,10 @@
 /** `npm run example -- bench`: a quick load test through the SDK. `npm run bench` measures more carefully. */
+import { endpointOption, type OutputForm, outputOption, printResult } from "@quipu/cli/commands/output";
 import { formatCount, formatPairs } from "@quipu/platform/terminal/table";
 import { Command, InvalidArgumentError } from "commander";
 import type { Client } from "quipudb-client";
-import { connectTo } from "quipudb/api/endpoint";
+import { connectTo } from "quipudb-client/admin";
 import { LatencyHistogram } from "./latency-histogram.ts";
-import { endpointOption, outputOption, type OutputForm, printResult } from "@quipu/cli/commands/output";
 
 interface BenchOptions {
   readonly endpoint: string;

@@ -1,15 +1,15 @@
 /** `npm run example -- replay FILE`: counts the requests in a web server's access log. */
+import { endpointOption, type OutputForm, outputOption, printResult } from "@quipu/cli/commands/output";
 import { sizeOf } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { Command, InvalidArgumentError, Option } from "commander";
 import type { Client } from "quipudb-client";
-import { connectTo } from "quipudb/api/endpoint";
+import { connectTo } from "quipudb-client/admin";
 import { countHits } from "../access-log/count-hits.ts";
 import { FileProgress, readHits } from "../access-log/file.ts";
 import { type HitField, hitFields } from "../access-log/parser.ts";
 import { counterKey, Tally } from "../access-log/tally.ts";
-import { endpointOption, outputOption, type OutputForm, printResult } from "@quipu/cli/commands/output";
 
 interface ReplayOptions {
   readonly endpoint: string;

@@ -9,6 +9,7 @@
  *                  ◀──────────────────────  proof, and welcome or refusal
  */
 import { createHmac, timingSafeEqual } from "node:crypto";
+import { clusterText } from "@quipu/core";
 import type { LinkHello } from "@quipu/protocol";
 
 export type LinkRole = "dialler" | "acceptor";
@@ -59,11 +60,6 @@ export function mismatchOf(own: LinkHello, other: LinkHello): string | undefined
     return `${other.name} has node number ${other.node}, which is the number of ${own.name}`;
   }
   return undefined;
-}
-
-/** A cluster's id in the form that is shown to people. */
-export function clusterText(cluster: number): string {
-  return cluster.toString(16).padStart(12, "0");
 }
 
 /** Makes text from another node safe for one line of a log. */

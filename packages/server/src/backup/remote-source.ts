@@ -3,9 +3,9 @@
  * follower.
  */
 import type { Chunks, FollowedCluster, OpenedState } from "@quipu/backup";
+import type { NodeStatus } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
-import { askCluster, type ClientEnvironment, fetchStatus, openStream, requestDocument } from "../api/endpoint.ts";
-import type { NodeStatus } from "../status/node-status.ts";
+import { askCluster, type ClientEnvironment, fetchStatus, openStream, requestDocument } from "quipudb-client/admin";
 import { readFrames } from "./frames.ts";
 
 /** The idle timeout of a stream. A node that is silent this long will not send the rest. */

@@ -1,8 +1,7 @@
 /** Gives backups and event readers access to the shards of a serving node. */
 import { NodeBackupSource, serviceIdPrefix } from "@quipu/backup";
 import { type ClusterNode, watchedShards } from "@quipu/cluster";
-import type { Clock } from "@quipu/core";
-import { clusterText } from "@quipu/platform/peers/handshake";
+import { type Clock, clusterText } from "@quipu/core";
 import type { WatchedShards } from "@quipu/shard";
 
 /**

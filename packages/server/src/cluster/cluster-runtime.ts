@@ -3,6 +3,8 @@
  * the node's status to operators. `ControlPlane` does everything that involves the other nodes.
  */
 import {
+  awayText,
+  chainOf,
   type ClusterAnswer,
   ClusterHandler,
   type ClusterMember,
@@ -10,23 +12,22 @@ import {
   ClusterNode,
   type ClusterPeers,
   type ClusterRequest,
+  type ClusterStatus,
+  clusterStatus,
   ControlPlane,
+  leaderlessText,
+  leadershipOf,
+  type NodeEndpoints,
   type NodeOptions,
+  presentEngine,
   type ServiceMember,
+  shardStatus,
   stoppedReplicas,
 } from "@quipu/cluster";
-import { type Disk, DiskError, isLoopback, type PeerStatus, QuipuError } from "@quipu/core";
+import { clusterText, type Disk, DiskError, isLoopback, type PeerStatus, QuipuError } from "@quipu/core";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { slotCount } from "@quipu/routing";
 import type { RequestHandler } from "@quipu/shard";
-import type { RuntimeStatus, NodeRuntime } from "../runtime/node-runtime.ts";
-import {
-  clockLimitsOf,
-  type RuntimeOptions,
-  RuntimeStart,
-  loadingText,
-  sharedLimitsOf,
-} from "../runtime/runtime-start.ts";
 import {
   type DataDirectory,
   isStoreReplaceable,
@@ -39,16 +40,20 @@ import { type ExternalLogBackend, externalLogBackendOf } from "../engines/extern
 import { ServiceEngines } from "../engines/service-engines.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
-import type { ClusterStatus, NodeEndpoints } from "../status/node-status.ts";
-import { awayText, chainOf, presentEngine, shardStatus } from "../status/shard-status.ts";
+import type { NodeRuntime, RuntimeStatus } from "../runtime/node-runtime.ts";
+import {
+  clockLimitsOf,
+  loadingText,
+  type RuntimeOptions,
+  RuntimeStart,
+  sharedLimitsOf,
+} from "../runtime/runtime-start.ts";
 import { version } from "../version.ts";
 import { backupSourceOf, isLedBy, watchedOf } from "./backup-source.ts";
-import { leadershipOf } from "./cluster-shards.ts";
-import { clusterStatus, leaderlessText } from "./cluster-status.ts";
 import { nodeMachine } from "./node-machine.ts";
 import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
-import { redisClusterOf } from "./redis-cluster.ts";
 import { redisClusterHandler } from "./redis-cluster-handler.ts";
+import { redisClusterOf } from "./redis-cluster.ts";
 
 export async function openClusterRuntime(options: RuntimeOptions): Promise<NodeRuntime> {
   const runtime = new ClusterRuntime(options);
@@ -346,7 +351,7 @@ class ClusterRuntime implements NodeRuntime {
     const { cluster, node, origin, bootstrap } = membership;
     this.#options.log.info({ cluster: cluster.toString(16), node, origin }, "in the cluster");
     if (this.#clusterPeers !== undefined) this.#wait("a majority of the cluster");
-    this.#openServices(`cluster ${cluster.toString(16).padStart(12, "0")}`);
+    this.#openServices(`cluster ${clusterText(cluster)}`);
     return {
       disk,
       cluster,

@@ -4,7 +4,7 @@
  */
 import type { NodeReport } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
-import { isLoopback, type PeerStatus } from "@quipu/core";
+import { clusterText, isLoopback, type PeerStatus } from "@quipu/core";
 import type { RedisClusterNode, RedisClusterView, SlotInterval } from "../resp/base/cluster-view.ts";
 
 /** The slots and the leader of a shard, as far as this node knows. */
@@ -80,6 +80,6 @@ function serves({ report: { ready, unserved = [] }, isReachable }: KnownNode, sh
 function clusterNode(cluster: number, { name, report }: KnownNode, isOnline: boolean): readonly RedisClusterNode[] {
   if (report.cluster === undefined) return [];
   const number = nodeOf(report.member as MemberId);
-  const id = `${cluster.toString(16).padStart(12, "0")}${number.toString(16).padStart(28, "0")}`;
+  const id = `${clusterText(cluster)}${number.toString(16).padStart(28, "0")}`;
   return [{ name, id, ...report.cluster, isOnline, position: report.appliedPosition }];
 }

@@ -8,6 +8,7 @@
  * server: the log moves only to services in the node's own settings, and the node sends user and password only to
  * those.
  */
+import type { NodeStatus } from "@quipu/cluster";
 import {
   type Clock,
   type EngineName,
@@ -20,7 +21,6 @@ import { externalEngine, type ExternalService, type Loglet, type LogletEngine, t
 import type { Log } from "@quipu/platform/process/log";
 import { z } from "zod";
 import { amongOwn, endpointExamples, endpointsOf, type ServiceSettings } from "../config/service-settings.ts";
-import type { NodeStatus } from "../status/node-status.ts";
 import { LogMarks } from "./log-marks.ts";
 
 /** The part of a switch request that describes the service. */

@@ -1,7 +1,7 @@
 /** The schemas of /v1/holds. */
 import { defaultLimits } from "@quipu/state";
 import { z } from "zod";
-import type { ListedHold } from "../api/listed-hold.ts";
+import type { ListedHold } from "../common/outcome-values.ts";
 import { int64Text } from "./schemas.ts";
 
 export interface AmountBody {

@@ -1,8 +1,7 @@
 /** /v1/holds: reserves amounts of counters for a limited time. Each request maps to one Redis command. */
 import { readNow, type RequestHandler } from "@quipu/shard";
-import { listedHold } from "../api/listed-hold.ts";
 import { problems } from "../clients/http-problem.ts";
-import { integerText, itemsOf, numberOf, textOf } from "../common/outcome-values.ts";
+import { integerText, itemsOf, listedHold, numberOf, textOf } from "../common/outcome-values.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName } from "./counter-commands.ts";
 import {

@@ -1,19 +1,18 @@
 /** The HTTP server: counters, status and metrics on one port. */
 import type { AddressInfo } from "node:net";
 import type { NodeBackupSource } from "@quipu/backup";
-import type { ClusterAnswer, ClusterRequest } from "@quipu/cluster";
+import type { ClusterAnswer, ClusterRequest, NodeStatus } from "@quipu/cluster";
 import { clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { listenFailure } from "@quipu/platform/process/listen-failure";
-import type { RequestHandler, KeyEvents, WatchedShards } from "@quipu/shard";
+import type { KeyEvents, RequestHandler, WatchedShards } from "@quipu/shard";
 import type { FastifyRequest } from "fastify";
-import type { OpenTransactions } from "../api/transaction-requests.ts";
 import { codeOf } from "../clients/http-problem.ts";
+import type { OpenTransactions } from "../common/open-transactions.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
 import type { Metrics } from "../metrics/metrics.ts";
 import { Overviews } from "../page/overviews.ts";
 import type { RespServer } from "../resp/resp-server.ts";
-import type { NodeStatus } from "../status/node-status.ts";
 import { type ApplicationOptions, createApplication, type HttpApplication } from "./application.ts";
 import { registerBackup } from "./backup.ts";
 import { registerCluster } from "./cluster.ts";

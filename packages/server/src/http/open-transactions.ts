@@ -1,8 +1,8 @@
 /** /v1/transactions: shows operators the transactions over several shards that are in progress. */
 import { QuipuError } from "@quipu/core";
 import { z } from "zod";
-import type { OpenTransactions, ResolveAnswer } from "../api/transaction-requests.ts";
 import { problems } from "../clients/http-problem.ts";
+import type { OpenTransactions } from "../common/open-transactions.ts";
 import type { HttpApplication } from "./application.ts";
 
 /** The maximum number of transactions listed, oldest first. A person would not read more. */
@@ -54,7 +54,7 @@ export function registerOpenTransactions(application: HttpApplication, open: () 
       params: z.object({ id: z.string().regex(/^\d+-\d+-\d+-\d+$/, "as quipu transactions shows it") }),
       response: { 200: z.object({ text: z.string() }), ...problems },
     },
-    async handler(request): Promise<ResolveAnswer> {
+    async handler(request): Promise<{ readonly text: string }> {
       const { id } = request.params;
       const transactions = open();
       if (transactions === undefined)

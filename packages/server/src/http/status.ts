@@ -1,10 +1,10 @@
 /** /healthz, /readyz, /v1/cluster, /metrics: the state of the node. */
+import type { NodeStatus } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
+import { healthOf } from "quipudb-client/admin";
 import { z } from "zod";
 import { problemReply, problems } from "../clients/http-problem.ts";
 import type { Metrics } from "../metrics/metrics.ts";
-import { healthOf } from "../status/node-health.ts";
-import type { NodeStatus } from "../status/node-status.ts";
 import type { HttpApplication } from "./application.ts";
 
 const address = z.object({ host: z.string(), port: z.number().int() });

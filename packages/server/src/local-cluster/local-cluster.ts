@@ -1,10 +1,10 @@
 /** Runs a cluster of several processes on this machine, for `quipu dev`, demos, tests and benchmarks. */
-import path from "node:path";
 import { randomBytes } from "node:crypto";
 import { existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import type { ClusterStatus, NodeStatus } from "@quipu/cluster";
 import { freePort } from "@quipu/processes";
-import { fetchStatus } from "../api/endpoint.ts";
-import type { ClusterStatus, NodeStatus } from "../status/node-status.ts";
+import { fetchStatus } from "quipudb-client/admin";
 import { ChildServer, type ChildServerOptions } from "./child-server.ts";
 
 export interface LocalClusterOptions {

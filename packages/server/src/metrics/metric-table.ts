@@ -3,13 +3,13 @@
  * node reports only what it knows itself. No label grows with the number of keys, clients or paths, because each value
  * of a label creates a new time series.
  */
+import type { ArchiveStatus, ClusterStatus, NodeStatus, ShardStatus } from "@quipu/cluster";
 import type { PeerStatus } from "@quipu/core";
 import type { ClientSlots } from "@quipu/platform/connections/client-slots";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
+import { healthOf } from "quipudb-client/admin";
 import type { ClientMemory } from "../clients/client-memory.ts";
 import type { ServerStatistics } from "../resp/base/statistics.ts";
-import { healthOf } from "../status/node-health.ts";
-import type { ArchiveStatus, ClusterStatus, NodeStatus, ShardStatus } from "../status/node-status.ts";
 import type { Users } from "../users/users.ts";
 import type { DiskFigures } from "./disk-usage.ts";
 import { families, type Family, type MetricDescription, type Rows } from "./families.ts";

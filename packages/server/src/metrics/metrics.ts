@@ -1,8 +1,8 @@
 /** Collects the metrics of a node (`metric-table.ts`) and those of Node.js, in the text format of Prometheus. */
+import type { NodeStatus } from "@quipu/cluster";
 import { DurationHistogram, type ErrorCode } from "@quipu/core";
 import { WriteTimes } from "@quipu/shard";
-import { Counter, Histogram, Registry, collectDefaultMetrics } from "prom-client";
-import type { NodeStatus } from "../status/node-status.ts";
+import { collectDefaultMetrics, Counter, Histogram, Registry } from "prom-client";
 import type { DiskUsage } from "./disk-usage.ts";
 import { registerFamily, registerHistograms } from "./families.ts";
 import { type ClientFigures, type Figures, metricTable, recordedMetrics } from "./metric-table.ts";

@@ -1,10 +1,10 @@
 /** Implements `quipu start --archive`: connects the archive of a node to its runtime and its HTTP port. */
 import { type BackupSource, NodeArchive, type NodeArchiveOptions } from "@quipu/backup";
+import type { ArchiveStatus } from "@quipu/cluster";
 import { Controller } from "@quipu/shard";
 import { RemoteSource } from "../backup/remote-source.ts";
 import type { Configuration } from "../config/settings.ts";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
-import type { ArchiveStatus } from "../status/node-status.ts";
 
 /** The interval at which a standby checks whether it has been promoted. */
 const checkIntervalMs = 1_000;

@@ -3,7 +3,7 @@
  * last.
  */
 import { PromotionWatch, successorEntry } from "@quipu/backup";
-import { SystemEntry } from "@quipu/cluster";
+import { type ListenAddress, type NodeEndpoints, type NodeStatus, SystemEntry } from "@quipu/cluster";
 import { DiskError, isLoopback, QuipuError, withTimeout } from "@quipu/core";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { type NodePorts, nodePorts } from "@quipu/platform/ports/node-ports";
@@ -26,10 +26,9 @@ import type { ClientFigures } from "../metrics/metric-table.ts";
 import { Metrics } from "../metrics/metrics.ts";
 import { keepRules } from "../rules/keep-rules.ts";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
-import { type RuntimeOptions, gatherMsMax } from "../runtime/runtime-start.ts";
+import { gatherMsMax, type RuntimeOptions } from "../runtime/runtime-start.ts";
 import { SettingsController } from "../shared-settings/settings-controller.ts";
 import { openStandbyRuntime, requireNoStandby } from "../standby/standby-runtime.ts";
-import type { ListenAddress, NodeEndpoints, NodeStatus } from "../status/node-status.ts";
 import { LimitController } from "../users/limit-controller.ts";
 import { Users } from "../users/users.ts";
 import { version } from "../version.ts";

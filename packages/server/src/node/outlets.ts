@@ -2,6 +2,7 @@
  * Runs the archive and the webhook of a node according to the cluster's settings, and restarts them when those change.
  */
 import { type BackupPlace, errorText, type PromotionWatch } from "@quipu/backup";
+import type { ArchiveStatus } from "@quipu/cluster";
 import { type Clock, QuipuError, withTimeout } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import type { ControllerMonitor } from "@quipu/shard";
@@ -14,7 +15,6 @@ import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import type { SettingsController } from "../shared-settings/settings-controller.ts";
 import { archiveKeyFileOf } from "../shared-settings/shared-values.ts";
 import { areEqual, lackOf } from "../shared-settings/stored-settings.ts";
-import type { ArchiveStatus } from "../status/node-status.ts";
 import { hashOf } from "../users/users.ts";
 import { Webhook } from "../webhook/webhook.ts";
 import { ServerArchive, wholeCluster } from "./archive-logs.ts";

@@ -3,14 +3,14 @@ import type { Clock, Random } from "@quipu/core";
 import { listenFailure } from "@quipu/platform/process/listen-failure";
 import type { Log } from "@quipu/platform/process/log";
 import { slotCount } from "@quipu/routing";
-import type { RequestHandler, KeyEvents } from "@quipu/shard";
+import type { KeyEvents, RequestHandler } from "@quipu/shard";
+import { waitingForOf } from "quipudb-client/admin";
 import type { SharedClients } from "../clients/shared-clients.ts";
 import type { Configuration } from "../config/settings.ts";
-import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import { type RespServer, type RespServerOptions, startRespServer } from "../resp/resp-server.ts";
-import { waitingForOf } from "../status/node-health.ts";
+import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import type { Users } from "../users/users.ts";
 import { version } from "../version.ts";
 

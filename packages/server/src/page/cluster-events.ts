@@ -2,8 +2,8 @@
  * Describes the differences between two statuses of a cluster as events: a leader has changed, a node is gone, a shard
  * was split.
  */
-import { healthOf } from "../status/node-health.ts";
-import type { ClusterStatus, NodeStatus } from "../status/node-status.ts";
+import type { ClusterStatus, NodeStatus } from "@quipu/cluster";
+import { healthOf } from "quipudb-client/admin";
 
 export function eventsBetween(before: NodeStatus, after: NodeStatus): readonly string[] {
   const events: string[] = [];

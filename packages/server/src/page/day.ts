@@ -2,9 +2,9 @@
  * Records a node's last day for its web page: the load, the durations of the stages of writes, the values of some
  * counters, and events.
  */
+import type { NodeStatus } from "@quipu/cluster";
 import type { ClusterEvent } from "@quipu/page";
 import type { WriteTimes } from "@quipu/shard";
-import type { NodeStatus } from "../status/node-status.ts";
 import { eventsBetween } from "./cluster-events.ts";
 import { Curve, type Sample } from "./curve.ts";
 import { FollowedCounters, type FollowedCountersOptions } from "./followed-counters.ts";

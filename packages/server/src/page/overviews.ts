@@ -2,14 +2,14 @@
  * Computes the content of a node's web page, once per second for all open pages together. A page gets only the sections
  * that have changed, and a slow reader gets only the latest state.
  */
+import type { NodeStatus } from "@quipu/cluster";
 import { type Clock, invariant, QuipuError } from "@quipu/core";
 import type { BackupSection, ClusterSection, Overview, StuckTransaction } from "@quipu/page";
 import { keySlot } from "@quipu/routing";
 import { isWithinShare, type KeyName, type OutcomeValue, OwnerUsage } from "@quipu/state";
-import type { OpenTransactions } from "../api/transaction-requests.ts";
+import { isArchiveBehind } from "quipudb-client/admin";
+import type { OpenTransactions } from "../common/open-transactions.ts";
 import { integerText } from "../common/outcome-values.ts";
-import { isArchiveBehind } from "../status/node-health.ts";
-import type { NodeStatus } from "../status/node-status.ts";
 import type { User } from "../users/rights.ts";
 import { Day, type DayOptions } from "./day.ts";
 import { healthSection } from "./remedies.ts";

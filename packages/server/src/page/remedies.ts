@@ -1,7 +1,7 @@
 /** Suggests the commands that repair a node or its cluster. node-health.ts describes the problem itself. */
+import type { NodeStatus } from "@quipu/cluster";
 import type { HealthSection, Remedy } from "@quipu/page";
-import { healthOf, warningsOfStatus } from "../status/node-health.ts";
-import type { NodeStatus } from "../status/node-status.ts";
+import { healthOf, warningsOfStatus } from "quipudb-client/admin";
 
 export function healthSection(status: NodeStatus): HealthSection {
   const { acceptsChanges, sentence } = healthOf(status);

@@ -2,10 +2,9 @@
 import { type Clock, int64Format } from "@quipu/core";
 import type { BusyCounter, CountersSection, HoldsSection, OpenHold, ScarceCounter } from "@quipu/page";
 import { keySlot } from "@quipu/routing";
-import { type BusyKey, type RequestHandler, machinesOf, summariesOf, type WatchedShards } from "@quipu/shard";
-import { LeastLeftSearch, type LeftOfCounter, type OldHold, OldestHoldsSearch } from "@quipu/state";
-import { listedHold } from "../api/listed-hold.ts";
-import { integerText } from "../common/outcome-values.ts";
+import { type BusyKey, machinesOf, type RequestHandler, summariesOf, type WatchedShards } from "@quipu/shard";
+import { LeastLeftSearch, type LeftOfCounter, OldestHoldsSearch, type OldHold } from "@quipu/state";
+import { integerText, listedHold } from "../common/outcome-values.ts";
 import type { User } from "../users/rights.ts";
 import { SearchRound } from "./search-round.ts";
 

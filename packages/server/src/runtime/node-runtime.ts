@@ -3,13 +3,12 @@
  * implementation.
  */
 import type { NodeBackupSource } from "@quipu/backup";
-import type { ClusterAnswer, ClusterRequest } from "@quipu/cluster";
+import type { ClusterAnswer, ClusterRequest, NodeEndpoints, NodeStatus } from "@quipu/cluster";
 import type { PeerStatus } from "@quipu/core";
 import type { RequestHandler, WatchedShards } from "@quipu/shard";
-import type { OpenTransactions } from "../api/transaction-requests.ts";
+import type { OpenTransactions } from "../common/open-transactions.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
-import type { NodeEndpoints, NodeStatus } from "../status/node-status.ts";
 
 /** The part of a node's status that the runtime knows. The servers add the rest. */
 export type RuntimeStatus = Pick<

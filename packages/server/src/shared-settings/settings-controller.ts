@@ -3,7 +3,7 @@
  * the node stores the changes that its flags ask for, or refuses to start. From then on it follows the changes that
  * other nodes make.
  */
-import { SystemEntry } from "@quipu/cluster";
+import { type SettingsStatus, SystemEntry } from "@quipu/cluster";
 import { type Clock, QuipuError, sleep } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { Controller, type ControllerMonitor, machinesOf } from "@quipu/shard";
@@ -18,7 +18,6 @@ import {
 import { externalLogBackendOf } from "../engines/external-log-backend.ts";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import type { RuntimeSettings } from "../runtime/runtime-start.ts";
-import type { SettingsStatus } from "../status/node-status.ts";
 import { type OwnSettings, ownSettingsOf, ownSettingsSchema, type SharedValues, textOfValue } from "./shared-values.ts";
 import {
   noSettings,

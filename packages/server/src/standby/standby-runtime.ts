@@ -13,7 +13,7 @@ import {
   standbyDirectory,
   StandbyFiles,
 } from "@quipu/backup";
-import type { ClusterAnswer, ClusterRequest } from "@quipu/cluster";
+import { type ClusterAnswer, type ClusterRequest, type NodeEndpoints, shardStatus } from "@quipu/cluster";
 import { type PeerStatus, QuipuError } from "@quipu/core";
 import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
 import { Closers } from "@quipu/platform/process/closers";
@@ -26,10 +26,8 @@ import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { takeDataDirectory, type TakenDirectory, volumeEntries } from "../data-directory/data-directory.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
-import type { RuntimeStatus, NodeRuntime } from "../runtime/node-runtime.ts";
+import type { NodeRuntime, RuntimeStatus } from "../runtime/node-runtime.ts";
 import { type RuntimeOptions, RuntimeStart } from "../runtime/runtime-start.ts";
-import type { NodeEndpoints } from "../status/node-status.ts";
-import { shardStatus } from "../status/shard-status.ts";
 
 const noLog = { chain: () => ({ version: 1, segments: [] }), tailNow: () => undefined } as const;
 

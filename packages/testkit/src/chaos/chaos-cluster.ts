@@ -2,13 +2,13 @@
  * A cluster of real processes in which a test can cause faults. Each node runs `fault-node.ts`, and the other nodes
  * reach it through a proxy.
  */
-import path from "node:path";
 import { rmSync } from "node:fs";
+import path from "node:path";
 import { fileURLToPath } from "node:url";
+import type { NodeStatus } from "@quipu/cluster";
 import { freePort } from "@quipu/processes";
 import { ChildServer } from "quipudb/local-cluster/child-server";
 import { isWhole, LocalCluster, type LocalNode } from "quipudb/local-cluster/local-cluster";
-import type { NodeStatus } from "quipudb/status/node-status";
 import type { FaultCommand } from "../fault-node.ts";
 import { PeerProxy } from "./peer-proxy.ts";
 

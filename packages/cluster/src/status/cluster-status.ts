@@ -2,20 +2,23 @@
  * Builds the status of the cluster as one node sees it, from its own log and configuration, its links, and the other
  * nodes' reports.
  */
-import {
-  type ClusterNode,
-  type NodeReport,
-  noPlanning,
-  planningOf,
-  type ReachedPeer,
-  type RegisteredNode,
-  registryOf,
-} from "@quipu/cluster";
 import { type Configuration, isVoter, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import { formatAddress, type PeerAddress } from "@quipu/core";
-import { clusterText } from "@quipu/platform/peers/handshake";
-import type { ClusterNodeStatus, ClusterStatus, PlanningStatus } from "../status/node-status.ts";
-import { clusterShards } from "./cluster-shards.ts";
+import { clusterText, formatAddress, type PeerAddress } from "@quipu/core";
+import type { ShardMap } from "@quipu/routing";
+import { moveText } from "../admin/shard-moves.ts";
+import type { ClusterNode } from "../node/cluster-node.ts";
+import type { ReachedPeer } from "../peers/control-channel.ts";
+import type { NodeReport } from "../peers/node-report.ts";
+import { isMoving, type Placement, replicaNodes } from "../placement/placement.ts";
+import { type RegisteredNode, registryOf } from "../registry/node-registry.ts";
+import { noPlanning, planningOf } from "../registry/planning-entry.ts";
+import type {
+  ClusterPeerStatus,
+  ClusterShardStatus,
+  ClusterStatus,
+  PlanningStatus,
+  ShardMoveStatus,
+} from "./node-status.ts";
 
 type View = NonNullable<ClusterNode["view"]>;
 
@@ -62,7 +65,7 @@ function reportsNow({ own, reports, peers }: ClusterStatusParts): readonly NodeR
 }
 
 /** Lists the nodes in the node registry or, until there is one, the nodes that this process was started with. */
-function nodesOf(parts: ClusterStatusParts): readonly ClusterNodeStatus[] {
+function nodesOf(parts: ClusterStatusParts): readonly ClusterPeerStatus[] {
   const { node, listed, peers } = parts;
   const nodeRegistry = node === undefined ? undefined : registryOf(node.machine);
   const links = new Map(peers.map((peer) => [peer.name, peer]));
@@ -77,7 +80,7 @@ function nodeStatus(
   parts: ClusterStatusParts,
   known: Pick<RegisteredNode, "name" | "node" | "labels"> & { readonly address: PeerAddress | undefined },
   link: ReachedPeer | undefined,
-): ClusterNodeStatus {
+): ClusterPeerStatus {
   const { view, own, reports } = parts;
   const isOwn = known.name === parts.name;
   const isReachable = isOwn || link?.reachable === true;
@@ -130,7 +133,7 @@ function memberOfNode(view: View | undefined, node: number): MemberId | undefine
 /** Returns the planning status. `node` is undefined until its logs are open. */
 function planningStatus(
   node: ClusterNode | undefined,
-  nodes: readonly ClusterNodeStatus[],
+  nodes: readonly ClusterPeerStatus[],
   reports: readonly NodeReport[],
 ): PlanningStatus {
   const { isPaused, autoscale, machines = [] } = node === undefined ? noPlanning : planningOf(node.machine);
@@ -169,4 +172,92 @@ export function leaderlessText(node: ClusterNode): string {
   const slots = leaderless.flatMap((shard) => map.rangesOf(shard).map(({ first, last }) => `${first}-${last}`));
   const named = slots.length > slotRangesNamedMax ? [...slots.slice(0, slotRangesNamedMax), "..."] : slots;
   return `a leader of ${leaderless.length} of ${map.shards.length} shards; out of reach are hash slots ${named.join(", ")}`;
+}
+
+export interface ClusterShardsParts {
+  /** Undefined until the node's logs are open. */
+  readonly node: ClusterNode | undefined;
+  readonly nodes: readonly ClusterPeerStatus[];
+  /** The reports of this node and of all reachable nodes. */
+  readonly reports: readonly NodeReport[];
+}
+
+function clusterShards({ node, nodes, reports }: ClusterShardsParts): readonly ClusterShardStatus[] {
+  const shards = node?.openShards;
+  if (node === undefined || shards === undefined) return [];
+  const names = new Map(nodes.map(({ node: number, name }) => [number, name]));
+  const nameOf = (member: MemberId): string => names.get(nodeOf(member)) ?? `node ${nodeOf(member)}`;
+  const loads = new Map<number, number>();
+  for (const { loads: ofNode = [] } of reports) {
+    for (const [shard, perSecond] of ofNode) loads.set(shard, (loads.get(shard) ?? 0) + perSecond);
+  }
+  const voters = node.view?.configuration.voters ?? [];
+  const nameOfNode = (number: number): string => names.get(number) ?? `node ${number}`;
+  const running = new Set(nodes.filter(({ isReachable }) => isReachable).map(({ node: number }) => number));
+  return shards.map.shards.map((shard) => {
+    const { leader, term } = leadershipOf(node, shard, reports);
+    const placement = node.placements?.of(shard);
+    const replicas =
+      placement === undefined
+        ? (node.logOf(shard).members ?? voters).map(nameOf)
+        : replicaNodes(placement).map(nameOfNode);
+    const agreement = shards.find(shard)?.status.agreement;
+    return {
+      shard,
+      slots: shards.map.rangesOf(shard).map(({ first, last }) => ({ first, last })),
+      leader: leader === undefined ? null : nameOf(leader),
+      term,
+      replicas: replicas.sort((left, right) => left.localeCompare(right)),
+      move: placement === undefined || !isMoving(placement) ? null : moveOf(placement, nameOfNode, running),
+      split: splitOf(shards.map, shard),
+      commandsPerSecond: loads.get(shard) ?? 0,
+      followers: followersOf(node, shard).map(({ member, lag }) => ({ name: nameOf(member), lag })),
+      divergences: agreement?.divergences ?? 0,
+      disputed: agreement?.undecided !== undefined,
+    };
+  });
+}
+
+function splitOf(map: ShardMap, shard: number): ClusterShardStatus["split"] {
+  const split = map.splitOf(shard);
+  if (split === undefined) return null;
+  return { shard: split.child, slots: split.leaving.ranges.map(([first, last]) => ({ first, last })) };
+}
+
+/** Returns the leader of a shard's log. If all replicas are on other nodes, it relies on their latest reports. */
+export function leadershipOf(
+  node: ClusterNode,
+  shard: number,
+  reports: Iterable<NodeReport>,
+): Pick<ReturnType<ClusterNode["leadershipOf"]>, "leader" | "term"> {
+  const known = node.leadershipOf(shard);
+  if (known.leader !== undefined || node.placements?.of(shard) === undefined) return known;
+  let newest = known as Pick<typeof known, "leader" | "term">;
+  for (const { member, leads = [] } of reports) {
+    const led = leads.find(([number]) => number === shard);
+    if (led !== undefined && led[1] > newest.term)
+      newest = { leader: member as MemberId, term: led[1] as typeof known.term };
+  }
+  return newest;
+}
+
+function moveOf(
+  placement: Placement,
+  nameOf: (node: number) => string,
+  running: ReadonlySet<number | null>,
+): ShardMoveStatus {
+  const { nodes, leaving, drained, reason, sinceMs } = placement;
+  const state = moveText(placement, nameOf, (node) => running.has(node));
+  return { to: nodes.map(nameOf), from: [...leaving, ...drained].map(nameOf), state, reason, sinceMs };
+}
+
+/**
+ * Returns the lag of each follower of a shard. The list is empty unless this node leads the shard, since only the
+ * leader knows.
+ */
+function followersOf(node: ClusterNode, shard: number): readonly { readonly member: MemberId; readonly lag: number }[] {
+  const { group } = node.logOf(shard);
+  if (group?.leadership.role !== "leader") return [];
+  const { last, progress } = group.inspect();
+  return progress.map(({ member, match }) => ({ member, lag: last - match }));
 }

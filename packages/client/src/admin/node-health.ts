@@ -2,9 +2,8 @@
  * Summarizes the health of a node in one sentence, and tells whether it accepts changes. `quipu status` and `/readyz`
  * use it. It needs only the node's status, so every program with that status gets the same result.
  */
-import type { ControllerStatus } from "@quipu/shard";
+import type { ClusterPeerStatus, ClusterStatus, NodeStatus, StandbyStatus } from "@quipu/cluster";
 import type { ErrorCode } from "@quipu/core";
-import type { ClusterNodeStatus, ClusterStatus, StandbyStatus, NodeStatus } from "./node-status.ts";
 
 export interface NodeHealth {
   /** False if the node refuses or delays some changes. */
@@ -43,16 +42,13 @@ export function warningsOfStatus(status: NodeStatus): readonly string[] {
   ];
 }
 
-/** Returns the controllers that have been failing for so long that an operator should look. */
-export function failingControllers(controllers: readonly ControllerStatus[] = []): readonly ControllerStatus[] {
-  return controllers.filter(({ needsAttention }) => needsAttention);
-}
-
-function controllerWarnings({ controllers, cluster }: NodeStatus): readonly string[] {
-  const own = failingControllers(controllers).map(
-    ({ name, failingMs, lastError }) =>
-      `The controller "${name}" has been failing for ${Math.round(failingMs / 1000)} s: ${lastError}.`,
-  );
+function controllerWarnings({ controllers = [], cluster }: NodeStatus): readonly string[] {
+  const own = controllers
+    .filter(({ needsAttention }) => needsAttention)
+    .map(
+      ({ name, failingMs, lastError }) =>
+        `The controller "${name}" has been failing for ${Math.round(failingMs / 1000)} s: ${lastError}.`,
+    );
   const others = (cluster?.nodes ?? []).flatMap(({ name, isReachable, failingControllers: failing = [] }) =>
     name === cluster?.name || !isReachable
       ? []
@@ -138,7 +134,7 @@ function stoppedHealth({ stoppedReplicas: all = [], shards, cluster }: NodeStatu
   const { shard, position, command, what } = first;
   const stopped = all.filter((each) => each.shard === shard).map(({ node }) => node);
   const replicas = cluster?.shards.find((each) => each.shard === shard)?.replicas ?? [];
-  const isLeft = ({ name, isReachable }: ClusterNodeStatus): boolean =>
+  const isLeft = ({ name, isReachable }: ClusterPeerStatus): boolean =>
     isReachable && replicas.includes(name) && !stopped.includes(name);
   const left = cluster?.nodes.filter(isLeft) ?? [];
   const others = new Set(all.map((each) => each.shard).filter((each) => each !== shard));
@@ -195,7 +191,7 @@ function isKeptByNodes({ engine }: NodeStatus): boolean {
   return engine === "raft" || engine === "multi-paxos";
 }
 
-function votersOf({ nodes }: ClusterStatus): readonly ClusterNodeStatus[] {
+function votersOf({ nodes }: ClusterStatus): readonly ClusterPeerStatus[] {
   return nodes.filter(({ standing }) => standing === "voter");
 }
 
@@ -244,7 +240,7 @@ function healthOfCluster(cluster: ClusterStatus, isKeptHere: boolean, isWell: bo
 }
 
 /** Returns advice if there are fewer than three voters: two cannot elect a leader when they lose contact. */
-function thirdNodeAdvice({ nodes, planning }: ClusterStatus, voters: readonly ClusterNodeStatus[]): string {
+function thirdNodeAdvice({ nodes, planning }: ClusterStatus, voters: readonly ClusterPeerStatus[]): string {
   if (nodes.length === 1 || voters.length >= 3) return "";
   const followers = nodes.filter((node) => !voters.includes(node));
   if (nodes.length > 2) {
@@ -279,7 +275,7 @@ function shardNames(shards: readonly number[]): string {
   return `shards ${shards.slice(0, namedMax).join(", ")}${more > 0 ? ` and ${more} more` : ""}`;
 }
 
-function names(nodes: readonly ClusterNodeStatus[]): string {
+function names(nodes: readonly ClusterPeerStatus[]): string {
   return nodes.map(({ name }) => name).join(", ");
 }
 

@@ -1,6 +1,6 @@
 /** The status of a node, as used by /v1/cluster, /metrics and `quipu status`. */
-import type { StoppedReplica } from "@quipu/cluster";
 import type { ControllerStatus } from "@quipu/shard";
+import type { StoppedReplica } from "../peers/node-report.ts";
 
 export interface ListenAddress {
   readonly host: string;
@@ -23,7 +23,7 @@ export interface ChainLink {
 }
 
 /** One node of the cluster, from the view of the answering node. */
-export interface ClusterNodeStatus {
+export interface ClusterPeerStatus {
   readonly name: string;
   /** The node's number in the cluster, or null if it has none yet. */
   readonly node: number | null;
@@ -139,7 +139,7 @@ export interface ClusterStatus {
   readonly comparedPosition: string;
   /** The number of times that this node's state differed from that of a majority. */
   readonly divergences: number;
-  readonly nodes: readonly ClusterNodeStatus[];
+  readonly nodes: readonly ClusterPeerStatus[];
   readonly shards: readonly ClusterShardStatus[];
   readonly planning: PlanningStatus;
 }

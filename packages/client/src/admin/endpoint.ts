@@ -1,12 +1,10 @@
 /**
- * The HTTP client of the `quipu` commands. They reach a server through its HTTP address, which also reports the RESP
- * port, or through a quipu:// address.
+ * Sends HTTP requests to a node, for the `quipu` commands, the gateway and standbys. The HTTP address of a node also
+ * leads to its RESP port.
  */
-import type { ClusterAnswer, ClusterRequest } from "@quipu/cluster";
-import { type ErrorCode, errorCatalogue, QuipuError } from "@quipu/core";
-import { connect, type Client } from "quipudb-client";
-import type { NodeStatus } from "../status/node-status.ts";
-import type { ResolveAnswer, TransactionList } from "./transaction-requests.ts";
+import type { ClusterAnswer, ClusterRequest, NodeStatus } from "@quipu/cluster";
+import { errorCatalogue, type ErrorCode, QuipuError } from "@quipu/core";
+import { type Client, connect } from "../client.ts";
 
 export const defaultEndpoint = "http://127.0.0.1:7380";
 
@@ -23,7 +21,7 @@ export interface ClientEnvironment {
 
 /** Fetches the node's status with `GET /v1/cluster`. */
 export async function fetchStatus(endpoint: string, environment: ClientEnvironment): Promise<NodeStatus> {
-  return (await fetchDocument(endpoint, "/v1/cluster", environment)) as NodeStatus;
+  return (await requestDocument(endpoint, "GET", "/v1/cluster", environment)) as NodeStatus;
 }
 
 /** Sends an operator's request with `POST /v1/cluster/requests`. Any node accepts it. */
@@ -32,31 +30,7 @@ export async function askCluster(
   request: ClusterRequest,
   environment: ClientEnvironment,
 ): Promise<ClusterAnswer> {
-  return (await fetchDocument(endpoint, "/v1/cluster/requests", environment, request)) as ClusterAnswer;
-}
-
-/** Fetches the open transactions with `GET /v1/transactions`. */
-export async function fetchTransactions(endpoint: string, environment: ClientEnvironment): Promise<TransactionList> {
-  return (await fetchDocument(endpoint, "/v1/transactions", environment)) as TransactionList;
-}
-
-export async function resolveTransaction(
-  endpoint: string,
-  id: string,
-  environment: ClientEnvironment,
-): Promise<ResolveAnswer> {
-  const path = `/v1/transactions/${encodeURIComponent(id)}/resolve`;
-  return (await fetchDocument(endpoint, path, environment, {})) as ResolveAnswer;
-}
-
-/** Sends a GET, or a POST if there is a body. */
-function fetchDocument(
-  endpoint: string,
-  path: string,
-  environment: ClientEnvironment,
-  body?: unknown,
-): Promise<unknown> {
-  return requestDocument(endpoint, body === undefined ? "GET" : "POST", path, environment, body);
+  return (await requestDocument(endpoint, "POST", "/v1/cluster/requests", environment, request)) as ClusterAnswer;
 }
 
 /**
