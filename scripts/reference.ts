@@ -5,7 +5,7 @@
  */
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { quipu, runCommandLine } from "@quipu/cli/command-line";
+import { commandLoaders, runCommandLine } from "@quipu/cli/command-line";
 import { errorCatalogue, type ErrorCode } from "@quipu/core";
 import { defaultTextOf, settings } from "quipudb/config/settings";
 import { reservedNames } from "quipudb/config/sources";
@@ -54,7 +54,7 @@ async function cliList(): Promise<string> {
   // The help is wrapped to the width of a terminal, which must not change the page.
   process.stdout.isTTY = false;
   const parts = [await helpOf([])];
-  for (const [name, load] of quipu.commands) {
+  for (const [name, load] of commandLoaders) {
     parts.push(`## quipu ${name}`, await helpOf([name]));
     for (const inner of (await load()).commands) {
       parts.push(`### quipu ${name} ${inner.name()}`, await helpOf([name, inner.name()]));

@@ -3,13 +3,13 @@
  * shop's counters, in a real browser (Debian: chromium). `-- --to DIR` writes them elsewhere, and also those of a dark
  * page and of a phone, to see whether they are good.
  */
-import path from "node:path";
 import { mkdirSync } from "node:fs";
+import path from "node:path";
 import { parseArgs } from "node:util";
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { TemporaryDirectory } from "@quipu/processes";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { chromium, type Page } from "playwright-core";
-import { LocalCluster, type LocalNode } from "quipudb/local-cluster/local-cluster";
 
 const { values } = parseArgs({ options: { to: { type: "string" } } });
 const folder = path.resolve(values.to ?? path.join(import.meta.dirname, "../docs/images"));

@@ -23,7 +23,7 @@ const belowServer: readonly string[] = [
   ...["shard", "cluster", "backup", "client", "page", "platform"],
 ];
 /** Tests of any layer may run on the simulator's faulty disk, clock and store, or start real servers. */
-const forAllTests: readonly string[] = ["simulator", "processes", "testkit"];
+const forAllTests: readonly string[] = ["simulator", "processes", "connectors", "testkit"];
 /** Only tests, benchmarks and demos use these. */
 const notShipped: readonly string[] = ["simulator", "testkit", "examples"];
 
@@ -55,12 +55,12 @@ export const layers: Readonly<Record<string, Layer>> = {
   "log-zookeeper": { packages: ["core", "log"], node: "all" },
   // Runs in browsers. Servers only use its types.
   page: { packages: [], node: pure },
-  platform: { packages: ["core", "state", "protocol", "log", "page"], node: "all" },
-  server: { packages: [...belowServer, "processes"], node: "all" },
-  connectors: { packages: [...belowServer, "server"], node: "all" },
+  platform: { packages: ["core", "state", "protocol", "log", "shard", "page"], node: "all" },
+  server: { packages: belowServer, node: "all" },
+  connectors: { packages: [...belowServer, "processes", "server"], node: "all" },
   cli: { packages: [...belowServer, "processes", "server", "connectors"], node: "all" },
-  testkit: { packages: [...belowServer, "processes", "server", "cli"], node: "all" },
-  examples: { packages: [...belowServer, "processes", "server", "cli", "testkit"], node: "all" },
+  testkit: { packages: [...belowServer, "processes", "server", "connectors"], node: "all" },
+  examples: { packages: [...belowServer, "processes", "server", "connectors", "testkit"], node: "all" },
 };
 
 interface Manifest {

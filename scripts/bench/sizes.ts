@@ -1,8 +1,8 @@
 /** Memory per counter and per idempotency entry, restart time, and the longest slice of a checkpoint. */
 import { once } from "node:events";
 import { connect, type Socket } from "node:net";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { TemporaryDirectory } from "@quipu/processes";
-import { ChildServer } from "quipudb/local-cluster/child-server";
 import { residentMegabytes } from "./process-usage.ts";
 
 const pipelined = 10_000;

@@ -33,6 +33,7 @@ export {
   type StoredBackup,
 } from "./format/backup.ts";
 export { ChunkBuilder, entriesOf, recordsOf } from "./format/content.ts";
+export { framesOf, readFrames } from "./format/frames.ts";
 export { chunksOfPart, PartWriter } from "./format/part-format.ts";
 export { readHistory } from "./history/archived-history.ts";
 export type { FoundHistory } from "./history/key-search.ts";

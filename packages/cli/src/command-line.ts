@@ -1,15 +1,15 @@
 /**
  * The `quipu` command: parses the command line, runs the command, and turns an error into one line and an exit code.
  */
+import { AlreadyReported, describeError, exitCodeOf, exitUsage } from "@quipu/platform/process/exit";
 import { Command, CommanderError } from "commander";
 import { version } from "quipudb/version";
-import { AlreadyReported, describeError, exitCodeOf, exitUsage } from "./commands/exit.ts";
 
 /**
  * The commands, in the order of the help. Each is loaded only if the command line names it, because loading all of them
  * takes longer than starting a server.
  */
-const commandLoaders: ReadonlyMap<string, () => Promise<Command>> = new Map([
+export const commandLoaders: ReadonlyMap<string, () => Promise<Command>> = new Map([
   ["start", async () => (await import("./commands/start.ts")).startCommand()],
   ["dev", async () => (await import("./commands/dev.ts")).devCommand()],
   ["status", async () => (await import("./commands/status.ts")).statusCommand()],
@@ -34,39 +34,23 @@ const commandLoaders: ReadonlyMap<string, () => Promise<Command>> = new Map([
   ["changes", async () => (await import("./commands/changes.ts")).changesCommand()],
 ]);
 
-/** A command line program with subcommands. */
-export interface Program {
-  readonly name: string;
-  readonly description: string;
-  /** Command lines that the help shows. */
-  readonly examples: readonly string[];
-  readonly commands: ReadonlyMap<string, () => Promise<Command>>;
-}
-
-export const quipu: Program = {
-  name: "quipu",
-  description: "A store for counters that must be right: durable, exactly once, within bounds.",
-  examples: ["quipu start --data ./data", "quipu dev --nodes 3", "redis-cli -p 7379 INCR visits"],
-  commands: commandLoaders,
-};
+const examples = ["quipu start --data ./data", "quipu dev --nodes 3", "redis-cli -p 7379 INCR visits"];
 
 /**
  * Loads only the command `named`, the first word of the command line. If there is none of that name, loads all, for
  * help and suggestions.
  */
-async function createProgram(
-  { name, description, examples, commands: loaders }: Program,
-  terminal: Terminal,
-  named: string | undefined,
-): Promise<Command> {
+async function createProgram(terminal: Terminal, named: string | undefined): Promise<Command> {
   const exitCodes = "Exit codes: 0 success, 1 failure, 2 wrong usage or configuration.";
-  const program = new Command(name)
-    .description(description)
+  const program = new Command("quipu")
+    .description("A store for counters that must be right: durable, exactly once, within bounds.")
     .version(version, "--version", "print the version")
     .helpOption("--help", "show this help")
     .addHelpText("after", `\n${exitCodes}\n\nExamples:\n  ${examples.join("\n  ")}`);
-  const load = loaders.get(named ?? "");
-  const commands = await Promise.all((load === undefined ? [...loaders.values()] : [load]).map((each) => each()));
+  const load = commandLoaders.get(named ?? "");
+  const commands = await Promise.all(
+    (load === undefined ? [...commandLoaders.values()] : [load]).map((each) => each()),
+  );
   for (const command of commands) program.addCommand(command);
   const all = [program, ...commands, ...commands.flatMap((command) => command.commands)];
   for (const command of all.slice(1)) command.helpOption("--help", "show this help");
@@ -88,13 +72,9 @@ export interface Terminal {
 }
 
 /** Runs one command line (without the program's name) and resolves to its exit code. */
-export async function runCommandLine(
-  words: readonly string[],
-  terminal: Terminal,
-  of: Program = quipu,
-): Promise<number> {
+export async function runCommandLine(words: readonly string[], terminal: Terminal): Promise<number> {
   try {
-    const program = await createProgram(of, terminal, words[0]);
+    const program = await createProgram(terminal, words[0]);
     await program.parseAsync(words, { from: "user" });
     return 0;
   } catch (error) {

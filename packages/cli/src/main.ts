@@ -1,7 +1,7 @@
 /** Entry point of the `quipu` command. */
 import { nodeVersionProblem } from "@quipu/core";
+import { describeError, exitFailure } from "@quipu/platform/process/exit";
 import { standardLines } from "@quipu/platform/process/line-output";
-import { describeError, exitFailure } from "./commands/exit.ts";
 
 // Runs before anything else is loaded. Without a handler, Node.js starts a debugger on SIGUSR1, which every user of
 // this machine could use. bin/quipu covers the time before this line.

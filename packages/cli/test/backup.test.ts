@@ -1,6 +1,7 @@
 /** Backup over HTTP and restore, with a node in this process. backup.deep.test.ts tests the commands themselves. */
 import path from "node:path";
 import { BackupFiles, createBackup, restoreBackup, type RestoreReport } from "@quipu/backup";
+import { holdDataDirectory, restoreBegun, restoreEnded } from "@quipu/platform/data-directory/data-directory";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
@@ -8,7 +9,6 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { openPlace, placeOf } from "quipudb/backup/place";
 import { RemoteSource } from "quipudb/backup/remote-source";
-import { holdDataDirectory, restoreBegun, restoreEnded } from "quipudb/data-directory/data-directory";
 import type { QuipuServer } from "quipudb/node/node";
 import { expect, test } from "vitest";
 import { parseMoment } from "../src/commands/moment.ts";

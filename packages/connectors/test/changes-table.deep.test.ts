@@ -2,16 +2,16 @@
  * `quipu changes`: a table in a real PostgreSQL catches up with the counters, whichever process was killed or stopped
  * meanwhile.
  */
-import path from "node:path";
-import pg from "pg";
 import { randomBytes } from "node:crypto";
+import path from "node:path";
 import { type Postgres, postgresMissing, ServerProcess, startPostgres } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import pg from "pg";
 import { type Client, connect } from "quipudb-client";
-import { ChildServer } from "quipudb/local-cluster/child-server";
 import { quipuCommand } from "quipudb/quipu-command";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { ChangesTable } from "../src/changes/changes-table.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 const root = temporaryDirectory();
 const waitMsMax = 20_000;

@@ -2,14 +2,14 @@
 import { connect } from "node:net";
 import { PassThrough } from "node:stream";
 import { QuipuError } from "@quipu/core";
+import { ClientMemory } from "@quipu/platform/connections/client-memory";
 import { ClientSlots, clientsMaxWithin, descriptorLimit } from "@quipu/platform/connections/client-slots";
+import { HeldPort } from "@quipu/platform/connections/held-port";
 import { silentLog } from "@quipu/platform/process/log";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
-import { ClientMemory } from "quipudb/clients/client-memory";
-import { HeldPort } from "quipudb/http/held-port";
 import { startHttpServer } from "quipudb/http/http-server";
 import { Metrics } from "quipudb/metrics/metrics";
 import { Users } from "quipudb/users/users";

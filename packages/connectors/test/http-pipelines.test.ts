@@ -1,11 +1,11 @@
 /** Several requests on one HTTP connection, sent in one piece, and invalid bytes. */
 import { QuipuError } from "@quipu/core";
+import { HeldPort } from "@quipu/platform/connections/held-port";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { silentLog } from "@quipu/platform/process/log";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
-import { HeldPort } from "quipudb/http/held-port";
 import { startHttpServer } from "quipudb/http/http-server";
 import { Metrics } from "quipudb/metrics/metrics";
 import { Users } from "quipudb/users/users";

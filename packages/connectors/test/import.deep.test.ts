@@ -2,9 +2,9 @@
  * `quipu import`, `export` as their users run them: the guide as it is written, Ctrl-C, kill -9 and a server that is
  * killed meanwhile.
  */
-import path from "node:path";
 import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { mkdirSync, readFileSync } from "node:fs";
+import path from "node:path";
 import { promisify } from "node:util";
 import { freePorts, type LocalService, startRedis } from "@quipu/processes";
 import { turnsIn } from "@quipu/testkit/fixtures/guide-page";
@@ -12,11 +12,11 @@ import { hasRedis } from "@quipu/testkit/fixtures/real-redis";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
-import { ChildServer } from "quipudb/local-cluster/child-server";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import type { Progress } from "../src/import-export/import-directory.ts";
 import { parseRespAddress } from "../src/links/resp-address.ts";
 import { RespLink } from "../src/links/resp-link.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 const root = temporaryDirectory();
 const program = path.resolve(import.meta.dirname, "../../server/bin/quipu");

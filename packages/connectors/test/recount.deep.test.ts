@@ -1,13 +1,13 @@
 /** `quipu recount` against a real PostgreSQL, while an application sells and counts. */
 import path from "node:path";
-import pg from "pg";
 import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import pg from "pg";
 import { connect } from "quipudb-client";
-import { ChildServer } from "quipudb/local-cluster/child-server";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { QuipuReader } from "../src/import-export/quipu-reader.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
 import { schema } from "../src/outbox/schema.ts";
 import { truthOfPostgres } from "../src/recount/postgres-truth.ts";
 import { recount, type RecountResult } from "../src/recount/recount.ts";

@@ -3,13 +3,13 @@
  * browsers add.
  */
 import { QuipuError } from "@quipu/core";
+import { HeldPort } from "@quipu/platform/connections/held-port";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { type Log, silentLog } from "@quipu/platform/process/log";
 import { RareWarning } from "@quipu/platform/process/rare-warning";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
-import { HeldPort } from "quipudb/http/held-port";
 import { startHttpServer } from "quipudb/http/http-server";
 import { refusalOfPage } from "quipudb/http/web-pages";
 import { Metrics } from "quipudb/metrics/metrics";

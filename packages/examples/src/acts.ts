@@ -2,11 +2,11 @@
  * Events that happen to a cluster while it counts. Each starts when the count reaches its mark. Measures the longest
  * time without a successful write during each event.
  */
+import { isWhole, type LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import type { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount } from "@quipu/platform/terminal/table";
 import { delay, within } from "@quipu/testkit/delay";
 import type { WriteGaps } from "@quipu/testkit/write-gaps";
-import { isWhole, type LocalCluster, type LocalNode } from "quipudb/local-cluster/local-cluster";
 
 export interface ActEvent {
   readonly what: string;

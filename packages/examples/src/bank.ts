@@ -3,12 +3,12 @@
  * accounts in one transaction. The total must never change, no account may go below zero, and at the end each account
  * must hold exactly what an independent ledger of the acknowledged transfers says.
  */
+import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { type Random, SeededRandom } from "@quipu/core";
 import { Progress, type ProgressOutput } from "@quipu/platform/terminal/progress";
 import { delay } from "@quipu/testkit/delay";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { type Client, connect, QuipuError } from "quipudb-client";
-import { LocalCluster } from "quipudb/local-cluster/local-cluster";
 import { type ActEvent, Acts } from "./acts.ts";
 import type { DemoResources } from "./demo.ts";
 import { dramaActs } from "./drama.ts";

@@ -4,18 +4,18 @@
  * version.
  */
 import type { ChildProcess } from "node:child_process";
-import { countHits } from "./access-log/count-hits.ts";
-import { FileProgress, readHits } from "./access-log/file.ts";
-import { formatAccessLogLine, generateHits } from "./access-log/generator.ts";
-import { type Hit, hitFields, parseAccessLogLine } from "./access-log/parser.ts";
-import { type Difference, Tally } from "./access-log/tally.ts";
+import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { SeededRandom } from "@quipu/core";
 import { Progress, type ProgressOutput } from "@quipu/platform/terminal/progress";
 import { TemporaryDirectory } from "@quipu/processes";
 import { delay, within } from "@quipu/testkit/delay";
 import { Services } from "@quipu/testkit/services";
 import { type Client, connect } from "quipudb-client";
-import { LocalCluster } from "quipudb/local-cluster/local-cluster";
+import { countHits } from "./access-log/count-hits.ts";
+import { FileProgress, readHits } from "./access-log/file.ts";
+import { formatAccessLogLine, generateHits } from "./access-log/generator.ts";
+import { type Hit, hitFields, parseAccessLogLine } from "./access-log/parser.ts";
+import { type Difference, Tally } from "./access-log/tally.ts";
 import { type ActEvent, Acts } from "./acts.ts";
 import { dramaActs } from "./drama.ts";
 import { tourActs } from "./tour.ts";

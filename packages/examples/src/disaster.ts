@@ -3,15 +3,15 @@
  * disks deleted. It is restored from the archive, and every counter must have the value that it had at the moment that
  * `quipu restore` reports.
  */
-import path from "node:path";
 import { execFile } from "node:child_process";
 import { rmSync } from "node:fs";
+import path from "node:path";
 import { promisify } from "node:util";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { SeededRandom } from "@quipu/core";
 import { delay } from "@quipu/testkit/delay";
 import { type Client, connect } from "quipudb-client";
-import { ChildServer } from "quipudb/local-cluster/child-server";
-import { LocalCluster } from "quipudb/local-cluster/local-cluster";
 import { quipuCommand } from "quipudb/quipu-command";
 import type { DemoResources } from "./demo.ts";
 

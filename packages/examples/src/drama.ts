@@ -2,8 +2,8 @@
  * The events of the demo: the leader is killed and started again. Then the new leader is paused for some seconds, like
  * a machine that hangs.
  */
+import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { delay } from "@quipu/testkit/delay";
-import type { LocalNode } from "quipudb/local-cluster/local-cluster";
 import type { Act } from "./acts.ts";
 
 /** Several times longer than a cluster needs to elect another leader. */

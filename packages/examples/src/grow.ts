@@ -4,12 +4,12 @@
  * itself. At the end every counter has what an independent ledger says.
  */
 import type { ClusterRequest, ClusterStatus } from "@quipu/cluster";
+import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { QuipuError } from "@quipu/core";
 import type { ProgressOutput } from "@quipu/platform/terminal/progress";
 import { delay } from "@quipu/testkit/delay";
 import { connect } from "quipudb-client";
 import { askCluster } from "quipudb-client/admin";
-import { LocalCluster } from "quipudb/local-cluster/local-cluster";
 import type { DemoResources } from "./demo.ts";
 import { type GrowthDifference, GrowthLoad } from "./growth-load.ts";
 import { GrowthPicture } from "./growth-picture.ts";

@@ -1,9 +1,9 @@
 /** Draws a cluster that grows: one line for each node with the shards that it has and leads, and the load above. */
 import type { ClusterStatus } from "@quipu/cluster";
+import type { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import type { ProgressOutput } from "@quipu/platform/terminal/progress";
 import { Screen } from "@quipu/platform/terminal/screen";
 import { formatCount } from "@quipu/platform/terminal/table";
-import type { LocalCluster } from "quipudb/local-cluster/local-cluster";
 import type { GrowthLoad } from "./growth-load.ts";
 
 const drawIntervalMs = 500;

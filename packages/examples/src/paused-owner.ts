@@ -2,14 +2,14 @@
  * The classic accident with locks: a worker takes the lock, reads a value, and is paused for longer than it has the
  * lock. Another worker gets the lock and writes. Then the first one continues, and writes what it has computed before.
  */
-import path from "node:path";
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
+import path from "node:path";
 import { createInterface } from "node:readline";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { type LocalService, startRedis } from "@quipu/processes";
 import { delay } from "@quipu/testkit/delay";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { ChildServer } from "quipudb/local-cluster/child-server";
 import type { DemoResources } from "./demo.ts";
 
 export interface PausedOwnerResult {

@@ -3,12 +3,12 @@
  * give up, or are never heard of again, while nodes are killed. At the end exactly the seats that exist are sold, none
  * is held, and each block has what an independent ledger says.
  */
+import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { type Random, SeededRandom } from "@quipu/core";
 import type { ProgressOutput } from "@quipu/platform/terminal/progress";
 import { delay } from "@quipu/testkit/delay";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { type Client, connect, isFailureOf } from "quipudb-client";
-import { LocalCluster } from "quipudb/local-cluster/local-cluster";
 import { type ActEvent, Acts } from "./acts.ts";
 import type { DemoResources } from "./demo.ts";
 import { dramaActs } from "./drama.ts";

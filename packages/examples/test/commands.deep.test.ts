@@ -2,9 +2,9 @@
 import { execFile } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { type CliResult, runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { ChildServer } from "quipudb/local-cluster/child-server";
 import { afterAll, beforeAll, expect, test } from "vitest";
 
 const root = temporaryDirectory();

@@ -1,9 +1,9 @@
 /** Tests that the demo's series of events ends even if one of them fails or hangs. */
+import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { Progress } from "@quipu/platform/terminal/progress";
 import { within } from "@quipu/testkit/delay";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { WriteGaps } from "@quipu/testkit/write-gaps";
-import { LocalCluster } from "quipudb/local-cluster/local-cluster";
 import { expect, test } from "vitest";
 import { type Act, Acts } from "../src/acts.ts";
 

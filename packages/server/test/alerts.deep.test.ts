@@ -2,11 +2,13 @@
  * Tests the alerts of deploy/prometheus on a real Prometheus that watches real servers: each fault raises its alert.
  * Only the durations are shorter than in the file.
  */
-import path from "node:path";
 import { execFileSync, spawnSync } from "node:child_process";
 import { mkdirSync, readFileSync, rmSync, statfsSync, writeFileSync } from "node:fs";
+import path from "node:path";
 import { connect as connectTls, type TLSSocket } from "node:tls";
 import { BackupFiles } from "@quipu/backup";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { LevelStore } from "@quipu/platform/ports/level-store";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { createCertificates } from "@quipu/platform/tls/create-certificates";
@@ -19,8 +21,6 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { placeOf } from "../src/backup/place.ts";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
-import type { LocalNode } from "../src/local-cluster/local-cluster.ts";
 import { quipuCommand } from "../src/quipu-command.ts";
 
 const deploy = path.resolve(import.meta.dirname, "../../../deploy");

@@ -1,8 +1,8 @@
 /**
  * Tests how a restore reads an archive: overlapping pieces, gaps, and the moment up to which all shards are complete.
  */
-import path from "node:path";
 import { randomBytes } from "node:crypto";
+import path from "node:path";
 import {
   ArchiveFiles,
   type ArchiveReach,
@@ -13,10 +13,10 @@ import {
 } from "@quipu/backup";
 import { lsn } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
+import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { isFullEffort } from "@quipu/processes/testing";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
-import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { placeOf } from "../src/backup/place.ts";
 
 const root = temporaryDirectory();

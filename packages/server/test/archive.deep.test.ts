@@ -2,15 +2,15 @@
  * The worst case: a cluster under load archives its logs, loses a leader, and then loses every disk. Only the archive
  * is left.
  */
-import path from "node:path";
 import { rmSync } from "node:fs";
+import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { SeededRandom } from "@quipu/core";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { afterEach, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
-import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 const root = temporaryDirectory();
 const startTimeoutMs = 60_000;

@@ -2,9 +2,11 @@
  * Backups from the command line: of a cluster of three real nodes under load, to a directory and to an S3-compatible
  * store. Each is restored into a single server, which other nodes could join.
  */
-import path from "node:path";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
 import { CreateBucketCommand, S3Client } from "@aws-sdk/client-s3";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { SeededRandom } from "@quipu/core";
 import { startSwift, swiftCredentials, swiftMissing } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
@@ -12,8 +14,6 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { type Client, connect } from "quipudb-client";
 import { afterEach, describe, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
-import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 const root = temporaryDirectory();
 const startTimeoutMs = 60_000;

@@ -2,6 +2,7 @@
 import { cpSync, rmSync } from "node:fs";
 import path from "node:path";
 import { BackupFiles, RestoreChoice, StandbyFiles } from "@quipu/backup";
+import { holdDataDirectory, restoreBegun } from "@quipu/platform/data-directory/data-directory";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
@@ -10,7 +11,6 @@ import { expect, test } from "vitest";
 import { placeOf } from "../src/backup/place.ts";
 import { restoreInto } from "../src/backup/restore-into.ts";
 import type { Configuration } from "../src/config/settings.ts";
-import { holdDataDirectory, restoreBegun } from "../src/data-directory/data-directory.ts";
 import type { QuipuServer } from "../src/node/node.ts";
 import { standbyDirectoryAt } from "../src/standby/standby-runtime.ts";
 

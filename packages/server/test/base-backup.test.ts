@@ -1,6 +1,6 @@
 /** Tests when a server with --archive makes a backup by itself, and that it survives failures of the store. */
-import path from "node:path";
 import { rmSync } from "node:fs";
+import path from "node:path";
 import {
   ArchiveFiles,
   BackupFiles,
@@ -12,11 +12,11 @@ import {
 } from "@quipu/backup";
 import { lsn, QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
+import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import type { Log } from "@quipu/platform/process/log";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { placeOf } from "../src/backup/place.ts";
 
 const root = temporaryDirectory();

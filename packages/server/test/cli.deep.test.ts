@@ -1,12 +1,12 @@
 /** The built command line, end to end: real processes, real signals, real files. */
-import path from "node:path";
 import { once } from "node:events";
 import { connect as connectSocket, type Socket } from "node:net";
+import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 const root = temporaryDirectory();
 const started: ChildServer[] = [];

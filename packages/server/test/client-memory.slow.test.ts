@@ -1,9 +1,9 @@
 /** One memory budget for all clients: the server disconnects the largest ones, and the others notice nothing. */
+import { ClientMemory, defaultClientMemoryBytes, type MemoryHolder } from "@quipu/platform/connections/client-memory";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { openTestServer, type TestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
-import { ClientMemory, defaultClientMemoryBytes, type MemoryHolder } from "../src/clients/client-memory.ts";
 
 const mebibyte = 1024 * 1024;
 

@@ -1,14 +1,14 @@
 /** The examples in docs/guides/clients.md run as they are, over TLS and with a user, and each of them sells one shirt once. */
-import path from "node:path";
 import { execFile } from "node:child_process";
 import { copyFileSync, existsSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import path from "node:path";
 import { promisify } from "node:util";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { stop as stopEsbuild, transform } from "esbuild";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 const run = promisify(execFile);
 const repository = path.resolve(import.meta.dirname, "../../..");

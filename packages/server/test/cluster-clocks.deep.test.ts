@@ -1,10 +1,10 @@
 /** Real processes. The clock of one node is set days ahead and stays wrong. */
 import { fileURLToPath } from "node:url";
+import type { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { expect, test } from "vitest";
-import type { ChildServer } from "../src/local-cluster/child-server.ts";
-import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 const timeoutMs = 600_000;
 const startTimeoutMs = 180_000;

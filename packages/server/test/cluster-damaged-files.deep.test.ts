@@ -2,13 +2,13 @@
  * Damages the files of a stopped node of a real cluster, one after another. The node must start each time and have
  * every counter again.
  */
-import path from "node:path";
 import { readdirSync, rmSync } from "node:fs";
+import path from "node:path";
+import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import type { LocalNode } from "../src/local-cluster/local-cluster.ts";
 import { flipBit, loseLastSector, usedBytes } from "./file-damage.ts";
 
 const directory = temporaryDirectory();

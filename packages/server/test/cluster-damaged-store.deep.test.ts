@@ -1,11 +1,11 @@
 /** Damages the LevelDB files of a stopped follower. It must recover completely, from its log and the other nodes. */
-import path from "node:path";
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { isWhole, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { afterAll, expect, test } from "vitest";
-import { isWhole, LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 const root = temporaryDirectory();
 const clusters: LocalCluster[] = [];

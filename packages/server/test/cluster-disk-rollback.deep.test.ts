@@ -1,11 +1,11 @@
 /** Real processes. The data directory of one node is rolled back to an older copy while another node is down. */
-import path from "node:path";
 import { cpSync, rmSync } from "node:fs";
+import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
-import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 const timeoutMs = 900_000;
 /** Timeout for the start of one process; on a busy machine, most of it is spent loading modules. */

@@ -2,14 +2,14 @@
  * Disks of a real cluster: a single server's directory becomes that of the first node, a damaged log is repaired, a
  * full disk recovers.
  */
-import path from "node:path";
 import { closeSync, openSync, readdirSync, readFileSync, writeSync } from "node:fs";
+import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection, RawError } from "@quipu/testkit/raw-connection";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
-import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 function ask(server: ChildServer, ...words: readonly string[]): Promise<unknown> {
   return RawConnection.askOnce(server.respPort, ...words);

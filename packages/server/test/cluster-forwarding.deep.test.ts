@@ -1,9 +1,9 @@
 /** Real processes: a node without replicas of most shards serves every key, while nodes that have them are killed. */
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
-import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 60_000;

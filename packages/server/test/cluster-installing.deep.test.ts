@@ -1,15 +1,15 @@
 /**
  * A node is killed while it receives the state from another node, and again while it replaces its own state with it.
  */
-import path from "node:path";
 import { randomBytes } from "node:crypto";
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { LevelStore } from "@quipu/platform/ports/level-store";
 import { freePorts } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 120_000;

@@ -6,12 +6,12 @@ import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import type { ClusterPeerStatus } from "@quipu/cluster";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { freePorts } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { fetchStatus } from "quipudb-client/admin";
 import { afterEach, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 90_000;

@@ -1,4 +1,5 @@
 /** Real processes on a partly broken network: two nodes that cannot reach each other, and links that damage bytes. */
+import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { checkHistory } from "@quipu/simulator";
 import { runChaos } from "@quipu/testkit/chaos/chaos";
 import { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
@@ -6,7 +7,6 @@ import { cutBetween, type Fault, faults } from "@quipu/testkit/chaos/faults";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { expect, test } from "vitest";
-import type { LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 const directory = temporaryDirectory();
 

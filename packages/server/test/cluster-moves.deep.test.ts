@@ -4,11 +4,11 @@
  */
 import { cpSync, rmSync } from "node:fs";
 import type { ClusterStatus } from "@quipu/cluster";
+import { isWhole, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
-import { isWhole, LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 60_000;

@@ -2,11 +2,11 @@
  * Real processes: shards move from node to node while clients write through all nodes, and nodes are killed meanwhile.
  */
 import type { ClusterShardStatus } from "@quipu/cluster";
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
-import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 60_000;

@@ -3,12 +3,12 @@
  * leader's membership. The node must still find its way back to the cluster.
  */
 import type { ClusterStatus } from "@quipu/cluster";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
-import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 60_000;

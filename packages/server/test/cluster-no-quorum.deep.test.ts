@@ -1,8 +1,8 @@
 /** Real processes, two of three killed: what clients and operators see at the remaining node. */
 import { connect } from "node:net";
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
-import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 const timeoutMs = 600_000;
 const startTimeoutMs = 180_000;

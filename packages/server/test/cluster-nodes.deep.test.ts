@@ -2,12 +2,12 @@
  * One cluster of three real processes: clients can use every node, nodes tolerate pauses, and a leader that was paused
  * returns no stale data.
  */
+import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import type { LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 const directory = temporaryDirectory();
 let cluster: ChaosCluster;

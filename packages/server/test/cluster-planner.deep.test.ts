@@ -3,11 +3,11 @@
  * node is replaced. Meanwhile clients count through every node, and each count is exact.
  */
 import type { ClusterShardStatus, ClusterStatus } from "@quipu/cluster";
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
-import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 90_000;

@@ -2,15 +2,15 @@
  * Lost majority, with real processes: two of three machines are lost for good, and the data of the third becomes a new
  * cluster.
  */
-import path from "node:path";
 import { rmSync } from "node:fs";
+import path from "node:path";
+import { isWhole, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { connect } from "quipudb-client";
 import { afterAll, expect, test } from "vitest";
-import { isWhole, LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 const root = temporaryDirectory();
 const clusters: LocalCluster[] = [];

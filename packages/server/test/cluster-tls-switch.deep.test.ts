@@ -1,12 +1,12 @@
 /** A running cluster of real processes is switched to TLS node by node, while clients count. */
-import path from "node:path";
 import { writeFileSync } from "node:fs";
+import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { freePort } from "@quipu/processes";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { type Client, connect } from "quipudb-client";
 import { afterAll, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 const root = temporaryDirectory();
 const names = ["n1", "n2", "n3"] as const;

@@ -2,17 +2,17 @@
  * Processes that do not belong to a cluster connect to its peer ports, and processes of clusters are stopped at unusual
  * moments.
  */
-import path from "node:path";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { connect } from "node:net";
+import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePort } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
-import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 const timeoutMs = 60_000;
 const quipu = path.resolve(import.meta.dirname, "../bin/quipu");

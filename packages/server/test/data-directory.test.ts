@@ -1,9 +1,9 @@
 /** Lock and permissions of the data directory. */
-import path from "node:path";
 import { chmodSync, mkdirSync, readdirSync, statSync } from "node:fs";
+import path from "node:path";
+import { holdDataDirectory, takeDataDirectory } from "@quipu/platform/data-directory/data-directory";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
-import { holdDataDirectory, takeDataDirectory } from "../src/data-directory/data-directory.ts";
 
 const root = temporaryDirectory();
 

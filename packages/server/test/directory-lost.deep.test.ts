@@ -2,14 +2,14 @@
  * Removes the data directory of real processes while they run. A single server rejects changes; a node of a cluster
  * exits and can return.
  */
-import path from "node:path";
 import { renameSync, rmSync } from "node:fs";
+import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection, RawError } from "@quipu/testkit/raw-connection";
 import { expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
-import type { LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 const root = temporaryDirectory();
 

@@ -2,15 +2,15 @@
  * The data directory or a part of it disappears while the process runs. No change may be acknowledged that the next
  * start would not find.
  */
-import path from "node:path";
 import { cpSync, existsSync, mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import path from "node:path";
 import { QuipuError } from "@quipu/core";
+import { type DataDirectory, holdDataDirectory } from "@quipu/platform/data-directory/data-directory";
+import { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
 import { NodeDisk } from "@quipu/platform/ports/node-disk";
 import { silentLog } from "@quipu/platform/process/log";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
-import { type DataDirectory, holdDataDirectory } from "../src/data-directory/data-directory.ts";
-import { DirectoryWatch } from "../src/data-directory/directory-watch.ts";
 
 const root = temporaryDirectory();
 let directories = 0;

@@ -3,6 +3,7 @@
  * and refused ones.
  */
 import { existsSync } from "node:fs";
+import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { startEtcd } from "@quipu/processes";
 import { checkHistory } from "@quipu/simulator";
 import { runChaos } from "@quipu/testkit/chaos/chaos";
@@ -13,7 +14,6 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { Services } from "@quipu/testkit/services";
 import { describe, expect, test } from "vitest";
-import { LocalCluster } from "../src/local-cluster/local-cluster.ts";
 
 const named = (name: string): Fault => faults.find((fault) => fault.name === name) as Fault;
 

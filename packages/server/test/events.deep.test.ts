@@ -1,9 +1,9 @@
 /** A reader of events in a cluster of real processes, while the node that serves it is killed again and again. */
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
-import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 import { EventStream } from "./event-stream.ts";
 
 /** Long enough for a busy machine. */

@@ -2,12 +2,12 @@
  * The main promise, with the real server process: counts are exact whatever happens to the connection or the process.
  */
 import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { SeededRandom } from "@quipu/core";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { connect, type Client } from "quipudb-client";
+import { type Client, connect } from "quipudb-client";
 import { addMany, checkExact, FaultyProxy } from "quipudb-client/testing";
 import { afterAll, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 const impatient = { backoffFirstMs: 0, backoffMaxMs: 20, requestTimeoutMs: 0 } as const;
 const root = temporaryDirectory();

@@ -1,10 +1,10 @@
 /** Nodes that share a log in a real etcd: they are killed, added later, and etcd is down for a while. */
 import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { etcdMissing, type LocalService, startEtcd } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
 import { ask, eventually, Load, startExternalLog, statusOf } from "./external-log-processes.ts";
 
 describe.skipIf(etcdMissing() !== undefined)("fronts of an etcd", () => {

@@ -2,12 +2,12 @@
  * Nodes that store their log in a real PostgreSQL: either side is killed under load, and a log moves there and back.
  */
 import path from "node:path";
-import pg from "pg";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import pg from "pg";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
 import { ask, eventually, Load, startExternalLog, statusOf } from "./external-log-processes.ts";
 
 describe.skipIf(postgresMissing() !== undefined)("fronts of a PostgreSQL", { timeout: 120_000 }, () => {

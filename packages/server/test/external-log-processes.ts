@@ -1,7 +1,7 @@
 /** Runs nodes on etcd or ZooKeeper as real processes, and a load whose count is exact. */
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { connect } from "quipudb-client";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 /** Three services and three nodes share two cores. */
 const startTimeoutMs = 60_000;

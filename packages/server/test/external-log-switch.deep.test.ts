@@ -1,10 +1,10 @@
 /** The log of external-log nodes, or of a single server, moves to another service while clients write. */
 import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { etcdMissing, type LocalService, startEtcd, startZooKeeper, zooKeeperMissing } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
 import { ask, eventually, Load, startExternalLog, statusOf } from "./external-log-processes.ts";
 
 /** The node has not applied all of its records yet. */

@@ -1,13 +1,13 @@
 /** `quipu lock` with real processes and signals. */
-import path from "node:path";
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { type CliResult, runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 const directory = temporaryDirectory();
 const quipu = path.resolve(import.meta.dirname, "../bin/quipu");

@@ -1,7 +1,8 @@
 /** The numbers in `/metrics` match what happened, and the docs and deploy/ describe the metrics correctly. */
-import path from "node:path";
 import { readdirSync, readFileSync } from "node:fs";
+import path from "node:path";
 import { errorCatalogue } from "@quipu/core";
+import { ClientMemory } from "@quipu/platform/connections/client-memory";
 import { ClientSlots } from "@quipu/platform/connections/client-slots";
 import { silentLog } from "@quipu/platform/process/log";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
@@ -10,7 +11,6 @@ import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { Redis } from "ioredis";
 import { expect, test } from "vitest";
-import { ClientMemory } from "../src/clients/client-memory.ts";
 import { loadConfiguration } from "../src/config/load.ts";
 import { Metrics } from "../src/metrics/metrics.ts";
 import { openNode } from "../src/node/node.ts";

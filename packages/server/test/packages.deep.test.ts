@@ -2,14 +2,14 @@
  * The two npm packages as users get them: packed, installed outside of the repository, and tried with the examples of
  * their READMEs.
  */
-import path from "node:path";
 import { execFile, type ExecFileOptions } from "node:child_process";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
 import { promisify } from "node:util";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { stop as stopEsbuild, transform } from "esbuild";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 const repository = path.resolve(import.meta.dirname, "../../..");
 const application = temporaryDirectory();

@@ -4,6 +4,7 @@
  */
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -11,7 +12,6 @@ import { until } from "@quipu/testkit/fixtures/until";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { type Browser, chromium, type Page } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 import { adminSecret, openSecured } from "./secured-server.ts";
 
 /** Long enough for a busy machine. */

@@ -2,15 +2,15 @@
  * Unmodified Redis Cluster clients with a cluster of three real processes. They discover every node from one, continue
  * after the leader dies, and get host names, as with `--bind 0.0.0.0`.
  */
-import path from "node:path";
 import { execFile, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
+import path from "node:path";
 import { promisify } from "node:util";
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { Cluster, Redis } from "ioredis";
 import { createCluster } from "redis";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 const run = promisify(execFile);
 const token = "a-token-that-nobody-guesses";

@@ -3,13 +3,13 @@
  * by an address of the network. So a client learns of one node, which forwards the commands of shards that it has no
  * replica of.
  */
+import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { Cluster } from "ioredis";
 import { createCluster } from "redis";
 import { afterEach, expect, test } from "vitest";
-import { LocalCluster } from "../src/local-cluster/local-cluster.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 60_000;

@@ -2,11 +2,11 @@
  * Redis Cluster clients with a cluster of several shards, whose leaders are spread: there are several masters, and each
  * key is reported once.
  */
+import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { Cluster } from "ioredis";
 import { createCluster } from "redis";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { LocalCluster } from "../src/local-cluster/local-cluster.ts";
 
 const directory = temporaryDirectory();
 const timeoutMs = 60_000;

@@ -2,11 +2,11 @@
 import path from "node:path";
 import { ArchiveFiles, BackupFiles, ChunkBuilder, RestorePointWatch } from "@quipu/backup";
 import { lsn, QuipuError } from "@quipu/core";
+import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { ControllerMonitor } from "@quipu/shard";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { placeOf } from "../src/backup/place.ts";
 
 const cutMs = Date.parse("2026-12-24T18:00:00Z");

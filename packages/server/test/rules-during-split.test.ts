@@ -2,12 +2,19 @@
 import { SeededRandom } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { ShardMap, SlotSet } from "@quipu/routing";
-import { Coordinator, type HandlerRequest, readNow, Router, type ShardSet, submit } from "@quipu/shard";
+import {
+  changeRules,
+  Coordinator,
+  finishRules,
+  type HandlerRequest,
+  readNow,
+  Router,
+  type ShardSet,
+  submit,
+} from "@quipu/shard";
 import { featureLevelMax, type Rule, type RuleList } from "@quipu/state";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { expect, onTestFinished, test } from "vitest";
-import { changeRules } from "../src/rules/change-rules.ts";
-import { finishRules } from "../src/rules/finish-rules.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const hour = { unit: "ms", count: 3_600_000, anchorMs: 0, zone: "UTC", offsets: [{ fromMs: 0, offsetMs: 0 }] } as const;

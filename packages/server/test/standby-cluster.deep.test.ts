@@ -1,15 +1,15 @@
 /**
  * A standby follows a cluster, is killed and restarted, and is promoted when every node of the primary cluster is lost.
  */
-import path from "node:path";
 import { readdir, writeFile } from "node:fs/promises";
+import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { etcdMissing, startEtcd } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { connect, type Client } from "quipudb-client";
+import { type Client, connect } from "quipudb-client";
 import { afterEach, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
-import { LocalCluster } from "../src/local-cluster/local-cluster.ts";
 
 const root = temporaryDirectory();
 const startTimeoutMs = 60_000;

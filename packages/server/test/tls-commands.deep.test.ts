@@ -2,14 +2,14 @@
  * TLS from an operator's view: `quipu certificates create`, a server with these certificates, and commands that trust
  * their authority.
  */
-import path from "node:path";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { afterAll, expect, onTestFinished, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
 import { quipuCommand } from "../src/quipu-command.ts";
 
 const root = temporaryDirectory();

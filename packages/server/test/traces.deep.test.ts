@@ -1,13 +1,13 @@
 /**
  * The bundled server gives its spans to an SDK that was loaded with `node --import`, as docs/operate/monitoring.md describes.
  */
-import path from "node:path";
 import { readFileSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
+import path from "node:path";
 import { pathToFileURL } from "node:url";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 const directory = temporaryDirectory();
 

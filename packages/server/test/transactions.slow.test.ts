@@ -1,5 +1,6 @@
 /** Transactions over several counters: Q.TRANSACTION, the SDK and its retries, on the real state machine. */
 import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { SeededRandom } from "@quipu/core";
 import type { Caller } from "@quipu/shard";
 import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
@@ -7,7 +8,6 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { type Client, connect, QuipuError } from "quipudb-client";
 import { FaultyProxy } from "quipudb-client/testing";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
 import { changedReplica } from "./changed-replica.ts";
 
 describe("Q.TRANSACTION", () => {

@@ -1,12 +1,12 @@
 /** The runbook "A command stops a shard" of docs/operate/operations.md, with real processes. */
 import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { etcdMissing, startEtcd } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { expect, onTestFinished, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
-import { LocalCluster } from "../src/local-cluster/local-cluster.ts";
 
 const root = temporaryDirectory();
 const withBug = {

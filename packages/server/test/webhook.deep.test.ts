@@ -1,12 +1,12 @@
 /** The receiver in docs/guides/live-counters.md gets every warning of a cluster, while it and the leader are killed. */
-import path from "node:path";
 import { readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePort, ServerProcess } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { connect } from "quipudb-client";
 import { afterEach, expect, test } from "vitest";
-import { LocalCluster } from "../src/local-cluster/local-cluster.ts";
 
 /** Long enough for a busy machine. */
 const timeoutMs = 60_000;

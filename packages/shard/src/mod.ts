@@ -85,6 +85,8 @@ export { ParkedCommands } from "./router/parked-commands.ts";
 export { commandOf } from "./router/requests.ts";
 export { Router } from "./router/router.ts";
 export { divideMulti } from "./router/whole-in-multi.ts";
+export { changeRules } from "./rules/change-rules.ts";
+export { finishRules, missingRules, type RulesPort, searchHere } from "./rules/finish-rules.ts";
 export { type FetchedSnapshot, SnapshotFetcher } from "./snapshot/fetcher.ts";
 export { installSnapshot, loadSnapshot, tellLogStart } from "./snapshot/install.ts";
 export { type PublisherSettings, SnapshotPublisher } from "./snapshot/publisher.ts";

@@ -2,10 +2,11 @@
  * Runs `quipu start` with faults that its parent process switches on and off over the channel of node:child_process.
  * For tests only, as the program of a `ChildServer`. It answers each command with "done" when it has been carried out.
  */
-import { describeError, exitCodeOf } from "@quipu/cli/commands/exit";
-import { runStart } from "@quipu/cli/commands/run-start";
-import { givenFlags, startCommand } from "@quipu/cli/commands/start";
+import { parseArgs } from "node:util";
+import { describeError, exitCodeOf } from "@quipu/platform/process/exit";
 import { type Command, eachKey, operationsOf } from "@quipu/state";
+import { type SettingName, settingNames, settings } from "quipudb/config/settings";
+import { runNode } from "quipudb/node/run-node";
 import { z } from "zod";
 import { FaultPorts } from "./fault-ports.ts";
 
@@ -62,9 +63,19 @@ process.on("message", (message: unknown) => {
   carryOut(ports, commandSchema.parse(message));
   process.send?.("done");
 });
+function flagOf(name: SettingName): { readonly type: "string" | "boolean"; readonly multiple: boolean } {
+  const { argument, isRepeatable } = settings[name];
+  return { type: argument === undefined ? "boolean" : "string", multiple: isRepeatable === true };
+}
+
 try {
-  const command = startCommand().action((_options: unknown, self) => runStart(givenFlags(self), ports));
-  await command.parseAsync(process.argv.slice(3), { from: "user" });
+  // The arguments are those of the `quipu` command, which begin with "start".
+  const options = Object.fromEntries(settingNames.map((name) => [name, flagOf(name)]));
+  const { values } = parseArgs({ args: process.argv.slice(3), options });
+  const flags = Object.entries(values).map(
+    ([name, value]) => [name, Array.isArray(value) ? value.join(",") : value] as const,
+  );
+  await runNode(Object.fromEntries(flags), ports);
 } catch (error) {
   process.stderr.write(`${describeError(error)}\n`);
   process.exitCode = exitCodeOf(error);

@@ -5,8 +5,8 @@
 import { ArchiveFiles, ChunkBuilder } from "@quipu/backup";
 import { lsn } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
+import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { RecordBuilder } from "@quipu/state";
-import { DirectoryStore } from "quipudb/backup/directory-store";
 import { placeOf } from "quipudb/backup/place";
 
 export interface GeneratedArchive {

@@ -2,13 +2,13 @@
  * Group `backup`: a backup of a server with ten million counters while clients write, its effect on them, and its
  * restore.
  */
-import path from "node:path";
 import { readdir, rm, stat } from "node:fs/promises";
+import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { TemporaryDirectory } from "@quipu/processes";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { connect } from "quipudb-client";
-import { ChildServer } from "quipudb/local-cluster/child-server";
 import { columnsOf, commandColumns, type CommandRun, runCommand } from "../command-run.ts";
 import { spread } from "../pairs.ts";
 import { residentMegabytes } from "../process-usage.ts";

@@ -3,9 +3,9 @@
  * the work.
  */
 import { setTimeout as pause } from "node:timers/promises";
+import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { TemporaryDirectory } from "@quipu/processes";
 import { type Client, connect } from "quipudb-client";
-import { LocalCluster } from "quipudb/local-cluster/local-cluster";
 import { spread } from "../pairs.ts";
 import { quipuAddress, startCluster } from "../peers/quipu-cluster.ts";
 import { type BenchOptions, print, withRange } from "../report.ts";

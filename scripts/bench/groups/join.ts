@@ -1,10 +1,10 @@
 /** Group `join`: the peak and final memory of a node that joins a cluster with many counters. */
-import path from "node:path";
 import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
+import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { freePorts, TemporaryDirectory } from "@quipu/processes";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { ChildServer } from "quipudb/local-cluster/child-server";
 import { cpuSecondsOf, highestMegabytes, residentMegabytes } from "../process-usage.ts";
 import { type BenchOptions, print } from "../report.ts";
 import { fill, sixteenByteKey } from "../sizes.ts";

@@ -3,10 +3,10 @@
  * that `quipu outbox` executes. It runs without and with a synchronous replica of the database.
  */
 import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import * as processes from "@quipu/processes";
 import pg from "pg";
 import { type Client, connect } from "quipudb-client";
-import { ChildServer } from "quipudb/local-cluster/child-server";
 import { type BenchOptions, print } from "../report.ts";
 
 const program = path.resolve(import.meta.dirname, "../../../packages/server/bin/quipu");

@@ -5,9 +5,9 @@
 import { once } from "node:events";
 import { connect } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { TemporaryDirectory } from "@quipu/processes";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { ChildServer } from "quipudb/local-cluster/child-server";
 import { spread } from "../pairs.ts";
 import { startCluster } from "../peers/quipu-cluster.ts";
 import { redisBenchmark } from "../redis-benchmark.ts";

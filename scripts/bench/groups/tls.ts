@@ -1,8 +1,8 @@
 /** Group `tls`: redis-benchmark over TLS, on a single Quipu server and on redis, with the same certificate. */
-import path from "node:path";
 import { execFileSync } from "node:child_process";
+import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { freePort, startRedis, TemporaryDirectory } from "@quipu/processes";
-import { ChildServer } from "quipudb/local-cluster/child-server";
 import { interleaved } from "../pairs.ts";
 import { type BenchOptions, heading, row } from "../report.ts";
 import { rate, requestsOf } from "./single-servers.ts";

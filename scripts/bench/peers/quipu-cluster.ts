@@ -1,9 +1,9 @@
 /** Quipu for benchmarks: a single server, or a cluster whose nodes can be killed and restarted one by one. */
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { askRedis, TemporaryDirectory } from "@quipu/processes";
-import { ChildServer } from "quipudb/local-cluster/child-server";
-import { LocalCluster } from "quipudb/local-cluster/local-cluster";
 import type { Peer } from "./services.ts";
 
 const wholeTimeoutMs = 60_000;

@@ -144,7 +144,7 @@ function recoverCommand(): Command {
     .addOption(outputOption())
     .action(async ({ data, also, yes, output }: RecoverOptions) => {
       // Loaded only when needed, as in `quipu start`.
-      const { recoverDirectory } = await import("quipudb/cluster/recover-directory");
+      const { recoverDirectory } = await import("./run-recover.ts");
       const answer = await recoverDirectory(data, yes, also);
       printResult(output, answer, () => answer.text);
       if (answer.outcome === "would")

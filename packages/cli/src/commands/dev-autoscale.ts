@@ -3,12 +3,12 @@
  * wants.
  */
 import type { ClusterRequest, ClusterStatus } from "@quipu/cluster";
+import type { LocalCluster, LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import type { NodeProvider } from "@quipu/connectors/provisioner/node-provider";
 import { Provisioner } from "@quipu/connectors/provisioner/provisioner";
 import { QuipuError } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { askCluster } from "quipudb-client/admin";
-import type { LocalCluster, LocalNode } from "quipudb/local-cluster/local-cluster";
 
 /**
  * Autoscaling limits that react fast enough to watch. A real cluster keeps a node for longer, because copying its

@@ -6,6 +6,7 @@ import { formatOf } from "@quipu/connectors/import-export/import-file";
 import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
 import { databaseIn, withDatabase } from "@quipu/connectors/links/resp-address";
 import { QuipuError } from "@quipu/core";
+import { AlreadyReported } from "@quipu/platform/process/exit";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount } from "@quipu/platform/terminal/table";
@@ -13,7 +14,6 @@ import { Command, Option } from "commander";
 import { respAddressOf } from "quipudb-client/admin";
 import { databaseCount } from "quipudb/common/limits";
 import { databaseOption, requireOnlyDatabaseZero } from "./databases.ts";
-import { AlreadyReported } from "./exit.ts";
 import { endpointOption } from "./output.ts";
 
 interface ExportCommandOptions {

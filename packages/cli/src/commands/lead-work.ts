@@ -6,8 +6,8 @@ import { setTimeout as pause } from "node:timers/promises";
 import { type ErrorCode, QuipuError } from "@quipu/core";
 import { standardLines } from "@quipu/platform/process/line-output";
 import type { Log } from "@quipu/platform/process/log";
+import { handleSignals } from "@quipu/platform/process/signals";
 import type { Client, Lock } from "quipudb-client";
-import { handleSignals } from "./signals.ts";
 
 /**
  * The lease of the lock. If the leader is killed, another process takes its place after this time. It is much longer

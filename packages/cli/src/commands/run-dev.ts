@@ -1,13 +1,13 @@
 /** Runs `quipu dev`: starts the nodes, shows their state, restarts nodes that die, and stops all nodes at the end. */
 import type { ClusterStatus } from "@quipu/cluster";
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import type { Provisioner } from "@quipu/connectors/provisioner/provisioner";
 import { type EngineName, QuipuError } from "@quipu/core";
 import { type LineOutput, standardLines } from "@quipu/platform/process/line-output";
+import { handleSignals } from "@quipu/platform/process/signals";
 import { Screen } from "@quipu/platform/terminal/screen";
 import { TemporaryDirectory } from "@quipu/processes";
-import { LocalCluster, type LocalNode } from "quipudb/local-cluster/local-cluster";
 import { localProvisioner } from "./dev-autoscale.ts";
-import { handleSignals } from "./signals.ts";
 import { describeCluster } from "./status.ts";
 
 export interface DevOptions {

@@ -4,10 +4,10 @@ import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { standardLines } from "@quipu/platform/process/line-output";
 import { createLog, type LogLevel } from "@quipu/platform/process/log";
+import { handleSignals } from "@quipu/platform/process/signals";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import type { PolicyName } from "@quipu/routing";
 import { version } from "quipudb/version";
-import { handleSignals } from "./signals.ts";
 
 export interface GatewayFlags {
   readonly endpoint: string;

@@ -1,11 +1,11 @@
 /** Implements `quipu history`. */
 import { readHistory } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
+import { describeError, exitFailure } from "@quipu/platform/process/exit";
 import { openStream } from "quipudb-client/admin";
 import { openPlace } from "quipudb/backup/place";
 import { type HistoryDocument, historyDocument, historyTable } from "quipudb/history/history-document";
 import { archivedName, wrongName } from "quipudb/history/history-name";
-import { describeError, exitFailure } from "./exit.ts";
 import { lowerPriority } from "./low-priority.ts";
 import { type OutputForm, printResult } from "./output.ts";
 

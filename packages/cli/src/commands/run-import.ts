@@ -13,12 +13,12 @@ import { databaseIn, isRespAddress, parseRespAddress, withDatabase } from "@quip
 import { openFirst } from "@quipu/connectors/links/resp-link";
 import { SessionLink } from "@quipu/connectors/links/session-link";
 import { QuipuError } from "@quipu/core";
+import { AlreadyReported } from "@quipu/platform/process/exit";
 import { sizeOf } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
 import type { Client } from "quipudb-client";
 import { connectTo, respAddressOf } from "quipudb-client/admin";
 import { requireOnlyDatabaseZero } from "./databases.ts";
-import { AlreadyReported } from "./exit.ts";
 import { describeComparison, describeReport } from "./import-texts.ts";
 import { type OutputForm, printResult } from "./output.ts";
 

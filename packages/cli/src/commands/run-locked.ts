@@ -1,9 +1,9 @@
 /** `quipu lock`: takes the lock, runs the command, and stops it if the lock is lost. */
 import { setTimeout as pause } from "node:timers/promises";
 import { QuipuError } from "@quipu/core";
+import { ExitWith } from "@quipu/platform/process/exit";
 import type { Lock } from "quipudb-client";
 import { connectTo } from "quipudb-client/admin";
-import { ExitWith } from "./exit.ts";
 import { LockedJob } from "./locked-job.ts";
 
 export interface LockedOptions {

@@ -3,8 +3,8 @@ import { CommandProvider } from "@quipu/connectors/provisioner/command-provider"
 import { Provisioner } from "@quipu/connectors/provisioner/provisioner";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { standardLines } from "@quipu/platform/process/line-output";
+import { handleSignals } from "@quipu/platform/process/signals";
 import { type ClusterLink, clusterOf } from "./cluster-link.ts";
-import { handleSignals } from "./signals.ts";
 
 export async function runProvisioner(command: string, link: ClusterLink): Promise<void> {
   const clock = new NodeClock();

@@ -5,11 +5,11 @@ import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
 import { recount, type RecountResult } from "@quipu/connectors/recount/recount";
 import { type Truth, truthOfFile } from "@quipu/connectors/recount/truth";
 import { QuipuError } from "@quipu/core";
+import { AlreadyReported } from "@quipu/platform/process/exit";
 import { sizeOf } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { connectTo, respAddressOf } from "quipudb-client/admin";
-import { AlreadyReported } from "./exit.ts";
 import { type OutputForm, printResult } from "./output.ts";
 
 export interface RecountCommandOptions {

@@ -1,6 +1,6 @@
 /** Implements `quipu restore`. */
-import path from "node:path";
 import { existsSync, readdirSync, rmSync } from "node:fs";
+import path from "node:path";
 import {
   type Chosen,
   lastSystemState,
@@ -10,12 +10,12 @@ import {
   type Skipped,
 } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
+import { volumeEntries } from "@quipu/platform/data-directory/data-directory";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { openPlace } from "quipudb/backup/place";
 import { restoreInto } from "quipudb/backup/restore-into";
-import { volumeEntries } from "quipudb/data-directory/data-directory";
 import { type UserAccess, usersIn } from "quipudb/users/users";
 import { ReadProgress } from "./backup-progress.ts";
 import { undoneIfInterrupted } from "./interrupt.ts";

@@ -12,9 +12,9 @@ import {
   type Retention,
 } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
+import { describeError } from "@quipu/platform/process/exit";
 import { openPlace } from "quipudb/backup/place";
 import { RemoteSource } from "quipudb/backup/remote-source";
-import { describeError } from "./exit.ts";
 import { countOf, runCreate } from "./run-backup.ts";
 
 interface ScheduleFlags {

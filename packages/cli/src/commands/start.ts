@@ -1,4 +1,5 @@
 /** `quipu start`: flags and help. */
+import { handleSignals } from "@quipu/platform/process/signals";
 import { Command, Option } from "commander";
 import {
   defaultTextOf,
@@ -9,7 +10,6 @@ import {
   sharedNames,
   variableOf,
 } from "quipudb/config/settings";
-import { handleSignals } from "./signals.ts";
 
 export function startCommand(): Command {
   const command = new Command("start").description("start a server, alone or as a node of a cluster");
@@ -44,8 +44,8 @@ Examples:
       // Until the server is loaded, there is nothing to save.
       handleSignals({ end: () => Promise.resolve() });
       // Loaded only when needed: the server and its dependencies take far longer to load than the other commands.
-      const { runStart } = await import("./run-start.ts");
-      await runStart(givenFlags(self));
+      const { runNode } = await import("quipudb/node/run-node");
+      await runNode(givenFlags(self));
     });
 }
 
@@ -66,7 +66,7 @@ function optionOf(name: SettingName): Option {
 }
 
 /** Returns the flags given on the command line, keyed by setting name. */
-export function givenFlags(command: Command): Readonly<Record<string, unknown>> {
+function givenFlags(command: Command): Readonly<Record<string, unknown>> {
   const given = command.opts<Readonly<Record<string, unknown>>>();
   const flags: Record<string, unknown> = { config: given["config"] };
   for (const name of settingNames) flags[name] = given[fieldOf(name)];

@@ -1,9 +1,9 @@
 /** `quipu status`: shows the health of a server. */
 import type { ClusterStatus, NodeStatus } from "@quipu/cluster";
+import { AlreadyReported } from "@quipu/platform/process/exit";
 import { formatCount, formatPairs, formatTable } from "@quipu/platform/terminal/table";
 import { Command } from "commander";
 import { fetchStatus, healthOf, isArchiveBehind } from "quipudb-client/admin";
-import { AlreadyReported } from "./exit.ts";
 import { drainedLines, endpointOption, type OutputForm, outputOption, printResult } from "./output.ts";
 
 export function statusCommand(): Command {

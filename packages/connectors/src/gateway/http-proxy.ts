@@ -15,12 +15,12 @@ import {
 import { Agent as TlsAgent, createServer as createTlsServer, request as sendTlsRequest } from "node:https";
 import type { Socket } from "node:net";
 import { type Clock, QuipuError } from "@quipu/core";
+import { refuseConnection } from "@quipu/platform/connections/refuse-connection";
 import { UnauthenticatedConnections } from "@quipu/platform/connections/unauthenticated";
 import type { Log } from "@quipu/platform/process/log";
 import { type ClientTls, guardTlsServer, tlsOptions } from "@quipu/platform/tls/tls-listener";
 import { problemMediaType, problemOf, withError } from "quipudb/clients/http-problem";
 import { inTurn, refuseMalformed, wholeResponse } from "quipudb/clients/http-turns";
-import { refuseConnection } from "quipudb/clients/refuse-connection";
 import { bearerToken } from "quipudb/http/bearer-token";
 import { plainTextRefusal } from "quipudb/http/client-connections";
 import type { GatewayNode, GatewayNodes } from "./gateway-nodes.ts";

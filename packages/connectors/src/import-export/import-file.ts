@@ -1,7 +1,7 @@
 /** Imports a CSV or JSON lines file as a stream. Unusable lines are reported, and the others are imported. */
 import { QuipuError } from "@quipu/core";
 import type { Client } from "quipudb-client";
-import { Window } from "quipudb/common/in-flight-window";
+import { Window } from "../common/in-flight-window.ts";
 import { type BatchLink, SessionLink } from "../links/session-link.ts";
 import { hasEnded } from "./change.ts";
 import { createBounded } from "./create-entry.ts";

@@ -3,7 +3,7 @@
  * value in Redis.
  */
 import { expiryMsMax } from "@quipu/state/redis";
-import { Window } from "quipudb/common/in-flight-window";
+import { Window } from "../common/in-flight-window.ts";
 import { SessionLink } from "../links/session-link.ts";
 import { Additions } from "./additions.ts";
 import { type Change, changeFor, hasEnded, isLost, type Plan } from "./change.ts";

@@ -8,7 +8,7 @@
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
 import type { Client } from "quipudb-client";
-import { Window } from "quipudb/common/in-flight-window";
+import { Window } from "../common/in-flight-window.ts";
 import { integerOf, shownText } from "../import-export/entry.ts";
 import type { QuipuReader } from "../import-export/quipu-reader.ts";
 import { refused } from "../import-export/result.ts";

@@ -1,7 +1,7 @@
 /** Counts hits through the SDK: for each hit, adds 1 for each field. Many additions are in progress at a time. */
+import { Window } from "@quipu/connectors/common/in-flight-window";
 import type { Client } from "quipudb-client";
-import { Window } from "quipudb/common/in-flight-window";
-import { type Hit, type HitField } from "./parser.ts";
+import type { Hit, HitField } from "./parser.ts";
 import { counterKey } from "./tally.ts";
 
 export interface CountHitsOptions {

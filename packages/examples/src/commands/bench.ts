@@ -1,10 +1,10 @@
 /** `npm run example -- bench`: a quick load test through the SDK. `npm run bench` measures more carefully. */
-import { endpointOption, type OutputForm, outputOption, printResult } from "@quipu/cli/commands/output";
 import { formatCount, formatPairs } from "@quipu/platform/terminal/table";
 import { Command, InvalidArgumentError } from "commander";
 import type { Client } from "quipudb-client";
 import { connectTo } from "quipudb-client/admin";
 import { LatencyHistogram } from "./latency-histogram.ts";
+import { endpointOption, type OutputForm, outputOption, printResult } from "./options.ts";
 
 interface BenchOptions {
   readonly endpoint: string;
@@ -36,7 +36,7 @@ export function benchCommand(): Command {
     .option("--callers <N>", "number of parallel callers", within(1, callersMax), 64)
     .option("--keys <N>", "number of counters", within(1, keysMax), 1000)
     .option("--seconds <N>", "duration", within(1, secondsMax), 5)
-    .addOption(endpointOption("address of the server, http://host:port or quipu://host:port"))
+    .addOption(endpointOption())
     .addOption(outputOption())
     .addHelpText(
       "after",

@@ -1,5 +1,4 @@
 /** `npm run example -- replay FILE`: counts the requests in a web server's access log. */
-import { endpointOption, type OutputForm, outputOption, printResult } from "@quipu/cli/commands/output";
 import { sizeOf } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
@@ -10,6 +9,7 @@ import { countHits } from "../access-log/count-hits.ts";
 import { FileProgress, readHits } from "../access-log/file.ts";
 import { type HitField, hitFields } from "../access-log/parser.ts";
 import { counterKey, Tally } from "../access-log/tally.ts";
+import { endpointOption, type OutputForm, outputOption, printResult } from "./options.ts";
 
 interface ReplayOptions {
   readonly endpoint: string;
@@ -35,7 +35,7 @@ export function replayCommand(): Command {
     .addOption(new Option("--field <FIELD>", "what to count").choices(hitFields).default("path"))
     .option("--prefix <TEXT>", "prefix of all keys, as in hits:path:/index.html", "hits:")
     .option("--top <N>", "number of largest counters to show", parseCount, 10)
-    .addOption(endpointOption("address of the server, http://host:port or quipu://host:port"))
+    .addOption(endpointOption())
     .addOption(outputOption())
     .addHelpText(
       "after",

@@ -6,11 +6,11 @@ import { deflateRaw } from "node:zlib";
 import type { BackupKey, BackupPlace } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
+import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { readSecretFile } from "../config/cluster-settings.ts";
 import { version } from "../version.ts";
-import { DirectoryStore } from "./directory-store.ts";
 
 /** The minimum length of a key. `openssl rand -hex 32` prints 64 characters. */
 const keyCharactersMin = 32;
@@ -48,7 +48,7 @@ async function openStore(place: string): Promise<BlobStore> {
   }
   const [, bucket = "", prefix = ""] = match;
   // Loaded only if it is used: the library is large.
-  const { S3Store } = await import("./s3-store.ts");
+  const { S3Store } = await import("@quipu/platform/blobs/s3-store");
   return new S3Store({ bucket, prefix: prefix === "" || prefix.endsWith("/") ? prefix : `${prefix}/` }, process.env);
 }
 

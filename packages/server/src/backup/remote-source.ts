@@ -2,11 +2,10 @@
  * Reads a cluster over HTTP as a source of backups. Each shard is read from a node that has a replica, preferably a
  * follower.
  */
-import type { Chunks, FollowedCluster, OpenedState } from "@quipu/backup";
+import { type Chunks, type FollowedCluster, type OpenedState, readFrames } from "@quipu/backup";
 import type { NodeStatus } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { askCluster, type ClientEnvironment, fetchStatus, openStream, requestDocument } from "quipudb-client/admin";
-import { readFrames } from "./frames.ts";
 
 /** The idle timeout of a stream. A node that is silent this long will not send the rest. */
 const silenceMsMax = 20_000;

@@ -1,10 +1,10 @@
 /** Restores a backup into an empty data directory. */
 import { type LaterBackup, restoreBackup, type RestoreReport, type StoredBackup } from "@quipu/backup";
 import { registryName } from "@quipu/cluster";
+import { holdDataDirectory, restoreBegun, restoreEnded } from "@quipu/platform/data-directory/data-directory";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
 import type { CounterMachine } from "@quipu/state";
-import { holdDataDirectory, restoreBegun, restoreEnded } from "../data-directory/data-directory.ts";
 
 export interface RestoreIntoOptions {
   readonly data: string;

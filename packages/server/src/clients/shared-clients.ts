@@ -1,12 +1,12 @@
 /** The client limits that all ports of a process share, so that they apply to all clients together. */
 import type { Clock } from "@quipu/core";
+import { ClientMemory } from "@quipu/platform/connections/client-memory";
 import { ClientSlots, clientsMaxWithin, descriptorLimit } from "@quipu/platform/connections/client-slots";
 import { UnauthenticatedConnections } from "@quipu/platform/connections/unauthenticated";
 import type { Log } from "@quipu/platform/process/log";
 import { RareWarning } from "@quipu/platform/process/rare-warning";
 import { Turns } from "../common/turns.ts";
 import type { Configuration } from "../config/settings.ts";
-import { ClientMemory } from "./client-memory.ts";
 
 export interface SharedClients {
   readonly memory: ClientMemory;

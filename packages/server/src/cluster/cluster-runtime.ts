@@ -17,6 +17,8 @@ import {
   ControlPlane,
   leaderlessText,
   leadershipOf,
+  loadExternalLog,
+  mayRefetch,
   type NodeEndpoints,
   type NodeOptions,
   presentEngine,
@@ -25,17 +27,18 @@ import {
   stoppedReplicas,
 } from "@quipu/cluster";
 import { clusterText, type Disk, DiskError, isLoopback, type PeerStatus, QuipuError } from "@quipu/core";
-import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
-import { slotCount } from "@quipu/routing";
-import type { RequestHandler } from "@quipu/shard";
+import { fileMetadataStore } from "@quipu/log";
 import {
   type DataDirectory,
-  isStoreReplaceable,
+  metadataDirectory,
   takeDataDirectory,
   tellDamagedStore,
   withAdvice,
-} from "../data-directory/data-directory.ts";
-import { isOfMissingFile } from "../data-directory/directory-watch.ts";
+} from "@quipu/platform/data-directory/data-directory";
+import { isOfMissingFile } from "@quipu/platform/data-directory/directory-watch";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import { slotCount } from "@quipu/routing";
+import type { RequestHandler } from "@quipu/shard";
 import { type ExternalLogBackend, externalLogBackendOf } from "../engines/external-log-backend.ts";
 import { ServiceEngines } from "../engines/service-engines.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
@@ -462,5 +465,18 @@ class ClusterRuntime implements NodeRuntime {
     const text = "the log of this node was damaged or is too old, and was put aside: it comes back as a new member";
     this.#options.log.warn({ damage }, text);
     this.#wait(`its cluster to let it in anew: its log was put aside (wal.damaged-*), because ${damage}`);
+  }
+}
+
+/**
+ * True if the state can be fetched from elsewhere: on a member that is not the only voter, and on an external-log node.
+ */
+export async function isStoreReplaceable(disk: Disk): Promise<boolean> {
+  if (!(await disk.exists(metadataDirectory))) return false;
+  const metadata = await fileMetadataStore(disk, metadataDirectory);
+  try {
+    return (await loadExternalLog(metadata)) !== undefined || (await mayRefetch(metadata));
+  } finally {
+    await metadata.close?.();
   }
 }

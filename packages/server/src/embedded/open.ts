@@ -1,15 +1,15 @@
 /** Quipu inside an application: a durable node in this process, with the SDK's interface and without open ports. */
+import { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
 import { Closers } from "@quipu/platform/process/closers";
 import { type Log, silentLog } from "@quipu/platform/process/log";
 import { type Client, type ClientOptions, connect, type ConnectSocket } from "quipudb-client";
-import { loggingMonitor } from "../cluster/node-warnings.ts";
-import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { InProcessSocket } from "../clients/in-process-socket.ts";
 import { shareClients } from "../clients/shared-clients.ts";
+import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
+import { loggingMonitor } from "../cluster/node-warnings.ts";
 import { loadConfiguration } from "../config/load.ts";
-import { DirectoryWatch } from "../data-directory/directory-watch.ts";
 import { startFailure } from "../node/node.ts";
 import { embeddedRespServer } from "../resp/resp-server.ts";
 import { keepRules } from "../rules/keep-rules.ts";

@@ -5,9 +5,9 @@
 import { requireExternalLog, requireSameService, type ServiceMember } from "@quipu/cluster";
 import { type Disk, isServiceEngine, type KeyValueStore, type ServiceEngineName } from "@quipu/core";
 import { fileMetadataStore, type MetadataStore } from "@quipu/log";
+import { metadataDirectory } from "@quipu/platform/data-directory/data-directory";
 import type { Configuration } from "../config/settings.ts";
-import { metadataDirectory } from "../data-directory/data-directory.ts";
-import { servicePrefix, type ServiceEngines } from "./service-engines.ts";
+import { type ServiceEngines, servicePrefix } from "./service-engines.ts";
 
 /** Returns the backend of an external-log node, or undefined if this is a single node or a node of a cluster. */
 export function externalLogBackendOf(configuration: Configuration): ExternalLogBackend | undefined {

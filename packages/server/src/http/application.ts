@@ -1,7 +1,9 @@
 /** Sets up Fastify: types and OpenAPI from zod, problem documents for all errors, and limits. */
-import swaggerPlugin from "@fastify/swagger";
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
+import swaggerPlugin from "@fastify/swagger";
 import { QuipuError } from "@quipu/core";
+import { docsPage, type OpenApiDocument } from "@quipu/page";
+import { ClientMemory } from "@quipu/platform/connections/client-memory";
 import { ClientSlots, clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import type { Log } from "@quipu/platform/process/log";
@@ -15,14 +17,12 @@ import {
   validatorCompiler,
   type ZodTypeProvider,
 } from "fastify-type-provider-zod";
-import { ClientMemory } from "../clients/client-memory.ts";
 import { problemOf, problemOfFailure, sendProblem } from "../clients/http-problem.ts";
 import { inTurn, refuseMalformed } from "../clients/http-turns.ts";
 import { logInternalError } from "../common/internal-error.ts";
 import { failedLoginWarning, type Users } from "../users/users.ts";
 import { version } from "../version.ts";
 import { admitClients, type HttpClients } from "./client-connections.ts";
-import { docsPage, type OpenApiDocument } from "./docs-page.ts";
 import { refusalOfHeaders } from "./relied-headers.ts";
 import { countConnection, hasUser, identify, identifyAgain, openPaths } from "./request-user.ts";
 import { refusalOfPage } from "./web-pages.ts";

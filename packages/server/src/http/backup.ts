@@ -1,11 +1,10 @@
 /** /v1/backup: the routes through which `quipu backup create` reads a node (docs/design/backup-format.md). */
 import { Readable } from "node:stream";
-import type { NodeBackupSource } from "@quipu/backup";
+import { framesOf, type NodeBackupSource } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { shardsMax } from "@quipu/routing";
 import type { FastifyReply } from "fastify";
 import { z } from "zod";
-import { framesOf } from "../backup/frames.ts";
 import type { HttpApplication } from "./application.ts";
 
 const shard = z.object({ shard: z.coerce.number().int().min(0).max(shardsMax) });

@@ -3,12 +3,12 @@ import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { Server as TlsServer } from "node:tls";
 import { QuipuError } from "@quipu/core";
+import type { ClientMemory, MemoryHolder } from "@quipu/platform/connections/client-memory";
 import type { ClientSlots } from "@quipu/platform/connections/client-slots";
+import { refuseConnection } from "@quipu/platform/connections/refuse-connection";
 import { type ClientTls, guardTlsServer } from "@quipu/platform/tls/tls-listener";
-import type { ClientMemory, MemoryHolder } from "../clients/client-memory.ts";
 import { problemOf } from "../clients/http-problem.ts";
 import { wholeResponse } from "../clients/http-turns.ts";
-import { refuseConnection } from "../clients/refuse-connection.ts";
 
 export interface HttpClients {
   readonly memory: ClientMemory;

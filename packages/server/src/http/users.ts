@@ -1,10 +1,9 @@
 /** /v1/users: lets admins manage users, their rights and their limits, and see their usage. */
-import type { KeyEvents } from "@quipu/shard";
+import type { KeyEvents, RulesPort } from "@quipu/shard";
 import { defaultLimits, stateResources } from "@quipu/state";
 import { z } from "zod";
 import { problems } from "../clients/http-problem.ts";
 import { type Resource, resources, type UserLimits, userLimitsSchema } from "../common/user-limits.ts";
-import type { RulesPort } from "../rules/finish-rules.ts";
 import { dropSessionsOf, endSessionsOf, releaseHoldsOf, requireOwnPrefixes } from "../users/end-user-work.ts";
 import { catchUp, type MeasuredUser, measureUsers } from "../users/usage.ts";
 import { type ListedUser, prefixesMax, type Users } from "../users/users.ts";

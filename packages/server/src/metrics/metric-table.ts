@@ -5,13 +5,13 @@
  */
 import type { ArchiveStatus, ClusterStatus, NodeStatus, ShardStatus } from "@quipu/cluster";
 import type { PeerStatus } from "@quipu/core";
+import type { ClientMemory } from "@quipu/platform/connections/client-memory";
 import type { ClientSlots } from "@quipu/platform/connections/client-slots";
+import type { DiskFigures } from "@quipu/platform/data-directory/disk-usage";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { healthOf } from "quipudb-client/admin";
-import type { ClientMemory } from "../clients/client-memory.ts";
 import type { ServerStatistics } from "../resp/base/statistics.ts";
 import type { Users } from "../users/users.ts";
-import type { DiskFigures } from "./disk-usage.ts";
 import { families, type Family, type MetricDescription, type Rows } from "./families.ts";
 
 /** The totals that CONFIG RESETSTAT sets back to 0. Prometheus treats that like a restart. */

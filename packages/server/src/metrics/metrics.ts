@@ -1,9 +1,9 @@
 /** Collects the metrics of a node (`metric-table.ts`) and those of Node.js, in the text format of Prometheus. */
 import type { NodeStatus } from "@quipu/cluster";
 import { DurationHistogram, type ErrorCode } from "@quipu/core";
+import type { DiskUsage } from "@quipu/platform/data-directory/disk-usage";
 import { WriteTimes } from "@quipu/shard";
 import { collectDefaultMetrics, Counter, Histogram, Registry } from "prom-client";
-import type { DiskUsage } from "./disk-usage.ts";
 import { registerFamily, registerHistograms } from "./families.ts";
 import { type ClientFigures, type Figures, metricTable, recordedMetrics } from "./metric-table.ts";
 

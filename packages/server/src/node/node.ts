@@ -5,6 +5,9 @@
 import { PromotionWatch, successorEntry } from "@quipu/backup";
 import { type ListenAddress, type NodeEndpoints, type NodeStatus, SystemEntry } from "@quipu/cluster";
 import { DiskError, isLoopback, QuipuError, withTimeout } from "@quipu/core";
+import { HeldPort } from "@quipu/platform/connections/held-port";
+import { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
+import { DiskUsage } from "@quipu/platform/data-directory/disk-usage";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { type NodePorts, nodePorts } from "@quipu/platform/ports/node-ports";
 import { Closers } from "@quipu/platform/process/closers";
@@ -18,10 +21,7 @@ import { possibleClients, shareClients, type SharedClients } from "../clients/sh
 import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { loggingMonitor } from "../cluster/node-warnings.ts";
 import type { Configuration } from "../config/settings.ts";
-import { DirectoryWatch } from "../data-directory/directory-watch.ts";
-import { HeldPort } from "../http/held-port.ts";
 import type { HttpServerOptions } from "../http/http-server.ts";
-import { DiskUsage } from "../metrics/disk-usage.ts";
 import type { ClientFigures } from "../metrics/metric-table.ts";
 import { Metrics } from "../metrics/metrics.ts";
 import { keepRules } from "../rules/keep-rules.ts";

@@ -4,12 +4,12 @@
 import { type BackupPlace, errorText, type PromotionWatch } from "@quipu/backup";
 import type { ArchiveStatus } from "@quipu/cluster";
 import { type Clock, QuipuError, withTimeout } from "@quipu/core";
+import type { HeldPort } from "@quipu/platform/connections/held-port";
 import type { Log } from "@quipu/platform/process/log";
 import type { ControllerMonitor } from "@quipu/shard";
 import { isAddress, openPlace } from "../backup/place.ts";
 import type { ArchiveSettings, Configuration } from "../config/settings.ts";
 import { HistoryReader } from "../history/history-reader.ts";
-import type { HeldPort } from "../http/held-port.ts";
 import type { Metrics } from "../metrics/metrics.ts";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import type { SettingsController } from "../shared-settings/settings-controller.ts";

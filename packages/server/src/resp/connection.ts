@@ -5,21 +5,20 @@
  * socket.
  */
 import { type Int64, InternalError, QuipuError } from "@quipu/core";
+import type { MemoryHolder } from "@quipu/platform/connections/client-memory";
+import { type ClientStream, onLeave } from "@quipu/platform/connections/client-stream";
+import { refuseConnection } from "@quipu/platform/connections/refuse-connection";
 import { RespRequestParser, type RespVersion, type RespWriter } from "@quipu/protocol";
 import type { Caller, RequestHandler } from "@quipu/shard";
 import { type Command, costOf, costOfKeys, isRead, type OutcomeValue, type ReadOperation } from "@quipu/state";
 import { type CommandArguments, formatByContext, formatInteger, type Plan, type ReplyFormat } from "@quipu/state/redis";
-import { copyWords } from "../arguments/command-arguments.ts";
-import { evictedText, failureText } from "../arguments/refusal.ts";
-import type { MemoryHolder } from "../clients/client-memory.ts";
-import { type ClientStream, onLeave } from "../clients/client-stream.ts";
-import { refuseConnection } from "../clients/refuse-connection.ts";
 import { Fifo } from "../common/fifo.ts";
 import { bytesPerCommand, connectionBytes, unauthenticatedBytesMax } from "../common/limits.ts";
 import type { TurnTaker } from "../common/turns.ts";
 import { authorizingHandler } from "../users/authorizing-handler.ts";
 import { haveSameLimits, haveSameRights, type User } from "../users/rights.ts";
 import { buffersOf } from "./base/client-description.ts";
+import { copyWords } from "./base/command-arguments.ts";
 import type { CommandRow } from "./base/command-statistics.ts";
 import type { ClientState, ReplyMode, RespConnection, ServerServices } from "./base/connection-interface.ts";
 import { ConnectionScripts } from "./base/connection-scripts.ts";
@@ -27,6 +26,7 @@ import { newClient } from "./base/new-client.ts";
 import type { ReplyContext } from "./base/plan.ts";
 import { contextOf } from "./base/planned-reply.ts";
 import { Reading } from "./base/reading.ts";
+import { evictedText, failureText } from "./base/refusal.ts";
 import { Replies } from "./base/replies.ts";
 import { commandTag, replyMask, silentFlag } from "./base/reply-format.ts";
 import type { Turn } from "./base/script-queue.ts";

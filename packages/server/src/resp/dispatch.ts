@@ -14,13 +14,13 @@ import {
   textAt,
   wrongArity,
 } from "@quipu/state/redis";
-import { unknownCommandText, unknownSubcommandText } from "../arguments/refusal.ts";
 import { requestWordsMax } from "../common/limits.ts";
 import { suggestion } from "../config/suggest.ts";
 import type { CommandRow } from "./base/command-statistics.ts";
 import type { CommandEntry, RespConnection } from "./base/connection-interface.ts";
 import { replyWhenLocked } from "./base/lock-reply.ts";
 import { planContextOf } from "./base/plan.ts";
+import { unknownCommandText, unknownSubcommandText } from "./base/refusal.ts";
 import { bytesOf, heldBytesOf } from "./base/transaction-state.ts";
 import { commandTable, findCommand } from "./commands/command-table.ts";
 import { httpRefusal, isHttpRequest } from "./cross-protocol.ts";

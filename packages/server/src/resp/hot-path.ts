@@ -16,8 +16,8 @@ import {
   type ReplyFormat,
   valueBytesMax,
 } from "@quipu/state/redis";
-import { copyOf, viewOf } from "../arguments/byte-slices.ts";
 import { timeOfUuid7 } from "../common/uuid7.ts";
+import { copyOf, viewOf } from "./base/byte-slices.ts";
 import type { CommandRow, CommandStatistics } from "./base/command-statistics.ts";
 import type { RespConnection } from "./base/connection-interface.ts";
 import {

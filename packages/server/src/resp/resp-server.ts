@@ -1,14 +1,14 @@
 /** The RESP server. It listens, owns the connections, and provides the services that they share. */
 import type { Server } from "node:net";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
+import { ClientMemory } from "@quipu/platform/connections/client-memory";
 import { ClientSlots, clientsMaxDefault } from "@quipu/platform/connections/client-slots";
+import type { ClientStream } from "@quipu/platform/connections/client-stream";
+import { refuseConnection } from "@quipu/platform/connections/refuse-connection";
 import type { Log } from "@quipu/platform/process/log";
 import { RareWarning } from "@quipu/platform/process/rare-warning";
 import { type ClientTls, createClientListener } from "@quipu/platform/tls/tls-listener";
-import { type RequestHandler, type KeyEvents, machinesOf } from "@quipu/shard";
-import { ClientMemory } from "../clients/client-memory.ts";
-import type { ClientStream } from "../clients/client-stream.ts";
-import { refuseConnection } from "../clients/refuse-connection.ts";
+import { type KeyEvents, machinesOf, type RequestHandler } from "@quipu/shard";
 import type { SharedClients } from "../clients/shared-clients.ts";
 import { logInternalError } from "../common/internal-error.ts";
 import {
@@ -24,9 +24,9 @@ import { failedLoginWarning, type Users } from "../users/users.ts";
 import { ClusterPort } from "./base/cluster-port.ts";
 import type { RedisClusterView } from "./base/cluster-view.ts";
 import type { NodeAddress } from "./base/connection-interface.ts";
-import { ServerSettings } from "./base/server-settings.ts";
 import { LatencyEvents } from "./base/latency-events.ts";
 import { ScriptQueue } from "./base/script-queue.ts";
+import { ServerSettings } from "./base/server-settings.ts";
 import { SlowLog } from "./base/slow-log.ts";
 import { ServerStatistics } from "./base/statistics.ts";
 import { Connection, type ConnectionOwner } from "./connection.ts";

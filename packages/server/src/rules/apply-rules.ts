@@ -1,11 +1,9 @@
 /** Sets the rules of a database to those in a document. Implements `quipu rules apply` and `PUT /v1/rules`. */
 import { QuipuError } from "@quipu/core";
 import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
-import { presentMsOf } from "@quipu/shard";
+import { changeRules, presentMsOf, type RulesPort } from "@quipu/shard";
 import type { Rule } from "@quipu/state";
 import { Refusal } from "@quipu/state/redis";
-import { changeRules } from "./change-rules.ts";
-import type { RulesPort } from "./finish-rules.ts";
 import { propertiesOf, type RuleDocument } from "./rule-document.ts";
 import { checkPrefix, ruleText } from "./rule-words.ts";
 

@@ -5,10 +5,17 @@
  * The node that changes the rules does the first two at once. Every node also checks for unfinished work, because that
  * node may have stopped. It is harmless if several nodes act.
  */
-import { Controller, type ControllerMonitor, machinesOf, presentMsOf } from "@quipu/shard";
+import {
+  changeRules,
+  Controller,
+  type ControllerMonitor,
+  finishRules,
+  machinesOf,
+  missingRules,
+  presentMsOf,
+  type RulesPort,
+} from "@quipu/shard";
 import type { Rule } from "@quipu/state";
-import { changeRules } from "./change-rules.ts";
-import { finishRules, missingRules, type RulesPort } from "./finish-rules.ts";
 import { renewedWindow } from "./window-words.ts";
 
 /**

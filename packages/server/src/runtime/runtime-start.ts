@@ -5,6 +5,7 @@
 import type { SharedSettingsPort } from "@quipu/cluster";
 import { type EngineName, lsn, QuipuError } from "@quipu/core";
 import type { TornTail } from "@quipu/log";
+import type { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
 import type { NodePorts } from "@quipu/platform/ports/node-ports";
 import type { Closers } from "@quipu/platform/process/closers";
 import type { Log } from "@quipu/platform/process/log";
@@ -19,7 +20,6 @@ import {
 } from "@quipu/shard";
 import { CounterMachine } from "@quipu/state";
 import type { Configuration } from "../config/settings.ts";
-import type { DirectoryWatch } from "../data-directory/directory-watch.ts";
 
 /** The runtime's access to the settings that all nodes of a cluster share. */
 export interface RuntimeSettings extends SharedSettingsPort {

@@ -15,15 +15,15 @@ import {
 } from "@quipu/backup";
 import { type ClusterAnswer, type ClusterRequest, type NodeEndpoints, shardStatus } from "@quipu/cluster";
 import { type PeerStatus, QuipuError } from "@quipu/core";
+import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
+import { takeDataDirectory, type TakenDirectory, volumeEntries } from "@quipu/platform/data-directory/data-directory";
 import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
 import { Closers } from "@quipu/platform/process/closers";
 import type { RequestHandler } from "@quipu/shard";
-import { DirectoryStore } from "../backup/directory-store.ts";
 import { placeOf } from "../backup/place.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
 import { restoreInto } from "../backup/restore-into.ts";
 import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
-import { takeDataDirectory, type TakenDirectory, volumeEntries } from "../data-directory/data-directory.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import type { NodeRuntime, RuntimeStatus } from "../runtime/node-runtime.ts";

@@ -4,9 +4,8 @@
  */
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
-import { presentMsOf, submit } from "@quipu/shard";
+import { presentMsOf, type RulesPort, submit } from "@quipu/shard";
 import { errorOf } from "../common/outcome-error.ts";
-import type { RulesPort } from "../rules/finish-rules.ts";
 import { catchUp, searchAllShards } from "./usage.ts";
 import type { ListedUser, Users } from "./users.ts";
 

@@ -3,10 +3,9 @@
  * (docs/design/security.md#user-isolation). All nodes then mark the commands of users at a limit, and the state machine
  * refuses those that would take more.
  */
-import { Controller, type ControllerMonitor } from "@quipu/shard";
 import type { Log } from "@quipu/platform/process/log";
+import { Controller, type ControllerMonitor, type RulesPort } from "@quipu/shard";
 import { defaultLimits, type StateResource } from "@quipu/state";
-import type { RulesPort } from "../rules/finish-rules.ts";
 import { mayBeExhausted, measureUsers, type PoolLimits, roomLeft } from "./usage.ts";
 import type { ListedUser, Users } from "./users.ts";
 

@@ -4,7 +4,16 @@
  */
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
-import { machinesOf, readNow, searchElsewhere, type SearchResult, type ShardSearch, summariesOf } from "@quipu/shard";
+import {
+  machinesOf,
+  readNow,
+  type RulesPort,
+  searchElsewhere,
+  searchHere,
+  type SearchResult,
+  type ShardSearch,
+  summariesOf,
+} from "@quipu/shard";
 import {
   type CountedUser,
   isWithinShare,
@@ -14,7 +23,6 @@ import {
   type StateResource,
   type Usage,
 } from "@quipu/state";
-import { type RulesPort, searchHere } from "../rules/finish-rules.ts";
 import type { ListedUser } from "./users.ts";
 
 export interface MeasuredUser {

@@ -6,9 +6,9 @@ import { rmSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import type { NodeStatus } from "@quipu/cluster";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { isWhole, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePort } from "@quipu/processes";
-import { ChildServer } from "quipudb/local-cluster/child-server";
-import { isWhole, LocalCluster, type LocalNode } from "quipudb/local-cluster/local-cluster";
 import type { FaultCommand } from "../fault-node.ts";
 import { PeerProxy } from "./peer-proxy.ts";
 

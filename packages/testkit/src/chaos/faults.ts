@@ -2,12 +2,12 @@
  * Faults for a cluster of real processes. Each fault affects a minority, or all nodes for a short time, and ends by
  * itself. Afterwards everything is running again, but nodes may still be catching up.
  */
+import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import type { EngineName, SeededRandom } from "@quipu/core";
-import type { LocalNode } from "quipudb/local-cluster/local-cluster";
 import { delay } from "../delay.ts";
 import type { Services } from "../services.ts";
 import type { ChaosCluster } from "./chaos-cluster.ts";
-import { openLink, type LinkFault } from "./peer-proxy.ts";
+import { type LinkFault, openLink } from "./peer-proxy.ts";
 
 export interface FaultContext {
   readonly cluster: ChaosCluster;

@@ -2,9 +2,9 @@
  * The load on every node during the faults. SDK clients add 1, and every addition must count exactly once. Plain
  * connections use counters and registers, and record each request and reply for the linearizability checkers.
  */
+import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { SeededRandom } from "@quipu/core";
 import { type Client, connect } from "quipudb-client";
-import type { LocalNode } from "quipudb/local-cluster/local-cluster";
 import { delay } from "../delay.ts";
 import { RawConnection, RawError, RawLoss, type RawReply } from "../raw-connection.ts";
 import type { WriteGaps } from "../write-gaps.ts";

@@ -2,7 +2,7 @@
  * Builds a line of CLIENT LIST and CLIENT INFO. It has the fields of Redis 7.0 in the same order, because clients read
  * them by name.
  */
-import type { ClientStream } from "../../clients/client-stream.ts";
+import type { ClientStream } from "@quipu/platform/connections/client-stream";
 import type { ClientBuffers, RespConnection } from "./connection-interface.ts";
 import { bytesOf } from "./transaction-state.ts";
 

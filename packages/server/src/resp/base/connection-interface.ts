@@ -1,12 +1,12 @@
 /** The interfaces through which commands see their connection and the server. */
 import type { Clock, Lsn, Random } from "@quipu/core";
+import type { ClientMemory } from "@quipu/platform/connections/client-memory";
 import type { ClientSlots } from "@quipu/platform/connections/client-slots";
 import type { RareWarning } from "@quipu/platform/process/rare-warning";
 import type { RespVersion, RespWriter } from "@quipu/protocol";
 import type { KeyEvents, RequestHandler, ShardPositions } from "@quipu/shard";
 import type { Command } from "@quipu/state";
 import type { CommandArguments, Plan, ReplyFormat } from "@quipu/state/redis";
-import type { ClientMemory } from "../../clients/client-memory.ts";
 import type { RespServerLimits } from "../../common/limits.ts";
 import type { Turns } from "../../common/turns.ts";
 import type { HistoryReader } from "../../history/history-reader.ts";

@@ -1,8 +1,8 @@
 /** Replies of commands that take several steps, of which the state machine knows only some. */
 import { InternalError, QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
-import { failureText } from "../../arguments/refusal.ts";
 import type { RespConnection } from "./connection-interface.ts";
+import { failureText } from "./refusal.ts";
 
 /** Replies when `work` is done. Later commands of the connection wait. Only allowed while nothing is pending. */
 export function replyAfter(connection: RespConnection, work: Promise<(reply: RespWriter) => void>): void {

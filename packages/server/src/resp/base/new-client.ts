@@ -1,5 +1,5 @@
 /** The state of a client that has just connected. */
-import type { ClientStream } from "../../clients/client-stream.ts";
+import type { ClientStream } from "@quipu/platform/connections/client-stream";
 import { everyone } from "../../users/rights.ts";
 import type { ClientState, ServerServices } from "./connection-interface.ts";
 

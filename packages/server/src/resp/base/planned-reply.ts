@@ -5,8 +5,8 @@
 import type { RespWriter } from "@quipu/protocol";
 import type { OutcomeValue } from "@quipu/state";
 import { formatByContext, type Plan, type ReplyFormat, type ShowOutcome } from "@quipu/state/redis";
-import { failureText } from "../../arguments/refusal.ts";
 import type { ReplyContext } from "./plan.ts";
+import { failureText } from "./refusal.ts";
 import { writeOutcome } from "./reply-format.ts";
 
 export type Show = ShowOutcome<RespWriter>;

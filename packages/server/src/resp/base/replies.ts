@@ -3,16 +3,16 @@
  * reply order, the data that replies need in addition to their tag.
  */
 import { type ErrorCode, InternalError, type QuipuError } from "@quipu/core";
+import type { ClientMemory } from "@quipu/platform/connections/client-memory";
+import type { ClientStream } from "@quipu/platform/connections/client-stream";
 import { type RespVersion, RespWriter } from "@quipu/protocol";
 import type { OutcomeValue } from "@quipu/state";
 import { formatByContext } from "@quipu/state/redis";
-import { failureText } from "../../arguments/refusal.ts";
-import type { ClientMemory } from "../../clients/client-memory.ts";
-import type { ClientStream } from "../../clients/client-stream.ts";
 import { Fifo } from "../../common/fifo.ts";
 import type { RespServerLimits } from "../../common/limits.ts";
 import type { ServerServices } from "./connection-interface.ts";
 import type { ReplyContext } from "./plan.ts";
+import { failureText } from "./refusal.ts";
 import { commandNumberOf, replyMask, silentFlag, writeOutcome } from "./reply-format.ts";
 import type { ServerStatistics } from "./statistics.ts";
 

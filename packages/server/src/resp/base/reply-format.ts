@@ -2,7 +2,7 @@
 import type { RespWriter } from "@quipu/protocol";
 import type { OutcomeValue } from "@quipu/state";
 import { type ReplyFormat, writeReply } from "@quipu/state/redis";
-import { encodedError, refusalText } from "../../arguments/refusal.ts";
+import { encodedError, refusalText } from "./refusal.ts";
 
 /** Added to a tag for CLIENT REPLY OFF or SKIP. */
 export const silentFlag = 8;

@@ -1,7 +1,7 @@
 /** Statistics of the server, for INFO and the metrics of the server. CONFIG RESETSTAT resets them. */
 import { type Clock, errorCatalogue, type ErrorCode } from "@quipu/core";
-import { errorText } from "../../arguments/refusal.ts";
 import { CommandStatistics } from "./command-statistics.ts";
+import { errorText } from "./refusal.ts";
 
 /** Shortest time for which a rate is computed. */
 const rateMs = 1_000;

@@ -28,14 +28,14 @@ import {
   Refusal,
   wrongArity,
 } from "@quipu/state/redis";
-import { viewOf } from "../../arguments/byte-slices.ts";
-import { errorText, failureText } from "../../arguments/refusal.ts";
 import { batchOperationsMax, clocksDifferMsMax, sessionLifetimeMsMax } from "../../common/limits.ts";
 import { refusalOfOperation } from "../../users/authorizing-handler.ts";
 import type { User } from "../../users/rights.ts";
+import { viewOf } from "../base/byte-slices.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import type { ReplyContext } from "../base/plan.ts";
 import { type PlannedReply, writeReplies } from "../base/planned-reply.ts";
+import { errorText, failureText } from "../base/refusal.ts";
 import { writeOutcome } from "../base/reply-format.ts";
 import { expiryOfSessionId, issueOfSessionId } from "../base/session-id.ts";
 import { countAt, keysOfOperations, OperationList } from "./operation-words.ts";

@@ -13,11 +13,11 @@ import {
   scanCountMax,
   textAt,
 } from "@quipu/state/redis";
-import { failureText } from "../../arguments/refusal.ts";
 import { clusterInfoText, nodeLine, nodesText, writeShards, writeSlots } from "../base/cluster-replies.ts";
 import type { RedisClusterRoles } from "../base/cluster-view.ts";
 import type { CommandEntry, RespConnection, ServerServices } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
+import { failureText } from "../base/refusal.ts";
 import { writeOutcome } from "../base/reply-format.ts";
 
 /**

@@ -3,7 +3,7 @@ import { int64Parse } from "@quipu/core";
 import { encodeUtf8, type RespWriter } from "@quipu/protocol";
 import { globMatches } from "@quipu/state";
 import { type CommandArguments, type CommandFlag, Refusal, syntaxError, textAt, wrongArity } from "@quipu/state/redis";
-import { namesFrom, shortPattern } from "../../arguments/command-arguments.ts";
+import { namesFrom, shortPattern } from "../base/command-arguments.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 import { redisSettings } from "../base/settings.ts";

@@ -18,10 +18,10 @@ import {
   tokenAt,
   wrongArity,
 } from "@quipu/state/redis";
-import { unknownCommandText } from "../../arguments/refusal.ts";
 import type { CommandTable, RespConnection } from "../base/connection-interface.ts";
 import { planContextOf, type ReplyContext } from "../base/plan.ts";
 import { contextOf, onlyReply } from "../base/planned-reply.ts";
+import { unknownCommandText } from "../base/refusal.ts";
 import { strictTransactionName } from "./strict-transaction.ts";
 import { readTransaction } from "./transaction-words.ts";
 import { takeTransaction } from "./transactions.ts";

@@ -11,7 +11,7 @@ import {
   syntaxError,
   textAt,
 } from "@quipu/state/redis";
-import { namesFrom, shortPattern } from "../../arguments/command-arguments.ts";
+import { namesFrom, shortPattern } from "../base/command-arguments.ts";
 import { categoriesOf, writeDocs, writeInfo } from "../base/command-descriptions.ts";
 import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";

@@ -1,7 +1,7 @@
 /** `LATENCY …`: reports the durations of commands, and the times at which one exceeded `latency-monitor-threshold`. */
 import type { RespWriter } from "@quipu/protocol";
 import { type CommandArguments, textAt } from "@quipu/state/redis";
-import { namesFrom } from "../../arguments/command-arguments.ts";
+import { namesFrom } from "../base/command-arguments.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 

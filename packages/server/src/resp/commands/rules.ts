@@ -1,7 +1,7 @@
 /** `Q.RULE`: manages the settings for all keys with a prefix. */
 import { int64Format } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
-import { presentMsOf } from "@quipu/shard";
+import { changeRules, presentMsOf } from "@quipu/shard";
 import { decodeRules, decodeWindow, type OutcomeValue, type Rule } from "@quipu/state";
 import {
   type CommandArguments,
@@ -14,7 +14,6 @@ import {
   syntaxError,
   writeReply,
 } from "@quipu/state/redis";
-import { changeRules } from "../../rules/change-rules.ts";
 import { formatDuration } from "../../rules/durations.ts";
 import {
   checkPrefix,

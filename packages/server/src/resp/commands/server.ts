@@ -10,7 +10,7 @@ import {
   Refusal,
   syntaxError,
 } from "@quipu/state/redis";
-import { namesFrom } from "../../arguments/command-arguments.ts";
+import { namesFrom } from "../base/command-arguments.ts";
 import type { CommandEntry } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 import { infoText } from "../base/info.ts";

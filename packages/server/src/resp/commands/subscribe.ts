@@ -2,9 +2,9 @@
 import { QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
 import { type CommandArguments, Refusal } from "@quipu/state/redis";
-import { shortPattern } from "../../arguments/command-arguments.ts";
-import { failureText } from "../../arguments/refusal.ts";
+import { shortPattern } from "../base/command-arguments.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
+import { failureText } from "../base/refusal.ts";
 import { type Subscriptions, subscriptionsMax, subscriptionsOf } from "../base/subscriptions.ts";
 
 function stateOf(connection: RespConnection): Subscriptions {

@@ -7,10 +7,10 @@ import type { RespWriter } from "@quipu/protocol";
 import { divideMulti } from "@quipu/shard";
 import { isOnDatabase, type OutcomeValue, type Position, type TransactionCommand } from "@quipu/state";
 import { type CommandArguments, type CommandFlag, formatByContext, keysFrom, Refusal } from "@quipu/state/redis";
-import { failureText } from "../../arguments/refusal.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import type { ReplyContext } from "../base/plan.ts";
 import { transactionReply } from "../base/planned-reply.ts";
+import { failureText } from "../base/refusal.ts";
 import { planTransaction } from "../base/transaction-plan.ts";
 
 export interface BuiltTransaction {

@@ -11,7 +11,6 @@
  *     restoring  exists while `quipu restore` fills the directory
  *     lock       describes the process that uses the directory, for error messages; it is not a lock itself
  */
-import path from "node:path";
 import {
   closeSync,
   existsSync,
@@ -26,15 +25,14 @@ import {
 } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { hostname } from "node:os";
-import { loadExternalLog, mayRefetch } from "@quipu/cluster";
-import { type Disk, QuipuError } from "@quipu/core";
-import { fileMetadataStore } from "@quipu/log";
-import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
-import { isOfManifest, LevelStore, repairStore, setStoreAside } from "@quipu/platform/ports/level-store";
-import { fileProblem } from "@quipu/platform/process/file-problem";
-import type { Log } from "@quipu/platform/process/log";
-import { narrowPermissions } from "@quipu/platform/process/private-files";
+import path from "node:path";
+import { QuipuError } from "@quipu/core";
 import { hasStateHash } from "@quipu/shard";
+import { undefinedIfMissing } from "../ports/known-files.ts";
+import { isOfManifest, LevelStore, repairStore, setStoreAside } from "../ports/level-store.ts";
+import { fileProblem } from "../process/file-problem.ts";
+import type { Log } from "../process/log.ts";
+import { narrowPermissions } from "../process/private-files.ts";
 
 export const metadataDirectory = "metadata";
 const guardDirectory = "guard";
@@ -188,19 +186,6 @@ async function openStore(directory: string, damagedStore: DamagedStore | undefin
     }
     damagedStore.onSetAside(await setStoreAside(store), error);
     return LevelStore.open(store);
-  }
-}
-
-/**
- * True if the state can be fetched from elsewhere: on a member that is not the only voter, and on an external-log node.
- */
-export async function isStoreReplaceable(disk: Disk): Promise<boolean> {
-  if (!(await disk.exists(metadataDirectory))) return false;
-  const metadata = await fileMetadataStore(disk, metadataDirectory);
-  try {
-    return (await loadExternalLog(metadata)) !== undefined || (await mayRefetch(metadata));
-  } finally {
-    await metadata.close?.();
   }
 }
 

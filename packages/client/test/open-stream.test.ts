@@ -1,8 +1,8 @@
 /** Long answers over HTTP: a client may take its time between two pieces, but a silent server causes a timeout. */
 import { createServer, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
-import { openStream, requestDocument } from "quipudb-client/admin";
 import { afterEach, expect, test, vi } from "vitest";
+import { openStream, requestDocument } from "../src/admin/endpoint.ts";
 
 afterEach(() => void vi.useRealTimers());
 

@@ -4,7 +4,7 @@
  */
 import path from "node:path";
 import { type Exit, freePort, ServerProcess } from "@quipu/processes";
-import { quipuCommand } from "../quipu-command.ts";
+import { quipuCommand } from "quipudb/quipu-command";
 
 export interface ChildServerOptions {
   readonly dataDirectory: string;

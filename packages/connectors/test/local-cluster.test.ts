@@ -1,6 +1,6 @@
 /** The nodes that `quipu dev` starts. */
-import path from "node:path";
 import { mkdirSync } from "node:fs";
+import path from "node:path";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
 import { LocalCluster } from "../src/local-cluster/local-cluster.ts";

@@ -5,7 +5,7 @@
  */
 import { constants } from "node:os";
 import { isatty } from "node:tty";
-import type { Log } from "@quipu/platform/process/log";
+import type { Log } from "./log.ts";
 
 export type EndingSignal = "SIGINT" | "SIGTERM" | "SIGHUP";
 

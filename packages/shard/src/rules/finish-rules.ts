@@ -3,18 +3,10 @@
  * window.
  */
 import { type Clock, QuipuError } from "@quipu/core";
-import {
-  machinesOf,
-  readNow,
-  type RequestHandler,
-  searchElsewhere,
-  type SearchResult,
-  searchShard,
-  type ShardSearch,
-  submit,
-  summariesOf,
-} from "@quipu/shard";
-import { type CounterMachine, type Operation, type RuleList } from "@quipu/state";
+import type { CounterMachine, Operation, RuleList } from "@quipu/state";
+import { machinesOf, type RequestHandler, summariesOf } from "../requests/caller.ts";
+import { readNow, submit } from "../requests/promise-caller.ts";
+import { searchElsewhere, type SearchResult, searchShard, type ShardSearch } from "../requests/shard-search.ts";
 
 /** The parts of a node that changes of rules need. */
 export interface RulesPort {

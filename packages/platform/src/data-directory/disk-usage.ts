@@ -1,9 +1,9 @@
 /** Measures how full the disk is, and how much of it this node uses. */
-import path from "node:path";
 import type { Stats } from "node:fs";
 import { lstat, readdir, stat, statfs } from "node:fs/promises";
+import path from "node:path";
 import { type Clock, withTimeout } from "@quipu/core";
-import { volumeEntries } from "../data-directory/data-directory.ts";
+import { volumeEntries } from "./data-directory.ts";
 
 export interface DiskFigures {
   readonly sizeBytes: number;

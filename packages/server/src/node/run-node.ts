@@ -1,13 +1,13 @@
 /** Runs `quipu start`: one durable node, until a signal ends it. */
 import type { NodePorts } from "@quipu/platform/ports/node-ports";
+import { describeError, exitFailure } from "@quipu/platform/process/exit";
 import { standardLines } from "@quipu/platform/process/line-output";
 import { createLog, type Log } from "@quipu/platform/process/log";
-import { loadConfiguration } from "quipudb/config/load";
-import { readConfigurationFile } from "quipudb/config/sources";
-import { openNode, type QuipuServer } from "quipudb/node/node";
-import { version } from "quipudb/version";
-import { describeError, exitFailure } from "./exit.ts";
-import { type EndingSignal, handleSignals } from "./signals.ts";
+import { type EndingSignal, handleSignals } from "@quipu/platform/process/signals";
+import { loadConfiguration } from "../config/load.ts";
+import { readConfigurationFile } from "../config/sources.ts";
+import { version } from "../version.ts";
+import { openNode, type QuipuServer } from "./node.ts";
 
 /** A cancelled startup has nothing to save, but gets this much time to close its files and connections. */
 const cancelledStartMsMax = 3_000;
@@ -16,7 +16,7 @@ const cancelledStartMsMax = 3_000;
  * Starts a node. `flags` has the settings by name, and `config`, the path of a configuration file. `ports` is for tests
  * that inject faults.
  */
-export async function runStart(flags: Readonly<Record<string, unknown>>, ports?: NodePorts): Promise<void> {
+export async function runNode(flags: Readonly<Record<string, unknown>>, ports?: NodePorts): Promise<void> {
   const { config, ...settings } = flags;
   const file = typeof config === "string" ? await readConfigurationFile(config) : undefined;
   const configuration = loadConfiguration({ flags: settings, environment: process.env, file });

@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import { createServer, type RequestListener } from "node:http";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { S3Store } from "../src/backup/s3-store.ts";
+import { S3Store } from "../src/blobs/s3-store.ts";
 
 async function storeThat(answer: RequestListener, silenceMsMax = 30_000): Promise<S3Store> {
   const server = createServer(answer);

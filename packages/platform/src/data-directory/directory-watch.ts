@@ -6,8 +6,8 @@
  * process compares the paths with the open files once a second, and once more before it reports a clean stop.
  */
 import { type Clock, DiskError, QuipuError } from "@quipu/core";
-import type { WatchedDisk } from "@quipu/platform/ports/node-disk";
-import type { Log } from "@quipu/platform/process/log";
+import type { WatchedDisk } from "../ports/node-disk.ts";
+import type { Log } from "../process/log.ts";
 import type { DataDirectory } from "./data-directory.ts";
 
 export interface WatchedDirectory {

@@ -1,7 +1,7 @@
 /** Reads the arguments of commands about the server, and copies the words of a command. */
 import { RespRequestParser } from "@quipu/protocol";
 import { type CommandArguments, Refusal, textAt } from "@quipu/state/redis";
-import { namesMax, patternBytesMax } from "../common/limits.ts";
+import { namesMax, patternBytesMax } from "../../common/limits.ts";
 import { copyOf } from "./byte-slices.ts";
 
 /** Returns the arguments from index `from` on as names, such as those of commands or settings. */

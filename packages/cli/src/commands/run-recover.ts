@@ -7,9 +7,9 @@ import path from "node:path";
 import { recoverCluster, type RecoveryReport, registryOf } from "@quipu/cluster";
 import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
+import { holdDataDirectory, metadataDirectory } from "@quipu/platform/data-directory/data-directory";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
-import { holdDataDirectory, metadataDirectory } from "../data-directory/data-directory.ts";
 
 export interface ShardAnswer {
   readonly shard: number;

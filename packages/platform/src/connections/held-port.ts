@@ -4,7 +4,7 @@
  */
 import type { Server } from "node:http";
 import { type AddressInfo, createServer, type Server as NetServer, type Socket } from "node:net";
-import { listenFailure } from "@quipu/platform/process/listen-failure";
+import { listenFailure } from "../process/listen-failure.ts";
 
 /** The number of connections that may wait: enough for probes and early clients. Any more are closed. */
 const waitingMax = 1_024;

@@ -5,17 +5,10 @@
  */
 import { QuipuError, sleep } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
-import {
-  machinesOf,
-  readNow,
-  type RequestHandler,
-  searchElsewhere,
-  type SearchResult,
-  type ShardSearch,
-  submit,
-  summariesOf,
-} from "@quipu/shard";
-import { firstBreaches, decodeRules, type Rule, type RuleList, RuleSet, rulesMax, systemDatabase } from "@quipu/state";
+import { decodeRules, firstBreaches, type Rule, type RuleList, RuleSet, rulesMax, systemDatabase } from "@quipu/state";
+import { machinesOf, type RequestHandler, summariesOf } from "../requests/caller.ts";
+import { readNow, submit } from "../requests/promise-caller.ts";
+import { searchElsewhere, type SearchResult, type ShardSearch } from "../requests/shard-search.ts";
 import { finishRules, type RulesPort, searchHere } from "./finish-rules.ts";
 
 export interface RuleChange {

@@ -1,12 +1,12 @@
 /** A blob store in a directory. A file gets its final name only when it is complete and synced. */
-import path from "node:path";
 import { randomBytes } from "node:crypto";
 import type { Dirent } from "node:fs";
 import { mkdir, open, readdir, readFile, rename, rm } from "node:fs/promises";
+import path from "node:path";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
-import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
-import { fileProblem } from "@quipu/platform/process/file-problem";
+import { undefinedIfMissing } from "../ports/known-files.ts";
+import { fileProblem } from "../process/file-problem.ts";
 
 /** The suffix of files that are still being written. */
 const temporarySuffix = ".incomplete";
