@@ -1,13 +1,13 @@
 /** Runs `quipu` commands against a node, both in this process. */
-import path from "node:path";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
 import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
 import { QuipuError } from "@quipu/core";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { printedBy } from "@quipu/testkit/fixtures/written-cluster";
-import { ServerArchive } from "quipudb/node/archive-logs";
 import type { QuipuServer } from "quipudb/node/node";
+import { ServerArchive } from "quipudb/node/outlets";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import { exportCommand } from "../src/commands/export.ts";
 import { statusCommand } from "../src/commands/status.ts";

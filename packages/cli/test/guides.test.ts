@@ -2,10 +2,10 @@
  * The example sessions in docs/guides run as they are written, also for a user with prefixes on several shards. Times
  * differ, but have the same format.
  */
-import path from "node:path";
 import { readdirSync, readFileSync } from "node:fs";
+import path from "node:path";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
-import { type ReplyValue, ReplyError, RespReplyParser } from "@quipu/protocol";
+import { ReplyError, type ReplyValue, RespReplyParser } from "@quipu/protocol";
 import type { RequestHandler } from "@quipu/shard";
 import { isForAdmins, prefixesIn, turnsIn } from "@quipu/testkit/fixtures/guide-page";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
@@ -13,7 +13,7 @@ import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { openSecuredShards } from "@quipu/testkit/fixtures/sharded-server";
 import { stop, transform } from "esbuild";
 import { type Client, connect } from "quipudb-client";
-import { applyRules } from "quipudb/rules/apply-rules";
+import { applyRules } from "quipudb/rules/rule-document";
 import { afterAll, describe, expect, test } from "vitest";
 import { describeChanges, readRules } from "../src/commands/rules.ts";
 

@@ -5,9 +5,8 @@ import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { expect, test } from "vitest";
 import type { HistoryDocument } from "../src/history/history-document.ts";
 import type { HistoryQuestion } from "../src/history/history-reader.ts";
-import { eventsBetween } from "../src/page/cluster-events.ts";
 import { Curve } from "../src/page/curve.ts";
-import { Day } from "../src/page/day.ts";
+import { Day, eventsBetween } from "../src/page/day.ts";
 
 const hourMs = 3_600_000;
 const beginMs = 1_800_000_000_000;

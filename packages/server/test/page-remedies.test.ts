@@ -1,7 +1,7 @@
 /** Tests the commands that the web page suggests when something is wrong. */
 import type { NodeStatus } from "@quipu/cluster";
 import { expect, test } from "vitest";
-import { healthSection } from "../src/page/remedies.ts";
+import { healthSection } from "../src/page/overviews.ts";
 
 function commandsFor(away: readonly string[]): readonly string[] {
   const nodes = ["n1", "n2", "n3"].map((name) => {

@@ -1,14 +1,14 @@
 /** Quipu's own commands over RESP: Q.ONCE, Q.BOUND, Q.SESSION, Q.BATCH; INCREX; AUTH; CLIENT. */
-import fc from "fast-check";
 import { effort } from "@quipu/processes/testing";
 import { encodeCommand } from "@quipu/protocol";
 import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
+import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { Fifo } from "../src/common/fifo.ts";
-import { timeOfUuid7 } from "../src/common/uuid7.ts";
-import { hotCommand, hotNone } from "../src/resp/base/hot-commands.ts";
+import { timeOfUuid7 } from "../src/common/idempotency-key.ts";
+import { hotCommand, hotNone } from "../src/resp/hot-path.ts";
 
 async function connected(): Promise<RawClient> {
   const { client } = await openTestServer();

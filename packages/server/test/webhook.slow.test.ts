@@ -24,8 +24,7 @@ import { loadConfiguration } from "../src/config/load.ts";
 import { parseWebhookSecrets } from "../src/config/value-types.ts";
 import type { QuipuServer } from "../src/node/node.ts";
 import { SendingTurn } from "../src/webhook/sending-turn.ts";
-import { headersOf } from "../src/webhook/warning-message.ts";
-import { Webhook } from "../src/webhook/webhook.ts";
+import { headersOf, Webhook } from "../src/webhook/webhook.ts";
 
 const secrets = [Buffer.alloc(32, 7), Buffer.alloc(24, 9)];
 

@@ -1,6 +1,6 @@
 /** `quipu history`: flags and help. */
 import { Command, InvalidArgumentError, Option } from "commander";
-import { changesDefault, changesMax } from "quipudb/history/history-limits";
+import { changesDefault, changesMax } from "quipudb/common/limits";
 import { parseMoment } from "./moment.ts";
 import { endpointOption, outputOption, wholeNumber } from "./output.ts";
 

@@ -5,7 +5,7 @@ import { describeError, exitFailure } from "@quipu/platform/process/exit";
 import { openStream } from "quipudb-client/admin";
 import { openPlace } from "quipudb/backup/place";
 import { type HistoryDocument, historyDocument, historyTable } from "quipudb/history/history-document";
-import { archivedName, wrongName } from "quipudb/history/history-name";
+import { archivedName, wrongName } from "quipudb/history/history-reader";
 import { lowerPriority } from "./low-priority.ts";
 import { type OutputForm, printResult } from "./output.ts";
 

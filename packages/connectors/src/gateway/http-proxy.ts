@@ -15,7 +15,7 @@ import {
 import { Agent as TlsAgent, createServer as createTlsServer, request as sendTlsRequest } from "node:https";
 import type { Socket } from "node:net";
 import { type Clock, QuipuError } from "@quipu/core";
-import { refuseConnection } from "@quipu/platform/connections/refuse-connection";
+import { refuseConnection } from "@quipu/platform/connections/client-stream";
 import { UnauthenticatedConnections } from "@quipu/platform/connections/unauthenticated";
 import type { Log } from "@quipu/platform/process/log";
 import { type ClientTls, guardTlsServer, tlsOptions } from "@quipu/platform/tls/tls-listener";

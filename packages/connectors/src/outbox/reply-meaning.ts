@@ -5,8 +5,7 @@
 import { ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
 import { type CommandArguments, keywordAt, nameAt } from "@quipu/state/redis";
 import { fenceName, fenceWords } from "quipudb/resp/commands/inner-command";
-import { strictTransactionName } from "quipudb/resp/commands/strict-transaction";
-import { operationsOfTransaction } from "quipudb/resp/commands/transaction-words";
+import { operationsOfTransaction, strictTransactionName } from "quipudb/resp/commands/strict-transaction";
 
 /**
  * The meaning of a reply. It is `unknown` if only the application can tell, as for a script or a command that may

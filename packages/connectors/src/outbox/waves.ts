@@ -11,8 +11,7 @@ import type { Operation } from "@quipu/state";
 import { type CommandArguments, hasArity, isWord, keyIndexes, nameAt, Refusal } from "@quipu/state/redis";
 import { findCommand } from "quipudb/resp/commands/command-table";
 import { planOperation } from "quipudb/resp/commands/operation-words";
-import { strictTransactionName } from "quipudb/resp/commands/strict-transaction";
-import { readTransaction } from "quipudb/resp/commands/transaction-words";
+import { readTransaction, strictTransactionName } from "quipudb/resp/commands/strict-transaction";
 
 type Use = "up" | "down" | "other";
 

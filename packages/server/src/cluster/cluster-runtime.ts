@@ -55,8 +55,7 @@ import { version } from "../version.ts";
 import { backupSourceOf, isLedBy, watchedOf } from "./backup-source.ts";
 import { nodeMachine } from "./node-machine.ts";
 import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
-import { redisClusterHandler } from "./redis-cluster-handler.ts";
-import { redisClusterOf } from "./redis-cluster.ts";
+import { redisClusterHandler, redisClusterOf } from "./redis-cluster.ts";
 
 export async function openClusterRuntime(options: RuntimeOptions): Promise<NodeRuntime> {
   const runtime = new ClusterRuntime(options);

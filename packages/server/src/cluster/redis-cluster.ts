@@ -2,10 +2,17 @@
  * Builds the view of the cluster for Redis Cluster clients: the leader of each shard, and the address of each node's
  * Redis Cluster port.
  */
-import type { NodeReport } from "@quipu/cluster";
+import type { ClusterNode, NodeReport } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { clusterText, isLoopback, type PeerStatus } from "@quipu/core";
-import type { RedisClusterNode, RedisClusterView, SlotInterval } from "../resp/base/cluster-view.ts";
+import { type RequestHandler, Router, StableHandler } from "@quipu/shard";
+import {
+  type RedisClusterNode,
+  RedisClusterRoles,
+  type RedisClusterView,
+  type SlotInterval,
+} from "../resp/base/cluster-view.ts";
+import type { RuntimeStart } from "../runtime/runtime-start.ts";
 
 /** The slots and the leader of a shard, as far as this node knows. */
 export interface ShardLeadership {
@@ -82,4 +89,28 @@ function clusterNode(cluster: number, { name, report }: KnownNode, isOnline: boo
   const number = nodeOf(report.member as MemberId);
   const id = `${clusterText(cluster)}${number.toString(16).padStart(28, "0")}`;
   return [{ name, id, ...report.cluster, isOnline, position: report.appliedPosition }];
+}
+
+/**
+ * Returns a handler that limits DBSIZE, KEYS and SCAN to the slots of which this node is announced as master. Redis
+ * Cluster clients send these commands to every master and combine the answers. With one shard there is only one master.
+ */
+export function redisClusterHandler(
+  start: RuntimeStart,
+  node: ClusterNode,
+  view: () => RedisClusterView,
+): RequestHandler {
+  const asked = (): ReadonlySet<number> => {
+    const roles = new RedisClusterRoles(view());
+    return new Set(roles.rangesOf(roles.view.self).map(({ first }) => node.shards.map.shardOf(first)));
+  };
+  const handlerOf = (handler: RequestHandler): RequestHandler =>
+    handler instanceof Router ? handler.askingOnly(asked) : handler;
+  const opened = new StableHandler<RequestHandler>(
+    () => node.machine,
+    () => node.machine.appliedLsn,
+    () => start.refusal(),
+  );
+  start.onHandler((handler) => (opened.target = handlerOf(handler)));
+  return opened;
 }

@@ -1,8 +1,7 @@
-/** The idempotency keys of HTTP requests: their format, and the creation time that they may contain. */
+/** Idempotency keys: their format over HTTP, and the creation time that a UUIDv7 contains (RFC 9562 §5.7). */
 import { QuipuError } from "@quipu/core";
 import type { OnceCommand } from "@quipu/state";
 import { idempotencyRetentionMsDefault as idempotencyRetentionMs } from "./limits.ts";
-import { timeOfUuid7 } from "./uuid7.ts";
 
 /** The maximum length of a key, as in popular HTTP APIs. */
 const idempotencyKeyCharactersMax = 255;
@@ -41,4 +40,32 @@ export function onceOf(key: string): Omit<OnceCommand, "command"> {
     bornAtMs: bornAtMsOf(key),
     forgetsRefusals: true,
   };
+}
+
+const textLength = 36;
+const versionPlace = 14;
+const dash = 45;
+const digitSeven = 55;
+
+/** Returns the time in ms, or null if the bytes in [start, end) are not the text of a UUIDv7. */
+export function timeOfUuid7(bytes: Uint8Array, start: number, end: number): number | null {
+  if (end - start !== textLength || bytes[start + versionPlace] !== digitSeven) return null;
+  let timeMs = 0;
+  for (let at = 0; at < textLength; at++) {
+    const byte = bytes[start + at] as number;
+    if (at === 8 || at === 13 || at === 18 || at === 23) {
+      if (byte !== dash) return null;
+      continue;
+    }
+    const digit = hexDigit(byte);
+    if (digit < 0) return null;
+    if (at < 13) timeMs = timeMs * 16 + digit;
+  }
+  return timeMs;
+}
+
+function hexDigit(byte: number): number {
+  if (byte >= 48 && byte <= 57) return byte - 48;
+  const lower = byte | 0x20;
+  return lower >= 97 && lower <= 102 ? lower - 87 : -1;
 }

@@ -1,4 +1,4 @@
-/** The limits of the RESP server, each with its reason. */
+/** The limits of the RESP server and of history requests, each with its reason. */
 
 const kibibyte = 1024;
 const mebibyte = 1024 * kibibyte;
@@ -129,3 +129,7 @@ export const carriedScriptBytesMax: number = 256 * kibibyte;
  * The total size of the scripts that the SCRIPT LOADs of one MULTI compile. It matches the step budget of one request.
  */
 export const loadedScriptBytesMax: number = 80 * kibibyte;
+
+export const lookBackMsDefault: number = 7 * 86_400_000;
+export const changesDefault = 50;
+export const changesMax = 10_000;

@@ -1,7 +1,7 @@
-/** Reads the parts of an outcome, for JSON documents. */
-import { int64Format } from "@quipu/core";
+/** Reads the parts of outcomes, for JSON documents, and converts refusals to errors, for callers that throw them. */
+import { errorCatalogue, int64Format, QuipuError } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/state";
-import { errorOf, unexpected } from "./outcome-error.ts";
+import { detailText } from "./error-detail.ts";
 
 export function integerText(outcome: OutcomeValue | undefined): string | null {
   return outcome?.type === "integer" ? int64Format(outcome.value) : null;
@@ -45,4 +45,12 @@ export function listedHold(hold: OutcomeValue): ListedHold {
     endsAtMs: integerText(endsAtMs) ?? "0",
     amounts,
   };
+}
+
+export function errorOf({ code, detail }: Extract<OutcomeValue, { readonly type: "error" }>): QuipuError {
+  return new QuipuError(code, detail === undefined ? errorCatalogue[code].summary : detailText(code, detail));
+}
+
+export function unexpected(outcome: OutcomeValue): Error {
+  return new Error(`unexpected outcome: ${outcome.type}`);
 }

@@ -3,8 +3,9 @@
  * the node's memory.
  */
 import { type ChildProcess, execFile } from "node:child_process";
-import { type ErrorCode, errorCatalogue, QuipuError } from "@quipu/core";
-import { isWithinShare, OwnerUsage } from "@quipu/state";
+import { errorCatalogue, type ErrorCode, QuipuError } from "@quipu/core";
+import { readNow, type RequestHandler } from "@quipu/shard";
+import { defaultLimits, fieldName, fieldNameBytes, isWithinShare, type KeyName, OwnerUsage } from "@quipu/state";
 import type { ArchiveSettings } from "../config/settings.ts";
 import { quipuCommand } from "../quipu-command.ts";
 import type { HistoryDocument } from "./history-document.ts";
@@ -29,7 +30,7 @@ const memoryMebibytes = 1_024;
 /** The maximum size of an answer, which is enough for 10,000 changes with long keys. */
 const answerBytesMax = 64 * 1024 * 1024;
 
-export function noArchive(): QuipuError {
+function noArchive(): QuipuError {
   return new QuipuError("NOT_FOUND", "this node has no archive, so it knows no histories: start it with --archive");
 }
 
@@ -134,4 +135,48 @@ export class HistoryReader {
     if (code in errorCatalogue) return new QuipuError(code as ErrorCode, text);
     return new QuipuError("OVERLOADED", `the history could not be read: ${stderr.split("\n")[0] ?? ""}`);
   }
+}
+
+// The checks that both protocols make before they return a history: the client must be allowed to read the counter, and
+// the node must have an archive.
+
+/**
+ * Reads a history for a user, identified by `handler` and `owner`. `reader` is undefined if the node has no archive.
+ */
+export async function askHistory(
+  handler: RequestHandler,
+  owner: string | undefined,
+  reader: Pick<HistoryReader, "read"> | undefined,
+  question: HistoryQuestion,
+): Promise<HistoryDocument> {
+  // The value does not matter: this fails if the user may not read the counter.
+  const { outcome } = await readNow(handler, { type: "get", ...archivedName(question) });
+  if (outcome.type === "error" && outcome.code === "WRONG_TYPE") throw wrongName(question);
+  if (outcome.type === "error") throw new QuipuError(outcome.code, errorCatalogue[outcome.code].summary);
+  if (reader !== undefined) return await reader.read(question, owner);
+  throw noArchive();
+}
+
+// Finds the name under which the archive stores a counter, or a field of a hash.
+
+export interface AskedName extends KeyName {
+  /** The field of a hash. Undefined if the key is a counter or a string. */
+  readonly field?: Uint8Array | undefined;
+}
+
+export function archivedName({ database, key, field }: AskedName): KeyName {
+  if (field === undefined) return { database, key };
+  const longest = defaultLimits.keyBytesMax - fieldNameBytes;
+  if (key.length + field.length <= longest) return fieldName(database, key, field);
+  throw new QuipuError("KEY_TOO_LARGE", `the key and the field are together longer than ${longest} bytes`);
+}
+
+/** Returns the error for a hash without a field, or for a field of a key that is not a hash. */
+export function wrongName({ key, field }: AskedName): QuipuError {
+  const shown = Buffer.from(key).toString();
+  const text =
+    field === undefined
+      ? `${shown} is a hash, and each of its fields has a history: name one (quipu history --field NAME, Q.WHY key FIELD name, ?field=name)`
+      : `${shown} is no hash, so it has no fields: ask for the history of the key alone`;
+  return new QuipuError("WRONG_TYPE", text);
 }

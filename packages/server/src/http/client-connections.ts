@@ -5,7 +5,7 @@ import type { Server as TlsServer } from "node:tls";
 import { QuipuError } from "@quipu/core";
 import type { ClientMemory, MemoryHolder } from "@quipu/platform/connections/client-memory";
 import type { ClientSlots } from "@quipu/platform/connections/client-slots";
-import { refuseConnection } from "@quipu/platform/connections/refuse-connection";
+import { refuseConnection } from "@quipu/platform/connections/client-stream";
 import { type ClientTls, guardTlsServer } from "@quipu/platform/tls/tls-listener";
 import { problemOf } from "../clients/http-problem.ts";
 import { wholeResponse } from "../clients/http-turns.ts";

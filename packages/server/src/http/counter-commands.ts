@@ -4,7 +4,6 @@
  * A change also asks for a description, so that the reply has value, version, bounds and expiry right after the change.
  * Preconditions are checked where the change is applied.
  */
-import { type Plan, Refusal } from "@quipu/state/redis";
 import { QuipuError } from "@quipu/core";
 import { type Answer, type RequestHandler, submit } from "@quipu/shard";
 import {
@@ -16,9 +15,9 @@ import {
   type OutcomeValue,
   type TransactionCommand,
 } from "@quipu/state";
+import { type Plan, Refusal } from "@quipu/state/redis";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
-import { errorOf, unexpected } from "../common/outcome-error.ts";
-import { integerText } from "../common/outcome-values.ts";
+import { errorOf, integerText, unexpected } from "../common/outcome-values.ts";
 import { planOperation } from "../resp/commands/operation-words.ts";
 import { encodeText, parseInteger } from "./encoding.ts";
 import { fencesOf } from "./fence.ts";

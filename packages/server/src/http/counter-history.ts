@@ -2,10 +2,9 @@
 import type { RequestHandler } from "@quipu/shard";
 import { z } from "zod";
 import { problems } from "../clients/http-problem.ts";
-import { askHistory } from "../history/ask-history.ts";
+import { changesDefault, changesMax, lookBackMsDefault } from "../common/limits.ts";
 import { historyReply } from "../history/history-document.ts";
-import { changesDefault, changesMax, lookBackMsDefault } from "../history/history-limits.ts";
-import type { HistoryReader } from "../history/history-reader.ts";
+import { askHistory, type HistoryReader } from "../history/history-reader.ts";
 import type { Users } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName } from "./counter-commands.ts";

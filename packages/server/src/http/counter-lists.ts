@@ -1,14 +1,13 @@
 /**
  * Several counters in one request: `GET /v1/counters` finds them by prefix, `POST /v1/counters:read` reads given ones.
  */
-import { scanCountMax } from "@quipu/state/redis";
 import { QuipuError } from "@quipu/core";
 import { prefixPattern } from "@quipu/protocol";
 import { readNow, type RequestHandler } from "@quipu/shard";
-import { type OutcomeValue } from "@quipu/state";
+import type { OutcomeValue } from "@quipu/state";
+import { scanCountMax } from "@quipu/state/redis";
 import { problems } from "../clients/http-problem.ts";
-import { errorOf, unexpected } from "../common/outcome-error.ts";
-import { integerText } from "../common/outcome-values.ts";
+import { errorOf, integerText, unexpected } from "../common/outcome-values.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, describeCounter } from "./counter-commands.ts";
 import { encodeText } from "./encoding.ts";

@@ -3,7 +3,7 @@ import { type RequestHandler, submit } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyRequest } from "fastify";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
-import { errorOf } from "../common/outcome-error.ts";
+import { errorOf } from "../common/outcome-values.ts";
 import { planCommand } from "./counter-commands.ts";
 import { fencesOf, onlyOutcome, withFences } from "./fence.ts";
 import { handlerOf } from "./request-user.ts";

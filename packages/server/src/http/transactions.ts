@@ -1,5 +1,4 @@
 /** /v1/transactions: changes several counters, all or none. */
-import type { Plan } from "@quipu/state/redis";
 import { createHash } from "node:crypto";
 import { invariant } from "@quipu/core";
 import { replyText, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
@@ -13,11 +12,12 @@ import {
   ownedId,
   type TransactionCommand,
 } from "@quipu/state";
+import type { Plan } from "@quipu/state/redis";
 import { problems } from "../clients/http-problem.ts";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
-import { errorOf, unexpected } from "../common/outcome-error.ts";
+import { errorOf, unexpected } from "../common/outcome-values.ts";
 import { type PlannedReply, plannedReplyOf, writeReplies } from "../resp/base/planned-reply.ts";
-import { namingHandler } from "../users/naming-handler.ts";
+import { namingHandler } from "../users/authorizing-handler.ts";
 import type { User } from "../users/rights.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, planAdd, planCommand, planDelete, planSet } from "./counter-commands.ts";

@@ -8,8 +8,8 @@
  */
 import { type Clock, QuipuError, sleep } from "@quipu/core";
 import { type RequestHandler, submit } from "@quipu/shard";
-import { defaultLimits, type Operation, type OnceCommand, type OutcomeValue } from "@quipu/state";
-import { errorOf } from "../common/outcome-error.ts";
+import { defaultLimits, type OnceCommand, type Operation, type OutcomeValue } from "@quipu/state";
+import { errorOf } from "../common/outcome-values.ts";
 
 export type TakeLock = Extract<Operation, { readonly type: "lock" }>;
 

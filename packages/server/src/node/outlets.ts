@@ -1,14 +1,23 @@
 /**
  * Runs the archive and the webhook of a node according to the cluster's settings, and restarts them when those change.
  */
-import { type BackupPlace, errorText, type PromotionWatch } from "@quipu/backup";
+import {
+  type BackupPlace,
+  type BackupSource,
+  errorText,
+  NodeArchive,
+  type NodeArchiveOptions,
+  type PromotionWatch,
+} from "@quipu/backup";
 import type { ArchiveStatus } from "@quipu/cluster";
 import { type Clock, QuipuError, withTimeout } from "@quipu/core";
 import type { HeldPort } from "@quipu/platform/connections/held-port";
 import type { Log } from "@quipu/platform/process/log";
-import type { ControllerMonitor } from "@quipu/shard";
+import { Controller, type ControllerMonitor, submit } from "@quipu/shard";
 import { isAddress, openPlace } from "../backup/place.ts";
+import { RemoteSource } from "../backup/remote-source.ts";
 import type { ArchiveSettings, Configuration } from "../config/settings.ts";
+import { externalLogBackendOf } from "../engines/external-log-backend.ts";
 import { HistoryReader } from "../history/history-reader.ts";
 import type { Metrics } from "../metrics/metrics.ts";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
@@ -16,9 +25,9 @@ import type { SettingsController } from "../shared-settings/settings-controller.
 import { archiveKeyFileOf } from "../shared-settings/shared-values.ts";
 import { areEqual, lackOf } from "../shared-settings/stored-settings.ts";
 import { hashOf } from "../users/users.ts";
-import { Webhook } from "../webhook/webhook.ts";
-import { ServerArchive, wholeCluster } from "./archive-logs.ts";
-import { warningsOf } from "./node-warnings.ts";
+import { SendingTurn } from "../webhook/sending-turn.ts";
+import type { WarnedMachine } from "../webhook/shard-delivery.ts";
+import { Webhook, type WebhookOptions } from "../webhook/webhook.ts";
 
 export interface OutletsOptions {
   readonly runtime: NodeRuntime;
@@ -156,4 +165,102 @@ export class Outlets {
     );
     return wholeCluster({ ...configuration, adminSecrets }, held.port);
   }
+}
+
+// Connects the webhook to a node: gives it the shards that the node leads, and a way to record deliveries.
+
+export function warningsOf(
+  runtime: NodeRuntime,
+  configuration: Configuration,
+  clock: Clock,
+): Pick<WebhookOptions, "led" | "submit" | "isOurTurn"> {
+  const turn = externalLogBackendOf(configuration) && new SendingTurn(runtime.handler, clock);
+  return {
+    isOurTurn: turn && (() => turn.isOurs()),
+    led() {
+      const led = new Map<number, WarnedMachine>();
+      for (const shard of runtime.watched?.map.shards ?? []) {
+        const machine = runtime.leads(shard) ? runtime.watched?.machineOf(shard) : undefined;
+        // Skip a shard that is being split, since its warnings are moving to the new shard.
+        if (machine?.isSplitting === false) led.set(shard, machine);
+      }
+      return led;
+    },
+    async submit(operation) {
+      const { outcome } = await submit(runtime.handler, operation);
+      if (outcome.type === "error") throw new QuipuError(outcome.code, "the shard did not note what was delivered");
+    },
+  };
+}
+
+// Implements `quipu start --archive`: connects the archive of a node to its runtime and its HTTP port.
+
+/** The interval at which a standby checks whether it has been promoted. */
+const checkIntervalMs = 1_000;
+
+/** Starts archiving as soon as the runtime has logs of its own. A standby has none until it is promoted. */
+export class ServerArchive {
+  #archive: NodeArchive | undefined;
+  readonly #waiting: Controller | undefined;
+
+  /** Create it as soon as the runtime serves, because the next checkpoint may trim the log. */
+  constructor(runtime: NodeRuntime, options: Omit<NodeArchiveOptions, "source" | "node" | "isLeading">) {
+    const reconcile = (): void => {
+      const { backup: source } = runtime;
+      if (source === undefined) return;
+      const { node } = runtime.status();
+      this.#archive = new NodeArchive({ ...options, source, node, isLeading: () => runtime.leads(0) });
+      void this.#waiting?.close();
+    };
+    reconcile();
+    if (this.#archive !== undefined) return;
+    const context = { clock: options.place.clock, monitor: options.monitor };
+    this.#waiting = new Controller(context, { name: "archive", intervalMs: checkIntervalMs, reconcile });
+  }
+
+  get lagMs(): number {
+    return this.#archive?.lagMs ?? 0;
+  }
+
+  get gaps(): number {
+    return this.#archive?.gaps ?? 0;
+  }
+
+  /** The status of the archive. Undefined while the runtime has no logs of its own. */
+  get status(): ArchiveStatus | undefined {
+    if (this.#archive === undefined) return undefined;
+    const { point, ageMs } = this.#archive.point;
+    return {
+      lagMs: Math.round(this.lagMs),
+      restorableUntilMs: point?.restorableMs ?? null,
+      lastBackupMs: point?.lastBackupMs ?? null,
+      readAgoMs: ageMs === undefined ? null : Math.round(ageMs),
+      problem: this.#archive.problem ?? null,
+    };
+  }
+
+  /** True if the first read of the archive failed because no credentials were found. */
+  async lacksCredentials(): Promise<boolean> {
+    const error = await this.#archive?.point.first;
+    return error instanceof Error && error.cause instanceof Error && error.cause.name === "CredentialsProviderError";
+  }
+
+  async archiveNow(): Promise<void> {
+    await this.#archive?.archiveNow();
+  }
+
+  async close(): Promise<void> {
+    await this.#waiting?.close();
+    await this.#archive?.close();
+  }
+}
+
+/**
+ * Returns a source for all shards of the cluster. It goes through this node's HTTP port, since the node knows where
+ * each shard is.
+ */
+function wholeCluster({ bind, tls, adminSecrets }: Configuration, httpPort: number): BackupSource {
+  const host = bind === "0.0.0.0" ? "127.0.0.1" : bind === "::" ? "[::1]" : bind.includes(":") ? `[${bind}]` : bind;
+  const endpoint = `${tls === undefined ? "http" : "https"}://${host}:${httpPort}`;
+  return new RemoteSource([endpoint], { QUIPU_TOKEN: process.env["QUIPU_TOKEN"] ?? adminSecrets[0] });
 }

@@ -4,12 +4,13 @@
  */
 import type { Clock } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import type { WatchedShards } from "@quipu/shard";
-import type { KeyName } from "@quipu/state";
+import { machinesOf, type RequestHandler, type WatchedShards } from "@quipu/shard";
+import { type KeyName, LeastLeftSearch } from "@quipu/state";
+import { changesMax } from "../common/limits.ts";
+import type { HistoryDocument } from "../history/history-document.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
-import { archivedCurve, dayMs, type KnownCurve } from "./archived-curve.ts";
-import { Curve, type Point } from "./curve.ts";
-import { ScarceCounters, type ScarceCountersOptions } from "./scarce-counters.ts";
+import { Curve, fineStepMs, type Point } from "./curve.ts";
+import { SearchRound } from "./search-round.ts";
 
 /**
  * The maximum number of sampled counters, at about 20 kB each. The one that was least recently viewed, busy or scarce
@@ -126,4 +127,108 @@ function joined({ curve, sinceMs }: KnownCurve, seen: KnownCurve, untilMs: numbe
     if (atMs > untilMs && typeof value === "number") curve.add(atMs - 1, [[value, 1]]);
   }
   return { curve, sinceMs };
+}
+
+// Builds the last day's curve of a counter from its history in the archive, for a counter that the node has not been
+// sampling.
+
+export const dayMs = 86_400_000;
+
+/**
+ * The owner of all history requests for curves. Any user can ask for curves, so together they get the share of one
+ * user. No real user can have this name.
+ */
+const curvesOwner = "the page";
+
+export interface KnownCurve {
+  readonly curve: Curve;
+  /** The time from which the curve is complete. */
+  readonly sinceMs: number;
+}
+
+/**
+ * Returns the curve of the day before `nowMs`, in the same steps as if the node had sampled the counter. Rejects with
+ * the errors of the history reader.
+ */
+async function archivedCurve(history: Pick<HistoryReader, "read">, name: KeyName, nowMs: number): Promise<KnownCurve> {
+  // The last change of each step is enough, so those of a whole day fit into one answer, however busy the counter is.
+  const question = { ...name, sinceMs: nowMs - dayMs, limit: changesMax, stepMs: fineStepMs };
+  return curveOf(await history.read(question, curvesOwner), nowMs);
+}
+
+function curveOf({ from, before, changes, omitted }: HistoryDocument, nowMs: number): KnownCurve {
+  // Start after the last gap in the archive, since earlier values do not connect to later ones.
+  const gap = changes.findLastIndex(({ operation }) => operation === "unknown");
+  const whole = changes.slice(Math.max(gap, 0)).map(({ at, value }) => ({ atMs: Date.parse(at), value }));
+  const isCut = gap >= 0 || omitted > 0;
+  const sinceMs = Math.max(nowMs - dayMs, Date.parse(from), isCut ? (whole[0]?.atMs ?? 0) : 0);
+  const curve = new Curve();
+  let value = isCut ? null : before;
+  let next = 0;
+  for (let endMs = stepEnd(sinceMs); endMs < nowMs + fineStepMs; endMs += fineStepMs) {
+    for (let change = whole[next]; change !== undefined && change.atMs < endMs; change = whole[++next]) {
+      value = change.value;
+    }
+    // There is nothing to draw while the key did not exist, or held text.
+    if (value !== null && /^-?\d+$/.test(value)) curve.add(Math.min(endMs - 1, nowMs), [[Number(value), 1]]);
+  }
+  return { curve, sinceMs };
+}
+
+const stepEnd = (atMs: number): number => (Math.floor(atMs / fineStepMs) + 1) * fineStepMs;
+
+// Finds the counters that will run out next, even while no page is open. It searches rarely, in short slices, and only
+// if something has changed.
+
+/** The length of both lists: the counters with the least left, and those that ran out most recently. */
+const eachMax = 10;
+const everyMs = 60_000;
+/** The time limit of one slice of the search. The next slice continues where it stopped. */
+const lookMsMax = 2;
+
+export interface ScarceCountersOptions {
+  readonly handler: RequestHandler;
+  readonly clock: Pick<Clock, "monotonicMs">;
+}
+
+export class ScarceCounters {
+  readonly #options: ScarceCountersOptions;
+  readonly #round: SearchRound<LeastLeftSearch>;
+  /** The earliest time at which the next search begins. */
+  #nextAtMs = Number.NEGATIVE_INFINITY;
+  /** The sum of all shards' log positions at the start of the last complete search. */
+  #searched = -1;
+  /** The sum of all shards' log positions at the start of the search in progress, if there is one. */
+  #searching: number | undefined;
+
+  constructor(options: ScarceCountersOptions) {
+    this.#options = options;
+    this.#round = new SearchRound(
+      options.clock,
+      () => machinesOf(options.handler),
+      () => new LeastLeftSearch(eachMax),
+    );
+  }
+
+  /** The counters that the last complete search found. */
+  get found(): readonly KeyName[] {
+    const { scarce = [], empty = [] } = this.#round.found ?? {};
+    return [...empty, ...scarce];
+  }
+
+  look(): void {
+    const { clock, handler } = this.#options;
+    const nowMs = clock.monotonicMs();
+    if (this.#searching === undefined) {
+      const positions = machinesOf(handler).reduce((sum, { appliedLsn }) => sum + appliedLsn, 0);
+      if (nowMs < this.#nextAtMs || positions === this.#searched) return;
+      this.#searching = positions;
+      this.#nextAtMs = nowMs + everyMs;
+    }
+    const before = this.#round.found;
+    this.#round.look(nowMs + lookMsMax);
+    if (this.#round.found === before) return;
+    this.#searched = this.#searching;
+    this.#searching = undefined;
+  }
 }

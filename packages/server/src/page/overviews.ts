@@ -4,15 +4,14 @@
  */
 import type { NodeStatus } from "@quipu/cluster";
 import { type Clock, invariant, QuipuError } from "@quipu/core";
-import type { BackupSection, ClusterSection, Overview, StuckTransaction } from "@quipu/page";
+import type { BackupSection, ClusterSection, HealthSection, Overview, Remedy, StuckTransaction } from "@quipu/page";
 import { keySlot } from "@quipu/routing";
 import { isWithinShare, type KeyName, type OutcomeValue, OwnerUsage } from "@quipu/state";
-import { isArchiveBehind } from "quipudb-client/admin";
+import { healthOf, isArchiveBehind, warningsOfStatus } from "quipudb-client/admin";
 import type { OpenTransactions } from "../common/open-transactions.ts";
 import { integerText } from "../common/outcome-values.ts";
 import type { User } from "../users/rights.ts";
 import { Day, type DayOptions } from "./day.ts";
-import { healthSection } from "./remedies.ts";
 import { Survey, type SurveyOptions } from "./survey.ts";
 
 const everyMs = 1_000;
@@ -233,4 +232,51 @@ function clusterSection({ version, engine, cluster, node, shards, endpoints }: N
       return { shard, leader, replicas, commandsPerSecond, move, split, disputed };
     }),
   };
+}
+
+// Suggests the commands that repair a node or its cluster. node-health.ts describes the problem itself.
+
+export function healthSection(status: NodeStatus): HealthSection {
+  const { acceptsChanges, sentence } = healthOf(status);
+  const isWhole = (status.cluster?.nodes ?? []).every(
+    ({ isReachable, isReady, through }) => isReachable && isReady && through === null,
+  );
+  const level = !acceptsChanges ? "bad" : isWhole && warningsOfStatus(status).length === 0 ? "good" : "warning";
+  return { level, sentence, remedies: remediesOf(status) };
+}
+
+function remediesOf({ follows, cluster, overloaded }: NodeStatus): readonly Remedy[] {
+  if (follows !== undefined && follows.problem !== null && !follows.isTakingOver) {
+    return [
+      { when: "If the other cluster is lost for good", command: "quipu cluster promote-standby", asksNode: true },
+    ];
+  }
+  // This node was removed, so nothing is wrong with the nodes that it cannot reach.
+  if (cluster?.removal !== undefined) return [];
+  const away = (cluster?.nodes ?? []).filter(({ isReachable }) => !isReachable);
+  if (away.length > 0) {
+    const starts = away.map(({ name }) => {
+      const when = `On the machine of ${name}, with the settings of its last start`;
+      return { when, command: "quipu start --data DIR", asksNode: false };
+    });
+    // Only a majority can admit a replacement node.
+    if (lacksMajority(cluster)) return [...starts, recovery];
+    return away.flatMap(({ name }, index) => {
+      const when = `If the machine or disk of ${name} is lost`;
+      return [...starts.slice(index, index + 1), { when, command: `quipu cluster replace ${name}`, asksNode: true }];
+    });
+  }
+  if (!overloaded) return [];
+  return [{ when: "To see which limit is reached", command: "quipu status --output json", asksNode: true }];
+}
+
+const recovery: Remedy = {
+  when: "If the disks of most nodes are lost for good: stop the node with the newest copy; this shows what you would lose",
+  command: "quipu cluster recover --data DIR",
+  asksNode: false,
+};
+
+function lacksMajority(cluster: NodeStatus["cluster"]): boolean {
+  const voters = (cluster?.nodes ?? []).filter(({ standing }) => standing === "voter");
+  return voters.filter(({ isReachable }) => isReachable).length * 2 <= voters.length;
 }

@@ -6,8 +6,7 @@
  */
 import { type Int64, InternalError, QuipuError } from "@quipu/core";
 import type { MemoryHolder } from "@quipu/platform/connections/client-memory";
-import { type ClientStream, onLeave } from "@quipu/platform/connections/client-stream";
-import { refuseConnection } from "@quipu/platform/connections/refuse-connection";
+import { type ClientStream, onLeave, refuseConnection } from "@quipu/platform/connections/client-stream";
 import { RespRequestParser, type RespVersion, type RespWriter } from "@quipu/protocol";
 import type { Caller, RequestHandler } from "@quipu/shard";
 import { type Command, costOf, costOfKeys, isRead, type OutcomeValue, type ReadOperation } from "@quipu/state";
@@ -16,13 +15,12 @@ import { Fifo } from "../common/fifo.ts";
 import { bytesPerCommand, connectionBytes, unauthenticatedBytesMax } from "../common/limits.ts";
 import type { TurnTaker } from "../common/turns.ts";
 import { authorizingHandler } from "../users/authorizing-handler.ts";
-import { haveSameLimits, haveSameRights, type User } from "../users/rights.ts";
+import { everyone, haveSameLimits, haveSameRights, type User } from "../users/rights.ts";
 import { buffersOf } from "./base/client-description.ts";
 import { copyWords } from "./base/command-arguments.ts";
 import type { CommandRow } from "./base/command-statistics.ts";
 import type { ClientState, ReplyMode, RespConnection, ServerServices } from "./base/connection-interface.ts";
 import { ConnectionScripts } from "./base/connection-scripts.ts";
-import { newClient } from "./base/new-client.ts";
 import type { ReplyContext } from "./base/plan.ts";
 import { contextOf } from "./base/planned-reply.ts";
 import { Reading } from "./base/reading.ts";
@@ -646,4 +644,23 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#replies.sendAll();
     this.#socket.destroySoon();
   }
+}
+
+function newClient(server: ServerServices, socket: ClientStream, id: number): ClientState {
+  const nowMs = server.clock.monotonicMs();
+  return {
+    id,
+    address: `${socket.remoteAddress ?? ""}:${socket.remotePort ?? 0}`,
+    localAddress: `${socket.localAddress ?? ""}:${socket.localPort ?? 0}`,
+    connectedAtMs: nowMs,
+    lastActiveAtMs: nowMs,
+    name: "",
+    libraryName: "",
+    libraryVersion: "",
+    lastCommand: "NULL",
+    database: 0,
+    isNoEvict: false,
+    user: server.users.areRequired ? undefined : everyone,
+    readMode: { type: "linearizable" },
+  };
 }

@@ -2,6 +2,7 @@
  * Runs every command that does not take the fast path. It finds the command, checks it in the order of Redis
  * (existence, arity, authentication, MULTI), and then submits, answers or queues it.
  */
+import { keySlot } from "@quipu/routing";
 import {
   type CommandArguments,
   hasArity,
@@ -16,6 +17,7 @@ import {
 } from "@quipu/state/redis";
 import { requestWordsMax } from "../common/limits.ts";
 import { suggestion } from "../config/suggest.ts";
+import { hostFor } from "./base/cluster-replies.ts";
 import type { CommandRow } from "./base/command-statistics.ts";
 import type { CommandEntry, RespConnection } from "./base/connection-interface.ts";
 import { replyWhenLocked } from "./base/lock-reply.ts";
@@ -24,7 +26,6 @@ import { unknownCommandText, unknownSubcommandText } from "./base/refusal.ts";
 import { bytesOf, heldBytesOf } from "./base/transaction-state.ts";
 import { commandTable, findCommand } from "./commands/command-table.ts";
 import { httpRefusal, isHttpRequest } from "./cross-protocol.ts";
-import { redirectWhereNotServed } from "./redirection.ts";
 
 /** Runs one command. Returns false if it has to wait; call again with the same arguments after the next reply. */
 export function dispatch(connection: RespConnection, args: CommandArguments): boolean {
@@ -262,4 +263,30 @@ function hintOf(args: CommandArguments): string {
   if (!name.startsWith("q.")) return "";
   const own = [...commandTable.entries()].map((entry) => entry.name).filter((known) => known.startsWith("q."));
   return suggestion(name, own).toUpperCase().replace("; DID YOU MEAN", "; did you mean");
+}
+
+// `MOVED`: sends a client to another node if this one currently does not serve the keys of its command (Redis Cluster
+// specification, "Redirection").
+
+/**
+ * Throws a MOVED or CLUSTERDOWN refusal if this node does not serve a key of the command. Never CROSSSLOT, because
+ * commands over several shards are transactions.
+ */
+function redirectWhereNotServed(
+  connection: RespConnection,
+  entry: CommandEntry,
+  commandArguments: CommandArguments,
+): void {
+  const { cluster } = connection.server;
+  if (cluster === undefined || cluster.isWhole) return;
+  for (const index of keyIndexes(entry, commandArguments)) {
+    const key = commandArguments[index];
+    if (key === undefined) continue;
+    const slot = keySlot(key);
+    const place = cluster.placeOf(slot);
+    if (place === "here") continue;
+    // The text of Redis. Clients try again a little later.
+    if (place === undefined) throw new Refusal("CLUSTERDOWN Hash slot not served");
+    throw new Refusal(`MOVED ${slot} ${hostFor(place, connection.client)}:${place.port}`);
+  }
 }

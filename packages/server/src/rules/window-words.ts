@@ -1,8 +1,6 @@
 /** Parses and formats the window of a rule: `EVERY day ZONE Europe/Berlin FROM 2027-01-17`. */
-import type { Window } from "@quipu/state";
-import { isBeyondMonth } from "../common/calendar.ts";
+import type { Window, ZoneOffset } from "@quipu/state";
 import { formatDuration, parseDuration } from "./durations.ts";
-import { isZone, zoneOffsets } from "./zone-offsets.ts";
 
 export interface WindowWords {
   readonly every: string;
@@ -101,4 +99,70 @@ export function renewedWindow(window: Window, nowMs: number): Window | undefined
   if (window.knownUntilMs > nowMs + knownAheadMs / 2) return undefined;
   const knownUntilMs = nowMs + knownAheadMs;
   return { ...window, offsets: zoneOffsets(window.zone, nowMs - knownBehindMs, knownUntilMs), knownUntilMs };
+}
+
+/**
+ * True if the text begins with a date whose day does not exist in its month, such as 2027-02-30. Date.parse would turn
+ * that into March 2.
+ */
+export function isBeyondMonth(text: string): boolean {
+  const [, year, month, day] = /^(\d{4})-(\d\d?)-(\d\d?)(?!\d)/.exec(text) ?? [];
+  const lastDay = new Date(Date.UTC(Number(year), Number(month), 0)).getUTCDate();
+  return Number(day) > lastDay;
+}
+
+// Reads the offsets of time zones from the tables of Node.js. Rules store the result, so that all replicas use the same
+// offsets.
+
+/** The interval at which offsets are sampled. Some zones change their offset for only a month. */
+const stepMs = 7 * dayMs;
+
+function isZone(zone: string): boolean {
+  try {
+    return new Intl.DateTimeFormat("en", { timeZone: zone }).resolvedOptions().timeZone !== "";
+  } catch {
+    return false;
+  }
+}
+
+/** Returns all offsets of the zone between the two times. The first one applies from `fromMs`. */
+function zoneOffsets(zone: string, fromMs: number, untilMs: number): readonly ZoneOffset[] {
+  const offsetAt = offsetsOf(zone);
+  const offsets: ZoneOffset[] = [{ fromMs, offsetMs: offsetAt(fromMs) }];
+  for (let timeMs = fromMs; timeMs < untilMs; timeMs += stepMs) {
+    const offsetMs = offsetAt(timeMs + stepMs);
+    if (offsetMs !== offsets.at(-1)?.offsetMs)
+      offsets.push({ fromMs: changeIn(offsetAt, timeMs, timeMs + stepMs), offsetMs });
+  }
+  return offsets;
+}
+
+/** Finds, by binary search, the first second at which the offset is that of `toMs`. */
+function changeIn(offsetAt: (timeMs: number) => number, fromMs: number, toMs: number): number {
+  const offsetMs = offsetAt(toMs);
+  let [before, after] = [Math.floor(fromMs / 1_000), Math.ceil(toMs / 1_000)];
+  while (after - before > 1) {
+    const middle = Math.floor((before + after) / 2);
+    if (offsetAt(middle * 1_000) === offsetMs) after = middle;
+    else before = middle;
+  }
+  return after * 1_000;
+}
+
+function offsetsOf(zone: string): (timeMs: number) => number {
+  const format = new Intl.DateTimeFormat("en-US", {
+    timeZone: zone,
+    hourCycle: "h23",
+    year: "numeric",
+    month: "numeric",
+    day: "numeric",
+    hour: "numeric",
+    minute: "numeric",
+    second: "numeric",
+  });
+  return (timeMs) => {
+    const parts = Object.fromEntries(format.formatToParts(timeMs).map(({ type, value }) => [type, Number(value)]));
+    const { year = 0, month = 1, day = 1, hour = 0, minute = 0, second = 0 } = parts;
+    return Date.UTC(year, month - 1, day, hour, minute, second) - Math.floor(timeMs / 1_000) * 1_000;
+  };
 }

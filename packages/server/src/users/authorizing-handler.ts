@@ -3,19 +3,114 @@
  * commands, commands in transactions and batches or with idempotency keys, and searches for keys.
  */
 import { lsn, QuipuError } from "@quipu/core";
-import type { AddRequest, Caller, RequestHandler, HandlerRequest } from "@quipu/shard";
+import type { AddRequest, Caller, HandlerRequest, RequestHandler } from "@quipu/shard";
 import {
   clientKeyOf,
   type Command,
   eachKey,
   firstFieldDatabase,
   isRead,
+  isStep,
+  type OnceCommand,
   type Operation,
   operationsOf,
+  ownedId,
 } from "@quipu/state";
-import { ownerHandler } from "./owner-handler.ts";
+import { DelegatingHandler } from "../common/delegating-handler.ts";
 import type { User } from "./rights.ts";
-import { RuleGuardHandler, withOperations } from "./rule-guard-handler.ts";
+
+// A request handler that keeps users other than admins from lifting the rules. Their `Q.BOUND` may only narrow what a
+// counter's rule allows, even inside transactions, batches and idempotent requests. The state machine does the check,
+// because rules can change.
+
+export class RuleGuardHandler extends DelegatingHandler {
+  override submit(caller: Caller, tag: number, request: HandlerRequest): void {
+    super.submit(caller, tag, withinRules(request));
+  }
+}
+
+/** Marks all `bound` operations of a request, so that they may not exceed the rules. */
+function withinRules(request: HandlerRequest): HandlerRequest {
+  if (request.type !== "write" || !operationsOf(request.command).some(({ type }) => type === "bound")) return request;
+  return withOperations(request, (each) => (each.type === "bound" ? { ...each, withinRule: true } : each));
+}
+
+/** Returns the request with `change` applied to each operation, wherever it is nested in the command. */
+function withOperations(request: WriteRequest, change: (operation: Operation) => Operation): WriteRequest {
+  const changed = (command: Command): Command => {
+    if (command.type === "once") {
+      return { ...command, command: changed(command.command) as OnceCommand["command"] };
+    }
+    if ("operations" in command) return { ...command, operations: command.operations.map(change) };
+    return isStep(command) || command.type === "split" ? command : change(command);
+  };
+  return { ...request, command: changed(request.command) };
+}
+
+type WriteRequest = Extract<HandlerRequest, { readonly type: "write" }>;
+
+// A request handler that scopes idempotency keys, sessions and loaded scripts to its user, so that no other user can
+// reach them (docs/design/security.md#user-isolation).
+
+/** Wraps a handler for a user. For the user admin, and on a server without users, it returns the handler itself. */
+function ownerHandler(handler: RequestHandler, { owner }: User): RequestHandler {
+  return owner === undefined ? handler : new OwnerHandler(handler, owner);
+}
+
+function isLoad(operation: Operation): operation is Extract<Operation, { readonly type: "loadScript" }> {
+  return operation.type === "loadScript" && operation.script !== null;
+}
+
+class OwnerHandler extends DelegatingHandler {
+  readonly #owner: string;
+
+  constructor(handler: RequestHandler, owner: string) {
+    super(handler);
+    this.#owner = owner;
+  }
+
+  override submit(caller: Caller, tag: number, request: HandlerRequest): void {
+    super.submit(caller, tag, this.#owned(request));
+  }
+
+  #owned(request: HandlerRequest): HandlerRequest {
+    const owner = this.#owner;
+    if (request.type === "onceAdd") {
+      const { id, retentionMs, bornAtMs, add } = request;
+      const bytes = ownedId(owner, id.bytes.subarray(id.start, id.end));
+      return { type: "onceAdd", id: { bytes, start: 0, end: bytes.length }, retentionMs, bornAtMs, add };
+    }
+    if (request.type !== "write") return request;
+    const { command } = operationsOf(request.command).some(isLoad)
+      ? withOperations(request, (each) => (isLoad(each) ? { ...each, owner } : each))
+      : request;
+    if (command.type === "once") return { type: "write", command: { ...command, id: ownedId(owner, command.id) } };
+    if (command.type !== "session") return { type: "write", command };
+    return { type: "write", command: { ...command, session: ownedId(owner, command.session) } };
+  }
+}
+
+// A request handler that sets the user's name on each caller, so that it is recorded in the log
+// (docs/design/backup.md#history). It is for callers that make only one request, as over HTTP.
+
+/** Wraps a handler for a user. If the server has no users, it returns the handler itself. */
+export function namingHandler(handler: RequestHandler, { sender }: User): RequestHandler {
+  return sender === undefined ? handler : new NamingHandler(handler, sender);
+}
+
+class NamingHandler extends DelegatingHandler {
+  readonly #name: string;
+
+  constructor(handler: RequestHandler, name: string) {
+    super(handler);
+    this.#name = name;
+  }
+
+  override submit(caller: Caller, tag: number, request: HandlerRequest): void {
+    caller.user = this.#name;
+    super.submit(caller, tag, request);
+  }
+}
 
 const none = new Uint8Array(0);
 

@@ -5,7 +5,7 @@
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
 import { presentMsOf, type RulesPort, submit } from "@quipu/shard";
-import { errorOf } from "../common/outcome-error.ts";
+import { errorOf } from "../common/outcome-values.ts";
 import { catchUp, searchAllShards } from "./usage.ts";
 import type { ListedUser, Users } from "./users.ts";
 

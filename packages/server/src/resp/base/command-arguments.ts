@@ -2,7 +2,6 @@
 import { RespRequestParser } from "@quipu/protocol";
 import { type CommandArguments, Refusal, textAt } from "@quipu/state/redis";
 import { namesMax, patternBytesMax } from "../../common/limits.ts";
-import { copyOf } from "./byte-slices.ts";
 
 /** Returns the arguments from index `from` on as names, such as those of commands or settings. */
 export function namesFrom(args: CommandArguments, from: number): readonly string[] {
@@ -27,4 +26,17 @@ export function copyWords(parser: RespRequestParser): CommandArguments {
     words.push(copy.subarray(parser.argumentStart(index) - start, parser.argumentEnd(index) - start));
   }
   return words;
+}
+
+// Slices of a chunk read from a socket: views for use while the chunk exists, and copies for longer.
+
+/** Returns a plain view. Buffer's own `subarray` creates a Buffer, which takes several times as long. */
+export function viewOf(bytes: Uint8Array, start: number, end: number): Uint8Array {
+  return new Uint8Array(bytes.buffer, bytes.byteOffset + start, end - start);
+}
+
+export function copyOf(bytes: Uint8Array, start: number, end: number): Uint8Array {
+  const copy = new Uint8Array(end - start);
+  copy.set(viewOf(bytes, start, end));
+  return copy;
 }

@@ -6,7 +6,7 @@ import type { RareWarning } from "@quipu/platform/process/rare-warning";
 import type { RespVersion, RespWriter } from "@quipu/protocol";
 import type { KeyEvents, RequestHandler, ShardPositions } from "@quipu/shard";
 import type { Command } from "@quipu/state";
-import type { CommandArguments, Plan, ReplyFormat } from "@quipu/state/redis";
+import type { CommandArguments, CommandDescription, Plan, ReplyFormat } from "@quipu/state/redis";
 import type { RespServerLimits } from "../../common/limits.ts";
 import type { Turns } from "../../common/turns.ts";
 import type { HistoryReader } from "../../history/history-reader.ts";
@@ -14,10 +14,9 @@ import type { User } from "../../users/rights.ts";
 import type { Users } from "../../users/users.ts";
 import type { ClusterPort } from "./cluster-port.ts";
 import type { CommandRow } from "./command-statistics.ts";
-import type { CommandOf } from "./command.ts";
 import type { ConnectionScripts } from "./connection-scripts.ts";
 import type { LatencyEvents } from "./latency-events.ts";
-import type { ReplyContext } from "./plan.ts";
+import type { PlanCommand, ReplyContext } from "./plan.ts";
 import type { ScriptQueue } from "./script-queue.ts";
 import type { ServerSettings } from "./server-settings.ts";
 import type { SlowLog } from "./slow-log.ts";
@@ -183,4 +182,43 @@ export interface CommandTable {
   entries(): Iterable<CommandEntry>;
   find(words: CommandArguments): FoundCommand;
   findByName(name: string): CommandEntry | undefined;
+}
+
+// The type of a row of the command table. A row has everything needed to run a command, to check it, and to describe it
+// to clients.
+
+export type CommandAction<Connection> =
+  /**
+   * One operation of the state machine. `plan` has no side effects: it is called again if the command had to wait, and
+   * later for a command in MULTI.
+   */
+  | { readonly type: "state"; plan: PlanCommand }
+  /** The connection itself replies. */
+  | {
+      readonly type: "local";
+      /**
+       * True if all earlier commands must have their replies first. HELLO, for example, changes how replies are
+       * written.
+       */
+      readonly isBarrier?: boolean;
+      run(connection: Connection, args: CommandArguments, reply: RespWriter): void;
+    }
+  /** The command decides itself what to submit. */
+  | {
+      readonly type: "flow";
+      /** True if the command runs at once inside MULTI, instead of being queued. */
+      readonly isImmediate?: boolean;
+      mustWait?(connection: Connection, args: CommandArguments): boolean;
+      run(connection: Connection, args: CommandArguments): void;
+    }
+  | {
+      readonly type: "container";
+      readonly subcommands: readonly CommandOf<Connection>[];
+      /** The reply to the command without a subcommand (COMMAND). Most containers need a subcommand. */
+      run?(reply: RespWriter): void;
+    };
+
+/** A row of the command table. `Connection` is the command's view of its connection. */
+export interface CommandOf<Connection> extends CommandDescription {
+  readonly action: CommandAction<Connection>;
 }

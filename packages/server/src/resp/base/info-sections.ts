@@ -12,7 +12,7 @@ import { compatibleRedisVersion } from "./redis-version.ts";
 
 type Fields = Readonly<Record<string, string | number>>;
 
-export const infoSections: Readonly<Record<string, (server: ServerServices) => Fields>> = {
+const infoSections: Readonly<Record<string, (server: ServerServices) => Fields>> = {
   Server: server,
   Clients: clients,
   Memory: memory,
@@ -29,7 +29,7 @@ export const infoSections: Readonly<Record<string, (server: ServerServices) => F
 };
 
 /** Sections that are only included if asked for by name, or with `all`. */
-export const rarelyAsked: readonly string[] = ["Commandstats", "Latencystats"];
+const rarelyAsked: readonly string[] = ["Commandstats", "Latencystats"];
 
 function server(server: ServerServices): Fields {
   const uptimeSeconds = Math.floor((server.clock.monotonicMs() - server.startedAtMs) / 1000);
@@ -233,4 +233,23 @@ function keyspace({ replica }: ServerServices): Fields {
     ] as const;
   });
   return Object.fromEntries(lines.sort(([left], [right]) => Number(left.slice(2)) - Number(right.slice(2))));
+}
+
+/**
+ * Returns the text of the sections `names`, which must be in lower case. No name, or `default`, selects all sections
+ * except those about single commands. `all` and `everything` select every section.
+ */
+export function infoText(server: ServerServices, names: readonly string[]): string {
+  const isEverything = names.includes("all") || names.includes("everything");
+  const isDefault = names.length === 0 || names.includes("default");
+  return Object.entries(infoSections)
+    .filter(
+      ([name]) => isEverything || names.includes(name.toLowerCase()) || (isDefault && !rarelyAsked.includes(name)),
+    )
+    .map(([name, fields]) => section(name, Object.entries(fields(server))))
+    .join("\r\n");
+}
+
+function section(name: string, fields: readonly (readonly [name: string, value: string | number])[]): string {
+  return `# ${name}\r\n${fields.map(([field, value]) => `${field}:${value}\r\n`).join("")}`;
 }

@@ -2,8 +2,7 @@
 import type { RespWriter } from "@quipu/protocol";
 import type { OnceCommand, Operation } from "@quipu/state";
 import { isWaitingLock, type LockClient, takeWaitedLock } from "../../locks/take-lock.ts";
-import { authorizingHandler } from "../../users/authorizing-handler.ts";
-import { namingHandler } from "../../users/naming-handler.ts";
+import { authorizingHandler, namingHandler } from "../../users/authorizing-handler.ts";
 import type { RespConnection } from "./connection-interface.ts";
 import { replyAfter } from "./deferred-reply.ts";
 

@@ -31,7 +31,7 @@ import {
 import { batchOperationsMax, clocksDifferMsMax, sessionLifetimeMsMax } from "../../common/limits.ts";
 import { refusalOfOperation } from "../../users/authorizing-handler.ts";
 import type { User } from "../../users/rights.ts";
-import { viewOf } from "../base/byte-slices.ts";
+import { viewOf } from "../base/command-arguments.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import type { ReplyContext } from "../base/plan.ts";
 import { type PlannedReply, writeReplies } from "../base/planned-reply.ts";
@@ -39,8 +39,7 @@ import { errorText, failureText } from "../base/refusal.ts";
 import { writeOutcome } from "../base/reply-format.ts";
 import { expiryOfSessionId, issueOfSessionId } from "../base/session-id.ts";
 import { countAt, keysOfOperations, OperationList } from "./operation-words.ts";
-import { underSession } from "./strict-transaction.ts";
-import { keysOfTransaction, readTransaction } from "./transaction-words.ts";
+import { keysOfTransaction, readTransaction, underSession } from "./strict-transaction.ts";
 
 /** Number of words before the operations, with the command's name. */
 const headerWords = 4;

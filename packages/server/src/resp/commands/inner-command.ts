@@ -22,8 +22,7 @@ import type { CommandTable, RespConnection } from "../base/connection-interface.
 import { planContextOf, type ReplyContext } from "../base/plan.ts";
 import { contextOf, onlyReply } from "../base/planned-reply.ts";
 import { unknownCommandText } from "../base/refusal.ts";
-import { strictTransactionName } from "./strict-transaction.ts";
-import { readTransaction } from "./transaction-words.ts";
+import { readTransaction, strictTransactionName } from "./strict-transaction.ts";
 import { takeTransaction } from "./transactions.ts";
 
 export interface InnerCommand {

@@ -4,7 +4,7 @@
  */
 import { ownedId } from "@quipu/state";
 import { type CommandArguments, integerAt, isWord, keyAt, nameAt, Refusal, syntaxError } from "@quipu/state/redis";
-import { timeOfUuid7 } from "../../common/uuid7.ts";
+import { timeOfUuid7 } from "../../common/idempotency-key.ts";
 import { isWaitingLock } from "../../locks/take-lock.ts";
 import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-interface.ts";
 import { replyWhenLocked } from "../base/lock-reply.ts";

@@ -13,7 +13,7 @@ import {
 import { namesFrom } from "../base/command-arguments.ts";
 import type { CommandEntry } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
-import { infoText } from "../base/info.ts";
+import { infoText } from "../base/info-sections.ts";
 import type { ConnectionContext } from "../base/plan.ts";
 
 /** Plans FLUSHDB or FLUSHALL. If flushing is not allowed, it replies NOPERM, as Redis does for a forbidden command. */

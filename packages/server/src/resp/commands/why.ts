@@ -5,10 +5,9 @@
 import { type ErrorCode, type Int64, int64Parse, QuipuError } from "@quipu/core";
 import { encodeUtf8, type RespWriter } from "@quipu/protocol";
 import { type CommandArguments, integerAt, keyAt, keywordAt, Refusal, syntaxError, textAt } from "@quipu/state/redis";
-import { askHistory } from "../../history/ask-history.ts";
+import { changesDefault, changesMax, lookBackMsDefault } from "../../common/limits.ts";
 import type { HistoryDocument, ListedChange } from "../../history/history-document.ts";
-import { changesDefault, changesMax, lookBackMsDefault } from "../../history/history-limits.ts";
-import type { HistoryQuestion } from "../../history/history-reader.ts";
+import { askHistory, type HistoryQuestion } from "../../history/history-reader.ts";
 import { parseDuration } from "../../rules/durations.ts";
 import { authorizingHandler } from "../../users/authorizing-handler.ts";
 import { everyone } from "../../users/rights.ts";
