@@ -2,12 +2,12 @@
  * A batch: operations that are sent together under one number, with their callers. It is settled exactly once as a
  * whole, with the replies or with an error. Each time it is sent is an attempt.
  */
-import { invariant, type Outcome, QuipuError, type ErrorCode } from "@quipu/core";
+import { type ErrorCode, invariant, namedResult, type Outcome, QuipuError } from "@quipu/core";
 import { ReplyError, type ReplyValue } from "@quipu/protocol";
-import { operationsPerBatchMax } from "./options.ts";
 import type { Expectation } from "./connection.ts";
 import type { Link } from "./link.ts";
-import { get, type Operation, type OperationResult, readResult, transaction } from "./operations.ts";
+import { get, itemsOf, type Operation, type OperationResult, readResult, transaction } from "./operations.ts";
+import { operationsPerBatchMax } from "./options.ts";
 import { isTemporary, replyErrorCode } from "./reply-errors.ts";
 import type { Session } from "./session.ts";
 
@@ -156,7 +156,7 @@ export class Attempt implements Expectation {
       return true;
     }
     if (this.#reads !== undefined) return this.#receiveRead(this.#reads, reply);
-    const replies = Array.isArray(reply) ? (reply as readonly ReplyValue[])[2] : undefined;
+    const { replies } = namedResult("batch", itemsOf(reply));
     if (Array.isArray(replies) && replies.length === this.batch.operations) {
       this.#owner.answered(this, replies as readonly ReplyValue[]);
     } else if (reply instanceof ReplyError) this.#owner.refused(this, reply);

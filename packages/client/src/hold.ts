@@ -8,13 +8,13 @@
  */
 /// <reference lib="esnext.disposable" preserve="true" />
 import crypto from "node:crypto";
-import { QuipuError } from "@quipu/core";
-import { encodeUtf8, type ReplyValue, utf8Length } from "@quipu/protocol";
+import { namedResult, QuipuError } from "@quipu/core";
+import { encodeUtf8, utf8Length } from "@quipu/protocol";
 import { keySlot } from "@quipu/routing";
 import { checkKey, checkRecord, checkText } from "./arguments.ts";
 import { type ChangeOptions, digitsOf, needsOwnRequest, outerWords, sendAlone, sendChange } from "./commands.ts";
 import type { Dispatcher } from "./dispatcher.ts";
-import { integersIn, invalidReply, type Operation, operation, readInteger } from "./operations.ts";
+import { integersIn, invalidReply, itemsOf, type Operation, operation, readInteger } from "./operations.ts";
 import { SettleResult } from "./results.ts";
 
 /** The amount to add to each counter, by key; negative to take from it. */
@@ -45,7 +45,7 @@ const holdCommand: Operation = operation("Q.HOLD", (reply) => {
 });
 
 const settleCommand: Operation = operation("Q.SETTLE", (reply) => {
-  const [state, ...values] = Array.isArray(reply) ? (reply as readonly ReplyValue[]) : [];
+  const { state, rest: values } = namedResult("settle", itemsOf(reply));
   const numbers = values.map((value) => (value === null ? null : readInteger(value)));
   const word = state instanceof Uint8Array ? new TextDecoder().decode(state) : "";
   if (!["SETTLED", "LATE", "GONE"].includes(word) || numbers.includes(undefined)) return invalidReply;

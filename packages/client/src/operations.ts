@@ -2,7 +2,7 @@
  * The operations that the SDK sends: the word for each, and how to read its reply. The words are commands of the
  * server's table, or short names there (`ADD` is `INCRBY`, `CAS` is `Q.CAS`).
  */
-import { int64Parse, QuipuError } from "@quipu/core";
+import { int64Parse, namedResult, QuipuError, type ResultFields, resultFields } from "@quipu/core";
 import { encodeUtf8, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
 import { replyQuipuError } from "./reply-errors.ts";
 import { AddWithinResult, Bounds, CompareAndSetResult, ThrottleResult, withJson } from "./results.ts";
@@ -44,7 +44,7 @@ export const set: Operation = operation("SET", (reply) => (reply === "OK" ? unde
 export const keepExpiry = "KEEPTTL";
 
 export const compareAndSet: Operation = operation("CAS", (reply) => {
-  const [ok, value] = Array.isArray(reply) ? (reply as readonly ReplyValue[]) : [];
+  const { isSet: ok, value } = namedResult("compareAndSet", itemsOf(reply));
   const number = value === null ? null : readInteger(value);
   if (ok === 0 && value instanceof Uint8Array && number === undefined) return notAnInteger();
   return (ok === 0 || ok === 1) && number !== undefined ? new CompareAndSetResult(ok === 1, number) : invalidReply;
@@ -63,14 +63,15 @@ export const whether: Operation = operation("command", (reply) =>
 );
 
 export const addWithin: Operation = operation("INCREX", (reply) => {
-  const [value, applied] = integersIn(reply);
+  const { value, applied } = namedResult("addWithin", integersIn(reply));
   return typeof value === "bigint" && typeof applied === "bigint" ? new AddWithinResult(value, applied) : invalidReply;
 });
 
 export const throttle: Operation = operation("CL.THROTTLE", (reply) => {
-  const [limited, ...numbers] = integersIn(reply);
-  if (numbers.length !== 4 || !numbers.every((number) => typeof number === "bigint")) return invalidReply;
-  return new ThrottleResult(limited === 1n, numbers as unknown as readonly [bigint, bigint, bigint, bigint]);
+  const numbers = integersIn(reply);
+  if (numbers.length !== resultFields.throttle.length || !numbers.every((number) => typeof number === "bigint"))
+    return invalidReply;
+  return new ThrottleResult(namedResult("throttle", numbers) as ResultFields<"throttle", bigint>);
 });
 
 export const setBounds: Operation = operation("Q.BOUND", (reply) => boundsOf(integersIn(reply)) ?? invalidReply);
@@ -106,12 +107,18 @@ export function notAnInteger(): QuipuError {
   return new QuipuError("NOT_AN_INTEGER", "the value is not a 64-bit integer");
 }
 
+/** The items of an array. Any other reply has none. */
+export function itemsOf(reply: ReplyValue | undefined): readonly ReplyValue[] {
+  return Array.isArray(reply) ? (reply as readonly ReplyValue[]) : [];
+}
+
 /** The items of an array: integers, null, or undefined for anything else. */
 export function integersIn(reply: ReplyValue): readonly (bigint | null | undefined)[] {
   return Array.isArray(reply) ? reply.map((item: ReplyValue) => (item === null ? null : readInteger(item))) : [];
 }
 
-export function boundsOf([min, max]: readonly (bigint | null | undefined)[]): Bounds | undefined {
+export function boundsOf(items: readonly (bigint | null | undefined)[]): Bounds | undefined {
+  const { min, max } = namedResult("bound", items);
   return min === undefined || max === undefined ? undefined : new Bounds(min, max);
 }
 

@@ -2,11 +2,13 @@
  * Reads that are separate requests, outside the session: the details of a counter, several values at one moment, and a
  * scan for keys.
  */
+import { namedResult } from "@quipu/core";
 import type { ReplyValue } from "@quipu/protocol";
 import {
   boundsOf,
   integersIn,
   invalidReply,
+  itemsOf,
   notAnInteger,
   type Operation,
   operation,
@@ -66,7 +68,7 @@ export interface FoundKeys {
 const decoder = new TextDecoder("utf-8", { fatal: true });
 
 export const scan: Operation = readOnly("SCAN", (reply) => {
-  const [cursor, keys] = Array.isArray(reply) ? (reply as readonly ReplyValue[]) : [];
+  const { cursor, keys } = namedResult("scan", itemsOf(reply));
   if (!(cursor instanceof Uint8Array) || !Array.isArray(keys)) return invalidReply;
   const found: FoundKeys = { cursor: decoder.decode(cursor), keys: (keys as readonly ReplyValue[]).flatMap(exactText) };
   return found;

@@ -2,6 +2,7 @@
  * Results with several values. JSON has no exact 64-bit integers, and `JSON.stringify` refuses a bigint, so `toJSON`
  * writes them as decimal strings, as HTTP does.
  */
+import type { ResultFields } from "@quipu/core";
 
 /** Converts a bigint to a decimal string, also inside arrays. */
 function forJson(value: unknown): unknown {
@@ -73,16 +74,13 @@ export class ThrottleResult extends Result {
   /** The seconds until the bucket is full again. */
   readonly resetAfterSeconds: bigint;
 
-  constructor(
-    isLimited: boolean,
-    [limit, remaining, retryAfter, resetAfter]: readonly [bigint, bigint, bigint, bigint],
-  ) {
+  constructor(fields: ResultFields<"throttle", bigint>) {
     super();
-    this.isLimited = isLimited;
-    this.limit = limit;
-    this.remaining = remaining;
-    this.retryAfterSeconds = retryAfter < 0n ? null : retryAfter;
-    this.resetAfterSeconds = resetAfter;
+    this.isLimited = fields.isLimited === 1n;
+    this.limit = fields.limit;
+    this.remaining = fields.remaining;
+    this.retryAfterSeconds = fields.retryAfterSeconds < 0n ? null : fields.retryAfterSeconds;
+    this.resetAfterSeconds = fields.resetAfterSeconds;
   }
 }
 

@@ -1,7 +1,8 @@
 /** Requests sessions from the server: the first one, and a successor before each one expires. */
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, namedResult, QuipuError } from "@quipu/core";
 import { encodeCommand, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
 import type { Expectation } from "./connection.ts";
+import { itemsOf } from "./operations.ts";
 import { isTemporary, replyErrorCode, replyQuipuError } from "./reply-errors.ts";
 import { Session } from "./session.ts";
 import { notQuipu } from "./wrong-server.ts";
@@ -95,7 +96,7 @@ export class SessionSource {
       if (!isTemporary(code)) this.#firstFailed(error);
       return error;
     }
-    const [idValue, expiresAtMs] = Array.isArray(reply) ? (reply as readonly ReplyValue[]) : [];
+    const { id: idValue, expiresAtMs } = namedResult("session", itemsOf(reply));
     const id = idValue === undefined ? undefined : replyText(idValue);
     if (id === undefined || typeof expiresAtMs !== "number") {
       const error = new QuipuError("INVALID_CONFIGURATION", "the server's reply to Q.SESSION is invalid");

@@ -8,7 +8,7 @@
 import { type Clock, QuipuError } from "@quipu/core";
 import { replyText, type ReplyValue } from "@quipu/protocol";
 import { checkKey, checkText } from "./arguments.ts";
-import { invalidReply, type Operation, operation, readInteger, readResult } from "./operations.ts";
+import { invalidReply, itemsOf, type Operation, operation, readInteger, readResult } from "./operations.ts";
 import { isTemporary } from "./reply-errors.ts";
 import type { SlowConnection, SlowRequests } from "./slow-requests.ts";
 
@@ -85,10 +85,6 @@ const watchCommand: Operation = operation("Q.EVENTS", (reply) => {
   const text = position === undefined ? undefined : replyText(position);
   return text === undefined ? invalidReply : { position: text, events: itemsOf(events).map((each) => eventOf(each)) };
 });
-
-function itemsOf(reply: ReplyValue | undefined): readonly ReplyValue[] {
-  return Array.isArray(reply) ? (reply as readonly ReplyValue[]) : [];
-}
 
 function eventOf(reply: ReplyValue): WatchEvent {
   const [position = null, type = null, key = null, holds = null, value = null] = itemsOf(reply);

@@ -66,4 +66,12 @@ export {
 } from "./ports.ts";
 export { type Random, SeededRandom } from "./random.ts";
 export { redisErrorText } from "./redis-texts.ts";
+export {
+  type NamedResult,
+  namedResult,
+  type ResultFields,
+  resultFields,
+  resultItems,
+  type ResultName,
+} from "./results.ts";
 export { sleep, withTimeout } from "./timing.ts";

@@ -3,12 +3,17 @@ import { type HttpReply, testApplication, type TestApplication } from "@quipu/te
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import type { ListReply } from "../src/http/schemas.ts";
+import type { CounterReply } from "../src/http/counters.ts";
 
 let http: TestApplication;
 let close: () => void;
 let key = "";
 let created = 0;
+
+interface ListReply {
+  readonly counters: readonly CounterReply[];
+  readonly cursor: string | null;
+}
 
 beforeEach(() => {
   key = `key-${(created += 1)}`;

@@ -2,7 +2,7 @@
 import { formatTable } from "@quipu/platform/terminal/table";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { requestDocument } from "quipudb-client/admin";
-import type { ListedLock } from "quipudb/http/lock-schemas";
+import type { ListedLock } from "quipudb/http/locks";
 import { formatDuration, parseDuration } from "quipudb/rules/durations";
 import { endpointOption, type OutputForm, outputOption, printResult, wholeNumber } from "./output.ts";
 

@@ -17,14 +17,14 @@ import {
   validatorCompiler,
   type ZodTypeProvider,
 } from "fastify-type-provider-zod";
+import { z } from "zod";
 import { problemOf, problemOfFailure, sendProblem } from "../clients/http-problem.ts";
 import { inTurn, refuseMalformed } from "../clients/http-turns.ts";
 import { logInternalError } from "../common/internal-error.ts";
 import { failedLoginWarning, type Users } from "../users/users.ts";
 import { version } from "../version.ts";
 import { admitClients, type HttpClients } from "./client-connections.ts";
-import { refusalOfHeaders } from "./relied-headers.ts";
-import { countConnection, hasUser, identify, identifyAgain, openPaths } from "./request-user.ts";
+import { commandPath, countConnection, hasUser, identify, identifyAgain, openPaths } from "./request-user.ts";
 import { refusalOfPage } from "./web-pages.ts";
 
 export type HttpApplication = FastifyInstance<
@@ -200,4 +200,28 @@ async function registerOpenApi(application: HttpApplication, users: Users): Prom
     void reply.header("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'");
     return reply.type("text/html; charset=utf-8").send(docsPage(document, `${protocol}://${host}`));
   });
+}
+
+// Refuses a change whose route would ignore `Idempotency-Key` or `Quipu-Fence`. A client that sends these headers
+// relies on them: it may repeat the request, or continue after it has lost its lock.
+
+const reliedOn = { "idempotency-key": "Idempotency-Key", "quipu-fence": "Quipu-Fence" } as const;
+
+/**
+ * The exempt routes: those that only read despite their method, and those of Redis commands, which handle the headers
+ * themselves (upstash.ts).
+ */
+const others: ReadonlySet<string> = new Set(["/v1/counters::read", "/", "/pipeline", "/multi-exec", ...commandPath]);
+
+/** Returns the error for such a request. Undefined if it has neither header, or if its route's schema declares them. */
+function refusalOfHeaders({ method, headers, url: path, routeOptions }: FastifyRequest): QuipuError | undefined {
+  const { url = "", schema } = routeOptions;
+  if (method === "GET" || method === "HEAD" || url === "" || others.has(url)) return undefined;
+  const known = schema?.headers instanceof z.ZodObject ? schema.headers.shape : {};
+  for (const [name, title] of Object.entries(reliedOn)) {
+    if (headers[name] === undefined || name in known) continue;
+    const text = `${method} ${path.replace(/\?.*/s, "")} cannot honour the header ${title}, so nothing was changed; leave it out`;
+    return new QuipuError("INVALID_ARGUMENT", text);
+  }
+  return undefined;
 }

@@ -1,25 +1,73 @@
-/** /v1/cluster/requests: requests of operators to a cluster. Any node accepts them and forwards them to the leader. */
-import { type ClusterAnswer, type ClusterRequest, clusterRequestSchema } from "@quipu/cluster";
+/**
+ * The routes for operators of a cluster. Any node accepts /v1/cluster/requests, and forwards them to the leader.
+ * /v1/transactions shows the transactions over several shards that are in progress.
+ */
+import { clusterRequestSchema } from "@quipu/cluster";
+import { QuipuError } from "@quipu/core";
 import { z } from "zod";
-import { problems } from "../clients/http-problem.ts";
-import type { HttpApplication } from "./application.ts";
+import { type Route, route } from "./route.ts";
 
-const clusterAnswerSchema: z.ZodType<ClusterAnswer> = z.object({ text: z.string() }).meta({ id: "ClusterAnswer" });
+const clusterAnswerSchema = z.object({ text: z.string() }).meta({ id: "ClusterAnswer" });
 
-export function registerCluster(
-  application: HttpApplication,
-  operate: (request: ClusterRequest) => Promise<ClusterAnswer>,
-): void {
-  application.route({
+export const clusterRoutes: readonly Route[] = [
+  route({
     method: "POST",
     url: "/v1/cluster/requests",
-    schema: {
-      summary: "Change the nodes of the cluster, or its leader",
-      operationId: "changeCluster",
-      tags: ["node"],
-      body: clusterRequestSchema,
-      response: { 200: clusterAnswerSchema, ...problems },
+    operationId: "changeCluster",
+    summary: "Change the nodes of the cluster, or its leader",
+    body: clusterRequestSchema,
+    reply: clusterAnswerSchema,
+    handle: ({ body, node }) => node.operate(body),
+  }),
+];
+
+/** The maximum number of transactions listed, oldest first. A person would not read more. */
+const listedMax = 1_000;
+
+const count = z.number().int();
+const listSchema = z
+  .object({
+    transactions: z.array(
+      z.object({
+        id: z.string(),
+        protocol: z.enum(["two", "three"]).describe("Phases of its commit protocol"),
+        state: z.enum(["prepared", "committed"]),
+        ageMs: count,
+        remainingMs: count.describe("Time until any node may complete it; negative: since then"),
+        participants: z.array(
+          z.object({
+            shard: count,
+            isPrimary: z.boolean().describe("This shard keeps the idempotency key, and with two phases the decision"),
+            state: z.enum(["prepared", "committed", "finished"]).nullable(),
+          }),
+        ),
+      }),
+    ),
+  })
+  .meta({ id: "TransactionList" });
+
+export const openTransactionRoutes: readonly Route[] = [
+  route({
+    method: "GET",
+    url: "/v1/transactions",
+    operationId: "listTransactions",
+    summary: "Transactions over several shards that are in progress",
+    reply: listSchema,
+    handle: ({ node }) => ({ transactions: node.transactions()?.list(listedMax) ?? [] }),
+  }),
+  route({
+    method: "POST",
+    url: "/v1/transactions/:id/resolve",
+    operationId: "resolveTransaction",
+    summary: "End a transaction now: complete it if it is committed, otherwise abort it",
+    params: z.object({ id: z.string().regex(/^\d+-\d+-\d+-\d+$/, "as quipu transactions shows it") }),
+    reply: z.object({ text: z.string() }),
+    async handle({ params: { id }, node }) {
+      const transactions = node.transactions();
+      if (transactions === undefined)
+        throw new QuipuError("NOT_FOUND", "this server has only one shard, so there are no such transactions");
+      await transactions.resolve(id);
+      return { text: `${id} has ended, and its reservations are free` };
     },
-    handler: (request) => operate(request.body),
-  });
-}
+  }),
+];

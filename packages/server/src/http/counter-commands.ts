@@ -1,10 +1,10 @@
 /**
- * Turns HTTP requests into commands, and outcomes into replies.
+ * Turns HTTP requests into commands, and runs them.
  *
  * A change also asks for a description, so that the reply has value, version, bounds and expiry right after the change.
  * Preconditions are checked where the change is applied.
  */
-import { QuipuError } from "@quipu/core";
+import { type Int64, int64Parse, invariant, type NamedResult, QuipuError } from "@quipu/core";
 import { type Answer, type RequestHandler, submit } from "@quipu/shard";
 import {
   type Condition,
@@ -17,12 +17,27 @@ import {
 } from "@quipu/state";
 import { type Plan, Refusal } from "@quipu/state/redis";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
-import { errorOf, integerText, unexpected } from "../common/outcome-values.ts";
+import { errorOf, fieldsOf, integerText, itemsOf, unexpected } from "../common/outcome-values.ts";
 import { planOperation } from "../resp/commands/operation-words.ts";
-import { encodeText, parseInteger } from "./encoding.ts";
-import { fencesOf } from "./fence.ts";
 import { type Precondition, preconditionOf } from "./preconditions.ts";
-import type { ChangedReply, ChangeHeaders, CounterReply, ExpiryBody } from "./schemas.ts";
+import {
+  type Call,
+  type ChangeHeaders,
+  databaseQuery,
+  type Frozen,
+  keyHeader,
+  type Route,
+  route,
+  type RouteSchema,
+} from "./route.ts";
+
+type Words = readonly (string | Uint8Array)[];
+
+/** The expiry of a counter. At most one of the two fields may be set. */
+export interface ExpiryBody {
+  readonly expiresInMs?: string | undefined;
+  readonly expiresAtMs?: string | undefined;
+}
 
 export interface CounterName {
   readonly database: number;
@@ -35,7 +50,7 @@ export interface CounterName {
  * The maximum size of a key over HTTP, where URLs have their own limit (docs/reference/http.md). Longer keys need the Redis
  * protocol.
  */
-export const httpKeyBytesMax = 4096;
+const httpKeyBytesMax = 4096;
 
 /** Encodes the name of a counter or, with `field`, of a field of the hash with this key. */
 export function counterName(database: number, text: string, field?: string): CounterName {
@@ -72,7 +87,7 @@ export function expiryWords({ expiresInMs, expiresAtMs }: ExpiryBody): readonly 
 export const planDelete = ({ database, key }: CounterName): Plan => planCommand(database, ["DEL", key]);
 
 /** Plans a command of the Redis protocol that names its keys (`resp/commands/operation-words.ts`). */
-export function planCommand(database: number, words: readonly (string | Uint8Array)[]): Plan {
+export function planCommand(database: number, words: Words): Plan {
   try {
     return planOperation(
       words.map((word) => (typeof word === "string" ? encodeText(word) : word)),
@@ -111,26 +126,72 @@ export async function makeChange(
       ...asTransaction(guarded),
       operations: [...operationsOf(guarded), describe],
     });
-    const [outcome, description] = itemsOf(answer.outcome, 2) as [OutcomeValue, OutcomeValue];
-    return { outcome: done(outcome), description, isReplay: false, answer };
+    return changedOf(fieldsOf("described", done(answer.outcome)), answer);
   }
   const answer = await submit(handler, { ...onceOf(parseIdempotencyKey(header)), describes: true, command: guarded });
-  const [outcome, description, replayed] = itemsOf(answer.outcome, describedItems) as [
-    OutcomeValue,
-    OutcomeValue,
-    OutcomeValue,
-  ];
-  const alone = guarded.type === "transaction" ? (itemsOf(outcome, 1)[0] as OutcomeValue) : outcome;
-  return {
-    outcome: done(alone),
-    description,
-    isReplay: replayed.type === "integer" && replayed.value === 1,
-    answer,
-  };
+  const result = fieldsOf("described", done(answer.outcome));
+  const outcome = guarded.type === "transaction" ? onlyOutcome(done(result.outcome)) : result.outcome;
+  return changedOf({ ...result, outcome }, answer);
 }
 
-/** The number of items in the outcome of a `once` command with `describes`: outcome, description, replayed. */
-const describedItems = 3;
+function changedOf(
+  { outcome, description, isReplay }: NamedResult<"described", OutcomeValue>,
+  answer: Answer,
+): Changed {
+  invariant(description !== undefined, "the outcome of a change has no description");
+  return { outcome: done(outcome), description, isReplay: integerText(isReplay) === "1", answer };
+}
+
+/** Returns the outcome of the only operation of a transaction. */
+function onlyOutcome(outcome: OutcomeValue): OutcomeValue {
+  const [only, ...others] = itemsOf(outcome);
+  if (only === undefined || others.length > 0) throw unexpected(outcome);
+  return only;
+}
+
+/**
+ * Runs a command with the request's fence, and only once if it has an idempotency key. Throws if the outcome is an
+ * error.
+ */
+async function runCommand(
+  { handler, headers, query: { database } }: Call<unknown, InDatabase>,
+  words: Words,
+): Promise<Answer> {
+  const { operation } = planCommand(database, words);
+  const conditions = fencesOf(headers, database);
+  const fenced: Operation | TransactionCommand =
+    conditions.length === 0 ? operation : { ...asTransaction(operation), conditions, atomicity: "all" };
+  const key = headers["idempotency-key"];
+  const answer = await submit(
+    handler,
+    key === undefined ? fenced : { ...onceOf(parseIdempotencyKey(key)), command: fenced },
+  );
+  if (answer.outcome.type === "error") throw errorOf(answer.outcome);
+  return conditions.length === 0 ? answer : { ...answer, outcome: onlyOutcome(answer.outcome) };
+}
+
+interface InDatabase {
+  readonly database: number;
+}
+
+interface CommandRoute<Params, Body, Reply> extends Omit<RouteSchema<Params, InDatabase, Body, Reply>, "method"> {
+  /** Returns the words of the Redis command that the request stands for. */
+  readonly words: (call: Call<Params, InDatabase, Body>) => Words;
+  /** Converts the outcome of the command to the body of the reply. */
+  readonly answer: (answer: Answer, call: Call<Params, InDatabase, Body>) => Frozen<NoInfer<Reply>>;
+}
+
+/** Returns a POST route that runs one Redis command with {@link runCommand}. */
+export function commandRoute<Params, Body, Reply>({
+  words,
+  answer,
+  ...schema
+}: CommandRoute<Params, Body, Reply>): Route {
+  return route<Params, InDatabase, Body, Reply>({
+    ...{ method: "POST", querystring: databaseQuery, headers: keyHeader, ...schema },
+    handle: async (call) => answer(await runCommand(call, words(call)), call),
+  });
+}
 
 /** Adds the preconditions. SET has its own conditions, as with `SET … XX` and `NX`. */
 function guard(
@@ -157,17 +218,12 @@ function asTransaction(command: Operation | TransactionCommand): TransactionComm
   return { type: "transaction", watches: [], conditions: [], atomicity: "each", operations: [command] };
 }
 
-function itemsOf(outcome: OutcomeValue, count: number): readonly OutcomeValue[] {
-  const whole = done(outcome);
-  if (whole.type !== "array" || whole.items.length !== count) throw unexpected(whole);
-  return whole.items;
-}
-
 /**
  * Returns the outcome, or throws if nothing was done. nil means that a watched version has changed, or a condition of
  * SET was not met.
  */
-function done(outcome: OutcomeValue): OutcomeValue {
+function done(outcome: OutcomeValue | undefined): OutcomeValue {
+  invariant(outcome !== undefined, "a change has no outcome");
   if (outcome.type === "error") throw errorOf(outcome);
   if (outcome.type === "nil") {
     throw new QuipuError(
@@ -178,49 +234,46 @@ function done(outcome: OutcomeValue): OutcomeValue {
   return outcome;
 }
 
-/**
- * Builds the reply for a counter. `description` is the outcome of `describe`: nil, or [value, position text, min | nil,
- * max | nil, expiry ms or -1].
- */
-export function describeCounter(
-  name: CounterName,
-  description: OutcomeValue,
-  { position, shard }: Pick<Answer, "position" | "shard">,
-): CounterReply {
-  if (description.type === "nil") throw new QuipuError("NOT_FOUND", `there is no counter ${name.text}`);
-  if (description.type === "error") throw errorOf(description);
-  if (description.type !== "array") throw unexpected(description);
-  const [value, version, minimum, maximum, expiry] = description.items;
-  if (value?.type === "bytes") {
-    throw new QuipuError("NOT_AN_INTEGER", `${name.text} holds a byte string; read it over the Redis protocol`);
-  }
-  const expiresAt = integerText(expiry);
-  return {
-    key: name.text,
-    value: integerText(value) ?? "",
-    version: versionText(version),
-    min: integerText(minimum),
-    max: integerText(maximum),
-    expiresAtMs: expiresAt === "-1" ? null : expiresAt,
-    shard,
-    position: String(position),
-  };
+// Handles the header `Quipu-Fence: 12 job:7`, with which a request changes something only if fencing token 12 holds the
+// lock job:7. It corresponds to `Q.FENCE` in the Redis protocol.
+
+/** Converts the header to a list of at most one condition. `database` is that of the lock. */
+export function fencesOf({ "quipu-fence": header }: ChangeHeaders, database: number): readonly Condition[] {
+  if (header === undefined) return [];
+  const { key, token } = fenceOf(header);
+  return [{ type: "locked", database, key, value: token }];
 }
 
-/**
- * The reply to a change after which the counter had `value`. For a repeated request, the counter may have changed
- * since; then the version that belongs to this value is not known any more.
- */
-export function describeChange(name: CounterName, value: string, { description, answer }: Changed): ChangedReply {
-  const isCounter = description.type === "array" && description.items[0]?.type === "integer";
-  if (!isCounter) {
-    const nothing = { version: null, min: null, max: null, expiresAtMs: null };
-    return { key: name.text, value, ...nothing, shard: answer.shard, position: String(answer.position) };
+/** Parses the lock and the token in the header. */
+export function fenceOf(header: string): { readonly key: Uint8Array; readonly token: Int64 } {
+  const [, token, name] = /^(\d+) +(\S+)$/.exec(header.trim()) ?? [];
+  if (token === undefined || name === undefined) {
+    const form = "a fencing token, a space, and the percent-encoded name of its lock, such as 12 job:7";
+    throw new QuipuError("INVALID_ARGUMENT", `Quipu-Fence: expected ${form}`);
   }
-  const counter = describeCounter(name, description, answer);
-  return counter.value === value ? counter : { ...counter, value, version: null };
+  return { key: encodeText(decoded(name)), token: parseInteger(token, "Quipu-Fence") };
 }
 
-export function versionText(outcome: OutcomeValue | undefined): string {
-  return outcome?.type === "bytes" ? new TextDecoder().decode(outcome.value) : "";
+function decoded(name: string): string {
+  try {
+    return decodeURIComponent(name);
+  } catch {
+    throw new QuipuError("INVALID_ARGUMENT", `Quipu-Fence: ${name} is not percent-encoded UTF-8`);
+  }
+}
+
+export function encodeText(text: string): Uint8Array {
+  // A lone surrogate has no UTF-8 encoding. All of them would become the same replacement character, and so name the
+  // same counter.
+  if (/\p{Surrogate}/u.test(text))
+    throw new QuipuError("INVALID_ARGUMENT", "the request has text that is not valid Unicode");
+  return new TextEncoder().encode(text);
+}
+
+export function parseInteger(text: string, what: string): Int64 {
+  const value = int64Parse(new TextEncoder().encode(text));
+  if (value === undefined) {
+    throw new QuipuError("INVALID_ARGUMENT", `${what}: ${text} is not a signed 64-bit integer`);
+  }
+  return value;
 }

@@ -1,178 +1,689 @@
-/** /v1/counters: the routes that read, add to, set and delete a counter. */
-import { int64Format } from "@quipu/core";
-import { readNow, type RequestHandler } from "@quipu/shard";
+/**
+ * /v1/counters: reads, lists and changes counters. Each change maps to a Redis command, so a retry may use either
+ * protocol.
+ */
+import { QuipuError } from "@quipu/core";
+import { prefixPattern } from "@quipu/protocol";
+import { type Answer, readNow, type RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
+import { type Plan, scanCountMax } from "@quipu/state/redis";
 import type { FastifyReply } from "fastify";
 import { z } from "zod";
-import { problems } from "../clients/http-problem.ts";
-import type { HttpApplication } from "./application.ts";
-import { registerCounterAmounts } from "./counter-amounts.ts";
+import { changesDefault, changesMax, lookBackMsDefault } from "../common/limits.ts";
+import {
+  describedInteger,
+  exactText,
+  fieldsOf,
+  integerText,
+  itemsOf,
+  textOf,
+  unexpected,
+} from "../common/outcome-values.ts";
+import { historyReply } from "../history/history-document.ts";
+import { askHistory } from "../history/history-reader.ts";
+import { ruleLines } from "../resp/commands/rules.ts";
 import {
   type Changed,
+  commandRoute,
   type CounterName,
   counterName,
-  describeChange,
-  describeCounter,
+  encodeText,
+  expiryWords,
   makeChange,
   planAdd,
+  planCommand,
   planDelete,
   planSet,
-  versionText,
 } from "./counter-commands.ts";
 import { isKnown } from "./preconditions.ts";
-import { handlerOf } from "./request-user.ts";
+import { requireReading, userOf } from "./request-user.ts";
 import {
-  addBody,
-  changedReply,
-  type ChangedReply,
   changeHeaders,
-  counterReply,
-  deleteReply,
-  fieldQuery,
+  database,
+  databaseQuery,
+  type Frozen,
+  int64Text,
   keyParameters,
-  readHeaders,
-  setBody,
-} from "./schemas.ts";
+  type Route,
+  route,
+  type RouteSchema,
+} from "./route.ts";
 
-const changeReplies = { 200: changedReply, ...problems } as const;
-const tags: readonly string[] = ["counters"];
+const positionText = z.string().describe("The record in the log that this reply reflects");
+const shard = z.number().int().describe("The shard that answered");
+const versionText = z.string().describe("Where the value was last changed, as lsn-index; also the ETag");
 
-export function registerCounters(application: HttpApplication, replica: RequestHandler): void {
-  registerRead(application, replica);
-  registerCounterAmounts(application, replica);
-  registerAdd(application, replica);
-  registerSet(application, replica);
-  registerDelete(application, replica);
-}
+/** The query of routes that also work on a field of a hash. */
+const fieldQuery = z.strictObject({
+  database,
+  field: z.string().optional().describe("The key is a hash, and this is the field to read or change"),
+});
 
-interface CounterRequest {
-  readonly query: { readonly database: number; readonly field?: string | undefined };
-  readonly params: { readonly key: string };
-}
+const readHeaders = z.object({
+  "if-none-match": z.string().optional().describe("Versions that the caller has: 304 if it is one of them"),
+});
 
-function nameOf({ query, params }: CounterRequest): CounterName {
-  return counterName(query.database, params.key, query.field);
-}
+const addBody = z.strictObject({
+  delta: int64Text.describe("How much to add; negative to subtract"),
+});
 
-function registerRead(application: HttpApplication, replica: RequestHandler): void {
-  application.route({
+const expiry = {
+  expiresInMs: int64Text.meta({
+    description: "The counter is deleted after this many milliseconds",
+    examples: ["60000"],
+  }),
+  expiresAtMs: int64Text.describe("The counter is deleted at this time, in ms since the Unix epoch"),
+};
+
+const optionalExpiry = { expiresInMs: expiry.expiresInMs.optional(), expiresAtMs: expiry.expiresAtMs.optional() };
+
+const setBody = z.strictObject({ value: int64Text, ...optionalExpiry });
+
+const addWithinBody = z.strictObject({
+  delta: int64Text.describe("How much to add; negative to subtract"),
+  min: int64Text.optional().describe("The lowest result that this request may have"),
+  max: int64Text.optional().describe("The highest result that this request may have"),
+  saturate: z
+    .boolean()
+    .default(false)
+    .describe("If the result would be outside min and max: true adds as much as possible, false adds nothing"),
+  ...optionalExpiry,
+  onlyIfNoExpiry: z.boolean().default(false).describe("Set the expiry only if the counter has none"),
+});
+
+const bound = z
+  .union([int64Text, z.literal("rule")])
+  .nullable()
+  .optional();
+
+const boundChoices =
+  "null removes this bound, and rule returns to that of the rule for such counters; if it is missing, the bound stays. Only admins may go past the rule";
+
+const boundsBody = z.strictObject({
+  min: bound.describe(`The lowest value. ${boundChoices}`),
+  max: bound.describe(`The highest value. ${boundChoices}`),
+  force: z
+    .boolean()
+    .default(false)
+    .describe("Set the bounds even if the present value is outside. Then it can only change towards them"),
+});
+
+const expiryConditions = { none: "NX", some: "XX", later: "GT", earlier: "LT" } as const;
+
+const onlyIf = z
+  .enum(["none", "some", "later", "earlier"])
+  .optional()
+  .describe("Only if the counter has no expiry, has some, or if the new one is later or earlier than the present one");
+
+const expireBody = z.union([
+  z.strictObject({ expiresInMs: expiry.expiresInMs, onlyIf }),
+  z.strictObject({ expiresAtMs: expiry.expiresAtMs, onlyIf }),
+]);
+
+const renameBody = z.strictObject({
+  to: z.string().min(1).describe("The new key. A counter that has it already is replaced"),
+  onlyIfAbsent: z.boolean().default(false).describe("Do nothing if a counter has the new key already"),
+});
+
+/** The maximum number of keys in one read. It takes about a millisecond of the event loop. */
+const readKeysMax = 1_000;
+
+const readBody = z.strictObject({
+  keys: z.array(z.string().min(1)).min(1).max(readKeysMax),
+});
+
+const listQuery = z.strictObject({
+  database,
+  prefix: z.string().default("").describe("What the keys begin with"),
+  contains: z.string().default("").describe("What the keys have somewhere after the prefix"),
+  cursor: z
+    .string()
+    .regex(/^\d{1,16}$/)
+    .optional()
+    .describe("From the reply with the previous page"),
+  limit: z.coerce
+    .number()
+    .int()
+    .min(1)
+    .max(readKeysMax)
+    .default(100)
+    .describe("About how many counters a page has. There can be more or fewer, also none"),
+});
+
+const keyAndValue = { key: z.string(), value: int64Text };
+
+const circumstances = {
+  min: int64Text.nullable().describe("Lower bound"),
+  max: int64Text.nullable().describe("Upper bound"),
+  expiresAtMs: z.string().nullable().describe("Milliseconds since the Unix epoch, or null"),
+  shard,
+  position: positionText,
+};
+
+const counterReply = z.object({ ...keyAndValue, version: versionText, ...circumstances }).meta({ id: "Counter" });
+
+const changedFields = {
+  ...keyAndValue,
+  version: versionText
+    .nullable()
+    .describe(
+      "Where the value was last changed, as lsn-index; also the ETag. null: this repeats the answer to a request that came over the Redis protocol, and the counter has changed since",
+    ),
+  ...circumstances,
+};
+
+const changedReply = z.object(changedFields).meta({ id: "ChangedCounter" });
+
+const addedWithinReply = z
+  .object({
+    ...changedFields,
+    applied: int64Text.describe("How much was added. 0: nothing, because the result would be outside min and max"),
+  })
+  .meta({ id: "AddedWithin" });
+
+const boundsReply = z
+  .object({
+    key: z.string(),
+    min: int64Text.nullable().describe("Lower bound"),
+    max: int64Text.nullable().describe("Upper bound"),
+    shard,
+    position: positionText,
+  })
+  .meta({ id: "Bounds" });
+
+const whetherChangedReply = z
+  .object({
+    key: z.string(),
+    changed: z.boolean().describe("False: there is no such counter, or the condition of the request is not met"),
+    shard,
+    position: positionText,
+  })
+  .meta({ id: "WhetherChanged" });
+
+const listReply = z
+  .object({
+    counters: z.array(counterReply),
+    cursor: z.string().nullable().describe("Send it to get the next page. null: this was the last one"),
+  })
+  .meta({ id: "CounterList" });
+
+const valuesReply = z
+  .object({
+    values: z
+      .array(z.object({ key: z.string(), value: int64Text.nullable().describe("null: there is no such counter") }))
+      .describe("In the order of the request, all from the same moment"),
+  })
+  .meta({ id: "Values" });
+
+const deleteReply = z
+  .object({
+    key: z.string(),
+    deleted: z.boolean().describe("False if it did not exist"),
+    shard,
+    position: positionText,
+  })
+  .meta({ id: "Deleted" });
+
+const amount = z.string().describe("An integer in decimal");
+
+const amountsReply = z
+  .object({
+    counter: counterReply,
+    held: amount.describe("What open holds have taken; the value still has it"),
+    available: amount.describe("The value, less what is held, less the minimum (or 0)"),
+    adding: amount.describe("What open holds will add"),
+    room: amount.nullable().describe("How much can be added; null: there is no maximum"),
+    holds: z.number().int().describe("Open holds"),
+    rules: z.array(
+      z.object({
+        property: z.string().describe("As in Q.RULE: MIN, MAX, ONLYUP and others"),
+        value: z.string(),
+        prefix: z.string().nullable().describe("Of the rule; null: an exception of this counter"),
+      }),
+    ),
+  })
+  .meta({ id: "CounterAmounts" });
+
+const throttleBody = z.strictObject({
+  count: int64Text.meta({ description: "How many tokens come back in each period", examples: ["100"] }),
+  periodSeconds: int64Text.meta({ description: "The period, in seconds", examples: ["60"] }),
+  maxBurst: int64Text
+    .optional()
+    .describe("How many requests may follow one at once. Default: count - 1, so that all of a period may come at once"),
+  quantity: int64Text
+    .default("1")
+    .describe("How many tokens to take. 0 only looks, and a negative number gives tokens back"),
+});
+
+const throttledReply = z
+  .object({
+    key: z.string(),
+    limited: z.boolean().describe("True: there were too few tokens, and none was taken"),
+    limit: int64Text.describe("How many tokens there are at most: maxBurst + 1"),
+    remaining: int64Text.describe("How many there are now"),
+    retryAfterSeconds: int64Text
+      .nullable()
+      .describe("When there are enough for this request. null: it was not limited, or there are never so many"),
+    resetAfterSeconds: int64Text.describe("When all tokens are back"),
+    shard: z.number().int(),
+    position: z.string(),
+  })
+  .meta({ id: "Throttled" });
+
+const timeMsMax = 8.64e15;
+
+const time = z.coerce.number().int().min(0).max(timeMsMax).optional();
+
+const historyQuery = z.strictObject({
+  database,
+  field: z.string().optional().describe("The key is a hash, and this is the field whose history you want"),
+  sinceMs: time.describe("In ms since 1970; default: a week ago"),
+  untilMs: time.describe("In ms since 1970; default: now"),
+  limit: z.coerce
+    .number()
+    .int()
+    .min(1)
+    .max(changesMax)
+    .default(changesDefault)
+    .describe("Only the last changes are returned"),
+});
+
+const onKey = { params: keyParameters, querystring: databaseQuery } as const;
+
+/** The routes, in the order of the OpenAPI document. */
+export const counterRoutes: readonly Route[] = [
+  route({
     method: "GET",
     url: "/v1/counters/:key",
-    schema: {
-      summary: "Read a counter (linearizable)",
-      operationId: "getCounter",
-      tags,
-      params: keyParameters,
-      querystring: fieldQuery,
-      headers: readHeaders,
-      response: {
-        200: counterReply,
-        304: z.undefined().describe("The caller has the present version"),
-        ...problems,
-      },
-    },
-    handler: async (request, reply) => {
-      const name = nameOf(request);
-      const answer = await readNow(handlerOf(request, replica), {
-        type: "describe",
-        database: name.database,
-        key: name.key,
-      });
-      const counter = describeCounter(name, answer.outcome, answer);
+    operationId: "getCounter",
+    summary: "Read a counter (linearizable)",
+    params: keyParameters,
+    querystring: fieldQuery,
+    headers: readHeaders,
+    reply: counterReply,
+    otherReplies: { 304: z.undefined().describe("The caller has the present version") },
+    async handle({ params, query, headers, handler, reply }) {
+      const counter = await readCounter(handler, counterName(query.database, params.key, query.field));
       void reply.header("etag", `"${counter.version}"`);
-      if (isKnown(request.headers["if-none-match"], counter.version)) return reply.status(304).send();
-      return counter;
+      if (!isKnown(headers["if-none-match"], counter.version)) return counter;
+      void reply.status(304);
+      return undefined;
     },
-  });
-}
-
-function registerAdd(application: HttpApplication, replica: RequestHandler): void {
-  application.route({
-    method: "POST",
+  }),
+  route({
+    method: "GET",
+    url: "/v1/counters/:key/available",
+    operationId: "getCounterAmounts",
+    summary: "How much can be taken of a counter, how much is held, and which rules hold for it",
+    ...onKey,
+    reply: amountsReply,
+    handle: ({ params, query, handler }) => readAmounts(handler, counterName(query.database, params.key)),
+  }),
+  changeRoute({
     url: "/v1/counters/:key(.+)::add",
-    schema: {
-      summary: "Add to a counter; one that does not exist counts as 0",
-      operationId: "addToCounter",
-      tags,
-      params: keyParameters,
-      querystring: fieldQuery,
-      headers: changeHeaders,
-      body: addBody,
-      response: changeReplies,
-    },
-    handler: async (request, reply) => {
-      const name = nameOf(request);
-      const { operation } = planAdd(name, request.body.delta);
-      const changed = await makeChange(handlerOf(request, replica), name, operation, request.headers);
-      return sendChanged(reply, name, int64Format((changed.outcome as IntegerOutcome).value), changed);
-    },
-  });
-}
-
-function registerSet(application: HttpApplication, replica: RequestHandler): void {
-  application.route({
+    operationId: "addToCounter",
+    summary: "Add to a counter; one that does not exist counts as 0",
+    querystring: fieldQuery,
+    body: addBody,
+    reply: changedReply,
+    plan: (name, { delta }) => planAdd(name, delta),
+    answer: (change) => counterAfter(change, integerText(change.outcome)),
+  }),
+  changeRoute({
     method: "PUT",
     url: "/v1/counters/:key",
-    schema: {
-      summary: "Set a counter. Its bounds stay, and its expiry if the request has none",
-      operationId: "setCounter",
-      tags,
-      params: keyParameters,
-      querystring: fieldQuery,
-      headers: changeHeaders,
-      body: setBody,
-      response: changeReplies,
-    },
-    handler: async (request, reply) => {
-      const name = nameOf(request);
-      const { value, ...expiry } = request.body;
-      const { operation } = planSet(name, value, expiry);
-      const changed = await makeChange(handlerOf(request, replica), name, operation, request.headers);
-      return sendChanged(reply, name, value, changed);
-    },
-  });
-}
-
-function registerDelete(application: HttpApplication, replica: RequestHandler): void {
-  application.route({
+    operationId: "setCounter",
+    summary: "Set a counter. Its bounds stay, and its expiry if the request has none",
+    querystring: fieldQuery,
+    body: setBody,
+    reply: changedReply,
+    plan: (name, body) => planSet(name, body.value, body),
+    answer: (change, { value }) => counterAfter(change, value),
+  }),
+  changeRoute({
     method: "DELETE",
     url: "/v1/counters/:key",
-    schema: {
-      summary: "Delete a counter with its bounds and expiry",
-      operationId: "deleteCounter",
-      tags,
-      params: keyParameters,
-      querystring: fieldQuery,
-      headers: changeHeaders,
-      response: { 200: deleteReply, ...problems },
+    operationId: "deleteCounter",
+    summary: "Delete a counter with its bounds and expiry",
+    querystring: fieldQuery,
+    reply: deleteReply,
+    plan: planDelete,
+    answer: ({ place, outcome }) => ({ ...place, deleted: isDone(outcome) }),
+  }),
+  changeRoute({
+    url: "/v1/counters/:key(.+)::addWithin",
+    operationId: "addWithin",
+    summary: "Add to a counter if the result is within limits, and set its expiry: for rate limits and quotas",
+    body: addWithinBody,
+    reply: addedWithinReply,
+    plan: ({ database, key }, body) =>
+      planCommand(database, [
+        ...["INCREX", key, "BYINT", body.delta],
+        ...(body.min === undefined ? [] : ["LBOUND", body.min]),
+        ...(body.max === undefined ? [] : ["UBOUND", body.max]),
+        ...(body.saturate ? ["SATURATE"] : []),
+        ...expiryWords(body),
+        ...(body.onlyIfNoExpiry ? ["ENX"] : []),
+      ]),
+    answer(change) {
+      const { value, applied } = fieldsOf("addWithin", change.outcome);
+      return { ...counterAfter(change, integerText(value)), applied: integerText(applied) ?? "" };
     },
-    handler: async (request, reply) => {
-      const name = nameOf(request);
-      const { operation } = planDelete(name);
-      const changed = await makeChange(handlerOf(request, replica), name, operation, request.headers);
-      markReplay(reply, changed);
-      const { shard, position } = changed.answer;
-      const deleted = (changed.outcome as IntegerOutcome).value === 1;
-      return { key: name.text, deleted, shard, position: String(position) };
+  }),
+  changeRoute({
+    url: "/v1/counters/:key(.+)::bound",
+    operationId: "boundCounter",
+    summary: "Set or remove the bounds of a counter; one that does not exist is created with the value 0",
+    body: boundsBody,
+    reply: boundsReply,
+    plan: ({ database, key }, { min, max, force }) =>
+      planCommand(database, [
+        ...["Q.BOUND", key],
+        ...(min === undefined ? [] : ["MIN", min ?? "NONE"]),
+        ...(max === undefined ? [] : ["MAX", max ?? "NONE"]),
+        ...(force ? ["FORCE"] : []),
+      ]),
+    answer({ place, outcome }) {
+      const { min, max } = fieldsOf("bound", outcome);
+      return { ...place, min: integerText(min), max: integerText(max) };
+    },
+  }),
+  changeRoute({
+    url: "/v1/counters/:key(.+)::expire",
+    operationId: "expireCounter",
+    summary: "Set when a counter expires; it is deleted then, with its bounds",
+    body: expireBody,
+    reply: whetherChangedReply,
+    plan: ({ database, key }, body) =>
+      planCommand(database, [
+        ...("expiresAtMs" in body ? ["PEXPIREAT", key, body.expiresAtMs] : ["PEXPIRE", key, body.expiresInMs]),
+        ...(body.onlyIf === undefined ? [] : [expiryConditions[body.onlyIf]]),
+      ]),
+    answer: ({ place, outcome }) => ({ ...place, changed: isDone(outcome) }),
+  }),
+  changeRoute({
+    url: "/v1/counters/:key(.+)::persist",
+    operationId: "persistCounter",
+    summary: "Remove the expiry of a counter",
+    reply: whetherChangedReply,
+    plan: ({ database, key }) => planCommand(database, ["PERSIST", key]),
+    answer: ({ place, outcome }) => ({ ...place, changed: isDone(outcome) }),
+  }),
+  // No preconditions: the two keys may be on different shards.
+  commandRoute({
+    url: "/v1/counters/:key(.+)::rename",
+    operationId: "renameCounter",
+    summary: "Rename a counter, with its bounds and expiry",
+    params: keyParameters,
+    body: renameBody,
+    reply: whetherChangedReply,
+    words: ({ params, query, body }) => [
+      body.onlyIfAbsent ? "RENAMENX" : "RENAME",
+      ...[params.key, body.to].map((text) => counterName(query.database, text).key),
+    ],
+    answer: (answer, { body }) => ({ ...placeOf(body.to, answer), changed: isDone(answer.outcome) }),
+  }),
+  changeRoute({
+    url: "/v1/counters/:key(.+)::throttle",
+    operationId: "throttle",
+    summary: "Take a token from a bucket that fills at a constant rate: for rate limits without a fixed window",
+    body: throttleBody,
+    reply: throttledReply,
+    plan: ({ database, key }, { count, periodSeconds, quantity, maxBurst = String(BigInt(count) - 1n) }) =>
+      planCommand(database, ["CL.THROTTLE", key, maxBurst, count, periodSeconds, quantity]),
+    answer: answerThrottle,
+  }),
+  route({
+    method: "GET",
+    url: "/v1/counters/:key/history",
+    operationId: "getCounterHistory",
+    summary: "The last changes of a counter, from the archive: when, by how much, by which request and user",
+    params: keyParameters,
+    querystring: historyQuery,
+    reply: historyReply,
+    async handle({ params, query, handler, node, request }) {
+      const { database, sinceMs = Date.now() - lookBackMsDefault, untilMs, limit } = query;
+      const { key } = counterName(database, params.key);
+      const field = query.field === undefined ? undefined : encodeText(query.field);
+      const question = { database, key, field, sinceMs, untilMs, limit };
+      const history = await askHistory(handler, userOf(request).owner, node.history, question);
+      // Check again: the read took a while, and rights can change.
+      requireReading(request, node.users, key);
+      return history;
+    },
+  }),
+  route({
+    method: "GET",
+    url: "/v1/counters",
+    operationId: "listCounters",
+    summary: "List the counters whose keys begin with a prefix, or contain a text, in no order",
+    querystring: listQuery,
+    reply: listReply,
+    handle: ({ query, handler }) => readPage(handler, query),
+  }),
+  route({
+    method: "POST",
+    url: "/v1/counters::read",
+    operationId: "readCounters",
+    summary: "Read the values of several counters at one moment",
+    querystring: databaseQuery,
+    body: readBody,
+    // Enough for the maximum number of keys with a few hundred bytes each.
+    bodyLimit: 256 * 1024,
+    reply: valuesReply,
+    async handle({ query: { database }, body, handler }) {
+      const keys = body.keys.map((key) => counterName(database, key).key);
+      const values = itemsOf((await readNow(handler, { type: "getMany", database, keys })).outcome);
+      return { values: body.keys.map((key, index) => ({ key, value: valueText(key, values[index]) })) };
+    },
+  }),
+];
+
+// Changes
+
+/** The members of a reply that say which counter and which record it is about. */
+interface Place {
+  readonly key: string;
+  readonly shard: number;
+  readonly position: string;
+}
+
+function placeOf(key: string, { shard, position }: Answer): Place {
+  return { key, shard, position: String(position) };
+}
+
+interface CounterChange extends Changed {
+  readonly place: Place;
+  readonly reply: FastifyReply;
+}
+
+type KeyQuery = z.infer<typeof fieldQuery>;
+
+interface ChangeRoute<Body, Reply> extends Omit<RouteSchema<unknown, KeyQuery, Body, Reply>, "method" | "params"> {
+  /** The default is POST. */
+  readonly method?: "PUT" | "DELETE";
+  readonly plan: (name: CounterName, body: Body) => Plan;
+  /** Converts the result of the change to the body of the reply. */
+  readonly answer: (change: CounterChange, body: Body) => Frozen<NoInfer<Reply>>;
+}
+
+/** Returns a route that changes the counter in its path, with preconditions, a fence and an idempotency key. */
+function changeRoute<Body, Reply>({ plan, answer, ...schema }: ChangeRoute<Body, Reply>): Route {
+  return route<{ readonly key: string }, KeyQuery, Body, Reply>({
+    ...{ method: "POST", params: keyParameters, querystring: databaseQuery, headers: changeHeaders, ...schema },
+    async handle({ params, query, body, headers, handler, reply }) {
+      const name = counterName(query.database, params.key, query.field);
+      const changed = await makeChange(handler, name, plan(name, body).operation, headers);
+      const { isReplay, description } = changed;
+      // A replay has no ETag of its own, since the counter may have changed.
+      if (isReplay) void reply.header("idempotency-replayed", "true");
+      else if (description.type === "array")
+        void reply.header("etag", `"${textOf(fieldsOf("describe", description).version)}"`);
+      return answer({ ...changed, place: placeOf(name.text, changed.answer), reply }, body);
     },
   });
 }
 
-export type IntegerOutcome = Extract<OutcomeValue, { readonly type: "integer" }>;
+/** True if the command changed something. RENAME replies with OK, the others with 1 or 0. */
+function isDone(outcome: OutcomeValue): boolean {
+  return outcome.type === "ok" || integerText(outcome) === "1";
+}
 
-export function sendChanged(reply: FastifyReply, name: CounterName, value: string, changed: Changed): ChangedReply {
-  markReplay(reply, changed);
-  const counter = describeChange(name, value, changed);
-  if (counter.version !== null) void reply.header("etag", `"${counter.version}"`);
+/**
+ * Returns the reply to a change after which the counter had `value`, and sets its ETag. For a repeated request, the
+ * counter may have changed since; then the version that belongs to this value is not known any more.
+ */
+function counterAfter(
+  { place, description, reply }: CounterChange,
+  value: string | null,
+): z.infer<typeof changedReply> {
+  const unknown = { value: value ?? "", version: null };
+  if (describedInteger(description) === undefined)
+    return { ...place, ...unknown, min: null, max: null, expiresAtMs: null };
+  const counter = counterOf(place, description);
+  if (counter.value !== value) return { ...counter, ...unknown };
+  void reply.header("etag", `"${counter.version}"`);
   return counter;
 }
 
 /**
- * Sets the ETag of a first reply, or the header that marks a replayed one. A replay has no ETag, since the counter may
- * have changed.
+ * Returns the reply to CL.THROTTLE, and sets the standard rate limit headers (draft-ietf-httpapi-ratelimit-headers-10),
+ * so that a service can pass them on to its own clients.
  */
-export function markReplay(reply: FastifyReply, { isReplay, description }: Changed): void {
-  const version = description.type === "array" ? description.items[1] : undefined;
-  if (isReplay) void reply.header("idempotency-replayed", "true");
-  else if (version !== undefined) void reply.header("etag", `"${versionText(version)}"`);
+function answerThrottle(
+  { place, outcome, reply }: CounterChange,
+  { count, periodSeconds }: z.infer<typeof throttleBody>,
+): z.infer<typeof throttledReply> {
+  const result = fieldsOf("throttle", outcome);
+  const limit = integerText(result.limit) ?? "";
+  const remaining = integerText(result.remaining) ?? "";
+  const resetAfterSeconds = integerText(result.resetAfterSeconds) ?? "";
+  const retryAfterSeconds = unlessMinusOne(result.retryAfterSeconds);
+  const windowSeconds = roundedUp(BigInt(limit) * BigInt(periodSeconds), BigInt(count));
+  void reply.header("RateLimit-Policy", `"default";q=${fieldInteger(limit)};w=${fieldInteger(windowSeconds)}`);
+  void reply.header("RateLimit", `"default";r=${fieldInteger(remaining)};t=${fieldInteger(resetAfterSeconds)}`);
+  if (retryAfterSeconds !== null) void reply.header("Retry-After", retryAfterSeconds);
+  const limited = integerText(result.isLimited) === "1";
+  return { ...place, limited, limit, remaining, retryAfterSeconds, resetAfterSeconds };
+}
+
+function roundedUp(amount: bigint, unit: bigint): bigint {
+  return (amount + unit - 1n) / unit;
+}
+
+/** The largest integer in a structured field (RFC 9651 §3.3.1). */
+const fieldIntegerMax = 999_999_999_999_999n;
+
+function fieldInteger(number: bigint | string): string {
+  const exact = BigInt(number);
+  return String(exact > fieldIntegerMax ? fieldIntegerMax : exact);
+}
+
+// Reads
+
+export interface CounterReply extends Place {
+  readonly value: string;
+  readonly version: string;
+  readonly min: string | null;
+  readonly max: string | null;
+  readonly expiresAtMs: string | null;
+}
+
+/** Reads a counter. Rejects with NOT_FOUND or NOT_AN_INTEGER if the key is not one. */
+export async function readCounter(
+  handler: RequestHandler,
+  { database, key, text }: CounterName,
+): Promise<CounterReply> {
+  const answer = await readNow(handler, { type: "describe", database, key });
+  return counterOf(placeOf(text, answer), answer.outcome);
+}
+
+/** Converts an outcome of `describe`, or of `info`, which begins with the same fields. */
+function counterOf(place: Place, description: OutcomeValue): CounterReply {
+  if (description.type === "nil") throw new QuipuError("NOT_FOUND", `there is no counter ${place.key}`);
+  const { value, version, min, max, expiresAtMs } = fieldsOf("describe", description);
+  return {
+    ...place,
+    value: valueText(place.key, value) ?? "",
+    version: textOf(version) ?? "",
+    min: integerText(min),
+    max: integerText(max),
+    expiresAtMs: unlessMinusOne(expiresAtMs),
+  };
+}
+
+function valueText(key: string, outcome: OutcomeValue | undefined): string | null {
+  if (outcome?.type === "bytes") {
+    throw new QuipuError("NOT_AN_INTEGER", `${key} holds a byte string; read it over the Redis protocol`);
+  }
+  return integerText(outcome);
+}
+
+/** Formats a time for which -1 means that there is none. */
+function unlessMinusOne(outcome: OutcomeValue | undefined): string | null {
+  const text = integerText(outcome);
+  return text === "-1" ? null : text;
+}
+
+async function readAmounts(
+  handler: RequestHandler,
+  { database, key, text }: CounterName,
+): Promise<z.infer<typeof amountsReply>> {
+  const answer = await readNow(handler, { type: "info", database, key });
+  const counter = counterOf(placeOf(text, answer), answer.outcome);
+  const { held, available, adding, room, holds } = fieldsOf("info", answer.outcome);
+  const { outcome } = await readNow(handler, { type: "ruleOf", database, key });
+  return {
+    counter,
+    held: integerText(held) ?? "0",
+    available: integerText(available) ?? "0",
+    adding: integerText(adding) ?? "0",
+    room: integerText(room),
+    holds: Number(integerText(holds)),
+    rules: ruleLines(outcome).map(({ property, value, prefix }) => ({ property, value, prefix: textOf(prefix) })),
+  };
+}
+
+/** The maximum number of scans for one page, so that a request ends soon even if few keys match. */
+const scansMax = 16;
+
+async function readPage(
+  handler: RequestHandler,
+  { database, prefix, contains, cursor, limit }: z.infer<typeof listQuery>,
+): Promise<z.infer<typeof listReply>> {
+  const wanted = prefixPattern(prefix) + (contains === "" ? "" : prefixPattern(contains));
+  const pattern = wanted === "*" ? null : encodeText(wanted);
+  const keys: Uint8Array[] = [];
+  let next = Number(cursor ?? 0);
+  let checked = 0;
+  for (let scans = 0; scans < scansMax && keys.length < limit; scans++) {
+    // Estimate how many keys to scan from the share that has matched so far.
+    const count = Math.min(scanCountMax, Math.ceil(((limit - keys.length) * (checked + 1)) / (keys.length + 1)));
+    checked += count;
+    const { outcome } = await readNow(handler, { type: "scan", database, cursor: next, count, pattern });
+    const { cursor: end, keys: found } = fieldsOf("scan", outcome);
+    if (end?.type !== "integer" || found?.type !== "array") throw unexpected(outcome);
+    for (const item of found.items) if (item.type === "bytes") keys.push(item.value);
+    next = Number(end.value);
+    if (next === 0) break;
+  }
+  const counters = await Promise.all(keys.map((key) => readListed(handler, database, key)));
+  return { counters: counters.filter((counter) => counter !== undefined), cursor: next === 0 ? null : String(next) };
+}
+
+/**
+ * Reads one listed counter. Returns undefined if it was deleted meanwhile, is not an integer, or has a key that is not
+ * UTF-8.
+ */
+async function readListed(
+  handler: RequestHandler,
+  database: number,
+  key: Uint8Array,
+): Promise<CounterReply | undefined> {
+  const text = exactText(key);
+  if (text === undefined) return undefined;
+  const answer = await readNow(handler, { type: "describe", database, key });
+  const { outcome } = answer;
+  const isCounter = outcome.type === "error" || describedInteger(outcome) !== undefined;
+  return isCounter ? counterOf(placeOf(text, answer), outcome) : undefined;
 }

@@ -1,7 +1,11 @@
-/** The headers and the body stream that all routes with server-sent events share. */
+/** Sends server-sent events, for all routes that have them. */
 import { Readable } from "node:stream";
+import { type Clock, QuipuError } from "@quipu/core";
+import type { FastifyReply } from "fastify";
+import { z } from "zod";
+import { problemOf } from "../clients/http-problem.ts";
 
-export const eventHeaders = {
+const eventHeaders = {
   "content-type": "text/event-stream; charset=utf-8",
   "cache-control": "no-store",
   // Otherwise proxies such as nginx would buffer the events.
@@ -10,8 +14,81 @@ export const eventHeaders = {
   connection: "close",
 } as const;
 
-/** Returns the body of an event stream. `close` is called when the client is gone, or the text has ended. */
-export function eventStream(text: AsyncIterable<string>, close: () => void): Readable {
-  const body = Readable.from(text, { objectMode: false, highWaterMark: 1 });
-  return body.once("close", close);
+export interface EventSource {
+  /** The text that is sent at once. */
+  readonly first?: () => string;
+  /** Returns the text of the next events, or undefined if there are none. A `QuipuError` ends the stream with an event. */
+  readonly take: () => string | undefined;
+  /** Returns the text that is sent after `heartbeatMs` without events. */
+  readonly heartbeat: () => string;
+  readonly heartbeatMs: number;
+  /** Called when the client is gone, or the stream has ended. */
+  readonly close: () => void;
+}
+
+/** Returns the schema of a stream. The document describes the body as a string, but the handler streams it. */
+export function streamSchema(description: string): {
+  readonly description: string;
+  readonly content: { readonly "text/event-stream": { readonly schema: z.ZodType<Readable> } };
+} {
+  return { description, content: { "text/event-stream": { schema: z.string() as unknown as z.ZodType<Readable> } } };
+}
+
+/** Replies with the events of `source`. Returns the function to call when it has new ones. */
+export function sendEvents(reply: FastifyReply, clock: Pick<Clock, "setTimer">, source: EventSource): () => void {
+  const wake = new Wake(clock);
+  const body = Readable.from(textsOf(source, wake), { objectMode: false, highWaterMark: 1 }).once("close", () => {
+    source.close();
+    wake.close();
+  });
+  void reply.headers(eventHeaders).send(body);
+  return () => wake.wake();
+}
+
+async function* textsOf(
+  { first, take, heartbeat, heartbeatMs }: EventSource,
+  wake: Wake,
+): AsyncGenerator<string, void> {
+  if (first !== undefined) yield first();
+  while (!wake.isClosed) {
+    try {
+      const text = take();
+      if (text !== undefined) yield text;
+      else if (!(await wake.next(heartbeatMs))) yield heartbeat();
+    } catch (error) {
+      if (!(error instanceof QuipuError)) throw error;
+      return yield `event: end\ndata: ${JSON.stringify(problemOf(error))}\n\n`;
+    }
+  }
+}
+
+/** Lets the sender of a stream wait, with a timeout, until there is something to send. */
+class Wake {
+  readonly #clock: Pick<Clock, "setTimer">;
+  #resolve: (() => void) | undefined;
+  isClosed = false;
+
+  constructor(clock: Pick<Clock, "setTimer">) {
+    this.#clock = clock;
+  }
+
+  wake(): void {
+    this.#resolve?.();
+  }
+
+  /** Resolves to true when woken, and to false after the timeout. */
+  next(withinMs: number): Promise<boolean> {
+    return new Promise((resolve) => {
+      const cancel = this.#clock.setTimer(withinMs, () => resolve(false));
+      this.#resolve = () => {
+        cancel();
+        resolve(true);
+      };
+    });
+  }
+
+  close(): void {
+    this.isClosed = true;
+    this.wake();
+  }
 }

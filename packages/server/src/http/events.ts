@@ -2,18 +2,18 @@
  * `GET /v1/events`: streams the changes of a counter, or of all counters with a prefix, as server-sent events
  * (docs/reference/http.md).
  */
-import type { Readable } from "node:stream";
 import { type Clock, QuipuError } from "@quipu/core";
-import { type EventReader, type KeyEvents, parsePositions, type ReadEvent } from "@quipu/shard";
+import { type KeyEvents, parsePositions, type ReadEvent } from "@quipu/shard";
 import type { WatchedValue } from "@quipu/state";
 import { z } from "zod";
-import { problemOf, problems } from "../clients/http-problem.ts";
+import { problems } from "../clients/http-problem.ts";
+import { exactText } from "../common/outcome-values.ts";
 import type { Users } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";
-import { encodeText } from "./encoding.ts";
-import { eventHeaders, eventStream } from "./event-stream.ts";
+import { encodeText } from "./counter-commands.ts";
+import { sendEvents, streamSchema } from "./event-stream.ts";
 import { requireReading, userOf } from "./request-user.ts";
-import { Wake } from "./wake.ts";
+import { database } from "./route.ts";
 
 /**
  * The interval of heartbeats on an idle stream. They keep proxies from closing it, and give a reconnecting client a
@@ -29,7 +29,7 @@ const position = z.string().regex(/^\d{1,4}:\d{1,15}(,\d{1,4}:\d{1,15})*(@[0-9a-
 
 const query = z
   .strictObject({
-    database: z.coerce.number().int().min(0).max(15).default(0).describe("One of the 16 namespaces"),
+    database,
     key: z.string().min(1).optional().describe("Only this counter; its present value comes first"),
     prefix: z.string().optional().describe("All counters whose keys begin with this"),
     only: z.enum(["warnings"]).optional().describe("Only warnings of rules, and no changes"),
@@ -41,11 +41,7 @@ const headers = z.object({
   "last-event-id": position.optional().describe("The same as after; browsers send it when they connect again"),
 });
 
-const stream = {
-  description: "Server-sent events: change, warning, gap and end",
-  // The document describes the body as a string, but the handler streams it.
-  content: { "text/event-stream": { schema: z.string() as unknown as z.ZodType<Readable> } },
-};
+const stream = streamSchema("Server-sent events: change, warning, gap and end");
 
 export interface EventsOptions {
   readonly events: KeyEvents;
@@ -76,13 +72,20 @@ export function registerEvents(application: HttpApplication, { events, users, cl
         { database, key: name, isPrefix: key === undefined, only, user: userOf(request) },
         positions,
       );
-      const wake = new Wake(clock);
-      reader.onEvents = () => wake.wake();
-      const body = eventStream(textOf(reader, wake, check), () => {
-        reader.close();
-        wake.close();
+      reader.onEvents = sendEvents(reply, clock, {
+        // Tell the client at once that it is connected, and at which position.
+        first: () => `retry: ${retryMs}\n${reader.hasGap ? "" : idOf(reader.position)}\n`,
+        take() {
+          check();
+          const taken = reader.take(eventsAtOnce);
+          if (taken.length > 0) return taken.map(eventText).join("");
+          if (reader.endedBecause !== undefined) throw reader.endedBecause;
+          return undefined;
+        },
+        heartbeat: () => `${idOf(reader.position)}\n`,
+        heartbeatMs,
+        close: () => reader.close(),
       });
-      void reply.headers(eventHeaders).send(body);
     },
   });
   application.addHook("preClose", (done) => {
@@ -91,40 +94,17 @@ export function registerEvents(application: HttpApplication, { events, users, cl
   });
 }
 
-async function* textOf(reader: EventReader, wake: Wake, check: () => void): AsyncGenerator<string, void> {
-  // Tell the client at once that it is connected, and at which position.
-  yield `retry: ${retryMs}\n${reader.hasGap ? "" : idOf(reader.position)}\n`;
-  while (!wake.isClosed) {
-    try {
-      check();
-      const events = reader.take(eventsAtOnce);
-      if (events.length > 0) yield events.map(eventText).join("");
-      else if (reader.endedBecause !== undefined) throw reader.endedBecause;
-      else if (!(await wake.next(heartbeatMs))) yield `${idOf(reader.position)}\n`;
-    } catch (error) {
-      if (!(error instanceof QuipuError)) throw error;
-      return yield `event: end\ndata: ${JSON.stringify(problemOf(error))}\n\n`;
-    }
-  }
-}
-
 /** Formats the id line of an event. If no data follows it, browsers only remember the id. */
 function idOf(id: string): string {
   return id === "" ? "" : `id: ${id}\n`;
 }
 
-const decoder = new TextDecoder("utf-8", { fatal: true });
-
 /** Formats an event. If its key is not UTF-8, and so cannot be named over HTTP, only its id is sent. */
 function eventText({ event, resumeAt }: ReadEvent): string {
   const id = idOf(resumeAt ?? "");
   if (event.type === "gap") return `${id}event: gap\ndata: ${JSON.stringify({ missing: event.reason })}\n\n`;
-  let key: string;
-  try {
-    key = decoder.decode(event.key);
-  } catch {
-    return id === "" ? "" : `${id}\n`;
-  }
+  const key = exactText(event.key);
+  if (key === undefined) return id === "" ? "" : `${id}\n`;
   const { shard, position: lsn } = event;
   if (event.type === "warning") {
     const field = event.field === null ? {} : { field: new TextDecoder().decode(event.field) };

@@ -1,143 +1,158 @@
 /** /v1/holds: reserves amounts of counters for a limited time. Each request maps to one Redis command. */
-import { readNow, type RequestHandler } from "@quipu/shard";
-import { problems } from "../clients/http-problem.ts";
-import { integerText, itemsOf, listedHold, numberOf, textOf } from "../common/outcome-values.ts";
-import type { HttpApplication } from "./application.ts";
-import { counterName } from "./counter-commands.ts";
-import {
-  type AmountBody,
-  extendBody,
-  extendedReply,
-  holdBody,
-  holdParameters,
-  holdReply,
-  holdsQuery,
-  holdsReply,
-  releasedReply,
-  settleBody,
-  settledReply,
-} from "./hold-schemas.ts";
-import { handlerOf } from "./request-user.ts";
-import { runCommand } from "./run-command.ts";
-import { databaseQuery, keyHeader } from "./schemas.ts";
+import { readNow } from "@quipu/shard";
+import { defaultLimits } from "@quipu/state";
+import { z } from "zod";
+import { fieldsOf, integerText, itemsOf, listedHold, numberOf, textOf } from "../common/outcome-values.ts";
+import { commandRoute, counterName } from "./counter-commands.ts";
+import { database, int64Text, type Route, route, timeText } from "./route.ts";
 
-const tags: readonly string[] = ["holds"];
-/** The schema parts that all routes on one hold share. */
-const ofHold = { tags, params: holdParameters, querystring: databaseQuery } as const;
+const amount = z.strictObject({
+  key: z.string().min(1).describe("The counter"),
+  delta: int64Text.describe("How much to add; negative to take from it"),
+});
 
-export function registerHolds(application: HttpApplication, replica: RequestHandler): void {
-  registerHold(application, replica);
-  registerSettle(application, replica);
-  registerRelease(application, replica);
-  registerExtend(application, replica);
-  registerList(application, replica);
-}
+const amounts = z.array(amount).max(defaultLimits.holdCountersMax);
 
-function registerHold(application: HttpApplication, replica: RequestHandler): void {
-  application.route({
-    method: "POST",
+const forMs = int64Text.meta({
+  description: "How long the amounts are held, in milliseconds from now; at most 366 days",
+  examples: ["600000"],
+});
+
+const holdParameters = z.object({
+  id: z.string().min(1).describe("The id of the hold, UTF-8, percent-encoded"),
+});
+
+const holdBody = z.strictObject({
+  id: z
+    .string()
+    .min(1)
+    .meta({
+      description: "A new one for each hold. While the hold is open, the same request gets the same reply",
+      examples: ["basket-17"],
+    }),
+  forMs,
+  amounts: amounts.min(1).describe("All of them are held, or none"),
+  owner: z.string().min(1).optional().describe("Who holds it; for lists"),
+  upTo: z.boolean().default(false).describe("Hold less where a counter has less, but not nothing"),
+});
+
+const settleBody = z.strictObject({
+  amounts: amounts
+    .min(1)
+    .optional()
+    .describe("What to book instead of what is held; the rest comes back. More is taken if it is available"),
+});
+
+const extendBody = z.strictObject({ forMs });
+
+const heldAmounts = z.array(z.object({ key: z.string(), delta: int64Text }));
+
+const holdReply = z.object({ id: z.string(), amounts: heldAmounts.describe("What is held") }).meta({ id: "Hold" });
+
+const settledReply = z
+  .object({
+    id: z.string(),
+    isLate: z.boolean().describe("True: the hold had expired, and its amounts were taken anew"),
+    isGone: z
+      .boolean()
+      .describe(
+        "True: a counter of the hold was deleted or has expired, so nothing was booked there; its value is null",
+      ),
+    values: z
+      .array(int64Text.nullable())
+      .describe("The new values in the order of the amounts; null: the counter does not exist any more"),
+  })
+  .meta({ id: "SettledHold" });
+
+const releasedReply = z
+  .object({ id: z.string(), counters: z.number().int().describe("How many counters got something back") })
+  .meta({ id: "ReleasedHold" });
+
+const extendedReply = z.object({ id: z.string(), endsAtMs: timeText }).meta({ id: "ExtendedHold" });
+
+const listedMax = 10_000;
+
+const holdsQuery = z.strictObject({
+  database,
+  counter: z.string().min(1).optional().describe("Only holds on this counter, with only their amount of it"),
+  owner: z.string().min(1).optional().describe("Only holds of this owner"),
+  olderMs: z.coerce.number().int().min(0).default(0).describe("Only holds that have been open for this time"),
+  limit: z.coerce.number().int().min(1).max(listedMax).default(100),
+});
+
+const holdsReply = z
+  .object({
+    holds: z.array(
+      z.object({
+        id: z.string(),
+        owner: z.string().nullable(),
+        openedAtMs: timeText,
+        endsAtMs: timeText,
+        amounts: heldAmounts,
+      }),
+    ),
+  })
+  .meta({ id: "HoldList" });
+
+export const holdRoutes: readonly Route[] = [
+  commandRoute({
     url: "/v1/holds",
-    schema: {
-      summary: "Take amounts of counters for a while: they come back unless the hold is settled",
-      operationId: "hold",
-      tags,
-      querystring: databaseQuery,
-      headers: keyHeader,
-      body: holdBody,
-      response: { 200: holdReply, ...problems },
+    operationId: "hold",
+    summary: "Take amounts of counters for a while: they come back unless the hold is settled",
+    body: holdBody,
+    reply: holdReply,
+    words: ({ query, body }) => [
+      ...["Q.HOLD", body.id, body.forMs],
+      ...(body.owner === undefined ? [] : ["OWNER", body.owner]),
+      ...(body.upTo ? ["UPTO"] : []),
+      ...amountWords(query.database, body.amounts),
+    ],
+    answer({ outcome }, { body }) {
+      const held = itemsOf(outcome).map(integerText);
+      return { id: body.id, amounts: body.amounts.map(({ key }, index) => ({ key, delta: held[index] ?? "0" })) };
     },
-    handler: async (request) => {
-      const { id, forMs, amounts, owner, upTo } = request.body;
-      const { database } = request.query;
-      const options = [...(owner === undefined ? [] : ["OWNER", owner]), ...(upTo ? ["UPTO"] : [])];
-      const words = ["Q.HOLD", id, forMs, ...options, ...amountWords(database, amounts)];
-      const held = itemsOf(await runCommand(request, replica, database, words));
-      return { id, amounts: amounts.map(({ key }, index) => ({ key, delta: integerText(held[index]) ?? "0" })) };
-    },
-  });
-}
-
-function registerSettle(application: HttpApplication, replica: RequestHandler): void {
-  application.route({
-    method: "POST",
+  }),
+  commandRoute({
     url: "/v1/holds/:id(.+)::settle",
-    schema: {
-      summary: "Book what is held, or other amounts instead",
-      operationId: "settleHold",
-      ...ofHold,
-      headers: keyHeader,
-      body: settleBody.nullish(),
-      response: { 200: settledReply, ...problems },
+    operationId: "settleHold",
+    summary: "Book what is held, or other amounts instead",
+    params: holdParameters,
+    body: settleBody.nullish(),
+    reply: settledReply,
+    words: ({ params, query, body }) => ["Q.SETTLE", params.id, ...amountWords(query.database, body?.amounts ?? [])],
+    answer({ outcome }, { params: { id } }) {
+      const { state, rest } = fieldsOf("settle", outcome);
+      return { id, isLate: textOf(state) === "LATE", isGone: textOf(state) === "GONE", values: rest.map(integerText) };
     },
-    handler: async (request) => {
-      const { id } = request.params;
-      const { database } = request.query;
-      const words = ["Q.SETTLE", id, ...amountWords(database, request.body?.amounts ?? [])];
-      const [state, ...values] = itemsOf(await runCommand(request, replica, database, words));
-      const word = textOf(state);
-      return {
-        id,
-        isLate: word === "LATE",
-        isGone: word === "GONE",
-        values: values.map((value) => integerText(value)),
-      };
-    },
-  });
-}
-
-function registerRelease(application: HttpApplication, replica: RequestHandler): void {
-  application.route({
-    method: "POST",
+  }),
+  commandRoute({
     url: "/v1/holds/:id(.+)::release",
-    schema: {
-      summary: "Give back what is held",
-      operationId: "releaseHold",
-      ...ofHold,
-      headers: keyHeader,
-      response: { 200: releasedReply, ...problems },
-    },
-    handler: async (request) => {
-      const { id } = request.params;
-      return { id, counters: numberOf(await runCommand(request, replica, request.query.database, ["Q.RELEASE", id])) };
-    },
-  });
-}
-
-function registerExtend(application: HttpApplication, replica: RequestHandler): void {
-  application.route({
-    method: "POST",
+    operationId: "releaseHold",
+    summary: "Give back what is held",
+    params: holdParameters,
+    reply: releasedReply,
+    words: ({ params }) => ["Q.RELEASE", params.id],
+    answer: ({ outcome }, { params: { id } }) => ({ id, counters: numberOf(outcome) }),
+  }),
+  commandRoute({
     url: "/v1/holds/:id(.+)::extend",
-    schema: {
-      summary: "Let a hold last longer, counted from now; never shorter",
-      operationId: "extendHold",
-      ...ofHold,
-      headers: keyHeader,
-      body: extendBody,
-      response: { 200: extendedReply, ...problems },
-    },
-    handler: async (request) => {
-      const { id } = request.params;
-      const words = ["Q.EXTEND", id, request.body.forMs];
-      const endsAtMs = numberOf(await runCommand(request, replica, request.query.database, words));
-      return { id, endsAtMs: String(endsAtMs) };
-    },
-  });
-}
-
-function registerList(application: HttpApplication, replica: RequestHandler): void {
-  application.route({
+    operationId: "extendHold",
+    summary: "Let a hold last longer, counted from now; never shorter",
+    params: holdParameters,
+    body: extendBody,
+    reply: extendedReply,
+    words: ({ params, body }) => ["Q.EXTEND", params.id, body.forMs],
+    answer: ({ outcome }, { params: { id } }) => ({ id, endsAtMs: String(numberOf(outcome)) }),
+  }),
+  route({
     method: "GET",
     url: "/v1/holds",
-    schema: {
-      summary: "List open holds, the oldest first. Looks at every hold",
-      operationId: "listHolds",
-      tags,
-      querystring: holdsQuery,
-      response: { 200: holdsReply, ...problems },
-    },
-    handler: async (request) => {
-      const { database, counter, owner, olderMs, limit } = request.query;
-      const { outcome } = await readNow(handlerOf(request, replica), {
+    operationId: "listHolds",
+    summary: "List open holds, the oldest first. Looks at every hold",
+    querystring: holdsQuery,
+    reply: holdsReply,
+    async handle({ query: { database, counter, owner, olderMs, limit }, handler }) {
+      const { outcome } = await readNow(handler, {
         type: "holdsList",
         database,
         counter: counter === undefined ? null : counterName(database, counter).key,
@@ -147,9 +162,9 @@ function registerList(application: HttpApplication, replica: RequestHandler): vo
       });
       return { holds: itemsOf(outcome).map(listedHold) };
     },
-  });
-}
+  }),
+];
 
-function amountWords(database: number, amounts: readonly AmountBody[]): readonly (string | Uint8Array)[] {
-  return amounts.flatMap(({ key, delta }) => ["ADD", counterName(database, key).key, delta]);
+function amountWords(database: number, given: z.infer<typeof amounts>): readonly (string | Uint8Array)[] {
+  return given.flatMap(({ key, delta }) => ["ADD", counterName(database, key).key, delta]);
 }

@@ -1,70 +1,167 @@
 /** /v1/locks: takes, renews, releases and lists locks. Each request maps to one Redis command. */
-import type { Clock } from "@quipu/core";
-import { readNow, type RequestHandler } from "@quipu/shard";
-import type { OutcomeValue } from "@quipu/state";
+import { readNow } from "@quipu/shard";
+import { defaultLimits, type OutcomeValue } from "@quipu/state";
 import type { FastifyReply } from "fastify";
-import { problems } from "../clients/http-problem.ts";
+import { z } from "zod";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
-import { integerText, itemsOf, numberOf, textOf } from "../common/outcome-values.ts";
+import { fieldsOf, integerText, itemsOf, numberOf, textOf } from "../common/outcome-values.ts";
 import { type TakeLock, takeWaitedLock } from "../locks/take-lock.ts";
-import type { Users } from "../users/users.ts";
-import type { HttpApplication } from "./application.ts";
-import { planCommand } from "./counter-commands.ts";
-import { encodeText } from "./encoding.ts";
-import {
-  type ListedLock,
-  lockBody,
-  type LockBody,
-  lockParameters,
-  lockReply,
-  locksQuery,
-  locksReply,
-  renewBody,
-  renewedReply,
-  unlockBody,
-  unlockedReply,
-} from "./lock-schemas.ts";
-import { handlerOf, userOf } from "./request-user.ts";
-import { runCommand } from "./run-command.ts";
-import { databaseQuery, keyHeader, onceHeader } from "./schemas.ts";
+import { commandRoute, encodeText, planCommand } from "./counter-commands.ts";
+import { userOf } from "./request-user.ts";
+import { database, databaseQuery, int64Text, onceHeader, type Route, route, timeText } from "./route.ts";
 
-const tags: readonly string[] = ["locks"];
+const tokenText = int64Text.meta({ description: "The fencing token", examples: ["12"] });
 
-export function registerLocks(application: HttpApplication, replica: RequestHandler, users: Users, clock: Clock): void {
-  registerLock(application, replica, users, clock);
-  registerRenew(application, replica);
-  registerUnlock(application, replica);
-  registerList(application, replica);
+const forMs = int64Text.meta({
+  description: "How long the lock is held, in milliseconds from now; at most a day",
+  examples: ["30000"],
+});
+
+const lockParameters = z.object({
+  name: z.string().min(1).describe("The name of the lock, UTF-8, percent-encoded"),
+});
+
+const lockBody = z.strictObject({
+  name: z
+    .string()
+    .min(1)
+    .meta({ examples: ["job:7"] }),
+  forMs,
+  waitMs: int64Text.optional().describe("How long to wait for the lock, in milliseconds. Default: not at all"),
+  permits: z
+    .number()
+    .int()
+    .min(1)
+    .max(defaultLimits.lockHoldersMax)
+    .optional()
+    .describe("How many clients may have the lock at once. Default: 1"),
+  isShared: z.boolean().default(false).describe("Any number of clients may have the lock at once, instead of permits"),
+  owner: z.string().min(1).optional().describe("Who holds it; for lists"),
+  delayMs: int64Text
+    .optional()
+    .describe("How long nobody else gets the lock if it is lost, and not given back. Default: 1000"),
+});
+
+const lockReply = z
+  .object({
+    name: z.string(),
+    token: tokenText.nullable().describe("The fencing token, higher than all earlier ones. null: others have the lock"),
+  })
+  .meta({ id: "Lock" });
+
+const renewBody = z.strictObject({
+  token: tokenText,
+  forMs,
+});
+
+const renewedReply = z.object({ name: z.string(), endsAtMs: timeText }).meta({ id: "RenewedLock" });
+
+const unlockBody = z.strictObject({ token: tokenText });
+
+const unlockedReply = z
+  .object({ name: z.string(), wasHeld: z.boolean().describe("False: the token did not hold the lock any more") })
+  .meta({ id: "UnlockedLock" });
+
+const listedMax = 10_000;
+
+const locksQuery = z.strictObject({
+  database,
+  match: z.string().min(1).optional().describe("Only locks whose names match, as with KEYS: job:*"),
+  owner: z.string().min(1).optional().describe("Only holders and waiters of this owner"),
+  limit: z.coerce.number().int().min(1).max(listedMax).default(100),
+});
+
+const locksReply = z
+  .object({
+    locks: z.array(
+      z.object({
+        name: z.string(),
+        token: tokenText,
+        state: z
+          .enum(["held", "lost", "waiting"])
+          .describe("lost: its time is over, but nobody else gets the lock yet"),
+        permits: z.number().int().describe("0: it is shared"),
+        owner: z.string().nullable(),
+        sinceMs: timeText.nullable().describe("null: it waits"),
+        endsAtMs: timeText,
+      }),
+    ),
+  })
+  .meta({ id: "LockList" });
+
+export interface ListedLock {
+  readonly name: string;
+  readonly token: string;
+  readonly state: "held" | "lost" | "waiting";
+  readonly permits: number;
+  readonly owner: string | null;
+  readonly sinceMs: string | null;
+  readonly endsAtMs: string;
 }
 
-function registerLock(application: HttpApplication, replica: RequestHandler, users: Users, clock: Clock): void {
-  application.route({
+export const lockRoutes: readonly Route[] = [
+  route({
     method: "POST",
     url: "/v1/locks",
-    schema: {
-      summary: "Take a lock, perhaps after waiting for it",
-      operationId: "lock",
-      tags,
-      querystring: databaseQuery,
-      headers: onceHeader,
-      body: lockBody,
-      response: { 200: lockReply, ...problems },
-    },
-    handler: async (request, reply) => {
-      const { operation } = planCommand(request.query.database, lockWords(request.body));
-      const header = request.headers["idempotency-key"];
+    operationId: "lock",
+    summary: "Take a lock, perhaps after waiting for it",
+    querystring: databaseQuery,
+    headers: onceHeader,
+    body: lockBody,
+    reply: lockReply,
+    async handle({ query, body, headers, handler, node, clock, request, reply }) {
+      const { operation } = planCommand(query.database, lockWords(body));
+      const header = headers["idempotency-key"];
       const client = {
-        handler: handlerOf(request, replica),
+        handler,
         clock,
         onLeave: (left: () => void) => onLeave(reply, left),
-        mayLock: (name: Uint8Array) => users.renewed(userOf(request))?.mayWrite(name) === true,
+        mayLock: (name: Uint8Array) => node.users.renewed(userOf(request))?.mayWrite(name) === true,
       };
       const once = header === undefined ? undefined : onceOf(parseIdempotencyKey(header));
       const token = await takeWaitedLock(client, operation as TakeLock, once);
-      return { name: request.body.name, token: token === undefined ? null : String(token) };
+      return { name: body.name, token: token === undefined ? null : String(token) };
     },
-  });
-}
+  }),
+  commandRoute({
+    url: "/v1/locks/:name(.+)::renew",
+    operationId: "renewLock",
+    summary: "Hold a lock longer, counted from now; never shorter",
+    params: lockParameters,
+    body: renewBody,
+    reply: renewedReply,
+    words: ({ params, body }) => ["Q.RENEW", params.name, body.token, body.forMs],
+    answer: ({ outcome }, { params: { name } }) => ({ name, endsAtMs: String(numberOf(outcome)) }),
+  }),
+  commandRoute({
+    url: "/v1/locks/:name(.+)::unlock",
+    operationId: "unlock",
+    summary: "Give a lock back",
+    params: lockParameters,
+    body: unlockBody,
+    reply: unlockedReply,
+    words: ({ params, body }) => ["Q.UNLOCK", params.name, body.token],
+    answer: ({ outcome }, { params: { name } }) => ({ name, wasHeld: numberOf(outcome) === 1 }),
+  }),
+  route({
+    method: "GET",
+    url: "/v1/locks",
+    operationId: "listLocks",
+    summary: "List who holds locks and who waits for them. Looks at every lock",
+    querystring: locksQuery,
+    reply: locksReply,
+    async handle({ query: { database, match, owner, limit }, handler }) {
+      const { outcome } = await readNow(handler, {
+        type: "locksList",
+        database,
+        pattern: match === undefined ? null : encodeText(match),
+        owner: owner === undefined ? null : encodeText(owner),
+        count: limit,
+      });
+      return { locks: itemsOf(outcome).map(listed) };
+    },
+  }),
+];
 
 /** Calls `left` if the client closes the connection before it has the reply. */
 function onLeave(reply: FastifyReply, left: () => void): () => void {
@@ -72,7 +169,15 @@ function onLeave(reply: FastifyReply, left: () => void): () => void {
   return () => void reply.raw.off("close", left);
 }
 
-function lockWords({ name, forMs, waitMs, permits, isShared, owner, delayMs }: LockBody): readonly string[] {
+function lockWords({
+  name,
+  forMs,
+  waitMs,
+  permits,
+  isShared,
+  owner,
+  delayMs,
+}: z.infer<typeof lockBody>): readonly string[] {
   return [
     ...["Q.LOCK", name, forMs],
     ...(waitMs === undefined ? [] : ["WAIT", waitMs]),
@@ -83,82 +188,12 @@ function lockWords({ name, forMs, waitMs, permits, isShared, owner, delayMs }: L
   ];
 }
 
-function registerRenew(application: HttpApplication, replica: RequestHandler): void {
-  application.route({
-    method: "POST",
-    url: "/v1/locks/:name(.+)::renew",
-    schema: {
-      summary: "Hold a lock longer, counted from now; never shorter",
-      operationId: "renewLock",
-      tags,
-      params: lockParameters,
-      querystring: databaseQuery,
-      headers: keyHeader,
-      body: renewBody,
-      response: { 200: renewedReply, ...problems },
-    },
-    handler: async (request) => {
-      const { name } = request.params;
-      const words = ["Q.RENEW", name, request.body.token, request.body.forMs];
-      return { name, endsAtMs: String(numberOf(await runCommand(request, replica, request.query.database, words))) };
-    },
-  });
-}
-
-function registerUnlock(application: HttpApplication, replica: RequestHandler): void {
-  application.route({
-    method: "POST",
-    url: "/v1/locks/:name(.+)::unlock",
-    schema: {
-      summary: "Give a lock back",
-      operationId: "unlock",
-      tags,
-      params: lockParameters,
-      querystring: databaseQuery,
-      headers: keyHeader,
-      body: unlockBody,
-      response: { 200: unlockedReply, ...problems },
-    },
-    handler: async (request) => {
-      const { name } = request.params;
-      const words = ["Q.UNLOCK", name, request.body.token];
-      return { name, wasHeld: numberOf(await runCommand(request, replica, request.query.database, words)) === 1 };
-    },
-  });
-}
-
-function registerList(application: HttpApplication, replica: RequestHandler): void {
-  application.route({
-    method: "GET",
-    url: "/v1/locks",
-    schema: {
-      summary: "List who holds locks and who waits for them. Looks at every lock",
-      operationId: "listLocks",
-      tags,
-      querystring: locksQuery,
-      response: { 200: locksReply, ...problems },
-    },
-    handler: async (request) => {
-      const { database, match, owner, limit } = request.query;
-      const { outcome } = await readNow(handlerOf(request, replica), {
-        type: "locksList",
-        database,
-        pattern: match === undefined ? null : encodeText(match),
-        owner: owner === undefined ? null : encodeText(owner),
-        count: limit,
-      });
-      return { locks: itemsOf(outcome).map(listed) };
-    },
-  });
-}
-
-/** Converts an outcome of the form [name, token, state, permits, owner | nil, since | nil, ends at]. */
 function listed(place: OutcomeValue): ListedLock {
-  const [name, token, state, permits, owner, sinceMs, endsAtMs] = itemsOf(place);
+  const { name, token, state, permits, owner, sinceMs, endsAtMs } = fieldsOf("listedLock", place);
   return {
     name: textOf(name) ?? "",
     token: integerText(token) ?? "",
-    state: textOf(state) ?? "",
+    state: textOf(state) as ListedLock["state"],
     permits: Number(integerText(permits)),
     owner: textOf(owner),
     sinceMs: integerText(sinceMs),

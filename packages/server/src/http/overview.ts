@@ -1,17 +1,18 @@
-/** `GET /v1/overview`: streams the overview of a node's web page, and each change of it, as server-sent events. */
-import type { Readable } from "node:stream";
+/** The data of a node's web page. `GET /v1/overview` streams the overview, and each change of it, as server-sent events. */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { Overview } from "@quipu/page";
 import { z } from "zod";
-import { problemOf, problems } from "../clients/http-problem.ts";
-import type { OverviewReader, Overviews } from "../page/overviews.ts";
+import { problems } from "../clients/http-problem.ts";
+import type { Point } from "../page/curve.ts";
+import type { Day } from "../page/day.ts";
+import type { Overviews } from "../page/overviews.ts";
 import type { Users } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName } from "./counter-commands.ts";
-import { eventHeaders, eventStream } from "./event-stream.ts";
+import { readCounter } from "./counters.ts";
+import { sendEvents, streamSchema } from "./event-stream.ts";
 import { presentUser, userOf } from "./request-user.ts";
-import { database } from "./schemas.ts";
-import { Wake } from "./wake.ts";
+import { database, keyParameters, type Route, route } from "./route.ts";
 
 /** The interval of heartbeats on an idle stream, so that the page notices when the node is gone. */
 const heartbeatMs = 5_000;
@@ -33,12 +34,9 @@ const query = z.strictObject({
   database,
 });
 
-const stream = {
-  description:
-    "Server-sent events: user, health, cluster, backup, counters, holds, transactions, day, counter; each with a JSON document. end: the stream ends",
-  // The document describes the body as a string, but the handler streams it.
-  content: { "text/event-stream": { schema: z.string() as unknown as z.ZodType<Readable> } },
-};
+const stream = streamSchema(
+  "Server-sent events: user, health, cluster, backup, counters, holds, transactions, day, counter; each with a JSON document. end: the stream ends",
+);
 
 export interface OverviewOptions {
   readonly overviews: Overviews;
@@ -63,17 +61,19 @@ export function registerOverview(application: HttpApplication, { overviews, user
         userOf(request),
         counter === undefined ? undefined : counterName(request.query.database, counter),
       );
-      const wake = new Wake(clock);
-      reader.onNews = () => wake.wake();
-      const take: Take = () => {
-        const news = reader.take(presentUser(request, users));
-        return only === undefined ? news : news.filter(([name]) => name === only);
-      };
-      const body = eventStream(textOf(reader, wake, take), () => {
-        reader.close();
-        wake.close();
+      reader.onNews = sendEvents(reply, clock, {
+        take() {
+          if (reader.endedBecause !== undefined) throw reader.endedBecause;
+          // Look up the user each time, because rights can change while the page is open.
+          const news = reader.take(presentUser(request, users)).filter(([name]) => only === undefined || name === only);
+          return news.length === 0
+            ? undefined
+            : news.map(([name, text]) => `event: ${name}\ndata: ${text}\n\n`).join("");
+        },
+        heartbeat: () => ":\n\n",
+        heartbeatMs,
+        close: () => reader.close(),
       });
-      void reply.headers(eventHeaders).send(body);
     },
   });
   application.addHook("preClose", (done) => {
@@ -82,19 +82,55 @@ export function registerOverview(application: HttpApplication, { overviews, user
   });
 }
 
-/** Returns the new sections. It looks up the user each time, because rights can change while the page is open. */
-type Take = () => ReturnType<OverviewReader["take"]>;
+// `GET /v1/overview/day` and `GET /v1/counters/{key}/curve`: the node's data of the last day, for charts.
 
-async function* textOf(reader: OverviewReader, wake: Wake, take: Take): AsyncGenerator<string, void> {
-  while (!wake.isClosed) {
-    try {
-      if (reader.endedBecause !== undefined) throw reader.endedBecause;
-      const news = take();
-      if (news.length > 0) yield news.map(([name, text]) => `event: ${name}\ndata: ${text}\n\n`).join("");
-      else if (!(await wake.next(heartbeatMs))) yield ":\n\n";
-    } catch (error) {
-      if (!(error instanceof QuipuError)) throw error;
-      return yield `event: end\ndata: ${JSON.stringify(problemOf(error))}\n\n`;
-    }
-  }
+const points = (figures: string): z.ZodType<readonly (readonly (number | null)[])[]> =>
+  z
+    .array(z.array(z.number().nullable()))
+    .describe(`The oldest first: ms since 1970, ${figures}. Every 10 s in the last half hour, every 4 min before`);
+
+const counterCurve = z.object({
+  points: points("the value, rounded"),
+  sinceMs: z.number().describe("The node knows the values from then on, in ms since 1970"),
+  isReading: z.boolean().describe("The node reads earlier values from the archive: ask again for all points"),
+});
+
+const after = z.coerce.number().int().min(0).default(0).describe("Only points after this time, in ms since 1970");
+
+const later = (all: readonly Point[], afterMs: number): readonly Point[] => all.filter(([atMs]) => atMs > afterMs);
+
+export function dayRoute(day: Day): Route {
+  return route({
+    method: "GET",
+    url: "/v1/overview/day",
+    operationId: "getDay",
+    summary: "The load of the last day, as this node has seen it",
+    querystring: z.strictObject({ after }),
+    reply: z.object({
+      points: points(
+        "commands per second of the cluster, and means of a write on this node in ms: queue, commit, apply, reply (null: nothing was written)",
+      ),
+    }),
+    handle: ({ query }) => ({ points: later(day.load.points, query.after) }),
+  });
+}
+
+export function curveRoute(day: Day): Route {
+  return route({
+    method: "GET",
+    url: "/v1/counters/:key/curve",
+    operationId: "getCounterCurve",
+    summary:
+      "The values of a counter in the last day: from the archive, or else from the first such request on, and of busy and scarce counters before",
+    params: keyParameters,
+    querystring: z.strictObject({ database, after }),
+    reply: counterCurve,
+    async handle({ params, query, handler }) {
+      const name = counterName(query.database, params.key);
+      // Rejects if the counter does not exist, or is not an integer.
+      await readCounter(handler, name);
+      const curve = day.counters.curveOf(name);
+      return { ...curve, points: later(curve.points, query.after) };
+    },
+  });
 }

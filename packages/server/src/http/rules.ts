@@ -2,19 +2,14 @@
  * /v1/rules: the settings for all counters with a prefix. Every user can read the rules of their own keys; only admins
  * can change rules.
  */
-import type { Clock } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
-import { readNow, type RequestHandler } from "@quipu/shard";
+import { readNow } from "@quipu/shard";
 import { decodeRules } from "@quipu/state";
 import { z } from "zod";
-import { problems } from "../clients/http-problem.ts";
 import { errorOf, unexpected } from "../common/outcome-values.ts";
 import { applyRules, documentOf, type RuleDifference, type RuleDocument, ruleSchema } from "../rules/rule-document.ts";
-import type { HttpApplication } from "./application.ts";
-import { handlerOf } from "./request-user.ts";
-import { databaseQuery } from "./schemas.ts";
+import { databaseQuery, route, type Route } from "./route.ts";
 
-const tags: readonly string[] = ["rules"];
 const flag = (what: string): z.ZodDefault<z.ZodBoolean> => z.boolean().default(false).describe(what);
 
 const listSchema = z.object({ rules: z.array(ruleSchema) }).meta({ id: "RuleList" });
@@ -52,40 +47,33 @@ export interface RuleChangesReply {
 /** The limit of a request body, which is enough for the rules of 1,000 prefixes. */
 const bodyBytesMax = 1024 * 1024;
 
-export function registerRules(application: HttpApplication, handler: RequestHandler, clock: Clock): void {
-  application.route({
+export const ruleRoutes: readonly Route[] = [
+  route({
     method: "GET",
     url: "/v1/rules",
-    schema: {
-      summary: "List the rules whose prefix begins with the given one",
-      operationId: "listRules",
-      tags,
-      querystring: z.intersection(databaseQuery, z.object({ prefix: z.string().default("") })),
-      response: { 200: listSchema, ...problems },
-    },
-    handler: async (request): Promise<z.infer<typeof listSchema>> => {
-      const { database, prefix } = request.query;
+    operationId: "listRules",
+    summary: "List the rules whose prefix begins with the given one",
+    querystring: z.intersection(databaseQuery, z.object({ prefix: z.string().default("") })),
+    reply: listSchema,
+    handle: async ({ query: { database, prefix }, handler }) => {
       const operation = { type: "listRules", database, prefix: encodeUtf8(prefix) } as const;
-      const { outcome } = await readNow(handlerOf(request, handler), operation);
+      const { outcome } = await readNow(handler, operation);
       if (outcome.type === "error") throw errorOf(outcome);
       if (outcome.type !== "bytes") throw unexpected(outcome);
       return { rules: decodeRules(outcome.value).rules.map(documentOf) };
     },
-  });
-  application.route({
+  }),
+  route({
     method: "PUT",
     url: "/v1/rules",
     bodyLimit: bodyBytesMax,
-    schema: {
-      summary: "Set the rules of some prefixes, or of all, in one step",
-      operationId: "putRules",
-      tags,
-      querystring: databaseQuery,
-      body: requestSchema,
-      response: { 200: changesSchema, ...problems },
-    },
-    handler: async ({ query: { database }, body }): Promise<z.infer<typeof changesSchema>> => ({
-      changes: [...(await applyRules({ replica: handler, clock }, database, body))],
+    operationId: "putRules",
+    summary: "Set the rules of some prefixes, or of all, in one step",
+    querystring: databaseQuery,
+    body: requestSchema,
+    reply: changesSchema,
+    handle: async ({ query, body, node: { replica }, clock }) => ({
+      changes: await applyRules({ replica, clock }, query.database, body),
     }),
-  });
-}
+  }),
+];

@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import { invariant } from "@quipu/core";
 import { replyText, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
-import { type RequestHandler, submit } from "@quipu/shard";
+import { submit } from "@quipu/shard";
 import {
   type Condition,
   fingerprintOf,
@@ -13,62 +13,107 @@ import {
   type TransactionCommand,
 } from "@quipu/state";
 import type { Plan } from "@quipu/state/redis";
-import { problems } from "../clients/http-problem.ts";
+import { z } from "zod";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
 import { errorOf, unexpected } from "../common/outcome-values.ts";
 import { type PlannedReply, plannedReplyOf, writeReplies } from "../resp/base/planned-reply.ts";
 import { namingHandler } from "../users/authorizing-handler.ts";
 import type { User } from "../users/rights.ts";
-import type { HttpApplication } from "./application.ts";
-import { counterName, planAdd, planCommand, planDelete, planSet } from "./counter-commands.ts";
-import { parseInteger } from "./encoding.ts";
-import { fencesOf } from "./fence.ts";
-import { handlerOf, userOf } from "./request-user.ts";
-import { keyHeader } from "./schemas.ts";
-import {
-  type ConditionBody,
-  type OperationBody,
-  type OperationResult,
-  type TransactionBody,
-  transactionBody,
-  type TransactionReply,
-  transactionReply,
-} from "./transaction-schemas.ts";
+import { counterName, fencesOf, parseInteger, planAdd, planCommand, planDelete, planSet } from "./counter-commands.ts";
+import { userOf } from "./request-user.ts";
+import { int64Text, keyHeader, type Route, route } from "./route.ts";
+
+/** The maximum length of each list in a request, because the body is parsed on the event loop. */
+const itemsMax = 10_000;
+
+const database = z.number().int().min(0).max(15).default(0);
+
+const onCounter = { key: z.string().min(1), database };
+
+const condition = z.discriminatedUnion("type", [
+  z.strictObject({ type: z.enum(["exists", "absent"]), ...onCounter }),
+  z.strictObject({ type: z.enum(["equals", "atLeast", "atMost", "locked"]), value: int64Text, ...onCounter }),
+]);
+
+const operation = z.discriminatedUnion("type", [
+  z.strictObject({ type: z.literal("add"), delta: int64Text, ...onCounter }),
+  z.strictObject({ type: z.literal("set"), value: int64Text, ...onCounter }),
+  z.strictObject({ type: z.enum(["get", "delete"]), ...onCounter }),
+  z.strictObject({
+    type: z.literal("command"),
+    words: z
+      .array(z.string())
+      .min(2)
+      .max(itemsMax)
+      .describe('A command of the Redis protocol that names its keys: ["EXPIRE", "stock", "60"]'),
+    database,
+  }),
+]);
+
+const transactionBody = z.strictObject({
+  conditions: z
+    .array(condition)
+    .max(itemsMax)
+    .default([])
+    .describe(
+      "If one is not met, nothing is done (412). A counter that does not exist counts as 0, except for exists and absent. locked: the key names a lock, and the value is the fencing token that must hold it",
+    ),
+  operations: z.array(operation).min(1).max(itemsMax).describe("Executed in this order, all or none"),
+  commitProtocol: z
+    .enum(["2pc", "3pc"])
+    .optional()
+    .describe("How to commit if the counters are on several shards. Default: the setting of the node"),
+});
+
+const transactionReply = z
+  .object({
+    results: z
+      .array(
+        z.union([
+          z.object({ key: z.string(), value: z.string().nullable() }),
+          z.object({ reply: z.unknown().describe("The reply to a command: a string, null, or an array") }),
+        ]),
+      )
+      .describe(
+        "For each operation the value after it: a decimal integer, or the text of a byte string; null: there is no such key",
+      ),
+  })
+  .meta({ id: "TransactionResult" });
+
+type TransactionBody = z.infer<typeof transactionBody>;
+type ConditionBody = z.infer<typeof condition>;
+type OperationBody = z.infer<typeof operation>;
+type TransactionReply = z.infer<typeof transactionReply>;
 
 /** The limit of a request body. It is enough for about ten thousand operations with keys of usual length. */
 const bodyBytesMax = 1024 * 1024;
 
-export function registerTransactions(application: HttpApplication, replica: RequestHandler): void {
-  application.route({
+export const transactionRoutes: readonly Route[] = [
+  route({
     method: "POST",
     url: "/v1/transactions",
     bodyLimit: bodyBytesMax,
-    schema: {
-      summary: "Change and read several counters, all or none",
-      operationId: "runTransaction",
-      tags: ["transactions"],
-      headers: keyHeader,
-      body: transactionBody,
-      response: { 200: transactionReply, ...problems },
-    },
-    handler: async (request) => {
-      const { body } = request;
+    operationId: "runTransaction",
+    summary: "Change and read several counters, all or none",
+    headers: keyHeader,
+    body: transactionBody,
+    reply: transactionReply,
+    handle: async ({ body, headers, handler, node, request }) => {
       const plans = body.operations.map(planOf);
       const command = transactionOf(
         body,
         plans.map(({ operation }) => operation),
-        fencesOf(request.headers, 0),
+        fencesOf(headers, 0),
       );
-      const handler = handlerOf(request, replica);
-      const header = request.headers["idempotency-key"];
+      const header = headers["idempotency-key"];
       if (header === undefined) return replyOf(body, plans, (await submit(handler, command)).outcome);
       const key = parseIdempotencyKey(header);
-      const claim = await submit(namingHandler(replica, userOf(request)), claimOf(command, key, userOf(request)));
+      const claim = await submit(namingHandler(node.replica, userOf(request)), claimOf(command, key, userOf(request)));
       if (claim.outcome.type === "error") throw errorOf(claim.outcome);
       return replyOf(body, plans, (await submit(handler, { ...onceOf(key), command })).outcome);
     },
-  });
-}
+  }),
+];
 
 function transactionOf(
   { conditions, commitProtocol }: TransactionBody,
@@ -134,7 +179,7 @@ function replyOf(body: TransactionBody, plans: readonly Plan[], outcome: Outcome
 }
 
 /** Returns the result of one operation: the value after it, or null if the counter does not exist. */
-function resultOf(operation: OperationBody, reply: unknown): OperationResult {
+function resultOf(operation: OperationBody, reply: unknown): TransactionReply["results"][number] {
   switch (operation.type) {
     case "command":
       return { reply };

@@ -3,17 +3,17 @@
  * as JSON, `/pipeline`, `/multi-exec`, and `/incr/visits` as a path. The commands run as on the Redis port, with the
  * same rights, limits and errors.
  */
-import type { FastifyReply, FastifyRequest } from "fastify";
 import { errorCatalogue, QuipuError } from "@quipu/core";
 import { encodeUtf8, ReplyError, type ReplyValue } from "@quipu/protocol";
 import type { CommandArguments } from "@quipu/state/redis";
+import type { FastifyReply, FastifyRequest } from "fastify";
 import { type Problem, withError } from "../clients/http-problem.ts";
 import { parseIdempotencyKey } from "../common/idempotency-key.ts";
 import { findCommand } from "../resp/commands/command-table.ts";
 import type { RespServer } from "../resp/resp-server.ts";
 import { type Conversation, runCommands } from "../resp/run-commands.ts";
 import type { HttpApplication } from "./application.ts";
-import { fenceOf } from "./fence.ts";
+import { fenceOf } from "./counter-commands.ts";
 import { commandPath, userOf } from "./request-user.ts";
 import { answerText, parseBody, wordsOf, wordsOfPath } from "./upstash-values.ts";
 

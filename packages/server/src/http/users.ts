@@ -1,13 +1,13 @@
 /** /v1/users: lets admins manage users, their rights and their limits, and see their usage. */
-import type { KeyEvents, RulesPort } from "@quipu/shard";
+import type { Clock } from "@quipu/core";
+import { clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { defaultLimits, stateResources } from "@quipu/state";
 import { z } from "zod";
-import { problems } from "../clients/http-problem.ts";
 import { type Resource, resources, type UserLimits, userLimitsSchema } from "../common/user-limits.ts";
 import { dropSessionsOf, endSessionsOf, releaseHoldsOf, requireOwnPrefixes } from "../users/end-user-work.ts";
 import { catchUp, type MeasuredUser, measureUsers } from "../users/usage.ts";
-import { type ListedUser, prefixesMax, type Users } from "../users/users.ts";
-import type { HttpApplication } from "./application.ts";
+import { type ListedUser, prefixesMax } from "../users/users.ts";
+import { type Route, route, type RouteServices } from "./route.ts";
 
 const prefixes = z
   .array(z.string().max(1_024))
@@ -60,7 +60,6 @@ const tokenSchema = z
   .object({ name: z.string(), token: z.string().nullable().describe("Shown only now; null: the user keeps its token") })
   .meta({ id: "UserToken" });
 const params = z.object({ name: z.string() });
-const tags: readonly string[] = ["users"];
 
 export interface UserList {
   readonly users: readonly ListedUser[];
@@ -88,20 +87,11 @@ export interface UserEnded {
   readonly releasedHolds: number;
 }
 
-export interface UsersOptions extends RulesPort {
-  readonly users: Users;
-  readonly events?: KeyEvents;
-  /** Returns the maximum number of connections that this node accepts. */
-  readonly clientsMax: () => number;
-}
-
-export function registerUsers(application: HttpApplication, options: UsersOptions): void {
-  registerRights(application, options);
-  registerUsage(application, options);
-}
-
-async function usageOfAll(options: UsersOptions): Promise<z.infer<typeof usageSchema>> {
-  const { users, events, clientsMax } = options;
+async function usageOfAll(
+  { users, events, clients, replica }: RouteServices,
+  clock: Clock,
+): Promise<z.infer<typeof usageSchema>> {
+  const options = { replica, clock };
   await catchUp(options);
   const list = users.list();
   const measured = await measureUsers(options, list, defaultLimits, stateResources);
@@ -109,7 +99,8 @@ async function usageOfAll(options: UsersOptions): Promise<z.infer<typeof usageSc
     users: list.map(({ name, limits: set, exhausted: noted }, index) => {
       const { usage, exhausted: found, usedUpShares } = measured[index] as MeasuredUser;
       const refused = new Set<Resource>([...noted, ...found, ...usedUpShares]);
-      if (!users.connections.hasRoomFor(name, set.connections, clientsMax())) refused.add("connections");
+      if (!users.connections.hasRoomFor(name, set.connections, clients?.slots.max ?? clientsMaxDefault))
+        refused.add("connections");
       if (events?.hasRoomFor(name, set.readers) === false) refused.add("readers");
       const here = { connections: users.connections.countOf(name), readers: events?.readersOf(name) ?? 0 };
       return {
@@ -122,109 +113,90 @@ async function usageOfAll(options: UsersOptions): Promise<z.infer<typeof usageSc
   };
 }
 
-function registerUsage(application: HttpApplication, options: UsersOptions): void {
-  const { users } = options;
-  application.route({
-    method: "GET",
-    url: "/v1/usage",
-    schema: {
-      summary: "Count what each user has; this looks at every key",
-      operationId: "measureUsers",
-      tags,
-      response: { 200: usageSchema, ...problems },
-    },
-    handler: () => usageOfAll(options),
-  });
-  application.route({
-    method: "PATCH",
-    url: "/v1/users/:name/limits",
-    schema: {
-      summary: "Set limits of a user; null removes one",
-      operationId: "limitUser",
-      tags,
-      params,
-      body: z.partialRecord(z.enum(resources), z.int().min(0).nullable()),
-      response: { 200: limitsReply, ...problems },
-    },
-    handler: async ({ params: { name }, body }): Promise<LimitsOfUser> => {
-      await users.setLimits(name, body);
-      return { name, limits: users.get(name).limits };
-    },
-  });
-  application.route({
-    method: "POST",
-    url: "/v1/users/:name/end",
-    schema: {
-      summary: "End the sessions, connections or holds of a user",
-      operationId: "endUserWork",
-      tags,
-      params,
-      body: endBody,
-      response: { 200: endReply, ...problems },
-    },
-    handler: async ({ params: { name }, body }): Promise<UserEnded> => {
-      const user = users.get(name);
-      if (body.holds) requireOwnPrefixes(user, users.list());
-      if (body.connections) await users.disconnect(name);
-      if (body.sessions) await endSessionsOf(options, users, name);
-      return { name, releasedHolds: body.holds ? await releaseHoldsOf(options, user) : 0 };
-    },
-  });
-}
-
-function registerRights(application: HttpApplication, options: UsersOptions): void {
-  const { users } = options;
-  application.route({
+export const userRoutes: readonly Route[] = [
+  route({
     method: "GET",
     url: "/v1/users",
-    schema: { summary: "List the users", operationId: "listUsers", tags, response: { 200: listSchema, ...problems } },
-    // Fastify's type requires mutable arrays.
-    handler: (): z.infer<typeof listSchema> => structuredClone({ users: users.list() }) as never,
-  });
-  application.route({
+    operationId: "listUsers",
+    summary: "List the users",
+    reply: listSchema,
+    handle: ({ node }) => ({ users: node.users.list() }),
+  }),
+  route({
     method: "PUT",
     url: "/v1/users/:name",
-    schema: {
-      summary: "Add a user, or change its rights",
-      operationId: "putUser",
-      tags,
-      params,
-      body: z.object(rights),
-      response: { 200: tokenSchema, ...problems },
-    },
-    handler: async ({ params: { name }, body }): Promise<UserToken> => ({
+    operationId: "putUser",
+    summary: "Add a user, or change its rights",
+    params,
+    body: z.object(rights),
+    reply: tokenSchema,
+    handle: async ({ params: { name }, body, node: { users } }): Promise<UserToken> => ({
       name,
       token: (await users.put(name, body)) ?? null,
     }),
-  });
-  application.route({
+  }),
+  route({
     method: "POST",
     url: "/v1/users/:name/renew",
-    schema: {
-      summary: "Create another token; the one before stays valid until the next call",
-      operationId: "renewUser",
-      tags,
-      params,
-      response: { 200: tokenSchema, ...problems },
-    },
-    handler: async ({ params: { name } }): Promise<UserToken> => ({ name, token: await users.renew(name) }),
-  });
-  application.route({
+    operationId: "renewUser",
+    summary: "Create another token; the one before stays valid until the next call",
+    params,
+    reply: tokenSchema,
+    handle: async ({ params: { name }, node: { users } }): Promise<UserToken> => ({
+      name,
+      token: await users.renew(name),
+    }),
+  }),
+  route({
     method: "DELETE",
     url: "/v1/users/:name",
-    schema: {
-      summary: "Remove a user; its connections lose their rights within a second",
-      operationId: "removeUser",
-      tags,
-      params,
-      response: { 204: z.undefined(), ...problems },
-    },
-    handler: async ({ params: { name } }, reply) => {
+    operationId: "removeUser",
+    summary: "Remove a user; its connections lose their rights within a second",
+    params,
+    otherReplies: { 204: z.undefined() },
+    handle: async ({ params: { name }, node: { users, replica }, clock, reply }) => {
       await users.remove(name);
       // Drop the user's sessions, since nobody could end them later. If a shard does not answer, they still expire
       // within a week.
-      await dropSessionsOf(options, name).catch(() => undefined);
-      return reply.status(204).send();
+      await dropSessionsOf({ replica, clock }, name).catch(() => undefined);
+      void reply.status(204);
     },
-  });
-}
+  }),
+  route({
+    method: "GET",
+    url: "/v1/usage",
+    operationId: "measureUsers",
+    summary: "Count what each user has; this looks at every key",
+    reply: usageSchema,
+    handle: ({ node, clock }) => usageOfAll(node, clock),
+  }),
+  route({
+    method: "PATCH",
+    url: "/v1/users/:name/limits",
+    operationId: "limitUser",
+    summary: "Set limits of a user; null removes one",
+    params,
+    body: z.partialRecord(z.enum(resources), z.int().min(0).nullable()),
+    reply: limitsReply,
+    handle: async ({ params: { name }, body, node: { users } }): Promise<LimitsOfUser> => {
+      await users.setLimits(name, body);
+      return { name, limits: users.get(name).limits };
+    },
+  }),
+  route({
+    method: "POST",
+    url: "/v1/users/:name/end",
+    operationId: "endUserWork",
+    summary: "End the sessions, connections or holds of a user",
+    params,
+    body: endBody,
+    reply: endReply,
+    handle: async ({ params: { name }, body, node: { users, replica }, clock }): Promise<UserEnded> => {
+      const user = users.get(name);
+      if (body.holds) requireOwnPrefixes(user, users.list());
+      if (body.connections) await users.disconnect(name);
+      if (body.sessions) await endSessionsOf({ replica, clock }, users, name);
+      return { name, releasedHolds: body.holds ? await releaseHoldsOf({ replica, clock }, user) : 0 };
+    },
+  }),
+];

@@ -7,6 +7,7 @@ import { keySlot } from "@quipu/routing";
 import { machinesOf, type RequestHandler, type WatchedShards } from "@quipu/shard";
 import { type KeyName, LeastLeftSearch } from "@quipu/state";
 import { changesMax } from "../common/limits.ts";
+import { describedInteger } from "../common/outcome-values.ts";
 import type { HistoryDocument } from "../history/history-document.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
 import { Curve, fineStepMs, type Point } from "./curve.ts";
@@ -87,10 +88,9 @@ export class FollowedCounters {
   #follow({ database, key, known }: FollowedCounter, atMs: number): void {
     const watched = this.#options.watched();
     const machine = watched?.machineOf(watched.map.shardOf(keySlot(key)));
-    const outcome = machine?.read({ type: "describe", database, key });
-    const value = outcome?.type === "array" ? outcome.items[0] : undefined;
+    const value = describedInteger(machine?.read({ type: "describe", database, key }));
     // Converting to a double is precise enough for a chart.
-    if (value?.type === "integer") known.curve.add(atMs, [[Number(value.value), 1]]);
+    if (value !== undefined) known.curve.add(atMs, [[Number(value), 1]]);
   }
 
   /** Reads earlier values from the archive, once for each counter, unless the node has already sampled it for a day. */

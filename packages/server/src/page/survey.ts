@@ -4,7 +4,7 @@ import type { BusyCounter, CountersSection, HoldsSection, OpenHold, ScarceCounte
 import { keySlot } from "@quipu/routing";
 import { type BusyKey, machinesOf, type RequestHandler, summariesOf, type WatchedShards } from "@quipu/shard";
 import { LeastLeftSearch, type LeftOfCounter, OldestHoldsSearch, type OldHold } from "@quipu/state";
-import { integerText, listedHold } from "../common/outcome-values.ts";
+import { exactText, fieldsOf, integerText, listedHold } from "../common/outcome-values.ts";
 import type { User } from "../users/rights.ts";
 import { SearchRound } from "./search-round.ts";
 
@@ -128,19 +128,8 @@ function openHold(database: number, item: OldHold["description"]): OpenHold {
   return { database, id, owner, openedAtMs: Number(openedAtMs), endsAtMs: Number(endsAtMs), amounts };
 }
 
-const decoder = new TextDecoder("utf-8", { fatal: true });
-
-/** Decodes a key. Returns undefined if it is not UTF-8, and so cannot be named over HTTP. */
-function textOf(key: Uint8Array): string | undefined {
-  try {
-    return decoder.decode(key);
-  } catch {
-    return undefined;
-  }
-}
-
 function scarceCounter({ database, key, value, left, end }: LeftOfCounter): readonly ScarceCounter[] {
-  const text = textOf(key);
+  const text = exactText(key);
   return text === undefined ? [] : [{ database, key: text, value: int64Format(value), left: int64Format(left), end }];
 }
 
@@ -148,9 +137,16 @@ function scarceCounter({ database, key, value, left, end }: LeftOfCounter): read
  * Describes a busy counter. Returns an empty list for other names, such as those of holds, and for deleted counters.
  */
 function busyCounter(watched: WatchedShards, { database, key, share }: BusyKey): readonly BusyCounter[] {
-  const text = textOf(key);
+  const text = exactText(key);
   const machine = watched.machineOf(watched.map.shardOf(keySlot(key)));
   const description = machine?.read({ type: "describe", database, key });
   if (text === undefined || description?.type !== "array") return [];
-  return [{ database, key: text, value: integerText(description.items[0]), share: Math.round(share * 1_000) / 1_000 }];
+  return [
+    {
+      database,
+      key: text,
+      value: integerText(fieldsOf("describe", description).value),
+      share: Math.round(share * 1_000) / 1_000,
+    },
+  ];
 }

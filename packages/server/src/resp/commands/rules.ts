@@ -14,6 +14,7 @@ import {
   syntaxError,
   writeReply,
 } from "@quipu/state/redis";
+import { fieldsOf, textOf } from "../../common/outcome-values.ts";
 import { formatDuration } from "../../rules/durations.ts";
 import {
   checkPrefix,
@@ -117,13 +118,13 @@ export interface RuleLine {
 export function ruleLines(outcome: OutcomeValue): readonly RuleLine[] {
   const lines = outcome.type === "array" ? outcome.items : [];
   return lines.map((line) => {
-    const [word, value, prefix] = (line.type === "array" ? line.items : []) as [Text, OutcomeValue, OutcomeValue];
-    const property = new TextDecoder().decode(word.value);
+    const { property: word, value = nil, prefix = nil } = fieldsOf("ruleLine", line);
+    const property = textOf(word) ?? "";
     return { property, value: valueText(property, value), prefix };
   });
 }
 
-type Text = Extract<OutcomeValue, { readonly type: "bytes" }>;
+const nil: OutcomeValue = { type: "nil" };
 
 function valueText(keyword: string, value: OutcomeValue): string {
   if (value.type === "integer") {

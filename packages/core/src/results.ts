@@ -1,0 +1,66 @@
+/**
+ * The shapes of results with several values. In the log, between nodes and over the Redis protocol, such a result is an
+ * array. This table names its items, for the state machine that builds it and for the servers and the SDK that read it.
+ */
+
+/** The fields of each result, in the order of its items. A field that has no value is nil. */
+export const resultFields = {
+  /** `version` is text, and `expiresAtMs` is -1 if there is no expiry. The own bounds override those of the rule. */
+  describe: ["value", "version", "min", "max", "expiresAtMs", "ownMin", "ownMax"],
+  /** Q.INFO. `adding` is what open holds will add, `room` what fits below the maximum, and `holds` their number. */
+  info: ["value", "version", "min", "max", "expiresAtMs", "held", "available", "adding", "room", "holds"],
+  /** INCREX. `applied` is the amount that was added. */
+  addWithin: ["value", "applied"],
+  /** Q.CAS. `isSet` is 0 or 1. */
+  compareAndSet: ["isSet", "value"],
+  /** CL.THROTTLE. `isLimited` is 0 or 1, and `retryAfterSeconds` is -1 if there is nothing to wait for. */
+  throttle: ["isLimited", "limit", "remaining", "retryAfterSeconds", "resetAfterSeconds"],
+  /** Q.BOUND. */
+  bound: ["min", "max"],
+  /** SCAN. `keys` is an array. */
+  scan: ["cursor", "keys"],
+  /** Q.SETTLE. `state` is SETTLED, LATE or GONE. The new values follow. */
+  settle: ["state"],
+  /** One item of Q.HOLDS. The key and the amount of each counter follow. */
+  listedHold: ["id", "owner", "openedAtMs", "endsAtMs"],
+  /** One item of Q.LOCKS. `permits` is 0 if the lock is shared. */
+  listedLock: ["name", "token", "state", "permits", "owner", "sinceMs", "endsAtMs"],
+  /** One item of Q.RULE SHOW. `prefix` is that of the rule, or nil for a bound of the counter itself. */
+  ruleLine: ["property", "value", "prefix"],
+  /** Q.SESSION. */
+  session: ["id", "expiresAtMs"],
+  /** Q.BATCH. `replies` is an array with an item for each operation. */
+  batch: ["position", "isReplay", "replies"],
+  /** A change together with the `describe` that follows it. `isReplay` is there only with an idempotency key. */
+  described: ["outcome", "description", "isReplay"],
+} as const;
+
+export type ResultName = keyof typeof resultFields;
+
+/** The items of a result, by name. */
+export type ResultFields<Name extends ResultName, Item> = Readonly<Record<(typeof resultFields)[Name][number], Item>>;
+
+/** A result that was read. A missing item is undefined, and `rest` has the items after the named ones. */
+export type NamedResult<Name extends ResultName, Item> = ResultFields<Name, Item | undefined> & {
+  readonly rest: readonly Item[];
+};
+
+/** Names the items of a result. */
+export function namedResult<Name extends ResultName, Item>(
+  name: Name,
+  items: readonly Item[],
+): NamedResult<Name, Item> {
+  const fields = resultFields[name];
+  const result: Record<string, unknown> = { rest: items.slice(fields.length) };
+  for (const [index, field] of fields.entries()) result[field] = items[index];
+  return result as NamedResult<Name, Item>;
+}
+
+/** Puts the fields of a result in the order of its items. */
+export function resultItems<Name extends ResultName, Fields extends ResultFields<Name, unknown>>(
+  name: Name,
+  fields: Fields,
+): Fields[keyof Fields][] {
+  const names: readonly (keyof ResultFields<Name, unknown>)[] = resultFields[name];
+  return names.map((field) => fields[field]);
+}

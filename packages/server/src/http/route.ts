@@ -1,0 +1,174 @@
+/**
+ * The form of a route with JSON documents, and the schemas that several routes share. Each subject has a table of such
+ * routes, which `http-server.ts` lists. OpenAPI is generated from their schemas. Integers are decimal strings.
+ */
+import type { NodeBackupSource } from "@quipu/backup";
+import type { ClusterAnswer, ClusterRequest, NodeStatus } from "@quipu/cluster";
+import type { Clock } from "@quipu/core";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
+import type { KeyEvents, RequestHandler } from "@quipu/shard";
+import type { FastifyReply, FastifyRequest } from "fastify";
+import { z } from "zod";
+import { problems } from "../clients/http-problem.ts";
+import type { OpenTransactions } from "../common/open-transactions.ts";
+import type { HistoryReader } from "../history/history-reader.ts";
+import type { Metrics } from "../metrics/metrics.ts";
+import type { ApplicationOptions, HttpApplication } from "./application.ts";
+import { handlerOf } from "./request-user.ts";
+
+/** The parts of a node that routes use. */
+export interface RouteServices extends ApplicationOptions {
+  readonly replica: RequestHandler;
+  /** Returns the node's status. With `isHashed` it includes hashes of the state, which take time to compute. */
+  readonly status: (isHashed?: boolean) => NodeStatus;
+  readonly metrics: Metrics;
+  /** Executes a request of an operator. Rejects if there is no cluster. */
+  readonly operate: (request: ClusterRequest) => Promise<ClusterAnswer>;
+  /**
+   * Returns the open transactions, or undefined if there is only one shard. Throws OVERLOADED if the node does not know
+   * yet.
+   */
+  readonly transactions: () => OpenTransactions | undefined;
+  /** Returns the node as a source of backups, or undefined while it does not serve. */
+  readonly backup: () => NodeBackupSource | undefined;
+  /** The source of key events. Only tests omit it. */
+  readonly events?: KeyEvents;
+  /** Undefined if the node has no archive. */
+  readonly history?: HistoryReader | undefined;
+}
+
+/** A validated request. */
+export interface Call<Params = unknown, Query = unknown, Body = unknown> {
+  readonly params: Params;
+  readonly query: Query;
+  readonly body: Body;
+  /** A change with an idempotency key or a fence that its route does not declare is refused before it gets here. */
+  readonly headers: ChangeHeaders;
+  /** The request handler that has the rights of the request's user. */
+  readonly handler: RequestHandler;
+  readonly node: RouteServices;
+  readonly clock: Clock;
+  readonly request: FastifyRequest;
+  readonly reply: FastifyReply;
+}
+
+/** Lets a route answer with readonly arrays, although zod infers mutable ones. */
+export type Frozen<Value> = Value extends object ? { readonly [Name in keyof Value]: Frozen<Value[Name]> } : Value;
+
+export interface RouteSchema<Params, Query, Body, Reply> {
+  readonly method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
+  /** The path in the router's notation. In `:key(.+)::add`, a parameter is followed by a colon and a verb. */
+  readonly url: string;
+  readonly operationId: string;
+  readonly summary: string;
+  readonly params?: z.ZodType<Params>;
+  readonly querystring?: z.ZodType<Query>;
+  readonly headers?: z.ZodType;
+  readonly body?: z.ZodType<Body>;
+  /** The limit of the request body in bytes, if it is above the default. */
+  readonly bodyLimit?: number;
+  /** The body of the reply with status 200. */
+  readonly reply?: z.ZodType<Reply>;
+  /** Other replies, by status. Every route may also answer with a problem document. */
+  readonly otherReplies?: Readonly<Record<number, z.ZodType>>;
+}
+
+export interface Route<Params = unknown, Query = unknown, Body = unknown, Reply = unknown> extends RouteSchema<
+  Params,
+  Query,
+  Body,
+  Reply
+> {
+  /** Returns the body of the reply. A `QuipuError` that it throws becomes a problem document. */
+  handle(
+    this: void,
+    call: Call<Params, Query, Body>,
+  ): Frozen<NoInfer<Reply>> | Promise<Frozen<NoInfer<Reply>> | undefined>;
+}
+
+/** Checks the handler of a route against its schemas, and returns the route as a row of a table. */
+export function route<Params, Query, Body, Reply>(row: Route<Params, Query, Body, Reply>): Route {
+  return row;
+}
+
+/** Adds routes to the application. `tag` groups them in the OpenAPI document. */
+export function addRoutes(
+  application: HttpApplication,
+  node: RouteServices,
+  tag: string,
+  routes: readonly Route[],
+): void {
+  const clock = new NodeClock();
+  for (const { method, url, bodyLimit, reply: success, otherReplies, handle, ...schema } of routes) {
+    const response = { ...(success === undefined ? {} : { 200: success }), ...otherReplies, ...problems };
+    application.route({
+      ...{ method, url, schema: { ...schema, tags: [tag], response } },
+      ...(bodyLimit === undefined ? {} : { bodyLimit }),
+      handler: async (request, reply) => {
+        const { params, query, body } = request;
+        const [headers, handler] = [request.headers as ChangeHeaders, handlerOf(request, node.replica)];
+        return reply.send(await handle({ params, query, body, headers, handler, node, clock, request, reply }));
+      },
+    });
+  }
+}
+
+export const timeText: z.ZodString = z.string().describe("Milliseconds since the Unix epoch");
+
+const asDecimal = 'an integer is a decimal string without + and leading zeros, such as "5"';
+
+export const int64Text: z.ZodType<string> = z
+  .string({ error: asDecimal })
+  .regex(/^(0|-?[1-9]\d{0,18})$/, { error: asDecimal })
+  .describe("A signed 64-bit integer in decimal");
+
+export const keyParameters: z.ZodType<{ readonly key: string }> = z.object({
+  key: z.string().min(1).describe("The counter's name, UTF-8, percent-encoded"),
+});
+
+export const database: z.ZodDefault<z.ZodCoercedNumber> = z.coerce
+  .number()
+  .int()
+  .min(0)
+  .max(15)
+  .default(0)
+  .describe("One of the 16 namespaces");
+
+export const databaseQuery: z.ZodType<{ readonly database: number }> = z.strictObject({ database });
+
+export interface ChangeHeaders {
+  readonly "quipu-fence"?: string | undefined;
+  readonly "idempotency-key"?: string | undefined;
+  readonly "if-match"?: string | undefined;
+  readonly "if-none-match"?: string | undefined;
+}
+
+const idempotencyKey = z
+  .string()
+  .optional()
+  .describe("Makes retries safe: a request with the same key gets the first reply, and changes nothing");
+
+const fence = z
+  .string()
+  .optional()
+  .meta({
+    description:
+      "A fencing token and the name of its lock: nothing is changed if the token does not hold the lock (409)",
+    examples: ["12 job:7"],
+  });
+
+export const onceHeader: z.ZodType<Pick<ChangeHeaders, "idempotency-key">> = z.object({
+  "idempotency-key": idempotencyKey,
+});
+
+export const keyHeader: z.ZodType<Pick<ChangeHeaders, "idempotency-key" | "quipu-fence">> = z.object({
+  "idempotency-key": idempotencyKey,
+  "quipu-fence": fence,
+});
+
+export const changeHeaders: z.ZodType<ChangeHeaders> = z.object({
+  "idempotency-key": idempotencyKey,
+  "if-match": z.string().optional().describe('A version in quotes, or * for "exists"; else 412'),
+  "if-none-match": z.string().optional().describe('Only * ("does not exist yet"); else 412'),
+  "quipu-fence": fence,
+});
