@@ -50,7 +50,8 @@ export function checkText(text: string, what: string): void {
   if (typeof text !== "string")
     throw new QuipuError("INVALID_ARGUMENT", `${what} must be a string, not ${typeof text}`);
   checkSize(text, what);
-  if (/\p{Surrogate}/u.test(text)) {
+  // Node.js 20 has this method, which is faster than a regular expression. The types of ES2023 lack it.
+  if (!(text as string & { isWellFormed(): boolean }).isWellFormed()) {
     throw new QuipuError("INVALID_ARGUMENT", `${what} is Unicode text: no lone surrogates`);
   }
 }

@@ -73,6 +73,11 @@ export class Batch {
     return this.#readKeys;
   }
 
+  /** True if an attempt may have been applied without an answer. Those that have not ended may still be. */
+  get #isUnknown(): boolean {
+    return this.inDoubt || this.pending > 0;
+  }
+
   /** Adds an operation; the caller appends its words to the body. */
   push(operation: Operation, key: string, words: number, resolve: Resolve, reject: Reject): void {
     invariant(this.body === undefined, "an operation for a sealed batch");
@@ -89,7 +94,7 @@ export class Batch {
     if (this.settled) return;
     this.settled = true;
     for (let index = 0; index < this.#asked.length; index++) {
-      const result = readResult(this.#asked[index] as Operation, replies[index]);
+      const result = readResult(this.#asked[index] as Operation, replies[index], this.#isUnknown);
       if (result instanceof QuipuError) this.#rejects[index]?.(this.#withOutcome(result));
       else this.#resolves[index]?.(result);
     }
@@ -100,8 +105,7 @@ export class Batch {
    * refusals, and the user may still have had the rights at that attempt.
    */
   #withOutcome(error: QuipuError): QuipuError {
-    const isUnknown =
-      error.code === "NOT_PERMITTED" && this.#readKeys === undefined && (this.inDoubt || this.pending > 0);
+    const isUnknown = error.code === "NOT_PERMITTED" && this.#readKeys === undefined && this.#isUnknown;
     return isUnknown ? new QuipuError(error.code, error.message, { outcome: "unknown" }) : error;
   }
 
@@ -112,10 +116,8 @@ export class Batch {
   fail(code: ErrorCode, message: string, cause?: unknown): void {
     if (this.settled) return;
     this.settled = true;
-    // Attempts that have not ended may still be applied.
-    const isUnknown = this.inDoubt || this.pending > 0;
     const isRead = this.#readKeys !== undefined || (this.isCommand && this.#asked[0]?.isRead === true);
-    const outcome: Outcome = isUnknown && !isRead ? "unknown" : "definite";
+    const outcome: Outcome = this.#isUnknown && !isRead ? "unknown" : "definite";
     for (const reject of this.#rejects) reject(new QuipuError(code, message, { outcome, cause }));
   }
 }

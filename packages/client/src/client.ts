@@ -5,6 +5,7 @@ import { encodeUtf8, prefixPattern, type ReplyValue } from "@quipu/protocol";
 import { keySlot } from "@quipu/routing";
 import { checkKey, checkRecord, checkText, isRecord } from "./arguments.ts";
 import type { Resolve } from "./batch.ts";
+import { Bulk } from "./bulk.ts";
 import { type ChangeOptions, type CommandWords, digitsOf, runCommand, sendAlone } from "./commands.ts";
 import { Counter } from "./counter.ts";
 import { Dispatcher } from "./dispatcher.ts";
@@ -17,20 +18,20 @@ import { OpenOperations } from "./open-operations.ts";
 import { type Reply, transaction } from "./operations.ts";
 import { type ClientOptions, type ResolvedOptions, resolveOptions } from "./options.ts";
 import { Pool } from "./pool.ts";
+import { makePresence, type Presence, type PresenceOptions } from "./presence.ts";
+import { foundInfoOf, type FoundKeys, readMany, scan } from "./reads.ts";
+import { type CounterInfo, withJson } from "./results.ts";
+import { deleteRule, type ListedRule, listRules, type RuleOptions, type RuleProperties, setRule } from "./rules.ts";
+import { lockWaitsMax, searchesMax, SlowRequests, watchesMax } from "./slow-requests.ts";
 import {
   checkSteps,
   type Step,
   type StepResults,
   TransactionBuilder,
-  transactionResults,
   type TransactionOptions,
+  transactionResults,
   type TransactionWords,
 } from "./transaction.ts";
-import { type FoundKeys, foundInfoOf, readMany, scan } from "./reads.ts";
-import { deleteRule, listRules, type ListedRule, type RuleOptions, type RuleProperties, setRule } from "./rules.ts";
-import { type CounterInfo, withJson } from "./results.ts";
-import { makePresence, type Presence, type PresenceOptions } from "./presence.ts";
-import { lockWaitsMax, searchesMax, SlowRequests, watchesMax } from "./slow-requests.ts";
 import { watch, type WatchEvent, type WatchOptions } from "./watch.ts";
 import { isNobodyThere, isUnresolved } from "./wrong-server.ts";
 
@@ -47,10 +48,9 @@ const searchedKeysMin = 100;
 const searchedKeysMax = 10_000;
 
 /**
- * Connects to `quipu://[:token@]host:port[,host:port…]`, or to several such addresses of one cluster; with TLS if the
- * address begins with `quipus://`. Resolves once a
- * server has accepted the token and opened a session. Retries for `connectTimeoutMs`, or only for `refusedTimeoutMs` if
- * no server listens at any of the addresses.
+ * Connects to `quipu://[:token@]host:port[,host:port…][/database]`, or to several such addresses of one cluster; with
+ * TLS if the address begins with `quipus://`. Resolves once a server has accepted the token and opened a session.
+ * Retries for `connectTimeoutMs`, or only for `refusedTimeoutMs` if no server listens at any of the addresses.
  * @throws QuipuError UNAUTHENTICATED or INVALID_CONFIGURATION (no Quipu server) at once, if every address at which a
  * server listens refuses this client; CONNECTION_LOST after the timeout
  */
@@ -74,6 +74,8 @@ export async function connect(address: string | readonly string[], options: Clie
  * change is applied once. Calls reject with a QuipuError, whose `outcome` tells if the change may have been made.
  */
 export class Client {
+  /** The calls for programs that load a lot of data. */
+  readonly bulk: Bulk = new Bulk((key) => this.#dispatcherOf(key));
   readonly #options: ResolvedOptions;
   readonly #pool: Pool;
   readonly #slow: SlowRequests;

@@ -97,7 +97,7 @@ export async function sendChange<Result>(
 export function sendAlone<Result>(
   dispatcher: Dispatcher,
   operation: Operation,
-  words: readonly string[],
+  words: readonly (string | Uint8Array)[],
 ): Promise<Result> {
   return send(dispatcher, operation, "", words, true);
 }
@@ -108,23 +108,38 @@ export type Word = string | bigint | number | Uint8Array;
 /** A command with the key as its first argument. */
 export type CommandWords = readonly [name: string, key: Word, ...rest: readonly Word[]];
 
+/**
+ * Checks a command, and returns its words as they are in a batch, where a count in front says where the command ends.
+ * The key is then at index {@link countedKeyAt}.
+ */
+export function countedWords(given: CommandWords): readonly (string | Uint8Array)[] {
+  const list: readonly Word[] = Array.isArray(given) ? given : [];
+  // One loop, because an import has millions of commands.
+  const words: (string | Uint8Array)[] = [`*${list.length}`];
+  for (const word of list) {
+    if (word instanceof Uint8Array) checkSize(word, "an argument");
+    words.push(word instanceof Uint8Array ? word : wordText(word));
+  }
+  const key = words[countedKeyAt];
+  if (key === undefined) {
+    throw new QuipuError("INVALID_ARGUMENT", 'give an array with a command and its key, such as ["INCR", "visits"]');
+  }
+  if (isLonger(key, keyBytesMax)) throw new QuipuError("KEY_TOO_LARGE", `a key has at most ${keyBytesMax} bytes`);
+  return words;
+}
+
+export const countedKeyAt = 2;
+
 /** See {@link Client.run}. */
 export function runCommand(
   dispatcherOf: (key: string | Uint8Array) => Dispatcher,
   given: CommandWords,
   options: ChangeOptions,
 ): Promise<Reply> {
-  const list: readonly Word[] = Array.isArray(given) ? given : [];
-  const words = Array.from(list, (word) => (word instanceof Uint8Array ? word : wordText(word)));
-  const [, key] = words;
-  if (key === undefined) {
-    throw new QuipuError("INVALID_ARGUMENT", 'give an array with a command and its key, such as ["INCR", "visits"]');
-  }
-  if (isLonger(key, keyBytesMax)) throw new QuipuError("KEY_TOO_LARGE", `a key has at most ${keyBytesMax} bytes`);
+  const words = countedWords(given);
   const isRequest = needsOwnRequest(options);
-  // In a batch, a count in front says where the command ends.
-  const first = isRequest ? outerWords(options) : [`*${words.length}`];
-  return send(dispatcherOf(key), plainCommand, "", [...first, ...words], isRequest);
+  const all = isRequest ? [...outerWords(options), ...words.slice(1)] : words;
+  return send(dispatcherOf(words[countedKeyAt] ?? ""), plainCommand, "", all, isRequest);
 }
 
 function send<Result>(
@@ -140,11 +155,25 @@ function send<Result>(
       if (word instanceof Uint8Array) checkSize(word, "an argument");
       else checkText(word, "an argument");
     }
-    const length = words.reduce((sum, word) => sum + word.length, 0);
-    const out = dispatcher.begin(operation, key, words.length, resolve as Resolve, reject as Reject, length, isAlone);
-    for (const word of words) {
-      if (typeof word === "string") out?.bulkText(word);
-      else out?.bulk(word);
-    }
+    enqueue(dispatcher, operation, key, words, isAlone, resolve as Resolve, reject);
   });
+}
+
+/** Gives a command whose words have been checked to its dispatcher. Calls `resolve` or `reject` once. */
+export function enqueue(
+  dispatcher: Dispatcher,
+  operation: Operation,
+  key: string,
+  words: readonly (string | Uint8Array)[],
+  isAlone: boolean,
+  resolve: Resolve,
+  reject: Reject,
+): void {
+  let length = 0;
+  for (const word of words) length += word.length;
+  const out = dispatcher.begin(operation, key, words.length, resolve, reject, length, isAlone);
+  for (const word of words) {
+    if (typeof word === "string") out?.bulkText(word);
+    else out?.bulk(word);
+  }
 }

@@ -15,7 +15,7 @@ export interface Expectation {
 }
 
 export interface ConnectionEvents {
-  /** The server has accepted RESP3 and the token. */
+  /** The server has accepted the handshake. */
   ready(): void;
   /** Called exactly once, after all other events; pending expectations were told before. */
   lost(cause: QuipuError): void;
@@ -26,6 +26,35 @@ export interface ConnectionLimits {
   readonly connectTimeoutMs: number;
   /** The connection fails if a reply is due and nothing arrives for this long. */
   readonly silenceTimeoutMs: number;
+}
+
+/** The commands with which a connection begins. */
+export interface Handshake {
+  /** At least one command. The connection is ready when all have succeeded. */
+  readonly commands: readonly (readonly string[])[];
+  /** Returns the error with which the connection ends if `command` is refused. */
+  readonly refusal: (command: string, reply: ReplyError) => QuipuError;
+  /** The reason that is given if the server does not answer in time. */
+  readonly silenceText: string;
+}
+
+/** Returns the handshake of the SDK: RESP3, the token, and the database. */
+export function helloOf(endpoint: Endpoint, { user, token, database }: Address): Handshake {
+  const name = endpointName(endpoint);
+  const hello = ["HELLO", "3", ...(token === undefined ? [] : ["AUTH", user, token])];
+  return {
+    commands: database === 0 ? [hello] : [hello, ["SELECT", String(database)]],
+    refusal(command, reply) {
+      if (/^ERR unknown command/i.test(reply.text)) return notQuipu(reply.text);
+      if (command === "SELECT" && reply.code === "ERR") {
+        return new QuipuError("INVALID_CONFIGURATION", `${name} has no database ${database}: ${reply.text}`);
+      }
+      // An unknown first word (LOADING …) may be temporary.
+      if (replyErrorCode(reply) === "INDOUBT") return new QuipuError("CONNECTION_LOST", reply.text);
+      return wrongPort(name, reply.text) ?? replyQuipuError(reply);
+    },
+    silenceText: `${name} does not answer; if it is still loading, quipu status shows what it waits for`,
+  };
 }
 
 export class Connection {
@@ -46,7 +75,7 @@ export class Connection {
 
   constructor(
     endpoint: Endpoint,
-    address: Address,
+    handshake: Handshake,
     ports: ClientPorts,
     limits: ConnectionLimits,
     events: ConnectionEvents,
@@ -57,15 +86,13 @@ export class Connection {
     this.#name = endpointName(endpoint);
     this.#heardAtMs = ports.clock.monotonicMs();
     this.#socket = ports.connectSocket(endpoint, {
-      opened: () => this.#greet(address),
+      opened: () => this.#greet(handshake),
       received: (bytes) => this.#receive(bytes),
       closed: (cause) => this.#close(cause),
     });
     // Start the timer last: `connectSocket` throws if a certificate is invalid, and the timer would then find no
     // socket.
-    this.#cancelTimer = ports.clock.setTimer(limits.connectTimeoutMs, () =>
-      this.#give(`${this.#name} does not answer; if it is still loading, quipu status shows what it waits for`),
-    );
+    this.#cancelTimer = ports.clock.setTimer(limits.connectTimeoutMs, () => this.#give(handshake.silenceText));
   }
 
   /** Sends commands; their replies go to the registered expectations, in order. */
@@ -85,34 +112,23 @@ export class Connection {
     this.#socket.destroy();
   }
 
-  #greet(address: Address): void {
-    const authentication = address.token === undefined ? [] : ["AUTH", address.user, address.token];
+  #greet({ commands, refusal }: Handshake): void {
     const writer = new RespWriter();
-    appendCommand(writer, ["HELLO", "3", ...authentication]);
-    this.expect({ receive: (reply) => this.#greeted(reply), lost: () => undefined });
-    this.send(writer.take());
-  }
-
-  #greeted(reply: ReplyValue): boolean {
-    this.#isGreeted = true;
-    if (reply instanceof ReplyError) {
-      if (/^ERR unknown command/i.test(reply.text)) {
-        this.destroy(notQuipu(reply.text));
-        return true;
+    for (const words of commands) appendCommand(writer, words);
+    let answered = 0;
+    const receive = (reply: ReplyValue): boolean => {
+      this.#isGreeted = true;
+      const [command = ""] = commands[answered++] ?? [];
+      if (reply instanceof ReplyError) this.destroy(refusal(command, reply));
+      else if (answered < commands.length) return false;
+      else {
+        this.#watchSilence();
+        this.#events.ready();
       }
-      const isWrong = wrongPort(this.#name, reply.text);
-      if (isWrong !== undefined) {
-        this.destroy(isWrong);
-        return true;
-      }
-      // An unknown first word (LOADING …) may be temporary.
-      const passing = replyErrorCode(reply) === "INDOUBT";
-      this.destroy(passing ? new QuipuError("CONNECTION_LOST", reply.text) : replyQuipuError(reply));
       return true;
-    }
-    this.#watchSilence();
-    this.#events.ready();
-    return true;
+    };
+    this.expect({ receive, lost: () => undefined });
+    this.send(writer.take());
   }
 
   #receive(bytes: Uint8Array): void {

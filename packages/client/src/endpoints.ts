@@ -13,6 +13,8 @@ export interface Address {
   /** The token to log in with. Undefined if the address has none. */
   readonly token: string | undefined;
   readonly isTls: boolean;
+  /** The number of the database, as in `SELECT`. */
+  readonly database: number;
 }
 
 /** Protocols in addresses, and whether they use TLS. */
@@ -23,10 +25,10 @@ const protocols: ReadonlyMap<string, boolean> = new Map([
   ["rediss:", true],
 ]);
 
-const defaultPort = 7379;
+const quipuPort = 7379;
 
 /** The name that Redis uses if only a password is given. */
-const defaultUser = "default";
+export const defaultUser = "default";
 
 /** The maximum number of endpoints. A client keeps a connection to each; no cluster has that many nodes. */
 export const endpointsMax = 64;
@@ -37,27 +39,33 @@ export function endpointName({ host, port }: Endpoint): string {
 }
 
 /**
- * Parses `quipu://[[user]:token@]host[:port][,host[:port]…]`, or several such addresses; `quipus://` uses TLS.
- * `redis://` and `rediss://` mean the same.
+ * Parses `quipu://[[user]:token@]host[:port][,host[:port]…][/database]`, or several such addresses;
+ * `quipus://` uses TLS. `redis://` and `rediss://` mean the same. Errors do not quote the address, which may have a token.
  */
-export function parseAddress(address: string | readonly string[]): Address {
-  const parts = (typeof address === "string" ? [address] : address).flatMap(splitHosts).map(parseOne);
+export function parseAddress(address: string | readonly string[], defaultPort: number = quipuPort): Address {
+  const parts = (typeof address === "string" ? [address] : address)
+    .flatMap(splitHosts)
+    .map((url) => parseOne(url, defaultPort));
   const [first] = parts;
   if (first === undefined) throw new QuipuError("INVALID_CONFIGURATION", "no address is given");
   const endpoints = new Map<string, Endpoint>();
-  for (const { endpoint, user, token, isTls } of parts) {
+  for (const { endpoint, user, token, isTls, database } of parts) {
     if (user !== first.user || token !== first.token) {
       throw new QuipuError("INVALID_CONFIGURATION", "the addresses must have the same user and token");
     }
     if (isTls !== first.isTls) {
       throw new QuipuError("INVALID_CONFIGURATION", "either all addresses use TLS, or none");
     }
+    if (database !== first.database) {
+      throw new QuipuError("INVALID_CONFIGURATION", "the addresses must name the same database");
+    }
     endpoints.set(endpointName(endpoint), endpoint);
   }
   if (endpoints.size > endpointsMax) {
     throw new QuipuError("INVALID_CONFIGURATION", `${endpoints.size} endpoints; at most ${endpointsMax} are allowed`);
   }
-  return { endpoints: [...endpoints.values()], user: first.user, token: first.token, isTls: first.isTls };
+  const { user, token, isTls, database } = first;
+  return { endpoints: [...endpoints.values()], user, token, isTls, database };
 }
 
 /** Creates one URL per host, because the URL standard has no lists. Other text stays unchanged. */
@@ -72,14 +80,11 @@ function splitHosts(url: string): readonly string[] {
     .map((host) => scheme + login + host + rest);
 }
 
-interface OneAddress {
+interface OneAddress extends Omit<Address, "endpoints"> {
   readonly endpoint: Endpoint;
-  readonly user: string;
-  readonly token: string | undefined;
-  readonly isTls: boolean;
 }
 
-function parseOne(url: string): OneAddress {
+function parseOne(url: string, defaultPort: number): OneAddress {
   let parsed: URL;
   try {
     parsed = new URL(url);
@@ -103,15 +108,19 @@ function parseOne(url: string): OneAddress {
   const host = parsed.hostname.replace(/^\[(.*)\]$/, "$1");
   if (host === "") throw new QuipuError("INVALID_CONFIGURATION", "the address names no host");
   const port = parsed.port === "" ? defaultPort : Number(parsed.port);
-  // The SDK uses database 0, so `redis://host/3` would address other counters than intended.
-  if (!/^\/?0?$/.test(parsed.pathname) || parsed.search !== "" || parsed.hash !== "") {
-    throw new QuipuError("INVALID_CONFIGURATION", "the address must end after the port: the SDK only uses database 0");
+  const [, database] = /^\/?(\d{0,5})$/.exec(parsed.pathname) ?? [];
+  if (database === undefined || parsed.search !== "" || parsed.hash !== "") {
+    throw new QuipuError(
+      "INVALID_CONFIGURATION",
+      "the address must end after the port, or after a database such as /3",
+    );
   }
   return {
     endpoint: { host, port },
     user: parsed.username === "" ? defaultUser : decodePart(parsed.username, "user"),
     token: parsed.password === "" ? undefined : decodePart(parsed.password, "token"),
     isTls,
+    database: Number(database),
   };
 }
 

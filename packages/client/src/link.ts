@@ -1,7 +1,7 @@
 /** Keeps a connection to one endpoint: connects, and reconnects with backoff after a loss, until it is closed. */
 import { QuipuError } from "@quipu/core";
 import { Backoff } from "./backoff.ts";
-import { Connection } from "./connection.ts";
+import { Connection, helloOf } from "./connection.ts";
 import type { Address, Endpoint } from "./endpoints.ts";
 import type { ResolvedOptions } from "./options.ts";
 
@@ -46,7 +46,8 @@ export class Link {
   }
 
   start(): void {
-    const connection = new Connection(this.endpoint, this.#address, this.#options.ports, this.#options, {
+    const hello = helloOf(this.endpoint, this.#address);
+    const connection = new Connection(this.endpoint, hello, this.#options.ports, this.#options, {
       ready: () => {
         this.#ready = connection;
         this.suspect = false;

@@ -1,6 +1,7 @@
 /** The TypeScript SDK: sessions, batches, exact counts through reconnects. */
 export { type ErrorCode, type Outcome, QuipuError } from "@quipu/core";
 export type { PolicyName } from "@quipu/routing";
+export type { BatchId, BatchResult, Bulk, StoredSession } from "./bulk.ts";
 export { type Client, connect, type ListOptions } from "./client.ts";
 export type { ChangeOptions, CommandWords, ExpiryOptions, Fence, Word } from "./commands.ts";
 export type {

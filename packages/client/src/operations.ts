@@ -19,8 +19,11 @@ export interface Operation {
   readonly name: string;
   /** The name, encoded as a bulk string. */
   readonly word: Uint8Array;
-  /** Converts a reply to the result. Returns `invalidReply` if the reply does not fit this operation. */
-  readonly read: (reply: ReplyValue) => OperationResult | QuipuError | typeof invalidReply;
+  /**
+   * Converts a reply to the result. Returns `invalidReply` if the reply does not fit this operation. `isRepeated` is true
+   * if another attempt may have been applied.
+   */
+  readonly read: (reply: ReplyValue, isRepeated: boolean) => OperationResult | QuipuError | typeof invalidReply;
   /** True if the operation changes nothing, so that its outcome is never unknown. */
   readonly isRead?: true;
 }
@@ -87,9 +90,13 @@ export const transaction: Operation = operation("TXN", (reply) =>
   Array.isArray(reply) ? (reply as readonly ReplyValue[]) : invalidReply,
 );
 
-export function readResult({ name, read }: Operation, reply: ReplyValue | undefined): OperationResult | QuipuError {
+export function readResult(
+  { name, read }: Operation,
+  reply: ReplyValue | undefined,
+  isRepeated: boolean = false,
+): OperationResult | QuipuError {
   if (reply instanceof ReplyError) return replyQuipuError(reply);
-  const result = reply === undefined ? invalidReply : read(reply);
+  const result = reply === undefined ? invalidReply : read(reply, isRepeated);
   return result === invalidReply ? new QuipuError("INDOUBT", `the server sent an invalid reply to ${name}`) : result;
 }
 

@@ -5,7 +5,7 @@
  */
 import { QuipuError } from "@quipu/core";
 import { encodeCommand, type ReplyValue } from "@quipu/protocol";
-import { Connection } from "./connection.ts";
+import { Connection, helloOf } from "./connection.ts";
 import type { Address, Endpoint } from "./endpoints.ts";
 import type { ResolvedOptions } from "./options.ts";
 import type { Pool } from "./pool.ts";
@@ -93,7 +93,7 @@ export class SlowRequests {
     const { ports, connectTimeoutMs } = this.#options;
     return new Promise((resolve, reject) => {
       const limits = { connectTimeoutMs, silenceTimeoutMs: silenceMs };
-      const connection = new Connection(endpoint, this.#address, ports, limits, {
+      const connection = new Connection(endpoint, helloOf(endpoint, this.#address), ports, limits, {
         ready: () => resolve({ endpoint, ask: (words) => ask(connection, words), close }),
         lost: (cause) => {
           this.#open.delete(connection);

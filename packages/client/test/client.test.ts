@@ -1,9 +1,9 @@
 /** The client's public API: values, errors with outcomes, batching, limits, deadlines, closing. */
 import {
-  connect,
+  batchesInFlightMax,
   type Client,
   type ClientOptions,
-  batchesInFlightMax,
+  connect,
   keyBytesMax,
   operationsPerBatchMax,
 } from "quipudb-client";
@@ -392,7 +392,7 @@ describe("connect", () => {
     await server.start();
   });
 
-  test.each(["http://a:1", "quipu://", "nonsense", "redis://a:1/3", "quipu://a?tls=1", "quipu://:%zz@a:1"])(
+  test.each(["http://a:1", "quipu://", "nonsense", "redis://a:1/x", "quipu://a?tls=1", "quipu://:%zz@a:1"])(
     "%s is no address",
     async (url) => {
       await expect(connect(url)).rejects.toMatchObject({ code: "INVALID_CONFIGURATION" });

@@ -1,17 +1,13 @@
 /** An import resends each batch of additions under the same number until it is answered. */
 import path from "node:path";
-import { QuipuError } from "@quipu/core";
-import { ReplyError, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
+import { RespReplyParser } from "@quipu/protocol";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { connect } from "quipudb-client";
+import { type Client, type CommandWords, connect, type ConnectSocket } from "quipudb-client";
 import { expect, test } from "vitest";
 import { Additions } from "../src/import-export/additions.ts";
-import { Creations } from "../src/import-export/creations.ts";
-import type { Entry } from "../src/import-export/entry.ts";
+import { creationOf } from "../src/import-export/create-entry.ts";
 import { type Addition, ImportDirectory } from "../src/import-export/import-directory.ts";
-import { openFirst } from "../src/links/resp-link.ts";
-import { type BatchLink, SessionLink } from "../src/links/session-link.ts";
 
 const root = temporaryDirectory();
 let directories = 0;
@@ -25,43 +21,58 @@ async function openDirectory(name = `${directories++}`): Promise<ImportDirectory
 const list = (count: number): readonly Addition[] =>
   Array.from({ length: count }, (_, index) => ({ key: `key ${index}`, delta: "1", total: "1" }));
 
-/** Answers each batch with the next of `replies`; an error as reply is a lost connection. */
+/** A server behind the SDK's sockets. It answers each batch with the next of `replies`; `lost` ends the connection. */
 class FakeServer {
   readonly sent: string[] = [];
   links = 0;
-  readonly #replies: (ReplyValue | Error)[];
+  readonly #replies: string[];
 
-  constructor(replies: (ReplyValue | Error)[]) {
+  constructor(replies: string[]) {
     this.#replies = replies;
   }
 
-  readonly open = async (): Promise<BatchLink> => {
+  async connect(): Promise<Client> {
+    const client = await connect("quipu://fake", { backoffFirstMs: 1, ports: { connectSocket: this.#open } });
+    afterTest(() => client.close());
+    return client;
+  }
+
+  async additions(): Promise<Additions> {
+    return Additions.open(await openDirectory(), (await this.connect()).bulk);
+  }
+
+  readonly #open: ConnectSocket = (_endpoint, events) => {
     this.links += 1;
-    return {
-      ask: async (_, write) => {
-        const out = new RespWriter();
-        write(out);
-        const parser = new RespReplyParser();
-        parser.feed(out.take());
-        parser.next();
-        const words = (parser.value as readonly Uint8Array[]).map((word) => Buffer.from(word).toString());
-        if (words[0] === "Q.SESSION") return [[Buffer.from("session"), Date.now() + 7 * 24 * 3_600_000]];
-        this.sent.push(words.join(" "));
-        const reply = this.#replies.shift() ?? null;
-        if (reply instanceof Error) throw reply;
-        return [reply];
-      },
-      close: () => undefined,
+    const parser = new RespReplyParser();
+    const destroy = (): void => queueMicrotask(() => events.closed(undefined));
+    queueMicrotask(() => events.opened());
+    const write = (bytes: Uint8Array): void => {
+      parser.feed(bytes);
+      while (parser.next() === "reply") {
+        const reply = this.#answer((parser.value as readonly Uint8Array[]).map((word) => Buffer.from(word).toString()));
+        if (reply === lost) destroy();
+        else queueMicrotask(() => events.received(Buffer.from(reply)));
+      }
     };
+    return { write, destroy };
   };
+
+  #answer(words: readonly string[]): string {
+    if (words[0] === "HELLO") return "+OK\r\n";
+    if (words[0] === "Q.SESSION") return `*2\r\n$7\r\nsession\r\n:${Date.now() + Number(words[1])}\r\n`;
+    this.sent.push(words.join(" "));
+    return this.#replies.shift() ?? lost;
+  }
 }
 
-const noPause = async (): Promise<void> => undefined;
+const lost = "lost";
+const refused = (text: string): string => `-${text}\r\n`;
+const answered = (...replies: string[]): string =>
+  `*3\r\n+1-0\r\n:0\r\n*${replies.length}\r\n${replies.join("\r\n")}\r\n`;
 
 test("a batch is repeated unchanged until the server answers", async () => {
-  const lost = new QuipuError("CONNECTION_LOST", "cut");
-  const server = new FakeServer([new ReplyError("NOQUORUM none"), lost, ["1-0", 1, [7]]]);
-  const additions = await Additions.open(await openDirectory(), new SessionLink(server.open, noPause));
+  const server = new FakeServer([refused("NOQUORUM none"), lost, answered(":7")]);
+  const additions = await server.additions();
   const job = await additions.begin(0, list(1));
   expect(await additions.make(job)).toEqual([undefined]);
   expect(server.sent).toHaveLength(3);
@@ -69,21 +80,13 @@ test("a batch is repeated unchanged until the server answers", async () => {
   expect(server.links).toBe(2);
 });
 
-test("nothing is repeated after the end of the import", async () => {
-  const server = new FakeServer([new ReplyError("NOQUORUM none")]);
-  const link = new SessionLink(server.open, () => link.close());
-  const additions = await Additions.open(await openDirectory(), link);
-  await expect(additions.make(await additions.begin(0, list(1)))).rejects.toThrow("the import has ended");
-  expect(server.sent).toHaveLength(1);
-});
-
 test("what the server has forgotten, or refuses, is a problem; other errors end the import", async () => {
   const server = new FakeServer([
-    new ReplyError("SESSIONEXPIRED over"),
-    ["1-0", 0, [new ReplyError("OUTOFBOUNDS no"), 5]],
-    new ReplyError("NOPERM no"),
+    refused("SESSIONEXPIRED over"),
+    answered("-OUTOFBOUNDS no", ":5"),
+    refused("NOPERM no"),
   ]);
-  const additions = await Additions.open(await openDirectory(), new SessionLink(server.open, noPause));
+  const additions = await server.additions();
   const job = await additions.begin(0, list(2));
   const forgotten = { why: expect.stringContaining("may be missing"), isMade: true };
   expect(await additions.make(job)).toEqual([forgotten, forgotten]);
@@ -96,9 +99,9 @@ test("thousands are added once, however often they are sent, also by another pro
   const client = await connect(`quipu://127.0.0.1:${port}`);
   afterTest(() => client.close());
   const directory = await openDirectory("shared");
-  const link = (): SessionLink => new SessionLink(() => openFirst(`quipu://127.0.0.1:${port}`), noPause);
-  const firstLink = link();
-  const first = await Additions.open(directory, firstLink);
+  const link = (): Promise<Client> => connect(`quipu://127.0.0.1:${port}`);
+  const firstLink = await link();
+  const first = await Additions.open(directory, firstLink.bulk);
   const wanted = list(1300);
   // Part 2 is complete, and part 1 is not: its replies must stay on the server.
   const job = await first.begin(1, wanted);
@@ -107,8 +110,8 @@ test("thousands are added once, however often they are sent, also by another pro
   await first.make(other);
   await first.finish(2);
   await firstLink.close();
-  const secondLink = link();
-  const second = await Additions.open(directory, secondLink);
+  const secondLink = await link();
+  const second = await Additions.open(directory, secondLink.bulk);
   expect(second.unfinished(2)).toBeUndefined();
   const again = second.unfinished(1);
   expect(again).toEqual(job);
@@ -122,23 +125,19 @@ test("thousands are added once, however often they are sent, also by another pro
 });
 
 test("an addition that is forbidden at its repetition may have been made", async () => {
-  const forbidden = [Buffer.from("1-0"), 0, [new ReplyError("NOPERM user shop may not change key 0")]];
-  const server = new FakeServer([forbidden, new QuipuError("CONNECTION_LOST", "cut"), forbidden]);
-  const additions = await Additions.open(await openDirectory(), new SessionLink(server.open, async () => undefined));
+  const forbidden = answered("-NOPERM user shop may not change key 0");
+  const additions = await new FakeServer([forbidden, lost, forbidden]).additions();
   for (const isMade of [false, true])
     expect(await additions.make(await additions.begin(1, list(1)))).toMatchObject([{ isMade }]);
 });
 
-test("creations are numbered batches, too: each is repeated until it is answered, and then forgotten", async () => {
-  const lost = new QuipuError("CONNECTION_LOST", "cut");
-  const server = new FakeServer([lost, ["1-0", 1, [null, Buffer.from("7")]], new ReplyError("SESSIONEXPIRED over")]);
-  const creations = new Creations(new SessionLink(server.open, noPause));
-  const entry = (key: string, expiresAtMs: number | null): Entry => ({
-    ...{ key: Buffer.from(key), value: Buffer.from("5") },
-    expiresAtMs,
-  });
-  expect(await creations.make([entry("a", null), entry("b", 9_000)])).toEqual([null, Buffer.from("7")]);
-  expect(await creations.make([entry("c", null)])).toBeUndefined();
-  const first = "Q.BATCH session 1 1 *5 SET a 5 NX GET *7 SET b 5 NX GET PXAT 9000";
-  expect(server.sent).toEqual([first, first, "Q.BATCH session 2 2 *5 SET c 5 NX GET"]);
+test("creations share a numbered batch, which is repeated until it is answered; each has its own result", async () => {
+  const server = new FakeServer([lost, answered("_", "$1\r\n7", "-OUTOFBOUNDS no")]);
+  const { bulk } = await server.connect();
+  const creation = (key: string, expiresAtMs: number | null = null): CommandWords =>
+    creationOf({ key: Buffer.from(key), value: Buffer.from("5"), expiresAtMs });
+  const results = await bulk.runAll([creation("a"), creation("k".repeat(70_000)), creation("b", 9_000), creation("c")]);
+  expect(results).toMatchObject([null, { code: "KEY_TOO_LARGE" }, { 0: 55, length: 1 }, { code: "OUT_OF_BOUNDS" }]);
+  const batch = "Q.BATCH session 1 1 *5 SET a 5 NX GET *7 SET b 5 NX GET PXAT 9000 *5 SET c 5 NX GET";
+  expect(server.sent).toEqual([batch, batch]);
 });

@@ -4,7 +4,6 @@ import { changeFor, isLost, type Plan } from "../src/import-export/change.ts";
 import { comparePage, Comparison } from "../src/import-export/compare.ts";
 import type { Taken } from "../src/import-export/entry-file.ts";
 import { isSameSource, lossSince, type ServerMark } from "../src/import-export/source-history.ts";
-import { splitHosts } from "../src/links/resp-address.ts";
 
 const second = 1000;
 const readAtMs = 1_000_000;
@@ -127,13 +126,4 @@ describe("the history of the source", () => {
   ])("%s", (_, now, isSame, loss) => {
     expect([isSameSource([old], [now]), lossSince([old], [now])]).toEqual([isSame, loss]);
   });
-});
-
-test("an address with several hosts is one for each", () => {
-  expect(splitHosts("quipu://:secret@a:1,[::1]:2,c")).toEqual([
-    "quipu://:secret@a:1",
-    "quipu://:secret@[::1]:2",
-    "quipu://:secret@c",
-  ]);
-  expect(splitHosts("quipu://a")).toEqual(["quipu://a"]);
 });

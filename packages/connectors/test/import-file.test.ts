@@ -1,7 +1,7 @@
 /** `quipu import FILE` reads back exactly what `quipu export` writes, and reports bad lines. */
-import path from "node:path";
 import { createHash } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { openShardedServer } from "@quipu/testkit/fixtures/sharded-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -12,7 +12,6 @@ import { type FileFormat, importFile } from "../src/import-export/import-file.ts
 import { lineBytesMax, readLines } from "../src/import-export/lines.ts";
 import { QuipuReader } from "../src/import-export/quipu-reader.ts";
 import type { Report } from "../src/import-export/report.ts";
-import { openFirst, type RespLink } from "../src/links/resp-link.ts";
 
 const root = temporaryDirectory();
 
@@ -25,16 +24,16 @@ function fileWith(text: string | Uint8Array, name: string): string {
 interface TestQuipu {
   readonly client: Client;
   readonly reader: QuipuReader;
-  readonly openLink: () => Promise<RespLink>;
+  readonly port: number;
 }
 
-async function openQuipu(shards = "one shard"): Promise<TestQuipu> {
+async function openQuipu(shards = "one shard", database = 0): Promise<TestQuipu> {
   const { port } = shards === "one shard" ? await openTestServer() : await openShardedServer();
-  const client = await connect(`quipu://127.0.0.1:${port}`);
+  const client = await connect(`quipu://127.0.0.1:${port}/${database}`);
   afterTest(() => client.close());
-  const reader = await QuipuReader.open(`quipu://127.0.0.1:${port}`);
+  const reader = await QuipuReader.open(`quipu://127.0.0.1:${port}/${database}`);
   afterTest(() => reader.close());
-  return { client, reader, openLink: () => openFirst(`quipu://127.0.0.1:${port}`) };
+  return { client, reader, port };
 }
 
 async function textOf(reader: QuipuReader, format: FileFormat): Promise<string> {
@@ -43,12 +42,8 @@ async function textOf(reader: QuipuReader, format: FileFormat): Promise<string> 
   return text;
 }
 
-const load = (
-  { client: target, openLink }: TestQuipu,
-  file: string,
-  format: FileFormat,
-  overwrites = false,
-): Promise<Report> => importFile({ target, openLink, pause: async () => undefined, file, format, overwrites });
+const load = ({ client: target }: TestQuipu, file: string, format: FileFormat, overwrites = false): Promise<Report> =>
+  importFile({ target, file, format, overwrites });
 
 const sorted = (text: string): readonly string[] => text.split("\n").toSorted();
 
@@ -184,4 +179,21 @@ test("an entry that has expired is not counted as created", async () => {
     "csv",
   );
   expect(report).toMatchObject({ created: 1, skipped: { "entry whose expiresAtMs is in the past": 1 } });
+});
+
+test("counters and rules go into the database of the address, and one that does not exist is refused", async () => {
+  const to = await openQuipu("one shard", 3);
+  const from = await openQuipu();
+  await fill(from.client);
+  const [file, text] = [path.join(root, "database.jsonl"), await textOf(from.reader, "jsonl")];
+  writeFileSync(file, text);
+  expect(await load(to, file, "jsonl")).toMatchObject({ rules: 3, problemCount: 0 });
+  expect(sorted(await textOf(to.reader, "jsonl"))).toEqual(sorted(text));
+  const zero = await QuipuReader.open(`quipu://127.0.0.1:${to.port}`);
+  afterTest(() => zero.close());
+  expect(await textOf(zero, "jsonl")).toBe("");
+  await expect(connect(`quipu://127.0.0.1:${to.port}/16`)).rejects.toMatchObject({
+    code: "INVALID_CONFIGURATION",
+    message: expect.stringContaining("has no database 16"),
+  });
 });

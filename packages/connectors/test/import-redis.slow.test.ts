@@ -1,6 +1,6 @@
 /** `quipu import redis://…`: from a real Redis, while both sides count, and stopped at every point. */
-import path from "node:path";
 import { cpSync, rmSync } from "node:fs";
+import path from "node:path";
 import { freePort, freePorts, type LocalService, startRedis } from "@quipu/processes";
 import { stride } from "@quipu/processes/testing";
 import { replyText } from "@quipu/protocol";
@@ -10,6 +10,7 @@ import { openSecuredShards } from "@quipu/testkit/fixtures/sharded-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { type Client, connect } from "quipudb-client";
+import { Pipeline } from "quipudb-client/pipeline";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { comparePage, Comparison } from "../src/import-export/compare.ts";
 import type { Target } from "../src/import-export/create-entry.ts";
@@ -18,11 +19,8 @@ import { ImportDirectory } from "../src/import-export/import-directory.ts";
 import type { ImportOptions } from "../src/import-export/import-options.ts";
 import { importRedis } from "../src/import-export/import-redis.ts";
 import { QuipuReader } from "../src/import-export/quipu-reader.ts";
-import { RedisSource } from "../src/import-export/redis-source.ts";
+import { parseRedisAddress, RedisSource } from "../src/import-export/redis-source.ts";
 import type { Report } from "../src/import-export/report.ts";
-import { parseRespAddress } from "../src/links/resp-address.ts";
-import { openFirst, RespLink } from "../src/links/resp-link.ts";
-import type { BatchLink } from "../src/links/session-link.ts";
 
 const root = temporaryDirectory();
 let directories = 0;
@@ -34,13 +32,13 @@ beforeAll(async () => {
 afterAll(() => server?.stop());
 
 class Move {
-  readonly redis: RespLink;
+  readonly redis: Pipeline;
   readonly source: RedisSource;
   readonly quipu: Client;
   readonly quipuPort: number;
   readonly state: string;
 
-  private constructor(redis: RespLink, source: RedisSource, quipu: Client, quipuPort: number) {
+  private constructor(redis: Pipeline, source: RedisSource, quipu: Client, quipuPort: number) {
     this.redis = redis;
     this.source = source;
     this.quipu = quipu;
@@ -49,8 +47,8 @@ class Move {
   }
 
   static async open(redisPort = server?.ports[0]): Promise<Move> {
-    const address = parseRespAddress(`redis://127.0.0.1:${redisPort}`);
-    const redis = await RespLink.open(address);
+    const address = parseRedisAddress(`redis://127.0.0.1:${redisPort}`);
+    const redis = await Pipeline.open(address);
     afterTest(() => redis.close());
     await redis.run("FLUSHALL");
     const source = await RedisSource.open(address);
@@ -66,8 +64,6 @@ class Move {
     try {
       return await importRedis({
         target: this.quipu,
-        openLink: () => openFirst(`quipu://127.0.0.1:${this.quipuPort}`),
-        pause: async () => undefined,
         source: this.source,
         directory,
         overwrites: false,
@@ -296,13 +292,14 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
             const reply = await move.quipu.run(words, options);
             return words[0] === "EXISTS" ? reply : mayStop(reply);
           },
+          bulk: {
+            runAll: (commands) => move.quipu.bulk.runAll(commands).then(mayStop),
+            runIdempotent: (words) => move.quipu.bulk.runIdempotent(words).then(mayStop),
+            openSession: (lifetimeMs) => move.quipu.bulk.openSession(lifetimeMs).then(mayStop),
+            runBatch: (id, commands) => move.quipu.bulk.runBatch(id, commands).then(mayStop),
+          },
         };
-        const openLink = async (): Promise<BatchLink> => {
-          const link = await openFirst(`quipu://127.0.0.1:${move.quipuPort}`);
-          const ask: BatchLink["ask"] = async (count, write) => mayStop(await link.ask(count, write));
-          return { ask, close: () => link.close() };
-        };
-        const interrupted = move.run({ target, openLink });
+        const interrupted = move.run({ target });
         if (stopAfter < keys.length) await expect(interrupted).rejects.toThrow("killed");
         else await interrupted;
         // Redis goes on meanwhile.
@@ -407,7 +404,7 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     const address = `quipu://shop:${token}@127.0.0.1:${port}`;
     const target = await connect(address);
     afterTest(() => target.close());
-    const options = { target, openLink: () => openFirst(address) };
+    const options = { target };
     await move.redis.run("SET", "{a}:hits", "1");
     await move.run(options);
     await move.redis.run("MSET", "{a}:hits", "2", "secret", "1");
@@ -476,7 +473,7 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     expect(await move.values("stock:1")).toEqual(["4"]);
   });
 
-  const losses: Readonly<Record<string, (redis: RespLink) => Promise<unknown>>> = {
+  const losses: Readonly<Record<string, (redis: Pipeline) => Promise<unknown>>> = {
     "was flushed": (redis) => redis.run("FLUSHDB"),
     "has evicted keys": async (redis) => {
       await redis.run("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "maxmemory", "1");
@@ -509,22 +506,22 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     },
   );
 
-  async function otherRedis(...words: readonly string[]): Promise<{ readonly port: number; readonly link: RespLink }> {
+  async function otherRedis(...words: readonly string[]): Promise<{ readonly port: number; readonly link: Pipeline }> {
     const started = await startRedis({ arguments: words });
     onTestFinished(() => started.stop());
     const [port = 0] = started.ports;
-    const link = await RespLink.open(parseRespAddress(`redis://127.0.0.1:${port}`));
+    const link = await Pipeline.open(parseRedisAddress(`redis://127.0.0.1:${port}`));
     afterTest(() => link.close());
     return { port, link };
   }
 
   async function sourceAt(port: number): Promise<RedisSource> {
-    const source = await RedisSource.open(parseRespAddress(`redis://127.0.0.1:${port}`));
+    const source = await RedisSource.open(parseRedisAddress(`redis://127.0.0.1:${port}`));
     afterTest(() => source.close());
     return source;
   }
 
-  const textOf = async (link: RespLink, ...words: readonly string[]): Promise<string> =>
+  const textOf = async (link: Pipeline, ...words: readonly string[]): Promise<string> =>
     replyText(await link.run(...words)) ?? "";
 
   test("it goes on with the replica that has taken over, and with no other server", async () => {
@@ -665,7 +662,7 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
 
 test("a server that cannot be used is named, with what to do", async () => {
   const port = await freePort();
-  const open = (text: string): Promise<RespLink> => RespLink.open(parseRespAddress(text));
+  const open = (text: string): Promise<Pipeline> => Pipeline.open(parseRedisAddress(text));
   await expect(open(`redis://:secret@127.0.0.1:${port}`)).rejects.toThrow(
     `redis://127.0.0.1:${port}: no server listens there; check the address`,
   );
@@ -677,14 +674,27 @@ test("a server that cannot be used is named, with what to do", async () => {
 });
 
 test.each([
-  ["redis://:se%40cret@host:6380/3", { host: "host", port: 6380, password: "se@cret", database: 3, isTls: false }],
-  ["rediss://anna:x@[::1]", { host: "::1", port: 6379, user: "anna", isTls: true }],
-  ["quipu://host", { port: 7379 }],
+  [
+    "redis://:se%40cret@host:6380/3",
+    { endpoints: [{ host: "host", port: 6380 }], token: "se@cret", database: 3, isTls: false },
+  ],
+  ["rediss://anna:x@[::1]", { endpoints: [{ host: "::1", port: 6379 }], user: "anna", isTls: true }],
+  [
+    "redis://:x@a:1,[::1]:2,c",
+    {
+      endpoints: [
+        { host: "a", port: 1 },
+        { host: "::1", port: 2 },
+        { host: "c", port: 6379 },
+      ],
+      token: "x",
+    },
+  ],
 ])("%s", (text, expected) => {
-  expect(parseRespAddress(text)).toMatchObject(expected);
+  expect(parseRedisAddress(text)).toMatchObject(expected);
 });
 
 test.each(["redis://", "redis://host/x", "http://host", "host:6379", "redis://:secret%@host"])("not %s", (text) => {
   // The password must not be in the message.
-  expect(() => parseRespAddress(text)).toThrow(/^(?!.*secret).*$/);
+  expect(() => parseRedisAddress(text)).toThrow(/^(?!.*secret).*$/);
 });

@@ -12,10 +12,10 @@ import { hasRedis } from "@quipu/testkit/fixtures/real-redis";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
+import { Pipeline } from "quipudb-client/pipeline";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import type { Progress } from "../src/import-export/import-directory.ts";
-import { parseRespAddress } from "../src/links/resp-address.ts";
-import { RespLink } from "../src/links/resp-link.ts";
+import { parseRedisAddress } from "../src/import-export/redis-source.ts";
 import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 const root = temporaryDirectory();
@@ -24,12 +24,12 @@ const run = promisify(execFile);
 
 describe.skipIf(!hasRedis())("with a real Redis", () => {
   let redis: LocalService;
-  let link: RespLink;
+  let link: Pipeline;
   let server: ChildServer;
 
   beforeAll(async () => {
     redis = await startRedis();
-    link = await RespLink.open(parseRespAddress(address()));
+    link = await Pipeline.open(parseRedisAddress(address()));
     const extraArguments = ["--log-level", "warn"];
     server = await ChildServer.start({ dataDirectory: path.join(root, "data"), extraArguments });
   });
@@ -80,7 +80,7 @@ describe.skipIf(!hasRedis())("with a real Redis", () => {
     const loaded = spawn("bash", ["-c", `exec ${command.replace("6380", String(port))}`], { stdio: "ignore" });
     const ended = new Promise((resolve) => loaded.once("exit", resolve));
     try {
-      const there = await vi.waitFor(() => RespLink.open(parseRespAddress(`redis://127.0.0.1:${port}`)), 20_000);
+      const there = await vi.waitFor(() => Pipeline.open(parseRedisAddress(`redis://127.0.0.1:${port}`)), 20_000);
       there.close();
       const words = [
         "import",

@@ -13,13 +13,12 @@ import fastify, { type FastifyInstance } from "fastify";
 import knex, { type Knex } from "knex";
 import pg from "pg";
 import { type Client, connect, type Lock } from "quipudb-client";
+import { type CommandLink, Pipeline } from "quipudb-client/pipeline";
 import { quipuCommand } from "quipudb/quipu-command";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
-import { openFirst, type RespLink } from "../src/links/resp-link.ts";
 import { ChildServer } from "../src/local-cluster/child-server.ts";
 import { OnceSender } from "../src/outbox/once-sender.ts";
 import { PostgresRows } from "../src/outbox/postgres-rows.ts";
-import type { CommandLink } from "../src/outbox/retrying-links.ts";
 import { nothingSettled } from "../src/outbox/row.ts";
 import { schema } from "../src/outbox/schema.ts";
 import { serveTable } from "../src/outbox/serve-table.ts";
@@ -282,9 +281,9 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
       const ending = new AbortController();
       const waker = new Waker(new NodeClock());
       const rows = new PostgresRows(address());
-      const links: RespLink[] = [];
+      const links: Pipeline[] = [];
       const openLink = async (): Promise<CommandLink> => {
-        const link = await openFirst(server.url);
+        const link = await Pipeline.open(server.url);
         links.push(link);
         return {
           ask: (count, write) => wrapped("sending", () => link.ask(count, write)),

@@ -1,11 +1,11 @@
 /** The parts of `quipu outbox` that need no database. */
-import fc from "fast-check";
 import { QuipuError, redisErrorText } from "@quipu/core";
 import { ReplyError, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
+import fc from "fast-check";
+import type { CommandLink } from "quipudb-client/pipeline";
 import { describe, expect, test } from "vitest";
 import { wordsOf } from "../src/outbox/command-words.ts";
 import { OnceSender, type Sent } from "../src/outbox/once-sender.ts";
-import type { CommandLink } from "../src/outbox/retrying-links.ts";
 import type { CommandRow, Settled } from "../src/outbox/row.ts";
 import { serveTable } from "../src/outbox/serve-table.ts";
 import { Waker } from "../src/outbox/waker.ts";

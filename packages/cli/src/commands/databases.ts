@@ -22,3 +22,13 @@ export function requireOnlyDatabaseZero(server: string, used: readonly number[],
   const text = `${server} has keys in database${used.length === 1 ? "" : "s"} ${used.join(", ")}, and one run takes only one database: ${advice}`;
   throw new QuipuError("INVALID_CONFIGURATION", text);
 }
+
+/** The database that the address names, if it names one. */
+export function databaseIn(text: string): number | undefined {
+  const digits = /^[a-z]+:\/\/[^/]*\/(\d+)(?:$|[?#])/.exec(text)?.[1];
+  return digits === undefined ? undefined : Number(digits);
+}
+
+export function withDatabase(text: string, database: number): string {
+  return text.replace(/^([a-z]+:\/\/[^/?#]*)(?:\/\d*)?/, `$1/${database}`);
+}

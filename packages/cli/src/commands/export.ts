@@ -4,7 +4,6 @@ import { createWriteStream, lstatSync, renameSync, rmSync } from "node:fs";
 import { exportAll, type ExportFormat, exportFormats, type ExportResult } from "@quipu/connectors/import-export/export";
 import { formatOf } from "@quipu/connectors/import-export/import-file";
 import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
-import { databaseIn, withDatabase } from "@quipu/connectors/links/resp-address";
 import { QuipuError } from "@quipu/core";
 import { AlreadyReported } from "@quipu/platform/process/exit";
 import { fileProblem } from "@quipu/platform/process/file-problem";
@@ -13,7 +12,7 @@ import { formatCount } from "@quipu/platform/terminal/table";
 import { Command, Option } from "commander";
 import { respAddressOf } from "quipudb-client/admin";
 import { databaseCount } from "quipudb/common/limits";
-import { databaseOption, requireOnlyDatabaseZero } from "./databases.ts";
+import { databaseIn, databaseOption, requireOnlyDatabaseZero, withDatabase } from "./databases.ts";
 import { endpointOption } from "./output.ts";
 
 interface ExportCommandOptions {

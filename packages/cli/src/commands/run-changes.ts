@@ -4,13 +4,13 @@ import { ChangesTable, type Values } from "@quipu/connectors/changes/changes-tab
 import { followChanges } from "@quipu/connectors/changes/follow-changes";
 import { integerOf } from "@quipu/connectors/import-export/entry";
 import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
-import { openFirst } from "@quipu/connectors/links/resp-link";
 import { QuipuError } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { createLog, type LogLevel } from "@quipu/platform/process/log";
 import { replyText, type ReplyValue } from "@quipu/protocol";
 import type { WatchOptions } from "quipudb-client";
 import { connectTo, respAddressOf } from "quipudb-client/admin";
+import { Pipeline } from "quipudb-client/pipeline";
 import { changesOf, checkDatabaseAddress, leadUntilStopped, type LeadWorkOptions, whenReachable } from "./lead-work.ts";
 
 export interface ChangesOptions {
@@ -58,7 +58,7 @@ export async function runChanges(address: string, options: ChangesOptions): Prom
 }
 
 async function positionOf(quipu: string, prefix: string): Promise<string> {
-  const link = await openFirst(quipu);
+  const link = await Pipeline.open(quipu);
   try {
     const reply = await link.run("Q.EVENTS", prefix, "PREFIX");
     const position = Array.isArray(reply) ? replyText((reply as readonly ReplyValue[])[0] ?? null) : undefined;

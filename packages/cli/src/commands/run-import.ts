@@ -1,24 +1,19 @@
 /** Runs `quipu import`, and reports what it has done. */
 import path from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import { type ComparedStores, comparePage, Comparison } from "@quipu/connectors/import-export/compare";
-import { targetOn } from "@quipu/connectors/import-export/create-entry";
 import { ImportDirectory } from "@quipu/connectors/import-export/import-directory";
 import { type FileFormat, formatOf, importFile, readRecords } from "@quipu/connectors/import-export/import-file";
 import { importRedis } from "@quipu/connectors/import-export/import-redis";
 import { type BoundedEntry, QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
-import { RedisSource } from "@quipu/connectors/import-export/redis-source";
+import { isRedisAddress, parseRedisAddress, RedisSource } from "@quipu/connectors/import-export/redis-source";
 import { Report } from "@quipu/connectors/import-export/report";
-import { databaseIn, isRespAddress, parseRespAddress, withDatabase } from "@quipu/connectors/links/resp-address";
-import { openFirst } from "@quipu/connectors/links/resp-link";
-import { SessionLink } from "@quipu/connectors/links/session-link";
 import { QuipuError } from "@quipu/core";
 import { AlreadyReported } from "@quipu/platform/process/exit";
 import { sizeOf } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
-import type { Client } from "quipudb-client";
-import { connectTo, respAddressOf } from "quipudb-client/admin";
-import { requireOnlyDatabaseZero } from "./databases.ts";
+import { type Client, connect } from "quipudb-client";
+import { respAddressOf } from "quipudb-client/admin";
+import { databaseIn, requireOnlyDatabaseZero, withDatabase } from "./databases.ts";
 import { describeComparison, describeReport } from "./import-texts.ts";
 import { type OutputForm, printResult } from "./output.ts";
 
@@ -44,7 +39,7 @@ export async function runImport(source: string, options: ImportCommandOptions): 
     const text = "quipu import reads from Redis and from files; for another Quipu, use quipu export first";
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
-  if (!isRespAddress(source)) {
+  if (!isRedisAddress(source)) {
     const format = options.format ?? formatOf(source);
     if (format === undefined && source.endsWith(".rdb")) throw rdbFile(source);
     if (format === undefined) {
@@ -53,7 +48,7 @@ export async function runImport(source: string, options: ImportCommandOptions): 
     }
     return isComparing ? compareFile(source, format, options) : fromFile(source, format, options);
   }
-  const redis = await RedisSource.open(parseRespAddress(source), { match: options.match });
+  const redis = await RedisSource.open(parseRedisAddress(source), { match: options.match });
   try {
     const from = databaseIn(source);
     const advice = `name each in the address, as in ${redis.name}/0, with a --state of its own`;
@@ -100,11 +95,9 @@ async function copyFrom(
   const reading = progressBar("reading", total);
   // This bar is created when the first keys are written, so that its rate is right.
   let writing: Progress | undefined;
-  const report = await withTarget(options, (target, address) =>
+  const report = await withTarget(options, (target) =>
     importRedis({
       target,
-      openLink: () => openFirst(address),
-      pause,
       source,
       directory,
       overwrites: options.overwrite === true,
@@ -127,11 +120,9 @@ async function copyFrom(
 async function fromFile(file: string, format: FileFormat, options: ImportCommandOptions): Promise<void> {
   const bytes = fileProgress(file, "importing");
   const startMs = performance.now();
-  const report = await withTarget(options, (target, address) =>
+  const report = await withTarget(options, (target) =>
     importFile({
       target,
-      openLink: () => openFirst(address),
-      pause,
       file,
       format,
       overwrites: options.overwrite === true,
@@ -202,22 +193,20 @@ function finishComparison(result: Comparison, report: Report, options: ImportCom
   if (!result.isAllSame || badLineCount > 0) throw new AlreadyReported();
 }
 
-/** Connects to the target database and calls `use`, which also gets the database's address to open more connections. */
+/** The time for which a change is retried. It outlasts an election, or the restart of a node. */
+const requestTimeoutMs = 60_000;
+
+/** Connects to the target database, and calls `use`. */
 async function withTarget<Result>(
-  { endpoint, database = 0 }: ImportCommandOptions,
-  use: (target: Pick<Client, "run" | "setRule">, address: string) => Promise<Result>,
+  { endpoint, database }: ImportCommandOptions,
+  use: (target: Client) => Promise<Result>,
 ): Promise<Result> {
-  const server = await respAddressOf(endpoint, process.env);
-  const address = withDatabase(server, database);
-  const client = await connectTo(server, process.env);
-  const link = new SessionLink(() => openFirst(address), pause);
+  const address = await respAddressOf(endpoint, process.env);
+  const client = await connect(withDatabase(address, database ?? databaseIn(address) ?? 0), { requestTimeoutMs });
   try {
-    if (database === 0) return await use(client, address);
-    // If Quipu does not have the database, fail once here and not for each key.
-    (await openFirst(address)).close();
-    return await use({ ...targetOn(link), setRule: client.setRule.bind(client) }, address);
+    return await use(client);
   } finally {
-    await Promise.all([client.close(), link.close()]);
+    await client.close();
   }
 }
 

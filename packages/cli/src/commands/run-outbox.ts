@@ -1,6 +1,5 @@
 /** Runs `quipu outbox` until a signal ends it. */
 import { setTimeout as pause } from "node:timers/promises";
-import { openFirst } from "@quipu/connectors/links/resp-link";
 import { OnceSender, type Sent } from "@quipu/connectors/outbox/once-sender";
 import { PostgresRows } from "@quipu/connectors/outbox/postgres-rows";
 import { schema } from "@quipu/connectors/outbox/schema";
@@ -10,6 +9,7 @@ import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { createLog, type LogLevel } from "@quipu/platform/process/log";
 import type { Lock } from "quipudb-client";
 import { connectTo, respAddressOf } from "quipudb-client/admin";
+import { Pipeline } from "quipudb-client/pipeline";
 import { changesOf, checkDatabaseAddress, leadUntilStopped, whenReachable } from "./lead-work.ts";
 
 export interface CommandsOptions {
@@ -32,7 +32,7 @@ export async function runOutbox(address: string | undefined, options: CommandsOp
   const quipu = await whenReachable(log, () => respAddressOf(options.endpoint, process.env));
   const client = await whenReachable(log, () => connectTo(quipu, process.env));
   const onTrouble = changesOf((why) => log.warn({ why }, "commands have to wait"));
-  const sender = new OnceSender({ openLink: (attempt) => openFirst(quipu, attempt), clock, onTrouble });
+  const sender = new OnceSender({ openLink: (attempt) => Pipeline.open(quipu, attempt), clock, onTrouble });
   const close = async (): Promise<void> => {
     sender.close();
     await Promise.all([rows.close(), client.close()]);

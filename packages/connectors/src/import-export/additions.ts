@@ -6,8 +6,10 @@
  * until the import has stored the result. Idempotency keys would stay for a day, and frequent imports would fill the
  * server with them.
  */
-import { appendCommand, ReplyError, type ReplyValue, type RespWriter } from "@quipu/protocol";
-import { type SessionLink, sessionMs } from "../links/session-link.ts";
+import { type ErrorCode, QuipuError } from "@quipu/core";
+import { ReplyError, type ReplyValue } from "@quipu/protocol";
+import type { CommandWords } from "quipudb-client";
+import type { Target } from "./create-entry.ts";
 import { nameFrom } from "./entry.ts";
 import type { Addition, AdditionJob, ImportDirectory } from "./import-directory.ts";
 
@@ -37,9 +39,23 @@ const batchesInFlight = 8;
  * used twice.
  */
 const numbersPerRun = 10_000_000;
+
+/** The lifetime of a session, the longest that a server allows. An interrupted import can continue within this time. */
+const sessionMs = 7 * 24 * 3_600_000;
+
+/**
+ * The errors which mean that the session has ended, or that a batch number was used for other operations. No retry can
+ * reveal the batch's outcome.
+ */
+const unanswerable: ReadonlySet<ErrorCode> = new Set([
+  "SESSION_EXPIRED",
+  "SESSION_NUMBER_USED",
+  "IDEMPOTENCY_MISMATCH",
+]);
+
 export class Additions {
   readonly #directory: ImportDirectory;
-  readonly #server: SessionLink;
+  readonly #bulk: Target["bulk"];
   /** The jobs that are on disk and not finished yet, by part. */
   readonly #jobs: Map<number, AdditionJob>;
   /** The jobs that an earlier run has begun. */
@@ -47,15 +63,15 @@ export class Additions {
   #session: Promise<string> | undefined;
   #nextNumber = 0;
 
-  private constructor(directory: ImportDirectory, server: SessionLink, jobs: Map<number, AdditionJob>) {
+  private constructor(directory: ImportDirectory, bulk: Target["bulk"], jobs: Map<number, AdditionJob>) {
     this.#directory = directory;
-    this.#server = server;
+    this.#bulk = bulk;
     this.#jobs = jobs;
     this.#interrupted = new Set(jobs.values());
   }
 
-  static async open(directory: ImportDirectory, server: SessionLink): Promise<Additions> {
-    return new Additions(directory, server, await directory.additionJobs());
+  static async open(directory: ImportDirectory, bulk: Target["bulk"]): Promise<Additions> {
+    return new Additions(directory, bulk, await directory.additionJobs());
   }
 
   /**
@@ -114,7 +130,7 @@ export class Additions {
       await this.#directory.save({ nextNumber: nextNumber + numbersPerRun });
       return session.id;
     }
-    const opened = await this.#server.openSession();
+    const opened = await this.#bulk.openSession(sessionMs);
     this.#nextNumber = 1;
     await this.#directory.save({ session: opened, nextNumber: 1 + numbersPerRun });
     return opened.id;
@@ -126,18 +142,15 @@ export class Additions {
     batch: readonly Addition[],
     wasSent: boolean,
   ): Promise<readonly (AdditionProblem | undefined)[]> {
-    let attempts = wasSent ? 1 : 0;
-    const replies = await this.#server.send((out) => {
-      attempts += 1;
-      this.#write(out, session, number, batch);
-    });
-    return replies === undefined ? batch.map(() => forgotten) : resultsOf(batch, replies, attempts > 1);
-  }
-
-  #write(out: RespWriter, session: string, number: number, batch: readonly Addition[]): void {
     const open = [...this.#jobs.values()].filter((job) => job.session === session).map((job) => job.firstNumber);
-    const words = batch.flatMap(commandsOf).flatMap((command) => [`*${command.length}`, ...command]);
-    appendCommand(out, ["Q.BATCH", session, String(number), String(Math.min(number, ...open)), ...words]);
+    const id = { session, number, lowestOpen: Math.min(number, ...open) };
+    try {
+      const { replies, isRepeated } = await this.#bulk.runBatch(id, batch.flatMap(commandsOf));
+      return resultsOf(batch, replies, wasSent || isRepeated);
+    } catch (error) {
+      if (error instanceof QuipuError && unanswerable.has(error.code)) return batch.map(() => forgotten);
+      throw error;
+    }
   }
 }
 
@@ -162,17 +175,12 @@ function* batchesOf(additions: readonly Addition[]): Generator<readonly Addition
 }
 
 /** Returns the command for the addition, followed by the commands for its expiry. */
-function commandsOf({
-  key,
-  delta,
-  expiresAtMs,
-  keepsLaterExpiry,
-}: Addition): readonly (readonly (string | Uint8Array)[])[] {
+function commandsOf({ key, delta, expiresAtMs, keepsLaterExpiry }: Addition): readonly CommandWords[] {
   const { key: name, field } = nameFrom(key);
-  const add = field === undefined ? ["INCRBY", name, delta] : ["HINCRBY", name, field, delta];
+  const add: CommandWords = field === undefined ? ["INCRBY", name, delta] : ["HINCRBY", name, field, delta];
   if (expiresAtMs === undefined) return [add];
   if (expiresAtMs === null) return [add, ["PERSIST", name]];
-  const expire = ["PEXPIREAT", name, String(expiresAtMs)];
+  const expire = ["PEXPIREAT", name, String(expiresAtMs)] as const;
   // GT alone would not set the expiry of a counter that has none.
   return keepsLaterExpiry === true ? [add, [...expire, "NX"], [...expire, "GT"]] : [add, expire];
 }

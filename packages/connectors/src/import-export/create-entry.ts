@@ -1,45 +1,36 @@
-/** Creates a counter or string in Quipu, unless there is one with this key. */
+/** Creates counters, strings and fields of hashes in Quipu, unless they exist, and replaces fields. */
 import { QuipuError } from "@quipu/core";
-import { appendCommand } from "@quipu/protocol";
-import type { Client, CommandWords, Reply } from "quipudb-client";
-import type { ScriptLink } from "./create-field.ts";
+import type { Bulk, Client, CommandWords } from "quipudb-client";
 import { type Entry, integerOf, isEqual } from "./entry.ts";
 import type { BoundedEntry } from "./quipu-reader.ts";
 import { different, refused, type Result } from "./result.ts";
 
-export type Target = Pick<Client, "run">;
-
-export interface Targets {
-  readonly target: Target;
-  /** The connection for scripts. */
-  readonly server: ScriptLink;
+/** The part of the SDK through which an import writes. */
+export interface Target extends Pick<Client, "run"> {
+  readonly bulk: Pick<Bulk, keyof Bulk>;
 }
 
-/** Returns a target in the link's database, because the SDK only uses database 0. It may send a command twice. */
-export function targetOn(server: ScriptLink): Target {
-  const wordOf = (word: CommandWords[number]): string | Uint8Array =>
-    word instanceof Uint8Array ? word : String(word);
-  return { run: (words) => server.ask((out) => appendCommand(out, words.map(wordOf))) as Promise<Reply> };
+/** Returns the command that creates an entry unless its key exists. Its reply is null, or the existing value. */
+export function creationOf({ key, value, expiresAtMs }: Entry): CommandWords {
+  return expiresAtMs === null
+    ? ["SET", key, value, "NX", "GET"]
+    : ["SET", key, value, "NX", "GET", "PXAT", String(expiresAtMs)];
 }
 
 /**
  * Creates an entry. If `overwrites`, it replaces a different value in Quipu. Most changes of an import come here, so
  * this function creates few promises, which cost memory.
  */
-export function create({ target, server }: Targets, entry: Entry, overwrites: boolean): Promise<Result> {
-  const { key, value, expiresAtMs } = entry;
-  const words: CommandWords =
-    expiresAtMs === null
-      ? ["SET", key, value, "NX", "GET"]
-      : ["SET", key, value, "NX", "GET", "PXAT", String(expiresAtMs)];
-  return target.run(words).then(
+export function create(target: Target, entry: Entry, overwrites: boolean): Promise<Result> {
+  return target.run(creationOf(entry)).then(
     (present) => {
       if (present === null) return "created";
-      const isSame = present instanceof Uint8Array && isEqual(present, value);
+      const isSame = present instanceof Uint8Array && isEqual(present, entry.value);
       if (overwrites) return overwrite(target, entry, isSame);
       return isSame ? "unchanged" : different(entry, present);
     },
-    (error: unknown) => (isOnlyUp(error) ? createByAdding(server, entry) : refused(entry, error)),
+    (error: unknown) =>
+      error instanceof QuipuError && error.code === "ONLY_UP" ? createByAdding(target, entry) : refused(entry, error),
   );
 }
 
@@ -53,21 +44,17 @@ export async function overwrite(target: Target, entry: Entry, isSame: boolean): 
   }
 }
 
-function isOnlyUp(error: unknown): boolean {
-  return error instanceof QuipuError && (error.code === "ONLY_UP" || error.message.includes(": ONLYUP "));
-}
-
 const addingScript = `
 local present = redis.call('GET', KEYS[1])
 if not present then redis.call('INCRBY', KEYS[1], ARGV[1]) end
 return present`;
 
 /** Creates a counter under the rule ONLYUP, which allows only additions to create one. Such counters never expire. */
-async function createByAdding(server: ScriptLink, entry: Entry): Promise<Result> {
+async function createByAdding(target: Target, entry: Entry): Promise<Result> {
   try {
     if (integerOf(entry.value) === undefined)
       throw new QuipuError("ONLY_UP", "its rule allows only counters that grow");
-    const present = await server.ask((out) => appendCommand(out, ["EVAL", addingScript, "1", entry.key, entry.value]));
+    const present = await target.bulk.runIdempotent(["EVAL", addingScript, "1", entry.key, entry.value]);
     if (!(present instanceof Uint8Array)) return "created";
     return isEqual(present, entry.value) ? "unchanged" : different(entry, present);
   } catch (error) {
@@ -76,10 +63,9 @@ async function createByAdding(server: ScriptLink, entry: Entry): Promise<Result>
 }
 
 /** Creates an entry together with its own bounds, which are exceptions from the rules. */
-export async function createBounded(targets: Targets, entry: BoundedEntry, overwrites: boolean): Promise<Result> {
+export async function createBounded(target: Target, entry: BoundedEntry, overwrites: boolean): Promise<Result> {
   const { key, value, min, max } = entry;
-  const { target } = targets;
-  const result = await create(targets, entry, overwrites);
+  const result = await create(target, entry, overwrites);
   if (min === null && max === null) return result;
   const words = [...(min === null ? [] : ["MIN", min]), ...(max === null ? [] : ["MAX", max])];
   try {
@@ -101,4 +87,63 @@ export async function createBounded(targets: Targets, entry: BoundedEntry, overw
 
 export function expiryWords({ key, expiresAtMs }: Entry): readonly [string, Uint8Array, ...(readonly string[])] {
   return expiresAtMs === null ? ["PERSIST", key] : ["PEXPIREAT", key, String(expiresAtMs)];
+}
+
+export interface FieldEntry extends Entry {
+  readonly field: Uint8Array;
+}
+
+export function isField(entry: Entry): entry is FieldEntry {
+  return entry.field !== undefined;
+}
+
+/**
+ * The script that writes a field. It is atomic, so a new hash never exists without its expiry, and it is safe to run
+ * twice. It returns the field's previous value. An existing hash keeps its expiry when it gets a new field.
+ */
+const script = `
+local key, field, value, expiry, mode, from = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
+local present = redis.call('HGET', key, field)
+if present and mode == 'create' or mode == 'replace' and present ~= from then return present end
+local setsExpiry = present or mode == 'overwrite' or redis.call('EXISTS', key) == 0
+redis.call(present and 'HSET' or ARGV[6], key, field, value)
+if setsExpiry then
+  if expiry == '' then redis.call('PERSIST', key) else redis.call('PEXPIREAT', key, expiry) end
+end
+return present`;
+
+const none = new Uint8Array(0);
+
+/** Creates a field. If `overwrites`, it replaces a different value in Quipu. */
+export async function createField(target: Target, entry: FieldEntry, overwrites: boolean): Promise<Result> {
+  try {
+    const present = await write(target, entry, overwrites ? "overwrite" : "create", none);
+    if (present === null) return "created";
+    if (isEqual(present, entry.value)) return "unchanged";
+    return overwrites ? "replaced" : different(entry, present);
+  } catch (error) {
+    return refused(entry, error);
+  }
+}
+
+/** Replaces the value `from`. A field that has another value, or was deleted, stays as it is. */
+export async function replaceField(target: Target, entry: FieldEntry, from: Uint8Array): Promise<Result> {
+  const present = await write(target, entry, "replace", from);
+  if (present === null) return different(entry, null);
+  if (isEqual(present, from)) return "replaced";
+  return isEqual(present, entry.value) ? "unchanged" : different(entry, present);
+}
+
+async function write(
+  target: Target,
+  { key, field, value, expiresAtMs }: FieldEntry,
+  mode: "create" | "overwrite" | "replace",
+  from: Uint8Array,
+): Promise<Uint8Array | null> {
+  const expiry = expiresAtMs === null ? "" : String(expiresAtMs);
+  // Under the rule ONLYUP, only an addition may create a counter.
+  const command = integerOf(value) === undefined ? "HSET" : "HINCRBY";
+  const words = ["EVAL", script, "1", key, field, value, expiry, mode, from, command];
+  const reply = await target.bulk.runIdempotent(words);
+  return reply instanceof Uint8Array ? reply : null;
 }

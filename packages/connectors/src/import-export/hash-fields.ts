@@ -1,7 +1,7 @@
 /** Reads the fields of hashes, from Redis and from Quipu. */
 import { QuipuError } from "@quipu/core";
 import { appendCommand, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
-import { refusal, type RespLink } from "../links/resp-link.ts";
+import { type Pipeline, refusal } from "quipudb-client/pipeline";
 import type { Entry, EntryName } from "./entry.ts";
 import { stringBytesMax } from "./limits.ts";
 
@@ -12,7 +12,7 @@ const fieldsPerPage = 100;
 const attemptsMax = 100;
 
 export interface HashSource {
-  readonly link: Pick<RespLink, "ask" | "name">;
+  readonly link: Pick<Pipeline, "ask" | "name">;
   /** PEXPIRETIME returns the time at which a key expires, PTTL the time that it has left. */
   readonly expiryCommand: "PEXPIRETIME" | "PTTL";
   /** Returns the time by the store's clock. Needed only for PTTL. */

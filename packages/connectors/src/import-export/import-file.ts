@@ -2,14 +2,12 @@
 import { QuipuError } from "@quipu/core";
 import type { Client } from "quipudb-client";
 import { Window } from "../common/in-flight-window.ts";
-import { type BatchLink, SessionLink } from "../links/session-link.ts";
 import { hasEnded } from "./change.ts";
-import { createBounded } from "./create-entry.ts";
-import { createField, isField, type ScriptLink } from "./create-field.ts";
+import { createBounded, createField, isField, type Target } from "./create-entry.ts";
 import { CsvReader } from "./csv.ts";
 import { type FileRecord, LineProblem } from "./file-record.ts";
 import { readJsonLine } from "./json-lines.ts";
-import { changesOpenMax } from "./limits.ts";
+import { changesOpenMax, weightOf } from "./limits.ts";
 import { readLines } from "./lines.ts";
 import type { BoundedEntry } from "./quipu-reader.ts";
 import { Report } from "./report.ts";
@@ -65,36 +63,21 @@ export async function* readRecords(
 }
 
 export interface FileImportOptions extends ReadOptions {
-  readonly target: Pick<Client, "run" | "setRule">;
-  /** Opens another connection to the same server, for hashes. */
-  readonly openLink: () => Promise<BatchLink>;
-  /** Waits between attempts while the server cannot answer. */
-  readonly pause: (ms: number) => Promise<void>;
+  readonly target: Target & Pick<Client, "setRule">;
   /** If true, the file's values replace different values in Quipu. */
   readonly overwrites: boolean;
   readonly onProgress?: (records: number) => void;
 }
 
 export async function importFile(options: FileImportOptions): Promise<Report> {
-  const server = new SessionLink(options.openLink, options.pause);
-  try {
-    return await importRecords(options, server);
-  } finally {
-    await server.close();
-  }
-}
-
-async function importRecords(options: FileImportOptions, server: ScriptLink): Promise<Report> {
   const { target, overwrites, onProgress } = options;
   const report = new Report();
   const window = new Window(changesOpenMax);
   const write = async (entry: BoundedEntry): Promise<void> => {
-    const weight = 1 + Math.floor(entry.value.length / 1024);
+    const weight = weightOf(entry);
     if (!window.hasRoom) await window.room();
     window.enter(weight);
-    const creating = isField(entry)
-      ? createField(server, entry, overwrites)
-      : createBounded({ target, server }, entry, overwrites);
+    const creating = isField(entry) ? createField(target, entry, overwrites) : createBounded(target, entry, overwrites);
     creating.then(
       (result) => {
         report.count(result);

@@ -1,13 +1,10 @@
 /** The options of an import from Redis. */
-import type { BatchLink } from "../links/session-link.ts";
 import type { Target } from "./create-entry.ts";
 import type { ImportDirectory } from "./import-directory.ts";
 import type { RedisSource } from "./redis-source.ts";
 
 export interface ImportOptions {
   readonly target: Target;
-  /** Opens a connection to the same server, for batches of changes. */
-  readonly openLink: () => Promise<BatchLink>;
   readonly source: RedisSource;
   readonly directory: ImportDirectory;
   /** If true, the values of Redis replace different values in Quipu. */
@@ -23,8 +20,6 @@ export interface ImportOptions {
   readonly takesOver: boolean;
   /** Returns the time by the clock of Redis, which sets the expiries. */
   readonly nowMs: () => Promise<number>;
-  /** Waits between attempts while the server cannot answer. */
-  readonly pause: (ms: number) => Promise<void>;
   readonly onRead?: (keys: number) => void;
   readonly onTaken?: (keys: number) => void;
   /** If this returns true, the import finishes the work in progress and returns. */

@@ -6,10 +6,15 @@ export const keyBytesMax: number = defaultLimits.keyBytesMax;
 export const stringBytesMax: number = defaultLimits.valueBytesMax;
 
 /**
- * The limit on changes in progress, where each kibibyte of a value counts as another change. Enough to fill the SDK's
+ * The limit on changes in progress, where each kibibyte of an entry counts as another change. Enough to fill the SDK's
  * batches, and far below its own limits.
  */
 export const changesOpenMax = 16_384;
+
+/** Returns the number of changes that an entry counts as. */
+export function weightOf({ key, value }: { readonly key: Uint8Array; readonly value: Uint8Array }): number {
+  return 1 + Math.floor((key.length + value.length) / 1024);
+}
 
 /** The maximum number of problems or differences that a report lists. The rest are only counted. */
 export const namedMax = 10_000;

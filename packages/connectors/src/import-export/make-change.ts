@@ -1,9 +1,7 @@
 /** Makes one change in Quipu, except for additions (see `additions.ts`). Each change is safe to repeat. */
 import { unreachable } from "@quipu/core";
-import { appendCommand } from "@quipu/protocol";
 import type { Change, Step } from "./change.ts";
-import { create, expiryWords, overwrite, type Targets } from "./create-entry.ts";
-import { createField, isField, replaceField, type ScriptLink } from "./create-field.ts";
+import { create, createField, expiryWords, isField, overwrite, replaceField, type Target } from "./create-entry.ts";
 import { type Entry, isEqual, shownText } from "./entry.ts";
 import { different, problem, type Problem, refused, type Result } from "./result.ts";
 
@@ -12,39 +10,37 @@ export interface OtherChange extends Change {
 }
 
 /** Makes the change. If `overwrites`, the entry replaces a different value in Quipu. */
-export function makeChange(targets: Targets, change: OtherChange, overwrites: boolean): Promise<Result> {
+export function makeChange(target: Target, change: OtherChange, overwrites: boolean): Promise<Result> {
   // Create without async functions in between: most changes of an import are creations, and each promise costs memory.
   const { entry, step } = change;
   if (step.type === "create") {
-    return isField(entry) ? createField(targets.server, entry, overwrites) : create(targets, entry, overwrites);
+    return isField(entry) ? createField(target, entry, overwrites) : create(target, entry, overwrites);
   }
-  return changeEntry(targets, change, overwrites).catch((error: unknown) => refused(entry, error));
+  return changeEntry(target, change, overwrites).catch((error: unknown) => refused(entry, error));
 }
 
-async function changeEntry(targets: Targets, change: OtherChange, overwrites: boolean): Promise<Result> {
+async function changeEntry(target: Target, change: OtherChange, overwrites: boolean): Promise<Result> {
   const { entry, step } = change;
-  const { target, server } = targets;
   switch (step.type) {
     case "create":
-      return create(targets, entry, false);
+      return create(target, entry, false);
     case "replace":
-      if (overwrites) return isField(entry) ? createField(server, entry, true) : overwrite(target, entry, false);
-      return isField(entry) ? replaceField(server, entry, step.from) : replace(server, entry, step.from);
+      if (overwrites) return isField(entry) ? createField(target, entry, true) : overwrite(target, entry, false);
+      return isField(entry) ? replaceField(target, entry, step.from) : replace(target, entry, step.from);
     case "keep":
       return fallen(entry, step.before);
     case "none":
-      return changeExpiry(targets, change, overwrites);
+      return changeExpiry(target, change, overwrites);
     default:
       return unreachable(step);
   }
 }
 
-async function changeExpiry(targets: Targets, change: OtherChange, overwrites: boolean): Promise<Result> {
+async function changeExpiry(target: Target, change: OtherChange, overwrites: boolean): Promise<Result> {
   const { entry, keepsLaterExpiry } = change;
-  const { target } = targets;
   const isSet = (await target.run([...expiryWords(entry), ...(keepsLaterExpiry ? ["GT"] : [])])) === 1;
   if (isSet || (await target.run(["EXISTS", entry.key])) === 1) return "replaced";
-  return overwrites ? makeChange(targets, { ...change, step: { type: "create" } }, true) : different(entry, null);
+  return overwrites ? makeChange(target, { ...change, step: { type: "create" } }, true) : different(entry, null);
 }
 
 /**
@@ -57,12 +53,10 @@ if present == ARGV[1] then redis.call('SET', KEYS[1], unpack(ARGV, 2)) end
 return present`;
 
 /** Replaces the value `from`. A key that has another value in Quipu, or was deleted, stays as it is. */
-async function replace(server: ScriptLink, entry: Entry, from: Uint8Array): Promise<Result> {
+async function replace(target: Target, entry: Entry, from: Uint8Array): Promise<Result> {
   const { key, value, expiresAtMs } = entry;
   const expiry = expiresAtMs === null ? [] : ["PXAT", String(expiresAtMs)];
-  const present = await server.ask((out) =>
-    appendCommand(out, ["EVAL", replacingScript, "1", key, from, value, ...expiry]),
-  );
+  const present = await target.bulk.runIdempotent(["EVAL", replacingScript, "1", key, from, value, ...expiry]);
   if (!(present instanceof Uint8Array)) return different(entry, null);
   if (isEqual(present, from)) return "replaced";
   return isEqual(present, value) ? "unchanged" : different(entry, present);

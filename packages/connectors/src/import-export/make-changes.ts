@@ -2,19 +2,18 @@
  * Makes all changes of a run: for each key, applies to Quipu the difference between the last imported value and the
  * value in Redis.
  */
+import { QuipuError } from "@quipu/core";
 import { expiryMsMax } from "@quipu/state/redis";
 import { Window } from "../common/in-flight-window.ts";
-import { SessionLink } from "../links/session-link.ts";
 import { Additions } from "./additions.ts";
 import { type Change, changeFor, hasEnded, isLost, type Plan } from "./change.ts";
 import { counterTest } from "./counter-names.ts";
-import type { Targets } from "./create-entry.ts";
-import { creationBytesMax, Creations, creationsPerBatch } from "./creations.ts";
+import { creationOf } from "./create-entry.ts";
 import { partCount, type Taken } from "./entry-file.ts";
 import { type Entry, integerOf, isEqual, shownText } from "./entry.ts";
 import type { Addition, AdditionJob, PartContent } from "./import-directory.ts";
 import type { ImportOptions } from "./import-options.ts";
-import { changesOpenMax } from "./limits.ts";
+import { changesOpenMax, weightOf } from "./limits.ts";
 import { makeChange, type OtherChange } from "./make-change.ts";
 import type { Report } from "./report.ts";
 import { problem, type Problem, type Result } from "./result.ts";
@@ -22,16 +21,18 @@ import { problem, type Problem, type Result } from "./result.ts";
 /** The number of parts in progress at a time, so that the server has work while one part is being saved. */
 const workers = 4;
 
-const kibibyte = 1024;
+/** The number of creations that share one promise. They are most changes of a first import. */
+const creationsPerBatch = 500;
+/** The total size of the creations that share one promise. Longer entries are sent alone. */
+const creationBytesMax = 256 * 1024;
 
 /**
  * Makes the changes and adds their results to `report`. `isResumed` is true if an interrupted run may have made some of
  * them.
  */
 export async function makeChanges(options: ImportOptions, report: Report, isResumed: boolean): Promise<Report> {
-  const { directory, openLink, pause, isStopped, onTaken } = options;
-  const server = new SessionLink(openLink, pause);
-  const run = new ChangeRun(options, report, await Additions.open(directory, server), server, isResumed);
+  const { directory, target, isStopped, onTaken } = options;
+  const run = new ChangeRun(options, report, await Additions.open(directory, target.bulk), isResumed);
   let next = 0;
   const worker = async (): Promise<void> => {
     for (let part = next++; part < partCount; part = next++) {
@@ -47,7 +48,6 @@ export async function makeChanges(options: ImportOptions, report: Report, isResu
     throw error;
   };
   const ends = await Promise.allSettled(Array.from({ length: workers }, () => worker().catch(stop)));
-  await server.close();
   for (const end of ends) if (end.status === "rejected") throw end.reason;
   report.skipped = directory.progress.skipped;
   if (!report.isStopped) await directory.finishRun();
@@ -58,21 +58,17 @@ class ChangeRun {
   readonly #options: ImportOptions;
   readonly #report: Report;
   readonly #additions: Additions;
-  readonly #creations: Creations;
-  readonly #targets: Targets;
   readonly #isResumed: boolean;
   /** The conflicts that are not on disk yet. */
   readonly #conflicts: string[] = [];
   #hasRival = false;
   #findingsSaved: Promise<void> = Promise.resolve();
 
-  constructor(options: ImportOptions, report: Report, additions: Additions, server: SessionLink, isResumed: boolean) {
+  constructor(options: ImportOptions, report: Report, additions: Additions, isResumed: boolean) {
     this.#isResumed = isResumed;
     this.#options = options;
     this.#report = report;
     this.#additions = additions;
-    this.#creations = new Creations(server);
-    this.#targets = { target: options.target, server };
   }
 
   async makePart(part: number): Promise<void> {
@@ -143,10 +139,10 @@ class ChangeRun {
   }
 
   #change(content: PartContent, name: string, change: OtherChange, window: Window): void {
-    const { overwrites } = this.#options;
-    const weight = 1 + Math.floor(change.entry.value.length / kibibyte);
+    const { target, overwrites } = this.#options;
+    const weight = weightOf(change.entry);
     window.enter(weight);
-    makeChange(this.#targets, change, overwrites).then(
+    makeChange(target, change, overwrites).then(
       (result) => {
         this.#note(content, name, this.#judge(content, name, change, result));
         window.leave(weight);
@@ -156,19 +152,26 @@ class ChangeRun {
   }
 
   #create(content: PartContent, creations: ReadonlyMap<string, OtherChange>, window: Window): void {
-    window.enter(creations.size);
-    this.#creations.make([...creations.values()].map(({ entry }) => entry)).then(
+    const entries = [...creations.values()].map(({ entry }) => entry);
+    const weight = entries.reduce((sum, entry) => sum + weightOf(entry), 0);
+    window.enter(weight);
+    this.#options.target.bulk.runAll(entries.map(creationOf)).then(
       (replies) => {
+        // These errors do not concern one entry, so it is useless to try them one by one.
+        const loss = replies.find(
+          (reply) => reply instanceof QuipuError && (reply.outcome === "unknown" || reply.code === "CONNECTION_LOST"),
+        );
+        if (loss !== undefined) return window.fail(loss);
         let at = 0;
         for (const [name, change] of creations) {
-          const present = replies?.[at++];
+          const present = replies[at++];
           if (present === null) this.#note(content, name, "created");
           else if (present instanceof Uint8Array && isEqual(present, change.entry.value) && !this.#options.overwrites)
             this.#note(content, name, this.#judge(content, name, change, "unchanged"));
           // The creation was refused, or Quipu has another value.
           else this.#change(content, name, change, window);
         }
-        window.leave(creations.size);
+        window.leave(weight);
       },
       (error: unknown) => window.fail(error),
     );

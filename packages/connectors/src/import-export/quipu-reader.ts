@@ -1,7 +1,7 @@
 /** Reads counters, strings and fields of hashes from Quipu, many at a time. */
 import { QuipuError } from "@quipu/core";
 import { appendCommand, prefixPattern, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
-import { openFirst, refusal, type RespLink } from "../links/resp-link.ts";
+import { Pipeline, refusal } from "quipudb-client/pipeline";
 import type { Entry, EntryName } from "./entry.ts";
 import { type HashSource, readEntries, readHashes } from "./hash-fields.ts";
 
@@ -19,19 +19,19 @@ export interface BoundedEntry extends Entry {
 }
 
 export class QuipuReader {
-  readonly #link: RespLink;
+  readonly #link: Pipeline;
   readonly #hashes: HashSource;
 
-  private constructor(link: RespLink) {
+  private constructor(link: Pipeline) {
     this.#link = link;
     // Nothing is skipped, because a value read from Quipu is never too long for Quipu.
     const skip = (): void => undefined;
     this.#hashes = { link, expiryCommand: "PEXPIRETIME", nowMs: async () => 0, expiryToleranceMs: 0, skip };
   }
 
-  /** Connects to `address`: see {@link openFirst}. */
+  /** Connects to `address`: see {@link Pipeline.open}. */
   static async open(address: string): Promise<QuipuReader> {
-    return new QuipuReader(await openFirst(address));
+    return new QuipuReader(await Pipeline.open(address));
   }
 
   async keyCount(): Promise<number> {

@@ -1,11 +1,10 @@
 /** Finds the servers that have the keys of a Redis: the one at the address, or all primaries of its Redis Cluster. */
 import { QuipuError } from "@quipu/core";
 import { replyText } from "@quipu/protocol";
-import type { RespAddress } from "../links/resp-address.ts";
-import type { RespLink } from "../links/resp-link.ts";
+import type { Address, Pipeline } from "quipudb-client/pipeline";
 
 export interface Primary {
-  readonly address: RespAddress;
+  readonly address: Address;
   /** First and last slot of each range. */
   readonly slots: readonly (readonly [number, number])[];
 }
@@ -14,7 +13,7 @@ export interface Primary {
  * Returns the primaries that have slots, as the server behind `link` knows them, sorted by first slot. Rejects while
  * that server is moving a slot, because a moving key can be missed on both servers.
  */
-export async function clusterPrimaries(link: RespLink, address: RespAddress): Promise<readonly Primary[]> {
+export async function clusterPrimaries(link: Pipeline, address: Address): Promise<readonly Primary[]> {
   const lines = (replyText(await link.run("CLUSTER", "NODES")) ?? "").trim().split("\n");
   const primaries = lines.flatMap((line): readonly Primary[] => {
     // https://redis.io/docs/latest/commands/cluster-nodes/
@@ -26,7 +25,8 @@ export async function clusterPrimaries(link: RespLink, address: RespAddress): Pr
       const [first = 0, last = first] = range.split("-").map(Number);
       return [first, last] as const;
     });
-    return [{ address: { ...address, host: hostname || ip || address.host, port: Number(port) }, slots }];
+    const host = hostname || ip || (address.endpoints[0]?.host ?? "");
+    return [{ address: { ...address, endpoints: [{ host, port: Number(port) }] }, slots }];
   });
   return primaries.toSorted((one, other) => (one.slots[0]?.[0] ?? 0) - (other.slots[0]?.[0] ?? 0));
 }

@@ -6,11 +6,10 @@
 import { QuipuError } from "@quipu/core";
 import { appendCommand, ReplyError, replyText, type ReplyValue, type RespWriter } from "@quipu/protocol";
 import { keySlot } from "@quipu/routing";
-import type { RespAddress } from "../links/resp-address.ts";
-import { refusal, RespLink } from "../links/resp-link.ts";
+import { type Address, parseAddress, Pipeline, refusal } from "quipudb-client/pipeline";
 import type { Entry, EntryName } from "./entry.ts";
 import { type HashSource, readEntries, readHashes } from "./hash-fields.ts";
-import { stringBytesMax, keyBytesMax } from "./limits.ts";
+import { keyBytesMax, stringBytesMax } from "./limits.ts";
 import { clusterPrimaries, type Primary, slotsMove } from "./redis-primaries.ts";
 import { infoField, markOf, type ServerMark } from "./source-history.ts";
 
@@ -65,10 +64,10 @@ export class RedisSource {
     this.expiryToleranceMs = Math.max(...servers.map((server) => server.expiryToleranceMs));
   }
 
-  static async open(address: RespAddress, options: SourceOptions = {}): Promise<RedisSource> {
+  static async open(address: Address, options: SourceOptions = {}): Promise<RedisSource> {
     const skipped = new Map<string, number>();
     const opened: RedisServer[] = [];
-    const open = async (each: RespAddress): Promise<RedisServer> => {
+    const open = async (each: Address): Promise<RedisServer> => {
       const server = await RedisServer.open(each, options, skipped);
       opened.push(server);
       return server;
@@ -153,16 +152,16 @@ class RedisServer {
   readonly name: string;
   readonly isInCluster: boolean;
   readonly expiryToleranceMs: number;
-  readonly #address: RespAddress;
+  readonly #address: Address;
   readonly #skipped: Map<string, number>;
-  readonly #link: RespLink;
+  readonly #link: Pipeline;
   readonly #match: readonly string[];
   readonly #hasExpiryTime: boolean;
   readonly #hashes: HashSource;
 
   private constructor(
-    link: RespLink,
-    address: RespAddress,
+    link: Pipeline,
+    address: Address,
     info: string,
     { match }: SourceOptions,
     skipped: Map<string, number>,
@@ -185,8 +184,8 @@ class RedisServer {
     };
   }
 
-  static async open(address: RespAddress, options: SourceOptions, skipped: Map<string, number>): Promise<RedisServer> {
-    const link = await RespLink.open(address);
+  static async open(address: Address, options: SourceOptions, skipped: Map<string, number>): Promise<RedisServer> {
+    const link = await Pipeline.open(address);
     try {
       return new RedisServer(link, address, replyText(await link.run("INFO")) ?? "", options, skipped);
     } catch (error) {
@@ -318,4 +317,16 @@ function unixTimeMs(reply: ReplyValue): number {
     ? reply.map((part: ReplyValue) => Number(replyText(part)))
     : [];
   return seconds * 1000 + Math.floor(microseconds / 1000);
+}
+
+/** True if the text is an address of Redis, and not the name of a file. */
+export function isRedisAddress(text: string): boolean {
+  return /^rediss?:\/\//.test(text);
+}
+
+const redisPort = 6379;
+
+/** Parses `redis://[[user]:password@]host[:port][/database]`, or `rediss://` for TLS. */
+export function parseRedisAddress(text: string): Address {
+  return parseAddress(text, redisPort);
 }

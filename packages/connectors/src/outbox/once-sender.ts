@@ -6,20 +6,17 @@
  * running it twice. `Q.FENCE` refuses the command if another process has taken the table's lock
  * (docs/design/interfaces.md#outbox).
  */
-import { type CommandArguments, nameAt } from "@quipu/state/redis";
 import { type Clock, redisErrorText, sleep } from "@quipu/core";
 import { appendCommand, ReplyError, type ReplyValue } from "@quipu/protocol";
+import { type CommandArguments, nameAt } from "@quipu/state/redis";
 import type { Fence } from "quipudb-client";
+import { type Answer, type FailoverOptions, FailoverPipeline } from "quipudb-client/pipeline";
 import { wordsOf } from "./command-words.ts";
 import { jsonOf, meaningOf } from "./reply-meaning.ts";
-import { type Answer, type CommandLink, RetryingLinks } from "./retrying-links.ts";
-import type { CommandRow, Settled } from "./row.ts";
-import { doubtsMax, Reign, Round, type Sending, type Verdict } from "./sending.ts";
-import { accessOf, wavesOf } from "./waves.ts";
+import type { AnsweredRow, CommandRow, RefusedRow, Settled } from "./row.ts";
+import { type Access, accessOf, wavesOf } from "./waves.ts";
 
-export interface OnceSenderOptions {
-  /** Opens a connection. `attempt` increases, so that each attempt can begin with another node. */
-  readonly openLink: (attempt: number) => Promise<CommandLink>;
+export interface OnceSenderOptions extends FailoverOptions {
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   /** Called for each reason why commands have to wait. */
   readonly onTrouble: (why: string) => void;
@@ -73,12 +70,12 @@ const storedDoubtsMin = 3;
 
 export class OnceSender {
   readonly #options: OnceSenderOptions;
-  readonly #links: RetryingLinks;
-  #reign = new Reign(0n);
+  readonly #links: FailoverPipeline;
+  #tokenState = new TokenState(0n);
 
   constructor(options: OnceSenderOptions) {
     this.#options = options;
-    this.#links = new RetryingLinks(options);
+    this.#links = new FailoverPipeline(options);
   }
 
   /**
@@ -86,8 +83,8 @@ export class OnceSender {
    * turn; the next process then settles them.
    */
   async settle(rows: readonly CommandRow[], fence: Fence, signal: AbortSignal): Promise<Sent | undefined> {
-    if (this.#reign.token !== fence.token) this.#reign = new Reign(fence.token);
-    const reign = this.#reign;
+    if (this.#tokenState.token !== fence.token) this.#tokenState = new TokenState(fence.token);
+    const state = this.#tokenState;
     const round = new Round();
     const sendings: Sending[] = [];
     for (const row of rows) {
@@ -95,14 +92,14 @@ export class OnceSender {
       if (typeof words === "string") round.refused.push({ row, error: words });
       else sendings.push({ row, words, access: accessOf(words) });
     }
-    const { answers } = reign;
+    const { answers } = state;
     // Late answers for rows that are not in this call are dropped. If such a row comes back, Quipu repeats the answer.
-    reign.answers = new Map();
+    state.answers = new Map();
     for (const wave of wavesOf(sendings)) {
       if (!(await this.#settleWave(wave, answers, { round, fence, signal }))) return undefined;
     }
     const { done, answered, refused, open } = round;
-    return { done, answered, refused, open, needsNewToken: round.needsNewToken || reign.doubts.size > doubtsMax };
+    return { done, answered, refused, open, needsNewToken: round.needsNewToken || state.doubts.size > doubtsMax };
   }
 
   close(): void {
@@ -116,7 +113,7 @@ export class OnceSender {
     { round, fence, signal }: { readonly round: Round; readonly fence: Fence; readonly signal: AbortSignal },
   ): Promise<boolean> {
     const { clock } = this.#options;
-    const { inProgress } = this.#reign;
+    const { inProgress } = this.#tokenState;
     for (const sending of wave) if (inProgress.has(sending.row.once)) round.hold(sending);
     let open: readonly Sending[] = wave.filter(({ row }) => !inProgress.has(row.once));
     const known = open.filter(({ row }) => answers.has(row.once));
@@ -166,7 +163,7 @@ export class OnceSender {
         round.hold(sending);
         continue;
       }
-      this.#reign.settled(row);
+      this.#tokenState.settled(row);
       if (verdict === "done") round.done.push(row);
       else if ("error" in verdict) round.refused.push({ row, ...verdict });
       else round.answered.push({ row, ...verdict });
@@ -175,7 +172,7 @@ export class OnceSender {
   }
 
   #judge({ row, words }: Sending, reply: ReplyValue, fence: Fence): Verdict {
-    const { doubts, storedDoubts } = this.#reign;
+    const { doubts, storedDoubts } = this.#tokenState;
     const refusal = (verdict: Verdict): Verdict => (doubts.has(row.once) && isFenced(words) ? "unsure" : verdict);
     if (!(reply instanceof ReplyError)) {
       const meaning = meaningOf(words, reply);
@@ -204,16 +201,16 @@ export class OnceSender {
     });
     if (asked.type !== "slow") return this.#repliesOf(asked, sendings.length);
     this.#options.onTrouble("Quipu does not answer some commands yet; the others go on");
-    const reign = this.#reign;
-    for (const { row } of sendings) reign.inProgress.add(row.once);
+    const state = this.#tokenState;
+    for (const { row } of sendings) state.inProgress.add(row.once);
     void asked.answer.then((answer) => {
       const replies = this.#repliesOf(answer, sendings.length);
       for (const [index, { row }] of sendings.entries()) {
         const reply = replies[index] ?? null;
-        reign.inProgress.delete(row.once);
-        reign.answers.set(row.once, reply);
+        state.inProgress.delete(row.once);
+        state.answers.set(row.once, reply);
         // Record the doubt separately, because the answer itself may be dropped.
-        if (reply instanceof ReplyError && reply.code === "INDOUBT") reign.doubts.add(row.once);
+        if (reply instanceof ReplyError && reply.code === "INDOUBT") state.doubts.add(row.once);
       }
     });
     return undefined;
@@ -260,4 +257,61 @@ function errorOf({ code, text }: ReplyError): string {
   return code === "IDEMPOTENCYEXPIRED"
     ? `${text}. It was sent before, and Quipu no longer knows whether it was done: look at the counter, then delete this row or set its error to null`
     : text;
+}
+
+/**
+ * The maximum number of rows with an unknown outcome, above which the sender needs a new token. Rows that somebody
+ * deletes from the table stay in the count until then.
+ */
+const doubtsMax = 10_000;
+
+export interface Sending {
+  readonly row: CommandRow;
+  readonly words: CommandArguments;
+  readonly access: Access;
+}
+
+/**
+ * The state of the commands sent under one fencing token, by idempotency key. Commands with earlier tokens can no
+ * longer be executed.
+ */
+export class TokenState {
+  readonly token: bigint;
+  readonly inProgress: Set<string> = new Set();
+  /** The answers that arrived after the timeout. */
+  answers: Map<string, ReplyValue> = new Map();
+  /** The commands of which a copy is unanswered. A partitioned node may still have that copy, and execute it later. */
+  readonly doubts: Set<string> = new Set();
+  readonly storedDoubts: Map<string, number> = new Map();
+
+  constructor(token: bigint) {
+    this.token = token;
+  }
+
+  settled({ once }: CommandRow): void {
+    this.doubts.delete(once);
+    this.storedDoubts.delete(once);
+  }
+}
+
+export type Verdict = "done" | "later" | "unsure" | "lost" | Omit<AnsweredRow, "row"> | Omit<RefusedRow, "row">;
+
+/** The results of one call of `OnceSender.settle`. */
+export class Round {
+  readonly done: CommandRow[] = [];
+  readonly answered: AnsweredRow[] = [];
+  readonly refused: RefusedRow[] = [];
+  open = 0;
+  needsNewToken = false;
+  /** The keys of waiting commands. Later commands on these keys have to wait too. */
+  readonly #waiting = new Set<string>();
+
+  hold({ access }: Sending): void {
+    this.open += 1;
+    for (const { key } of access) this.#waiting.add(key);
+  }
+
+  mustWait({ access }: Sending): boolean {
+    return access.some(({ key }) => this.#waiting.has(key));
+  }
 }
