@@ -6,6 +6,7 @@ import path from "node:path";
 import { silentLog } from "@quipu/platform/process/log";
 import { freePort } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { askCluster } from "quipudb-client/admin";
 import { expect, onTestFinished, test } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
 import { openNode, type QuipuServer } from "../src/node/node.ts";
@@ -25,12 +26,12 @@ function start(name: string, settings: Readonly<Record<string, unknown>>, signal
 }
 
 /** No service listens there. */
-const front = { engine: "etcd", endpoints: "http://127.0.0.1:1" };
+const onEtcd = { engine: "etcd", endpoints: "http://127.0.0.1:1" };
 
 test("it answers, says what it waits for, and can be stopped", async () => {
   const httpPort = await freePort();
   const abortion = new AbortController();
-  const opening = start("waiting", { ...front, "http-port": httpPort }, abortion.signal);
+  const opening = start("waiting", { ...onEtcd, "http-port": httpPort }, abortion.signal);
   onTestFinished(async () => {
     abortion.abort();
     await opening.catch(() => undefined);
@@ -49,17 +50,23 @@ test("it answers, says what it waits for, and can be stopped", async () => {
     cluster: null,
     waitingFor: expect.stringContaining("ECONNREFUSED") as unknown,
   });
+  await expect(
+    askCluster(`http://127.0.0.1:${httpPort}`, { type: "switchEngine", engine: "zookeeper" }, {}),
+  ).rejects.toMatchObject({
+    code: "NOT_READY",
+    message: expect.stringMatching(/waits for etcd at http:.*ECONNREFUSED/),
+  });
   abortion.abort();
   await expect(opening).rejects.toMatchObject({ code: "SHUTTING_DOWN" });
   // Nothing holds the directory any more.
   const again = new AbortController();
   again.abort();
-  await expect(start("waiting", front, again.signal)).rejects.toMatchObject({ code: "SHUTTING_DOWN" });
+  await expect(start("waiting", onEtcd, again.signal)).rejects.toMatchObject({ code: "SHUTTING_DOWN" });
 });
 
 test("the directory of a server with a log of its own is refused", async () => {
   await (await start("alone", {})).close();
-  const refused = start("alone", front);
+  const refused = start("alone", onEtcd);
   await expect(refused).rejects.toMatchObject({ code: "INVALID_CONFIGURATION" });
   await expect(refused).rejects.toThrow("has a log of its own");
   await (await start("alone", {})).close();

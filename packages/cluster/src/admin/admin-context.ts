@@ -29,6 +29,8 @@ export interface AdminOptions {
   /** Sends a request to the current leader. */
   readonly askLeader: (request: { readonly type: string }) => Promise<ClusterAnswer>;
   readonly peers: AdminPeers;
+  /** Returns a description of what keeps the node from serving. */
+  readonly waitingFor?: (() => string | undefined) | undefined;
   /** Tests only. */
   readonly failpoint?: ClusterFailpoint | undefined;
 }
@@ -55,6 +57,7 @@ export class AdminContext {
   readonly kind: NodeKind;
   readonly clock: Clock;
   readonly askLeader: AdminOptions["askLeader"];
+  readonly waitingFor: AdminOptions["waitingFor"];
   readonly peers: AdminPeers;
   readonly members: MemberChanges;
   readonly moves: ShardMoves;
@@ -66,11 +69,12 @@ export class AdminContext {
   /** True while a change of members or of the engine is in progress. */
   #isChanging = false;
 
-  constructor({ node, kind, clock, reports, askLeader, peers, failpoint }: AdminOptions) {
+  constructor({ node, kind, clock, reports, askLeader, waitingFor, peers, failpoint }: AdminOptions) {
     this.node = node;
     this.kind = kind;
     this.clock = clock;
     this.askLeader = askLeader;
+    this.waitingFor = waitingFor;
     this.peers = peers;
     const nameOf = (number: number): string =>
       registryOf(node.machine)?.nodes.find((each) => each.node === number)?.name ?? `node ${number}`;

@@ -6,5 +6,10 @@ export function refuse(message: string): QuipuError {
   return new QuipuError("INVALID_ARGUMENT", message);
 }
 
+/** Returns the error of a node that does not serve. `waitingFor` describes the reason, if it is known. */
+export function notReady(waitingFor: string = "its state"): QuipuError {
+  return new QuipuError("NOT_READY", `this node is not ready: it waits for ${waitingFor}`);
+}
+
 /** The advice in the refusals of a single node. */
 export const howToFormCluster = "start this server again with --cluster-secret-file, and others with --join";

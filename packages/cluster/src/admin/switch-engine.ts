@@ -10,7 +10,7 @@ import { z } from "zod";
 import type { AdminContext } from "./admin-context.ts";
 import type { ClusterAnswer } from "./answer.ts";
 import type { AdminOperation } from "./operation.ts";
-import { howToFormCluster, refuse } from "./refusal.ts";
+import { howToFormCluster, notReady, refuse } from "./refusal.ts";
 
 /**
  * An endpoint of an external log service. It must not contain credentials, because it is shown to anyone who asks about
@@ -47,8 +47,7 @@ export const switchEngine: AdminOperation<SwitchRequest> = {
       );
     }
     if (kind !== "external-log") return admin.inTurn(() => switchCluster(request, admin));
-    if (!node.isServing)
-      throw new QuipuError("NOT_READY", "this node is not ready; quipu status shows what it waits for");
+    if (!node.isServing) throw notReady(admin.waitingFor?.());
     if (!isServiceEngine(engine)) {
       const how =
         "it can move to etcd, zookeeper or postgresql; for other engines, start a cluster (--cluster-secret-file)";

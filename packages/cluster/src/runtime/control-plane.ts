@@ -7,9 +7,10 @@
 import { membersOf } from "@quipu/consensus";
 import { type PeerAddress, QuipuError } from "@quipu/core";
 import { type Controller, readNow, type WriteGate } from "@quipu/shard";
-import { AdminContext } from "../admin/admin-context.ts";
+import { AdminContext, type AdminOptions } from "../admin/admin-context.ts";
 import type { ClusterAnswer } from "../admin/answer.ts";
 import { type ClusterRequest, execute, type LeaderRequest } from "../admin/execute.ts";
+import { notReady } from "../admin/refusal.ts";
 import { everyReport, type NodeContext } from "../peers/node-context.ts";
 import { type NodeReport, stoppedReplicas } from "../peers/node-report.ts";
 import { ShardLoads } from "../planning/shard-loads.ts";
@@ -19,7 +20,8 @@ import { RemovalWatch } from "../registry/removal-watch.ts";
 import type { ClusterPeers } from "./cluster-peers.ts";
 import { StartMode, type StartModeOptions } from "./start-mode.ts";
 
-export interface ControlPlaneOptions extends NodeContext, Pick<StartModeOptions, "cluster" | "shards"> {
+export interface ControlPlaneOptions
+  extends NodeContext, Pick<AdminOptions, "waitingFor">, Pick<StartModeOptions, "cluster" | "shards"> {
   /** True for an external-log node. It has no cluster to enter, so only `start` is called. */
   readonly isExternalLog: boolean;
   /** The version of Quipu, for reports. */
@@ -215,13 +217,14 @@ export class ControlPlane {
   }
 
   async #operateHere(request: LeaderRequest): Promise<ClusterAnswer> {
-    const { clock, log, isExternalLog, cluster, failpoints } = this.#options;
+    const { clock, log, isExternalLog, cluster, failpoints, waitingFor } = this.#options;
     const node = this.#options.node();
+    if (isExternalLog && node?.openShards === undefined) throw notReady(waitingFor?.());
     // A node may lead the metadata group before its shards are open.
     if (node?.openShards === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
     log.info({ request }, "an operator asks");
     this.#admin ??= new AdminContext({
-      ...{ node, clock, failpoint: failpoints?.cluster },
+      ...{ node, clock, waitingFor, failpoint: failpoints?.cluster },
       kind: isExternalLog ? "external-log" : cluster === undefined ? "single" : "cluster",
       reports: () => this.peers?.reports.values() ?? [],
       // Operations pass on only the request that they were given.

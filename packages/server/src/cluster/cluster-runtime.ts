@@ -95,6 +95,7 @@ class ClusterRuntime implements NodeRuntime {
       node: () => this.#node,
       hasLostFiles: () => options.watch.lost !== undefined,
       onWaiting: (text) => this.#wait(text),
+      waitingFor: () => this.#obstacle,
     });
   }
 
