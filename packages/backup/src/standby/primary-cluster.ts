@@ -122,15 +122,20 @@ export class PrimaryCluster {
     );
   }
 
-  /** Tells all nodes that the standby `by` was promoted. Rejects if none of them confirms it. */
-  async notify(cluster: string, by: string | undefined): Promise<void> {
+  /**
+   * Tells all nodes that the standby `by` was promoted. Resolves to true if one confirms it, and to false if none answers,
+   * as is normal when that cluster is lost. Rejects if a node runs and refuses, since it may still accept changes.
+   */
+  async notify(cluster: string, by: string | undefined): Promise<boolean> {
     try {
       await Promise.any(this.#link.endpoints.map((endpoint) => this.#link.retire(endpoint, cluster, by)));
+      return true;
     } catch (cause) {
-      const [first] = (cause as AggregateError).errors as readonly Error[];
-      const what = `${this.name} has not confirmed that it accepts no changes any more: ${first && reasonOf(first)}`;
-      const next = "If that cluster is gone for good, restart this server without --standby-of";
-      throw new QuipuError("CONNECTION_LOST", `${what}. ${next}`, { cause });
+      const refusal = ((cause as AggregateError).errors as readonly Error[]).find((error) => !isSilence(error));
+      if (refusal === undefined) return false;
+      const what = `${this.name} still runs, and has not confirmed that it accepts no changes any more: ${reasonOf(refusal)}`;
+      const next = "Stop that cluster, or give both clusters the same admin secret";
+      throw new QuipuError("CONFLICT", `${what}. ${next}`, { cause });
     }
   }
 
@@ -162,6 +167,11 @@ export class PrimaryCluster {
     const result = await withTimeout(this.#clock, ms, done);
     return result === "done" ? undefined : (result ?? new Error(`no answer within ${Math.round(ms / 1000)} s`));
   }
+}
+
+/** True if the node could not be reached, or did not answer. */
+function isSilence(error: Error): boolean {
+  return error instanceof QuipuError && (error.code === "CONNECTION_LOST" || error.code === "INDOUBT");
 }
 
 function isRefusal(error: Error): boolean {

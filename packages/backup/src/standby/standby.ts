@@ -62,8 +62,8 @@ export async function notifyReplaced({
   // External-log nodes form no cluster that could be notified.
   if (cluster === null || cluster.startsWith(serviceIdPrefix)) return undefined;
   const reconcile = async (): Promise<void> => {
-    await new PrimaryCluster(link, clock).notify(cluster, by);
-    if (controller.isClosed) return;
+    const isConfirmed = await new PrimaryCluster(link, clock).notify(cluster, by);
+    if (!isConfirmed || controller.isClosed) return;
     log.info({ cluster }, "the cluster from which this one took over knows it, and accepts no changes any more");
     // Stop first: an operator may lift the fence again, and a repeated notice would undo that.
     void controller.close();

@@ -1,0 +1,43 @@
+/** A promoted standby keeps telling its old primary cluster, and needs an operator only if that cluster runs and refuses. */
+import { type ErrorCode, QuipuError } from "@quipu/core";
+import { ControllerMonitor } from "@quipu/shard";
+import { expect, test } from "vitest";
+import { type NoticeOptions, notifyReplaced } from "../src/mod.ts";
+
+test.each<[ErrorCode, boolean]>([
+  ["CONNECTION_LOST", false],
+  ["INDOUBT", false],
+  ["UNAUTHENTICATED", true],
+])("after two minutes of %s, needsAttention is %s, and the notice still arrives", async (code, needsAttention) => {
+  let [nowMs, next, isBack, notices] = [0, (): void => undefined, false, 0];
+  const setTimer = (delayMs: number, callback: () => void): (() => void) => {
+    next = () => {
+      nowMs += delayMs;
+      callback();
+    };
+    return () => undefined;
+  };
+  const clock = { monotonicMs: () => nowMs, setTimer };
+  const pass = async (): Promise<void> => {
+    next();
+    await new Promise((resolve) => setImmediate(resolve));
+  };
+  const blobs = { get: async () => Buffer.from('{"untold":"abc"}'), put: async () => undefined };
+  const retire = async (): Promise<void> => {
+    if (!isBack) throw new QuipuError(code, "no");
+    notices += 1;
+  };
+  const monitor = new ControllerMonitor(clock, () => undefined);
+  const options = {
+    directory: { blobs, place: { blobs, clock } },
+    link: { endpoints: ["http://old:7380"], retire },
+    log: { info: () => undefined },
+    monitor,
+  };
+  const controller = await notifyReplaced(options as unknown as NoticeOptions);
+  while (nowMs < 120_000) await pass();
+  expect(monitor.status).toMatchObject([{ name: "promotion notice", needsAttention }]);
+  isBack = true;
+  await pass();
+  expect([notices, controller?.isClosed]).toEqual([1, true]);
+});
