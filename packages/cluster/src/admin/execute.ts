@@ -5,20 +5,23 @@ import type { AdminContext } from "./admin-context.ts";
 import { admitNode, type AdmitRequest } from "./admit-node.ts";
 import type { ClusterAnswer } from "./answer.ts";
 import type { AdminOperation } from "./operation.ts";
-import * as operations from "./operations.ts";
+import * as exported from "./operations.ts";
 import { howToFormCluster, refuse } from "./refusal.ts";
 import { type ProgressRequest, replicaProgress } from "./void-command.ts";
 
+type AnyOperation = AdminOperation<{ readonly type: string }>;
+
+type RequestOf<Exported> = Exported extends AdminOperation<infer Request> ? Request : never;
+
 /** A request that operators may send. */
-export type ClusterRequest = Parameters<(typeof operations)[keyof typeof operations]["run"]>[0];
+export type ClusterRequest = Exclude<RequestOf<(typeof exported)[keyof typeof exported]>, ProgressRequest>;
 
 /** A request of an operator, or one that only nodes send to each other. */
 export type LeaderRequest = ClusterRequest | AdmitRequest | ProgressRequest;
 
-type AnyOperation = AdminOperation<{ readonly type: string }>;
-
-const ofOperators: readonly AnyOperation[] = Object.values(operations);
-const all: readonly AnyOperation[] = [...ofOperators, admitNode, replicaProgress];
+const operations = Object.values<object>(exported).filter((each): each is AnyOperation => "runsOn" in each);
+const ofOperators = operations.filter(({ type }) => type !== replicaProgress.type);
+const all: readonly AnyOperation[] = [...operations, admitNode];
 
 function schemaOf<Request>(list: readonly AnyOperation[]): z.ZodType<Request, Request> {
   const options = list.map(({ type, fields }) => z.object({ type: z.literal(type), ...fields }));

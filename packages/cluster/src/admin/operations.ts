@@ -1,10 +1,13 @@
-/** The list of operations that operators may request. Their types, their schema and their dispatch derive from it. */
-export { addNode, moveNode, promoteNode, replaceNode } from "./change-nodes.ts";
-export { moveShard } from "./move-shard.ts";
-export { autoscale, orderMachine, pausePlanner, recordMachine, setReplicas } from "./planning.ts";
-export { drainNode, removeNode } from "./remove-node.ts";
-export { splitShard } from "./split-shard.ts";
-export { promoteStandby, retire } from "./standby.ts";
-export { switchEngine } from "./switch-engine.ts";
-export { transferLeadership } from "./transfer-leadership.ts";
-export { voidCommand } from "./void-command.ts";
+/**
+ * The files with operations that operators may request. Every `AdminOperation` that they export is one, so the types of
+ * the requests, their schema and their dispatch need no other list.
+ */
+export * from "./change-nodes.ts";
+export * from "./move-shard.ts";
+export * from "./planning.ts";
+export * from "./remove-node.ts";
+export * from "./split-shard.ts";
+export * from "./standby.ts";
+export * from "./switch-engine.ts";
+export * from "./transfer-leadership.ts";
+export * from "./void-command.ts";
