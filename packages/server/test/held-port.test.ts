@@ -2,13 +2,13 @@
 import { once } from "node:events";
 import { connect as connectSocket } from "node:net";
 import { QuipuError } from "@quipu/core";
+import { HeldPort } from "@quipu/platform/connections/held-port";
+import { silentLog } from "@quipu/platform/process/log";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
-import { startHttpServer } from "quipudb/http/http-server";
-import { Metrics } from "quipudb/metrics/metrics";
-import { Users } from "quipudb/users/users";
 import { expect, test } from "vitest";
-import { HeldPort } from "../src/connections/held-port.ts";
-import { silentLog } from "../src/process/log.ts";
+import { startHttpServer } from "../src/http/http-server.ts";
+import { Metrics } from "../src/metrics/metrics.ts";
+import { Users } from "../src/users/users.ts";
 
 test("clients that connect while the server is loaded are answered", async () => {
   const replica = await memoryReplica();
