@@ -10,23 +10,21 @@
  * repetitions.
  */
 import { Buffer } from "node:buffer";
-import { type ErrorCode, QuipuError } from "@quipu/core";
-import { type ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol";
-import { Attempt, type AttemptOwner, Batch, type Reject, type Resolve } from "./batch.ts";
+import { type ErrorCode, invariant, QuipuError } from "@quipu/core";
+import { appendCommand, type ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol";
 import { Backoff } from "./backoff.ts";
 import { BatchQueue } from "./batch-queue.ts";
-import { writeNumbered, writeReads, writeWhole } from "./batch-writer.ts";
+import { Attempt, type AttemptOwner, Batch, type Reject, type Resolve } from "./batch.ts";
 import type { Connection } from "./connection.ts";
-import { InFlight } from "./in-flight.ts";
 import type { Link } from "./link.ts";
-import { type Operation, transaction } from "./operations.ts";
 import type { OpenOperations } from "./open-operations.ts";
+import { type Operation, transaction } from "./operations.ts";
 import {
+  aloneInFlightMax,
   batchesInFlightMax,
   operationOverheadBytes,
   requestWordsMax,
   type ResolvedOptions,
-  aloneInFlightMax,
 } from "./options.ts";
 import type { AttemptResult, Pool } from "./pool.ts";
 import { isRefusal, isTemporary, replyErrorCode, replyQuipuError } from "./reply-errors.ts";
@@ -401,4 +399,72 @@ export class Dispatcher implements AttemptOwner {
     batch.session = undefined;
     this.#numbered--;
   }
+}
+
+// The batches whose latest attempt is unanswered, in the order of sending. Knows how many of them are alone in their
+// batch.
+
+export class InFlight implements Iterable<Batch> {
+  readonly #batches = new Set<Batch>();
+  #alone = 0;
+
+  get size(): number {
+    return this.#batches.size;
+  }
+
+  /** Number of single transactions and commands. */
+  get alone(): number {
+    return this.#alone;
+  }
+
+  has(batch: Batch): boolean {
+    return this.#batches.has(batch);
+  }
+
+  add(batch: Batch): void {
+    if (this.#batches.has(batch)) return;
+    this.#batches.add(batch);
+    if (batch.isAlone) this.#alone++;
+  }
+
+  delete(batch: Batch): void {
+    if (this.#batches.delete(batch) && batch.isAlone) this.#alone--;
+  }
+
+  clear(): void {
+    this.#batches.clear();
+    this.#alone = 0;
+  }
+
+  [Symbol.iterator](): Iterator<Batch> {
+    return this.#batches.values();
+  }
+}
+
+/** Encodes a batch with its session and number; the bytes are the same each time. */
+function writeNumbered(out: RespWriter, batch: Batch): void {
+  const { body, session } = batch;
+  invariant(body !== undefined, "a batch is sent before it is sealed");
+  invariant(session !== undefined, "a batch is sent before it has a number");
+  out.arrayHeader(4 + batch.words);
+  out.bulkText("Q.BATCH");
+  out.bulkText(session.id);
+  out.bulkInteger(batch.number);
+  out.bulkInteger(batch.lowestOpen);
+  out.raw(body);
+}
+
+/** Encodes a batch that is one complete command, without a session; the bytes are the same each time. */
+export function writeWhole(out: RespWriter, { body, words }: Batch): void {
+  invariant(body !== undefined, "a command is sent before it is sealed");
+  out.arrayHeader(words);
+  out.raw(body);
+}
+
+/**
+ * Encodes reads as plain GETs. Reads that follow no write of this client need no number, because repeating them is
+ * harmless.
+ */
+function writeReads(out: RespWriter, keys: readonly string[]): void {
+  for (const key of keys) appendCommand(out, ["GET", key]);
 }

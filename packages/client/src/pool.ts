@@ -3,8 +3,8 @@
  * links to avoid, the usual latency, and the retry budget.
  */
 import type { Clock, QuipuError } from "@quipu/core";
+import { encodeCommand, replyText, type ReplyValue } from "@quipu/protocol";
 import { type Balancer, createBalancer, LatencyQuantile, RetryBudget, retryBudgetDefaults } from "@quipu/routing";
-import { askForNodes } from "./discovery.ts";
 import { type Address, type Endpoint, endpointName, endpointsMax } from "./endpoints.ts";
 import { Link } from "./link.ts";
 import type { ResolvedOptions } from "./options.ts";
@@ -17,7 +17,7 @@ const slowestPerMille = 10;
  * A reply is overdue after this time at the latest (unless `hedgeMinMs` is higher), so that a slow period does not make
  * the client wait too long.
  */
-export const hedgeMaxMs = 2000;
+const hedgeMaxMs = 2000;
 
 /** The end of an attempt. `refused` means a temporary refusal. */
 export type AttemptResult = "succeeded" | "refused" | "lost";
@@ -143,4 +143,33 @@ export class Pool {
 
 function isGood(link: Link, avoid: ReadonlySet<Link>): boolean {
   return link.connection !== undefined && !link.suspect && !avoid.has(link);
+}
+
+// Learns the other client addresses of a cluster from one node: `Q.CLUSTER` returns rows of name, host, port.
+
+const portMax = 65_535;
+
+/** Passes the endpoints of the reply to `learn`. Ignores servers that do not know the command or send another reply. */
+function askForNodes(link: Link, learn: (nodes: readonly Endpoint[]) => void): void {
+  const { connection } = link;
+  if (connection === undefined) return;
+  connection.expect({
+    receive: (reply) => {
+      const rows = Array.isArray(reply) ? (reply as readonly ReplyValue[]) : [];
+      const nodes = rows.map(readNode).filter((node) => node !== undefined);
+      if (nodes.length > 0) learn(nodes);
+      return true;
+    },
+    lost: () => undefined,
+  });
+  connection.send(encodeCommand(["Q.CLUSTER"]));
+}
+
+function readNode(row: ReplyValue): Endpoint | undefined {
+  if (!Array.isArray(row)) return undefined;
+  const [, hostValue, portValue] = row as readonly ReplyValue[];
+  const host = hostValue === undefined ? undefined : replyText(hostValue);
+  const port = typeof portValue === "number" ? portValue : Number(portValue === undefined ? "" : replyText(portValue));
+  if (host === undefined || host === "" || !Number.isInteger(port) || port < 1 || port > portMax) return undefined;
+  return { host, port };
 }

@@ -23,8 +23,7 @@ import { expect, test } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
 import { parseWebhookSecrets } from "../src/config/value-types.ts";
 import type { QuipuServer } from "../src/node/node.ts";
-import { SendingTurn } from "../src/webhook/sending-turn.ts";
-import { headersOf, Webhook } from "../src/webhook/webhook.ts";
+import { headersOf, SendingTurn, Webhook } from "../src/webhook/webhook.ts";
 
 const secrets = [Buffer.alloc(32, 7), Buffer.alloc(24, 9)];
 

@@ -2,6 +2,9 @@
  * The runtime of an ordinary node (not a standby). It gives `ClusterNode` its disk, network and settings, and reports
  * the node's status to operators. `ControlPlane` does everything that involves the other nodes.
  */
+import { networkInterfaces, totalmem } from "node:os";
+import { performance } from "node:perf_hooks";
+import { NodeBackupSource, serviceIdPrefix } from "@quipu/backup";
 import {
   awayText,
   chainOf,
@@ -18,15 +21,27 @@ import {
   leaderlessText,
   leadershipOf,
   loadExternalLog,
+  type MachinePort,
   mayRefetch,
   type NodeEndpoints,
   type NodeOptions,
   presentEngine,
+  type ProcessUsage,
   type ServiceMember,
   shardStatus,
   stoppedReplicas,
+  watchedShards,
 } from "@quipu/cluster";
-import { clusterText, type Disk, DiskError, isLoopback, type PeerStatus, QuipuError } from "@quipu/core";
+import {
+  type Clock,
+  clusterText,
+  type Disk,
+  DiskError,
+  invariant,
+  isLoopback,
+  type PeerStatus,
+  QuipuError,
+} from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";
 import {
   type DataDirectory,
@@ -36,9 +51,10 @@ import {
   withAdvice,
 } from "@quipu/platform/data-directory/data-directory";
 import { isOfMissingFile } from "@quipu/platform/data-directory/directory-watch";
+import { PeerTransport } from "@quipu/platform/peers/peer-transport";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { slotCount } from "@quipu/routing";
-import type { RequestHandler } from "@quipu/shard";
+import type { RequestHandler, WatchedShards } from "@quipu/shard";
 import { type ExternalLogBackend, externalLogBackendOf } from "../engines/external-log-backend.ts";
 import { ServiceEngines } from "../engines/service-engines.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
@@ -52,8 +68,6 @@ import {
   sharedLimitsOf,
 } from "../runtime/runtime-start.ts";
 import { version } from "../version.ts";
-import { backupSourceOf, isLedBy, watchedOf } from "./backup-source.ts";
-import { nodeMachine } from "./node-machine.ts";
 import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
 import { redisClusterHandler, redisClusterOf } from "./redis-cluster.ts";
 
@@ -471,12 +485,100 @@ class ClusterRuntime implements NodeRuntime {
 /**
  * True if the state can be fetched from elsewhere: on a member that is not the only voter, and on an external-log node.
  */
-export async function isStoreReplaceable(disk: Disk): Promise<boolean> {
+async function isStoreReplaceable(disk: Disk): Promise<boolean> {
   if (!(await disk.exists(metadataDirectory))) return false;
   const metadata = await fileMetadataStore(disk, metadataDirectory);
   try {
     return (await loadExternalLog(metadata)) !== undefined || (await mayRefetch(metadata));
   } finally {
     await metadata.close?.();
+  }
+}
+
+// Gives backups and event readers access to the shards of a serving node.
+
+/**
+ * True if this node leads the shard. An external-log node, for which `cluster` is undefined, counts as the leader of
+ * every shard.
+ */
+export function isLedBy(node: ClusterNode | undefined, cluster: number | undefined, shard: number): boolean {
+  // During the promotion of a standby, this is called while the new node is still opening its logs.
+  return node?.openShards !== undefined && (cluster === undefined || node.leads(shard));
+}
+
+/**
+ * Returns the node as a source of backups, or undefined while it does not serve. `cluster` is undefined on an
+ * external-log node.
+ */
+function backupSourceOf(
+  node: ClusterNode | undefined,
+  cluster: number | undefined,
+  clock: Clock,
+): NodeBackupSource | undefined {
+  const shards = node?.openShards;
+  if (node?.isServing !== true || shards === undefined) return undefined;
+  const logOf = (shard: number): ReturnType<ClusterNode["logOf"]>["log"] => node.logOf(shard).log;
+  // External-log nodes have no leader, so each of them archives everything.
+  const leads = (shard: number): boolean => isLedBy(node, cluster, shard);
+  const id = cluster === undefined ? `${serviceIdPrefix}${node.logId}` : clusterText(cluster);
+  return new NodeBackupSource({ cluster: id, shards, logOf, leads, clock });
+}
+
+/**
+ * Returns the shards that event readers can watch. Pass `node` only if it serves. `cluster` is undefined on an
+ * external-log node.
+ */
+export function watchedOf(node: ClusterNode | undefined, cluster: number | undefined): WatchedShards | undefined {
+  const shards = node?.openShards;
+  return shards && watchedShards(shards, cluster === undefined ? undefined : clusterText(cluster));
+}
+
+// Gives the control plane the real machine: its sockets, its addresses, and the load of this process.
+
+/** The half-life of the moving average of processor usage. */
+const halfLifeMs = 10_000;
+const mebibyte = 1024 * 1024;
+
+function nodeMachine({ configuration, ports, log }: RuntimeOptions): MachinePort {
+  // Created at the first sample, so that the work of the start does not count as load.
+  let meter: UsageMeter | undefined;
+  return {
+    openLinks: (options) => {
+      invariant(configuration.cluster !== undefined, "a node without cluster settings opens a peer port");
+      const { secret, tls } = configuration.cluster;
+      return PeerTransport.start({ ...options, secret, tls, clock: ports.clock, random: new CryptoRandom(), log });
+    },
+    ownHosts,
+    measure: () => (meter ??= new UsageMeter()).measure(),
+  };
+}
+
+/** Returns this machine's addresses, except loopback and IPv6 link-local ones. IPv4 addresses come first. */
+function ownHosts(): readonly string[] {
+  const all = Object.values(networkInterfaces()).flatMap((each) => each ?? []);
+  const outward = all.filter(({ internal, address }) => !internal && !address.startsWith("fe80:"));
+  return outward.toSorted((left, right) => left.family.localeCompare(right.family)).map(({ address }) => address);
+}
+
+class UsageMeter {
+  readonly #memoryBytesMax = Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY);
+  #last = performance.eventLoopUtilization();
+  #lastMs = performance.now();
+  #busyShare = 0;
+
+  /** Samples the utilization of the event loop. */
+  measure(): ProcessUsage {
+    const now = performance.eventLoopUtilization();
+    const nowMs = performance.now();
+    const { utilization } = performance.eventLoopUtilization(now, this.#last);
+    const kept = 0.5 ** ((nowMs - this.#lastMs) / halfLifeMs);
+    this.#busyShare = kept * this.#busyShare + (1 - kept) * utilization;
+    this.#last = now;
+    this.#lastMs = nowMs;
+    return {
+      busyPercent: Math.round(100 * this.#busyShare),
+      memoryMebibytes: Math.round(process.memoryUsage.rss() / mebibyte),
+      memoryMebibytesMax: Math.round(this.#memoryBytesMax / mebibyte),
+    };
   }
 }

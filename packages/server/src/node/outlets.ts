@@ -25,9 +25,8 @@ import type { SettingsController } from "../shared-settings/settings-controller.
 import { archiveKeyFileOf } from "../shared-settings/shared-values.ts";
 import { areEqual, lackOf } from "../shared-settings/stored-settings.ts";
 import { hashOf } from "../users/users.ts";
-import { SendingTurn } from "../webhook/sending-turn.ts";
 import type { WarnedMachine } from "../webhook/shard-delivery.ts";
-import { Webhook, type WebhookOptions } from "../webhook/webhook.ts";
+import { SendingTurn, Webhook, type WebhookOptions } from "../webhook/webhook.ts";
 
 export interface OutletsOptions {
   readonly runtime: NodeRuntime;
