@@ -1,16 +1,9 @@
 /** `quipu cluster …`: changes the members and the leader of a cluster. Any node accepts the request. */
-import type { ClusterRequest } from "@quipu/cluster";
-import { QuipuError } from "@quipu/core";
+import { type PeerAddress, QuipuError } from "@quipu/core";
 import { Command } from "commander";
-import { askCluster } from "quipudb-client/admin";
 import { parseNamedPeer, parseNodeName } from "quipudb/config/cluster-settings";
-import { endpointOption, type OutputForm, outputOption, printResult } from "./output.ts";
+import { type OutputForm, outputOption, printResult, withRequest } from "./output.ts";
 import { autoscaleCommand, plannerCommand, replicasCommand } from "./planning.ts";
-
-interface ClusterOptions {
-  readonly endpoint: string;
-  readonly output: OutputForm;
-}
 
 const clusterHelp = `
 Send the request to any running node; only recover works on a stopped node. quipu status shows all nodes.
@@ -31,96 +24,82 @@ export function clusterCommand(): Command {
   const command = new Command("cluster")
     .description("add, drain, remove and replace nodes of a cluster, or change its leader")
     .addHelpText("after", clusterHelp);
-  command.addCommand(
-    asking(
-      "add",
-      "register a node that is started with --cluster-peers; with --join, nodes do that by themselves",
-      "<NAME=HOST:PORT>",
-      "name and peer address of the new node",
-      (word) => {
-        const [name, address] = parseNamedPeer(word, "quipu cluster add");
-        return { type: "add", name, address };
-      },
-    ),
-  );
-  command.addCommand(
-    asking(
-      "move",
-      "change the address of a node; it keeps its data and its vote",
-      "<NAME=HOST:PORT>",
-      "name and new peer address of the node",
-      (word) => {
-        const [name, address] = parseNamedPeer(word, "quipu cluster move");
-        return { type: "move", name, address };
-      },
-    ),
-  );
-  command.addCommand(
-    asking("remove", "remove a node permanently", "<NAME>", "name of the node", (name) => ({
-      type: "remove",
-      name: parseNodeName(name, "quipu cluster remove"),
-    })),
-  );
-  command.addCommand(
-    asking(
-      "promote",
-      "make a learner a voter now, if the number of voters stays odd; otherwise it becomes one when it has caught up",
-      "<NAME>",
-      "name of the node",
-      (name) => ({
-        type: "promote",
-        name: parseNodeName(name, "quipu cluster promote"),
-      }),
-    ),
-  );
-  command.addCommand(
-    asking("transfer-leadership", "make another node the leader", "<NAME>", "name of the node", (to) => ({
-      type: "transferLeadership",
-      to: parseNodeName(to, "quipu cluster transfer-leadership"),
-    })),
-  );
-  const others = [
-    drainCommand(),
-    replaceCommand(),
-    recoverCommand(),
-    promoteStandbyCommand(),
-    plannerCommand(),
-    replicasCommand(),
-    autoscaleCommand(),
-  ];
-  for (const each of others) command.addCommand(each);
+  const others = [recoverCommand(), promoteStandbyCommand(), plannerCommand(), replicasCommand(), autoscaleCommand()];
+  for (const each of [...nodeCommands(), ...others]) command.addCommand(each);
   return command;
 }
 
-function drainCommand(): Command {
-  const command = asking(
-    "drain",
-    "move everything that a node has to other nodes, so that you can remove it",
-    "<NAME>",
-    "name of the node",
-    (name, options) => ({
-      type: "drain",
-      name: parseNodeName(name, "quipu cluster drain"),
-      isCancelled: options["cancel"] === true,
-    }),
-  );
-  return command.option("--cancel", "let the node have replicas and leaders again", false);
+/** The subcommands whose argument is one node. */
+function nodeCommands(): readonly Command[] {
+  const named = (name: string, description: string, argument = "<NAME>", help = "name of the node"): Command =>
+    new Command(name).description(description).argument(argument, help);
+  const nameOf = (word: string, command: string): string => parseNodeName(word, `quipu cluster ${command}`);
+  const peerOf = (word: string, command: string): { readonly name: string; readonly address: PeerAddress } => {
+    const [name, address] = parseNamedPeer(word, `quipu cluster ${command}`);
+    return { name, address };
+  };
+  return [
+    withRequest(
+      named(
+        "add",
+        "register a node that is started with --cluster-peers; with --join, nodes do that by themselves",
+        "<NAME=HOST:PORT>",
+        "name and peer address of the new node",
+      ),
+      ([word]) => ({ type: "add", ...peerOf(word, "add") }),
+    ),
+    withRequest(
+      named(
+        "move",
+        "change the address of a node; it keeps its data and its vote",
+        "<NAME=HOST:PORT>",
+        "name and new peer address of the node",
+      ),
+      ([word]) => ({ type: "move", ...peerOf(word, "move") }),
+    ),
+    withRequest(named("remove", "remove a node permanently"), ([word]) => ({
+      type: "remove",
+      name: nameOf(word, "remove"),
+    })),
+    withRequest(
+      named(
+        "promote",
+        "make a learner a voter now, if the number of voters stays odd; otherwise it becomes one when it has caught up",
+      ),
+      ([word]) => ({ type: "promote", name: nameOf(word, "promote") }),
+    ),
+    withRequest(named("transfer-leadership", "make another node the leader"), ([word]) => ({
+      type: "transferLeadership",
+      to: nameOf(word, "transfer-leadership"),
+    })),
+    withRequest<[string], { cancel: boolean }>(
+      named("drain", "move everything that a node has to other nodes, so that you can remove it"),
+      ([word], { cancel }) => ({ type: "drain", name: nameOf(word, "drain"), isCancelled: cancel }),
+    ).option("--cancel", "let the node have replicas and leaders again", false),
+    withRequest<[string], { force: boolean }>(
+      named(
+        "replace",
+        "replace a node whose machine or disk is lost",
+        "<NAME[=HOST:PORT]>",
+        "name of the lost node, and the new peer address if it changes",
+      ),
+      ([word], { force }) => ({
+        type: "replace",
+        ...(word.includes("=") ? peerOf(word, "replace") : { name: nameOf(word, "replace") }),
+        force,
+      }),
+    ).option("--force", "replace the node even if it is running", false),
+  ];
 }
 
-function replaceCommand(): Command {
-  const command = asking(
-    "replace",
-    "replace a node whose machine or disk is lost",
-    "<NAME[=HOST:PORT]>",
-    "name of the lost node, and the new peer address if it changes",
-    (word, options) => {
-      const force = options["force"] === true;
-      if (!word.includes("=")) return { type: "replace", name: parseNodeName(word, "quipu cluster replace"), force };
-      const [name, address] = parseNamedPeer(word, "quipu cluster replace");
-      return { type: "replace", name, address, force };
-    },
+function promoteStandbyCommand(): Command {
+  return withRequest<[], { force?: true }>(
+    new Command("promote-standby")
+      .description("promote a standby cluster, so that it accepts changes")
+      .option("--force", "although the other cluster still answers: it accepts no changes from then on"),
+    (_, { force = false }) => ({ type: "promoteStandby", force }),
+    "HTTP address of the standby",
   );
-  return command.option("--force", "replace the node even if it is running", false);
 }
 
 interface RecoverOptions {
@@ -149,35 +128,5 @@ function recoverCommand(): Command {
       printResult(output, answer, () => answer.text);
       if (answer.outcome === "would")
         throw new QuipuError("INVALID_CONFIGURATION", "nothing was changed; to do it, add --yes");
-    });
-}
-
-function asking(
-  name: string,
-  description: string,
-  argument: string,
-  argumentDescription: string,
-  requestOf: (word: string, options: Readonly<Record<string, unknown>>) => ClusterRequest,
-): Command {
-  return new Command(name)
-    .description(description)
-    .argument(argument, argumentDescription)
-    .addOption(endpointOption("HTTP address of any node"))
-    .addOption(outputOption())
-    .action(async (word: string, options: ClusterOptions & Readonly<Record<string, unknown>>) => {
-      const answer = await askCluster(options.endpoint, requestOf(word, options), process.env);
-      printResult(options.output, answer, () => answer.text);
-    });
-}
-
-function promoteStandbyCommand(): Command {
-  return new Command("promote-standby")
-    .description("promote a standby cluster, so that it accepts changes")
-    .option("--force", "although the other cluster still answers: it accepts no changes from then on")
-    .addOption(endpointOption("HTTP address of the standby"))
-    .addOption(outputOption())
-    .action(async ({ force, endpoint, output }: ClusterOptions & { readonly force?: true }) => {
-      const answer = await askCluster(endpoint, { type: "promoteStandby", force: force === true }, process.env);
-      printResult(output, answer, () => answer.text);
     });
 }

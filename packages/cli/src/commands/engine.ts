@@ -2,18 +2,8 @@
 import type { NodeStatus } from "@quipu/cluster";
 import { engineDescriptions, type EngineName, engineNames } from "@quipu/core";
 import { Command, Option } from "commander";
-import { askCluster, fetchStatus } from "quipudb-client/admin";
-import { endpointOption, type OutputForm, outputOption, printResult } from "./output.ts";
-
-interface CommonOptions {
-  readonly endpoint: string;
-  readonly output: OutputForm;
-}
-
-interface SwitchOptions extends CommonOptions {
-  readonly endpoints?: string;
-  readonly prefix?: string;
-}
+import { fetchStatus } from "quipudb-client/admin";
+import { endpointOption, type NodeOptions, outputOption, printResult, withRequest } from "./output.ts";
 
 export function engineCommand(): Command {
   const command = new Command("engine").description("show or change what stores the log").addHelpText(
@@ -38,7 +28,7 @@ function listCommand(): Command {
     .description("list all engines, and the log segments of each shard")
     .addOption(endpointOption("HTTP address of any node"))
     .addOption(outputOption())
-    .action(async ({ endpoint, output }: CommonOptions) => {
+    .action(async ({ endpoint, output }: NodeOptions) => {
       const { shards } = await fetchStatus(endpoint, process.env);
       const present = shards.map(({ chain }) => chain.at(-1)?.engine);
       const engines = engineNames.map((name) => ({
@@ -82,7 +72,7 @@ function describeShard({ shard, chain }: EngineList["shards"][number]): string {
 
 function switchCommand(): Command {
   const names = engineNames.join("|");
-  return new Command("switch")
+  const command = new Command("switch")
     .description("move the log to another engine, while clients write")
     .addArgument(new Command().createArgument("<ENGINE>", names).choices(engineNames))
     .option(
@@ -95,19 +85,20 @@ function switchCommand(): Command {
         "etcd, zookeeper: store the keys below this prefix; default /quipu. postgresql: the schema; default quipu",
       ),
     )
-    .addOption(endpointOption("HTTP address of any node"))
-    .addOption(outputOption())
     .addHelpText(
       "after",
       `
 No acknowledged change is lost, and none is applied twice. Writes wait for some milliseconds; the command prints the longest time without a
 successful write. Before you switch to etcd, ZooKeeper or PostgreSQL, start the nodes with its addresses and login: --etcd-endpoints,
 --zookeeper-endpoints, --postgresql-endpoints, --engine-user, QUIPU_ENGINE_PASSWORD. The log cannot move to other addresses.`,
-    )
-    .action(async (engine: EngineName, { endpoint, output, endpoints, prefix }: SwitchOptions) => {
-      const where = endpoints?.split(",").map((each) => each.trim());
-      const request = { type: "switchEngine", engine, endpoints: where, prefix } as const;
-      const answer = await askCluster(endpoint, request, process.env);
-      printResult(output, answer, () => answer.text);
-    });
+    );
+  return withRequest<[EngineName], { endpoints?: string; prefix?: string }>(
+    command,
+    ([engine], { endpoints, prefix }) => ({
+      type: "switchEngine",
+      engine,
+      endpoints: endpoints?.split(",").map((each) => each.trim()),
+      prefix,
+    }),
+  );
 }

@@ -1,10 +1,9 @@
 /** `quipu lock` runs a command while it holds a lock. `quipu locks` lists the holders and waiters of locks. */
 import { formatTable } from "@quipu/platform/terminal/table";
 import { Command, InvalidArgumentError, Option } from "commander";
-import { requestDocument } from "quipudb-client/admin";
 import type { ListedLock } from "quipudb/http/locks";
 import { formatDuration, parseDuration } from "quipudb/rules/durations";
-import { endpointOption, type OutputForm, outputOption, printResult, wholeNumber } from "./output.ts";
+import { askNode, endpointOption, type NodeOptions, outputOption, printResult, wholeNumber } from "./output.ts";
 
 export function lockCommand(): Command {
   const owner = `${process.env["HOSTNAME"] ?? "process"}:${process.pid}`;
@@ -57,9 +56,7 @@ function parseTime(text: string): number {
   return ms;
 }
 
-interface ListOptions {
-  readonly endpoint: string;
-  readonly output: OutputForm;
+interface ListOptions extends NodeOptions {
   readonly limit: string;
 }
 
@@ -72,9 +69,11 @@ export function locksCommand(): Command {
     .addOption(outputOption())
     .action(async (pattern: string | undefined, { endpoint, output, limit }: ListOptions) => {
       const query = new URLSearchParams({ limit, ...(pattern === undefined ? {} : { match: pattern }) });
-      const list = (await requestDocument(endpoint, "GET", `/v1/locks?${query.toString()}`, process.env)) as {
-        readonly locks: readonly ListedLock[];
-      };
+      const list = await askNode<{ readonly locks: readonly ListedLock[] }>(
+        endpoint,
+        "GET",
+        `/v1/locks?${query.toString()}`,
+      );
       printResult(output, list, () => describeLocks(list.locks, Date.now()));
     });
 }
@@ -90,7 +89,7 @@ export function describeLocks(locks: readonly ListedLock[], nowMs: number): stri
     [{ title: "lock" }, { title: "token", align: "right" }, { title: "owner" }, { title: "" }, { title: "still for" }],
     locks.map(({ name, token, owner, state, endsAtMs }) => [
       ...[name, token, owner ?? "-"],
-      ...[states[state as keyof typeof states], left(endsAtMs)],
+      ...[states[state], left(endsAtMs)],
     ]),
   );
 }

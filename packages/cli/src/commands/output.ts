@@ -1,6 +1,7 @@
 /** Options and output that client commands share: the server's address, and a table for people or JSON for scripts. */
-import { InvalidArgumentError, Option } from "commander";
-import { defaultEndpoint } from "quipudb-client/admin";
+import type { ClusterRequest } from "@quipu/cluster";
+import { type Command, InvalidArgumentError, Option } from "commander";
+import { askCluster, defaultEndpoint, requestDocument } from "quipudb-client/admin";
 
 export const outputForms = ["table", "json"] as const;
 export type OutputForm = (typeof outputForms)[number];
@@ -38,6 +39,46 @@ export function drainedLines(endpoint: string, draining: readonly string[]): rea
   return draining.map(
     (name) => `${name} is drained; to undo it: ${commandFor(endpoint, `quipu cluster drain ${name} --cancel`)}`,
   );
+}
+
+/** The options of a command that asks a running node. */
+export interface NodeOptions {
+  readonly endpoint: string;
+  readonly output: OutputForm;
+}
+
+/** Adds the options of {@link NodeOptions} to a command. */
+export function withNodeOptions(command: Command, endpointHelp: string = "HTTP address of any node"): Command {
+  return command.addOption(endpointOption(endpointHelp)).addOption(outputOption());
+}
+
+/**
+ * Makes a command send an admin request, and print the answer. `requestOf` gets the parsed arguments and the
+ * options.
+ */
+export function withRequest<Arguments extends readonly unknown[] = [string], Options extends object = object>(
+  command: Command,
+  requestOf: (given: Arguments, options: Options) => ClusterRequest,
+  endpointHelp?: string,
+): Command {
+  return withNodeOptions(command, endpointHelp).action(async () => {
+    // A parent command with the same options consumes them, even if they come after the subcommand.
+    const options = command.optsWithGlobals<Options & NodeOptions>();
+    const request = requestOf(command.processedArgs as unknown as Arguments, options);
+    const answer = await askCluster(options.endpoint, request, process.env);
+    printResult(options.output, answer, () => answer.text);
+  });
+}
+
+/** Sends a request to a node, and resolves to its JSON document, which is trusted to be a `Reply`. */
+export async function askNode<Reply>(
+  endpoint: string,
+  method: Parameters<typeof requestDocument>[1],
+  path: string,
+  body?: unknown,
+  timeoutMs?: number,
+): Promise<Reply> {
+  return (await requestDocument(endpoint, method, path, process.env, body, timeoutMs)) as Reply;
 }
 
 export function printResult(form: OutputForm, document: unknown, table: () => string): void {

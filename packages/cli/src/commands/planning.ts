@@ -6,9 +6,8 @@
 import type { PlanningStatus } from "@quipu/cluster";
 import { clusterNodesMax, QuipuError } from "@quipu/core";
 import { Argument, Command } from "commander";
-import { askCluster } from "quipudb-client/admin";
 import { ClusterLink, clusterOf } from "./cluster-link.ts";
-import { endpointOption, type OutputForm, outputOption, printResult, wholeNumber } from "./output.ts";
+import { endpointOption, type OutputForm, outputOption, printResult, wholeNumber, withRequest } from "./output.ts";
 
 interface AutoscaleOptions {
   readonly min?: number;
@@ -26,27 +25,17 @@ interface AutoscaleOptions {
 const calmSecondsDefault = 1_200;
 
 export function plannerCommand(): Command {
-  return new Command("planner")
+  const command = new Command("planner")
     .description("pause the planner, which moves and splits shards by itself, or let it go on")
-    .addArgument(new Argument("<STATE>", "off: nothing moves by itself; on: it goes on").choices(["on", "off"]))
-    .addOption(endpointOption("HTTP address of any node"))
-    .addOption(outputOption())
-    .action(async (state: string, { endpoint, output }: Pick<AutoscaleOptions, "endpoint" | "output">) => {
-      const answer = await askCluster(endpoint, { type: "planner", isPaused: state === "off" }, process.env);
-      printResult(output, answer, () => answer.text);
-    });
+    .addArgument(new Argument("<STATE>", "off: nothing moves by itself; on: it goes on").choices(["on", "off"]));
+  return withRequest(command, ([state]) => ({ type: "planner", isPaused: state === "off" }));
 }
 
 export function replicasCommand(): Command {
-  return new Command("replicas")
+  const command = new Command("replicas")
     .description("set how many nodes have each shard, in a cluster with more nodes than that")
-    .addArgument(new Argument("<N>", "an odd number, so that a majority is clear").choices(["1", "3", "5", "7"]))
-    .addOption(endpointOption("HTTP address of any node"))
-    .addOption(outputOption())
-    .action(async (count: string, { endpoint, output }: Pick<AutoscaleOptions, "endpoint" | "output">) => {
-      const answer = await askCluster(endpoint, { type: "replicas", count: Number(count) }, process.env);
-      printResult(output, answer, () => answer.text);
-    });
+    .addArgument(new Argument("<N>", "an odd number, so that a majority is clear").choices(["1", "3", "5", "7"]));
+  return withRequest(command, ([count]) => ({ type: "replicas", count: Number(count) }));
 }
 
 export function autoscaleCommand(): Command {

@@ -3,16 +3,13 @@ import { readFile } from "node:fs/promises";
 import { QuipuError } from "@quipu/core";
 import { formatTable } from "@quipu/platform/terminal/table";
 import { Command } from "commander";
-import { requestDocument } from "quipudb-client/admin";
 import type { RuleChangesReply, RuleListReply } from "quipudb/http/rules";
 import type { RuleDocument } from "quipudb/rules/rule-document";
 import { parse as parseYaml } from "yaml";
 import { z } from "zod";
-import { endpointOption, type OutputForm, outputOption, printResult, wholeNumber } from "./output.ts";
+import { askNode, endpointOption, type NodeOptions, outputOption, printResult, wholeNumber } from "./output.ts";
 
-interface CommonOptions {
-  readonly endpoint: string;
-  readonly output: OutputForm;
+interface CommonOptions extends NodeOptions {
   readonly database: number;
 }
 
@@ -69,7 +66,7 @@ function applyCommand(): Command {
       const { dryRun = false, prune, force = false } = options;
       const body = { rules: readRules(await readText(file), file), prune, force, dryRun };
       const path = `/v1/rules?database=${options.database}`;
-      const reply = (await requestDocument(options.endpoint, "PUT", path, process.env, body)) as RuleChangesReply;
+      const reply = await askNode<RuleChangesReply>(options.endpoint, "PUT", path, body);
       printResult(options.output, reply, () => describeChanges(reply, dryRun));
     });
 }
@@ -79,12 +76,7 @@ function listCommand(): Command {
     .argument("[PREFIX]", "only rules whose prefix begins with this", "")
     .action(async (prefix: string, { endpoint, output, database }: CommonOptions) => {
       const query = new URLSearchParams({ database: String(database), prefix });
-      const list = (await requestDocument(
-        endpoint,
-        "GET",
-        `/v1/rules?${query.toString()}`,
-        process.env,
-      )) as RuleListReply;
+      const list = await askNode<RuleListReply>(endpoint, "GET", `/v1/rules?${query.toString()}`);
       printResult(output, list, () => describeList(list));
     });
 }

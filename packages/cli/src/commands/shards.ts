@@ -6,9 +6,17 @@ import type { ClusterShardStatus, NodeStatus, PlanningStatus, ShardMoveStatus } 
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { keySlot, shardsMax, slotCount } from "@quipu/routing";
 import { Command, InvalidArgumentError, Option } from "commander";
-import { askCluster, fetchStatus } from "quipudb-client/admin";
+import { fetchStatus } from "quipudb-client/admin";
 import { parseNodeName } from "quipudb/config/cluster-settings";
-import { commandFor, drainedLines, endpointOption, type OutputForm, outputOption, printResult } from "./output.ts";
+import {
+  commandFor,
+  drainedLines,
+  endpointOption,
+  type NodeOptions,
+  outputOption,
+  printResult,
+  withRequest,
+} from "./output.ts";
 
 export function shardsCommand(): Command {
   const command = new Command("shards")
@@ -28,7 +36,7 @@ Examples:
   quipu shards split 0 --key stock:7   # the slot of this key gets one
   quipu shards move 3 --to n4,n5,n6    # while clients read and write`,
     )
-    .action(async ({ endpoint, output }: { readonly endpoint: string; readonly output: OutputForm }) => {
+    .action(async ({ endpoint, output }: NodeOptions) => {
       const status = await fetchStatus(endpoint, process.env);
       const shards = shardsOf(status);
       printResult(output, shards, () =>
@@ -38,59 +46,43 @@ Examples:
   return command.addCommand(moveCommand()).addCommand(splitCommand()).addCommand(voidCommand());
 }
 
-interface VoidOptions {
-  readonly acceptLoss?: true;
-  readonly othersAreLost?: true;
-  readonly endpoint: string;
-  readonly output: OutputForm;
-}
-
 function voidCommand(): Command {
-  return new Command("void")
+  const command = new Command("void")
     .description("let a shard go on without a command that has stopped all its replicas")
     .argument("<SHARD>", "number of the shard", parseShard)
     .argument("<COMMAND>", "the command, as quipu status names it: 1204/3")
     .option("--accept-loss", "void it, although a replica may have acknowledged it before a crash")
     .option("--others-are-lost", "for external-log nodes: all that have not stopped too are gone for good")
-    .addOption(endpointOption("HTTP address of any node"))
-    .addOption(outputOption())
     .addHelpText(
       "after",
       `
 Every node has to answer. Without --accept-loss, this only shows the command and checks that it can be voided.
 Stop the client that has sent the command first: if it sends it again, the shard stops again.`,
-    )
-    .action(async (shard: number, place: string, _: VoidOptions, command: Command) => {
-      const { acceptLoss = false, othersAreLost, endpoint, output } = command.optsWithGlobals<VoidOptions>();
-      const request = { type: "voidCommand", shard, command: place, acceptLoss, othersAreLost } as const;
-      const answer = await askCluster(endpoint, request, process.env);
-      printResult(output, answer, () => answer.text);
-    });
+    );
+  return withRequest<[number, string], { acceptLoss?: true; othersAreLost?: true }>(
+    command,
+    ([shard, place], { acceptLoss = false, othersAreLost }) => ({
+      type: "voidCommand",
+      shard,
+      command: place,
+      acceptLoss,
+      othersAreLost,
+    }),
+  );
 }
 
 type SlotRange = Readonly<Record<"first" | "last", number>>;
 
-interface SplitOptions {
-  readonly slots?: readonly SlotRange[];
-  readonly key?: string;
-  readonly endpoint: string;
-  readonly output: OutputForm;
-}
-
 function splitCommand(): Command {
-  return new Command("split")
+  const command = new Command("split")
     .description("give some slots of a shard, half of them by default, a shard of their own")
     .argument("<SHARD>", "number of the shard", parseShard)
     .addOption(new Option("--slots <RANGES>", "these slots: 0-99,200").argParser(parseSlots).conflicts("key"))
-    .option("--key <KEY>", "the slot of this key")
-    .addOption(endpointOption("HTTP address of any node"))
-    .addOption(outputOption())
-    .action(async (shard: number, _: SplitOptions, command: Command) => {
-      const { slots, key, endpoint, output } = command.optsWithGlobals<SplitOptions>();
-      const ofKey = key === undefined ? null : [oneSlot(keySlot(new TextEncoder().encode(key)))];
-      const answer = await askCluster(endpoint, { type: "splitShard", shard, slots: slots ?? ofKey }, process.env);
-      printResult(output, answer, () => answer.text);
-    });
+    .option("--key <KEY>", "the slot of this key");
+  return withRequest<[number], { slots?: readonly SlotRange[]; key?: string }>(command, ([shard], { slots, key }) => {
+    const ofKey = key === undefined ? null : [oneSlot(keySlot(new TextEncoder().encode(key)))];
+    return { type: "splitShard", shard, slots: slots ?? ofKey };
+  });
 }
 
 function parseSlots(text: string): readonly SlotRange[] {
@@ -106,26 +98,16 @@ function oneSlot(slot: number): SlotRange {
   return { first: slot, last: slot };
 }
 
-interface MoveOptions {
-  readonly to: readonly string[];
-  readonly endpoint: string;
-  readonly output: OutputForm;
-}
-
 function moveCommand(): Command {
-  return new Command("move")
+  const command = new Command("move")
     .description("place the replicas of a shard on these nodes, and on no others")
     .argument("<SHARD>", "number of the shard; not 0, which has a replica on every node", parseShard)
-    .requiredOption("--to <NAMES>", "names of 1 to 7 nodes, separated by commas; the first one leads", parseNames)
-    .addOption(endpointOption("HTTP address of any node"))
-    .addOption(outputOption())
-    .action(async (shard: number, _: MoveOptions, command: Command) => {
-      // `quipu shards` has the same options, and consumes them even if they come after `move`.
-      const options = command.optsWithGlobals<MoveOptions>();
-      const request = { type: "moveShard", shard, to: options.to } as const;
-      const answer = await askCluster(options.endpoint, request, process.env);
-      printResult(options.output, answer, () => answer.text);
-    });
+    .requiredOption("--to <NAMES>", "names of 1 to 7 nodes, separated by commas; the first one leads", parseNames);
+  return withRequest<[number], { to: readonly string[] }>(command, ([shard], { to }) => ({
+    type: "moveShard",
+    shard,
+    to,
+  }));
 }
 
 function parseShard(text: string): number {

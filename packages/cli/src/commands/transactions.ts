@@ -3,13 +3,7 @@ import type { ClusterAnswer } from "@quipu/cluster";
 import { formatTable } from "@quipu/platform/terminal/table";
 import type { ListedTransaction } from "@quipu/shard";
 import { Command } from "commander";
-import { requestDocument } from "quipudb-client/admin";
-import { endpointOption, type OutputForm, outputOption, printResult } from "./output.ts";
-
-interface CommonOptions {
-  readonly endpoint: string;
-  readonly output: OutputForm;
-}
+import { askNode, endpointOption, type NodeOptions, outputOption, printResult } from "./output.ts";
 
 interface TransactionList {
   readonly transactions: readonly ListedTransaction[];
@@ -30,8 +24,8 @@ Examples:
   quipu transactions
   quipu transactions resolve 1203-2-7-4711`,
     )
-    .action(async ({ endpoint, output }: CommonOptions) => {
-      const document = (await requestDocument(endpoint, "GET", "/v1/transactions", process.env)) as TransactionList;
+    .action(async ({ endpoint, output }: NodeOptions) => {
+      const document = await askNode<TransactionList>(endpoint, "GET", "/v1/transactions");
       printResult(output, document, () => describe(document.transactions));
     });
   command.addCommand(
@@ -39,9 +33,9 @@ Examples:
       .description("end a transaction now: complete it if it is committed, otherwise abort it")
       .argument("<ID>", "id of the transaction, as quipu transactions shows it")
       .action(async (id: string, _: unknown, self: Command) => {
-        const { endpoint, output } = self.optsWithGlobals<CommonOptions>();
+        const { endpoint, output } = self.optsWithGlobals<NodeOptions>();
         const path = `/v1/transactions/${encodeURIComponent(id)}/resolve`;
-        const answer = (await requestDocument(endpoint, "POST", path, process.env, {})) as ClusterAnswer;
+        const answer = await askNode<ClusterAnswer>(endpoint, "POST", path, {});
         printResult(output, answer, () => answer.text);
       }),
   );

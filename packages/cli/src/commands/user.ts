@@ -2,17 +2,11 @@
 import { QuipuError } from "@quipu/core";
 import { formatTable } from "@quipu/platform/terminal/table";
 import { Command, InvalidArgumentError } from "commander";
-import { requestDocument } from "quipudb-client/admin";
 import { type Resource, resources, wordOf } from "quipudb/common/user-limits";
 import type { LimitsOfUser, UserEnded, UserList, UserToken, UserUsage } from "quipudb/http/users";
-import { endpointOption, type OutputForm, outputOption, printResult } from "./output.ts";
+import { askNode, type NodeOptions, type OutputForm, printResult, withNodeOptions } from "./output.ts";
 
-interface CommonOptions {
-  readonly endpoint: string;
-  readonly output: OutputForm;
-}
-
-interface AddOptions extends CommonOptions {
+interface AddOptions extends NodeOptions {
   readonly read?: readonly string[];
   readonly write?: readonly string[];
   readonly admin?: boolean;
@@ -38,10 +32,7 @@ Examples:
 }
 
 function common(name: string, description: string): Command {
-  return new Command(name)
-    .description(description)
-    .addOption(endpointOption("HTTP address of any node"))
-    .addOption(outputOption());
+  return withNodeOptions(new Command(name).description(description));
 }
 
 const pathOf = (name: string): string => `/v1/users/${encodeURIComponent(name)}`;
@@ -61,7 +52,7 @@ function addCommand(): Command {
         throw new QuipuError("INVALID_ARGUMENT", `${name} would have no rights: give --read, --write or --admin`);
       }
       const rights = { read, write, isAdmin: admin };
-      const answer = (await requestDocument(endpoint, "PUT", pathOf(name), process.env, rights)) as UserToken;
+      const answer = await askNode<UserToken>(endpoint, "PUT", pathOf(name), rights);
       printToken(output, answer, `the rights of ${name} are changed; the token stays the same`);
     });
 }
@@ -69,8 +60,8 @@ function addCommand(): Command {
 function renewCommand(): Command {
   return common("renew", "create another token for a user; the one before stays valid until the next time")
     .argument("<NAME>", "name of the user")
-    .action(async (name: string, { endpoint, output }: CommonOptions) => {
-      const answer = (await requestDocument(endpoint, "POST", `${pathOf(name)}/renew`, process.env, {})) as UserToken;
+    .action(async (name: string, { endpoint, output }: NodeOptions) => {
+      const answer = await askNode<UserToken>(endpoint, "POST", `${pathOf(name)}/renew`, {});
       printToken(output, answer, "");
     });
 }
@@ -78,15 +69,15 @@ function renewCommand(): Command {
 function removeCommand(): Command {
   return common("remove", "remove a user")
     .argument("<NAME>", "name of the user")
-    .action(async (name: string, { endpoint, output }: CommonOptions) => {
-      await requestDocument(endpoint, "DELETE", pathOf(name), process.env);
+    .action(async (name: string, { endpoint, output }: NodeOptions) => {
+      await askNode(endpoint, "DELETE", pathOf(name));
       printResult(output, { name }, () => `${name} is removed`);
     });
 }
 
 function listCommand(): Command {
-  return common("list", "list the users and their rights").action(async ({ endpoint, output }: CommonOptions) => {
-    const list = (await requestDocument(endpoint, "GET", "/v1/users", process.env)) as UserList;
+  return common("list", "list the users and their rights").action(async ({ endpoint, output }: NodeOptions) => {
+    const list = await askNode<UserList>(endpoint, "GET", "/v1/users");
     printResult(output, list, () => describeList(list));
   });
 }
@@ -96,15 +87,8 @@ const searchMs = 600_000;
 
 function usageCommand(): Command {
   return common("usage", "show what each user has, and its limits; this looks at every key").action(
-    async ({ endpoint, output }: CommonOptions) => {
-      const usage = (await requestDocument(
-        endpoint,
-        "GET",
-        "/v1/usage",
-        process.env,
-        undefined,
-        searchMs,
-      )) as UserUsage;
+    async ({ endpoint, output }: NodeOptions) => {
+      const usage = await askNode<UserUsage>(endpoint, "GET", "/v1/usage", undefined, searchMs);
       printResult(output, usage, () => describeUsage(usage));
     },
   );
@@ -122,9 +106,9 @@ function limitCommand(): Command {
 Connections and readers count on each node, the others in the whole cluster. Those are checked twice a second, or less often if there are
 many keys, so a user can pass them by what it adds meanwhile. A user at a limit gets OVERLOADED for whatever would take more.`,
     )
-    .action(async (name: string, changes: LimitChanges, { endpoint, output }: CommonOptions) => {
+    .action(async (name: string, changes: LimitChanges, { endpoint, output }: NodeOptions) => {
       const path = `${pathOf(name)}/limits`;
-      const answer = (await requestDocument(endpoint, "PATCH", path, process.env, changes)) as LimitsOfUser;
+      const answer = await askNode<LimitsOfUser>(endpoint, "PATCH", path, changes);
       const set = resources.flatMap((each) =>
         each in answer.limits ? [`${wordOf(each)}=${answer.limits[each]}`] : [],
       );
@@ -140,7 +124,7 @@ function parseLimit(text: string, earlier: LimitChanges = {}): LimitChanges {
   return { ...earlier, [resource]: value === "none" ? null : Number(value) };
 }
 
-interface EndOptions extends CommonOptions {
+interface EndOptions extends NodeOptions {
   readonly sessions?: boolean;
   readonly connections?: boolean;
   readonly holds?: boolean;
@@ -161,14 +145,7 @@ function endCommand(): Command {
         throw new QuipuError("INVALID_ARGUMENT", "say what to end: --sessions, --connections or --holds");
       }
       const body = { sessions, connections, holds };
-      const answer = (await requestDocument(
-        endpoint,
-        "POST",
-        `${pathOf(name)}/end`,
-        process.env,
-        body,
-        searchMs,
-      )) as UserEnded;
+      const answer = await askNode<UserEnded>(endpoint, "POST", `${pathOf(name)}/end`, body, searchMs);
       const done = [
         sessions && "its sessions are ended",
         connections && "its connections are closed within a second",
