@@ -11,6 +11,7 @@ import { nodePorts } from "./node-ports.ts";
 import { isNobodyThere, isUnresolved } from "./wrong-server.ts";
 
 export { type Address, parseAddress } from "./endpoints.ts";
+export { itemsOf } from "./operations.ts";
 
 const limits = {
   /** A server without TLS never answers a client with TLS. */

@@ -77,16 +77,17 @@ const unresolved = ["ENOTFOUND", "EAI_AGAIN"];
 /** Error codes of the operating system if no connection can be established. */
 const nobodyThere: ReadonlySet<unknown> = new Set(["ECONNREFUSED", "EHOSTUNREACH", "ENETUNREACH", ...unresolved]);
 
-export function isNobodyThere(loss: QuipuError | undefined): boolean {
-  return nobodyThere.has(causeOf(loss));
+/** True if no connection was made, so nothing was sent. */
+export function isNobodyThere(error: unknown): boolean {
+  return nobodyThere.has(causeOf(error));
 }
 
 /** True if the connection failed because the host name could not be resolved. */
-export function isUnresolved(loss: QuipuError | undefined): boolean {
-  return unresolved.includes(causeOf(loss));
+export function isUnresolved(error: unknown): boolean {
+  return unresolved.includes(causeOf(error));
 }
 
-function causeOf(loss: QuipuError | undefined): string {
-  const cause = loss?.cause;
+function causeOf(error: unknown): string {
+  const cause = error instanceof Error ? error.cause : undefined;
   return cause instanceof Error && "code" in cause ? String(cause.code) : "";
 }

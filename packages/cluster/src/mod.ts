@@ -8,6 +8,7 @@ export type { FollowedLogsOptions } from "./admin/followed-logs.ts";
 export { MemberChanges, type MemberChangesOptions } from "./admin/member-changes.ts";
 export type { ClusterAnswer } from "./admin/answer.ts";
 export { withOrder } from "./admin/planning.ts";
+export { notReady } from "./admin/refusal.ts";
 export { moveText, ShardMoves, type ShardMovesOptions } from "./admin/shard-moves.ts";
 export { requestSplit, untilSplit } from "./admin/split-shard.ts";
 export { keyTextOf } from "./admin/void-command.ts";

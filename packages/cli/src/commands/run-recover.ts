@@ -4,10 +4,10 @@
  */
 import { existsSync } from "node:fs";
 import path from "node:path";
-import { recoverCluster, type RecoveryReport, registryOf } from "@quipu/cluster";
+import { clusterMetadataDirectory, recoverCluster, type RecoveryReport, registryOf } from "@quipu/cluster";
 import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
-import { holdDataDirectory, metadataDirectory } from "@quipu/platform/data-directory/data-directory";
+import { holdDataDirectory } from "@quipu/platform/data-directory/data-directory";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
 
@@ -77,8 +77,8 @@ export async function recoverDirectory(
 
 function requireDataDirectory(directory: string): void {
   // Check first, because locking a directory would create it.
-  if (existsSync(path.join(directory, metadataDirectory))) return;
-  const what = `${path.resolve(directory)} is no data directory: it has no ${metadataDirectory}/`;
+  if (existsSync(path.join(directory, clusterMetadataDirectory))) return;
+  const what = `${path.resolve(directory)} is no data directory: it has no ${clusterMetadataDirectory}/`;
   throw new QuipuError("INVALID_CONFIGURATION", `there is nothing to recover: ${what}`);
 }
 

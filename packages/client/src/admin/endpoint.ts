@@ -5,6 +5,7 @@
 import type { ClusterAnswer, ClusterRequest, NodeStatus } from "@quipu/cluster";
 import { errorCatalogue, type ErrorCode, QuipuError } from "@quipu/core";
 import { type Client, connect } from "../client.ts";
+import { isNobodyThere, isUnresolved } from "../wrong-server.ts";
 
 export const defaultEndpoint = "http://127.0.0.1:7380";
 
@@ -144,13 +145,13 @@ function addressOf(endpoint: string, path: string): URL {
 function noAnswer({ origin }: URL, isChange: boolean, cause: unknown): QuipuError {
   const untrusted = certificateProblem(origin, cause);
   if (untrusted !== undefined) return new QuipuError("INVALID_CONFIGURATION", untrusted, { cause });
-  if (isChange && !isUnreachable(cause)) {
+  if (isChange && !isNobodyThere(cause)) {
     const text = `${origin} did not answer; the change may have been made: check with quipu status`;
     return new QuipuError("INDOUBT", text, { cause });
   }
   const text = isUnresolved(cause)
     ? `the host name in ${origin} has no address; correct --endpoint, or try again when the name is in DNS`
-    : isUnreachable(cause)
+    : isNobodyThere(cause)
       ? `no server listens at ${origin}; start one (quipu start --data DIR), or set --endpoint`
       : isTimeout(cause)
         ? `${origin} accepts connections, but does not answer: the server hangs, or is not an HTTP server; check its log`
@@ -164,22 +165,6 @@ function certificateProblem(origin: string, error: unknown): string | undefined 
   if (code.startsWith("ERR_SSL_")) return `${origin} does not use TLS: use http:// in --endpoint (${message})`;
   if (!/CERT|UNABLE_TO_/.test(code)) return undefined;
   return `the certificate of ${origin} is not trusted: set QUIPU_CA_FILE to the ca.crt of its authority (${message})`;
-}
-
-/** True if no connection was made, so nothing was sent. */
-function isUnreachable(error: unknown): boolean {
-  const code = causeOf(error);
-  return code === "ECONNREFUSED" || code === "EHOSTUNREACH" || code === "ENETUNREACH" || isUnresolved(error);
-}
-
-function isUnresolved(error: unknown): boolean {
-  const code = causeOf(error);
-  return code === "ENOTFOUND" || code === "EAI_AGAIN";
-}
-
-function causeOf(error: unknown): unknown {
-  const cause = error instanceof Error ? (error.cause as { readonly code?: unknown } | undefined) : undefined;
-  return cause?.code;
 }
 
 function isTimeout(error: unknown): boolean {

@@ -1,7 +1,7 @@
 /** Reads the fields of hashes, from Redis and from Quipu. */
 import { QuipuError } from "@quipu/core";
 import { appendCommand, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
-import { type Pipeline, refusal } from "quipudb-client/pipeline";
+import { itemsOf, type Pipeline, refusal } from "quipudb-client/pipeline";
 import type { Entry, EntryName } from "./entry.ts";
 import { stringBytesMax } from "./limits.ts";
 
@@ -72,9 +72,9 @@ async function readPages(source: HashSource, places: readonly Place[], entries: 
       rest.push({ ...place, attempt: place.attempt + 1 });
       continue;
     }
-    const [next = null, list = null] = listOf(page);
+    const [next = null, list = null] = itemsOf(page);
     const expiresAtMs = after < 0 ? null : after + timeMs;
-    addFields(source, entries, { key: place.key, expiresAtMs }, listOf(list));
+    addFields(source, entries, { key: place.key, expiresAtMs }, itemsOf(list));
     const cursor = replyText(next) ?? "0";
     if (cursor !== "0") rest.push({ key: place.key, cursor, attempt: 1 });
   }
@@ -138,8 +138,4 @@ export async function readEntries(
 
 function invalid({ link }: HashSource, what: string): QuipuError {
   return new QuipuError("INVALID_ARGUMENT", `${link.name} sent an invalid reply to ${what}`);
-}
-
-function listOf(reply: ReplyValue): readonly ReplyValue[] {
-  return Array.isArray(reply) ? (reply as readonly ReplyValue[]) : [];
 }

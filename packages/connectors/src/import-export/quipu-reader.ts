@@ -1,7 +1,7 @@
 /** Reads counters, strings and fields of hashes from Quipu, many at a time. */
 import { QuipuError } from "@quipu/core";
 import { appendCommand, prefixPattern, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
-import { Pipeline, refusal } from "quipudb-client/pipeline";
+import { itemsOf, Pipeline, refusal } from "quipudb-client/pipeline";
 import type { Entry, EntryName } from "./entry.ts";
 import { type HashSource, readEntries, readHashes } from "./hash-fields.ts";
 
@@ -51,9 +51,9 @@ export class QuipuReader {
 
   /** Returns the prefix and the properties of each rule whose prefix begins with `prefix`. */
   async rules(prefix: string): Promise<readonly (readonly [prefix: string, properties: string])[]> {
-    const rules = listOf(await this.#link.run("Q.RULE", "LIST", prefix));
+    const rules = itemsOf(await this.#link.run("Q.RULE", "LIST", prefix));
     return rules.map((rule) => {
-      const [name, properties] = listOf(rule).map((text) => replyText(text) ?? "");
+      const [name, properties] = itemsOf(rule).map((text) => replyText(text) ?? "");
       return [name ?? "", properties ?? ""];
     });
   }
@@ -67,10 +67,10 @@ export class QuipuReader {
     let count = keysPerPage;
     do {
       const pattern = prefix === "" ? [] : ["MATCH", prefixPattern(prefix)];
-      const [next = null, keys = null] = listOf(
+      const [next = null, keys = null] = itemsOf(
         await this.#link.run("SCAN", cursor, ...pattern, "COUNT", String(count)),
       );
-      const found = listOf(keys).filter((key) => key instanceof Uint8Array);
+      const found = itemsOf(keys).filter((key) => key instanceof Uint8Array);
       if (found.length > 0) {
         const { entries, hashes } = await this.#describe(found);
         yield entries;
@@ -117,7 +117,7 @@ export class QuipuReader {
     const hashes: Uint8Array[] = [];
     const entries = keys.flatMap((key, index) => {
       const entry = entryOf(key, replies, index);
-      const lines = listOf(replies[1 + keys.length + index] ?? null).map(listOf);
+      const lines = itemsOf(replies[1 + keys.length + index] ?? null).map(itemsOf);
       const own = (property: string): string | null => {
         // A property without a prefix belongs to the counter itself, not to a rule.
         const line = lines.find(([name = null, , prefix]) => replyText(name) === property && prefix === null);
@@ -147,12 +147,8 @@ export class QuipuReader {
  * a key that is gone.
  */
 function entryOf(key: Uint8Array, replies: readonly ReplyValue[], index: number): Entry | undefined {
-  const value = listOf(replies[0] ?? null)[index];
+  const value = itemsOf(replies[0] ?? null)[index];
   const expiry = replies[1 + index];
   if (!(value instanceof Uint8Array) || typeof expiry !== "number" || expiry === -2) return undefined;
   return { key, value, expiresAtMs: expiry === -1 ? null : expiry };
-}
-
-function listOf(reply: ReplyValue): readonly ReplyValue[] {
-  return Array.isArray(reply) ? (reply as readonly ReplyValue[]) : [];
 }

@@ -2,8 +2,10 @@
  * Tells whether a reply that is not an error means that the command succeeded. Many commands decline with an ordinary
  * reply: `SET … NX` with null, `Q.CAS` with `[0, value]`, `Q.SETTLE` with `GONE`.
  */
+import { namedResult } from "@quipu/core";
 import { ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
 import { type CommandArguments, keywordAt, nameAt } from "@quipu/state/redis";
+import { itemsOf } from "quipudb-client/pipeline";
 import { fenceName, fenceWords } from "quipudb/resp/commands/inner-command";
 import { operationsOfTransaction, strictTransactionName } from "quipudb/resp/commands/strict-transaction";
 
@@ -56,16 +58,15 @@ function meaningOfOne(name: string, words: CommandArguments, reply: ReplyValue):
     case "delex":
       return noIf(words.length > 2 && reply === 0);
     case "q.cas":
-      return noIf(items[0] === 0);
+      return noIf(namedResult("compareAndSet", items).isSet === 0);
     case "cl.throttle":
-      return noIf(items[0] === 1);
+      return noIf(namedResult("throttle", items).isLimited === 1);
     case "increx":
-      // The second item is what was added.
-      return noIf(isZero(items[1] ?? null), has("SATURATE", 2) ? "unknown" : "yes");
+      return noIf(isZero(namedResult("addWithin", items).applied ?? null), has("SATURATE", 2) ? "unknown" : "yes");
     case "q.hold":
       return has("UPTO", 3) ? "unknown" : "yes";
     case "q.settle":
-      return replyText(items[0] ?? null) === "GONE" ? { no: goneText } : "yes";
+      return replyText(namedResult("settle", items).state ?? null) === "GONE" ? { no: goneText } : "yes";
     case "eval":
     case "evalsha":
       return "unknown";
@@ -79,10 +80,6 @@ const goneText =
 
 function isZero(reply: ReplyValue): boolean {
   return reply === 0 || Number(replyText(reply) ?? Number.NaN) === 0;
-}
-
-function itemsOf(reply: ReplyValue): readonly ReplyValue[] {
-  return Array.isArray(reply) ? (reply as readonly ReplyValue[]) : [];
 }
 
 /**

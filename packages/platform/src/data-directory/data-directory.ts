@@ -34,7 +34,6 @@ import { fileProblem } from "../process/file-problem.ts";
 import type { Log } from "../process/log.ts";
 import { narrowPermissions } from "../process/private-files.ts";
 
-export const metadataDirectory = "metadata";
 const guardDirectory = "guard";
 const storeDirectory = "store";
 const holderFile = "lock";

@@ -4,7 +4,7 @@ import { QuipuError } from "@quipu/core";
 /** Converts an error of `listen` into a QuipuError. `setting` is the flag that chooses the port. */
 export function listenFailure(error: unknown, setting: string, bind: string, port: number): QuipuError {
   const code = error instanceof Error && "code" in error ? error.code : undefined;
-  if (code === "EADDRINUSE" || code === "PORT_IN_USE") {
+  if (code === "EADDRINUSE") {
     return new QuipuError(
       "PORT_IN_USE",
       `port ${port} on ${bind} is in use by another process. Find it with: ss -ltnp "sport = :${port}". ` +

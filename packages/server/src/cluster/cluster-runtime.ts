@@ -12,6 +12,7 @@ import {
   ClusterHandler,
   type ClusterMember,
   type ClusterMembership,
+  clusterMetadataDirectory,
   ClusterNode,
   type ClusterPeers,
   type ClusterRequest,
@@ -45,7 +46,6 @@ import {
 import { fileMetadataStore } from "@quipu/log";
 import {
   type DataDirectory,
-  metadataDirectory,
   takeDataDirectory,
   tellDamagedStore,
   withAdvice,
@@ -486,8 +486,8 @@ class ClusterRuntime implements NodeRuntime {
  * True if the state can be fetched from elsewhere: on a member that is not the only voter, and on an external-log node.
  */
 async function isStoreReplaceable(disk: Disk): Promise<boolean> {
-  if (!(await disk.exists(metadataDirectory))) return false;
-  const metadata = await fileMetadataStore(disk, metadataDirectory);
+  if (!(await disk.exists(clusterMetadataDirectory))) return false;
+  const metadata = await fileMetadataStore(disk, clusterMetadataDirectory);
   try {
     return (await loadExternalLog(metadata)) !== undefined || (await mayRefetch(metadata));
   } finally {

@@ -1,6 +1,5 @@
 /** The two RESP ports of a node: one for all clients, and one for Redis Cluster clients. */
 import type { Clock, Random } from "@quipu/core";
-import { listenFailure } from "@quipu/platform/process/listen-failure";
 import type { Log } from "@quipu/platform/process/log";
 import { slotCount } from "@quipu/routing";
 import type { KeyEvents, RequestHandler } from "@quipu/shard";
@@ -48,10 +47,10 @@ export async function openRespServers(setup: RespServersSetup): Promise<RespServ
     events,
     ...(runtime.nodeAddresses === undefined ? {} : { nodeAddresses: runtime.nodeAddresses.bind(runtime) }),
   };
-  const plain = await openServer(setup, "--resp-port", respPort, options);
+  const plain = await openServer(setup, respPort, options);
   let port = 0;
   const view = (): RedisClusterView => runtime.redisCluster?.() ?? redisClusterOfOne(setup, port);
-  const cluster = await openServer(setup, "--cluster-port", clusterPort, { ...options, cluster: view });
+  const cluster = await openServer(setup, clusterPort, { ...options, cluster: view });
   port = cluster.port;
   return {
     plain,
@@ -65,14 +64,11 @@ export async function openRespServers(setup: RespServersSetup): Promise<RespServ
 
 async function openServer(
   { configuration, shared, clock, random, onOpen }: RespServersSetup,
-  setting: string,
   port: number,
   options: RespServerOptions,
 ): Promise<RespServer> {
   const { bind } = configuration;
-  const server = await startRespServer({ ...shared, clock, random, bind, port, options }).catch((error: unknown) => {
-    throw listenFailure(error, setting, bind, port);
-  });
+  const server = await startRespServer({ ...shared, clock, random, bind, port, options });
   onOpen(server);
   return server;
 }

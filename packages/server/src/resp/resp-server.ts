@@ -1,9 +1,10 @@
 /** The RESP server. It listens, owns the connections, and provides the services that they share. */
 import type { Server } from "node:net";
-import { type Clock, QuipuError, type Random } from "@quipu/core";
+import type { Clock, Random } from "@quipu/core";
 import { ClientMemory } from "@quipu/platform/connections/client-memory";
 import { ClientSlots, clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { type ClientStream, refuseConnection } from "@quipu/platform/connections/client-stream";
+import { listenFailure } from "@quipu/platform/process/listen-failure";
 import type { Log } from "@quipu/platform/process/log";
 import { RareWarning } from "@quipu/platform/process/rare-warning";
 import { type ClientTls, createClientListener } from "@quipu/platform/tls/tls-listener";
@@ -224,23 +225,14 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
 
   async listen(): Promise<void> {
     await new Promise<void>((resolve, reject) => {
-      this.#server.once("error", (error: NodeJS.ErrnoException) => reject(this.#listenError(error)));
+      const setting = this.cluster === undefined ? "--resp-port" : "--cluster-port";
+      this.#server.once("error", (error) => reject(listenFailure(error, setting, this.bind, this.#setup.port)));
       this.#server.listen({ host: this.bind, port: this.#setup.port, backlog: connectionBacklog }, resolve);
     });
     this.#server.removeAllListeners("error");
     this.#server.on("error", (error) => this.#setup.log.error({ error: error.message }, "the RESP listener failed"));
     const address = this.#server.address();
     if (typeof address === "object" && address !== null) this.#port = address.port;
-  }
-
-  #listenError(error: NodeJS.ErrnoException): QuipuError {
-    const where = `${this.bind}:${this.#setup.port}`;
-    if (error.code === "EADDRINUSE") {
-      return new QuipuError("PORT_IN_USE", `another process listens on ${where} (RESP)`, { cause: error });
-    }
-    return new QuipuError("INVALID_CONFIGURATION", `cannot listen on ${where} (RESP): ${error.message}`, {
-      cause: error,
-    });
   }
 
   accept(socket: ClientStream, user?: User): void {

@@ -2,7 +2,7 @@
  * The start of a node's runtime: its options, a handler that refuses requests until the node is ready, and a promise
  * that resolves at that point.
  */
-import type { SharedSettingsPort } from "@quipu/cluster";
+import { notReady, type SharedSettingsPort } from "@quipu/cluster";
 import { type EngineName, lsn, QuipuError } from "@quipu/core";
 import type { TornTail } from "@quipu/log";
 import type { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
@@ -110,7 +110,7 @@ export class RuntimeStart {
   }
 
   refusal(): QuipuError {
-    return new QuipuError("NOT_READY", `this node is not ready: it waits for ${this.waitingFor ?? "its state"}`);
+    return notReady(this.waitingFor);
   }
 
   get hasServed(): boolean {

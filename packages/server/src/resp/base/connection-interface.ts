@@ -165,9 +165,6 @@ export interface NodeAddress {
   readonly port: number;
 }
 
-/** A command of the table. */
-export type CommandEntry = CommandOf<RespConnection>;
-
 export interface FoundCommand {
   readonly entry: CommandEntry | undefined;
   /** Set if the first word is known but the second is not one of its subcommands. */
@@ -184,10 +181,7 @@ export interface CommandTable {
   findByName(name: string): CommandEntry | undefined;
 }
 
-// The type of a row of the command table. A row has everything needed to run a command, to check it, and to describe it
-// to clients.
-
-export type CommandAction<Connection> =
+export type CommandAction =
   /**
    * One operation of the state machine. `plan` has no side effects: it is called again if the command had to wait, and
    * later for a command in MULTI.
@@ -201,24 +195,24 @@ export type CommandAction<Connection> =
        * written.
        */
       readonly isBarrier?: boolean;
-      run(connection: Connection, args: CommandArguments, reply: RespWriter): void;
+      run(connection: RespConnection, args: CommandArguments, reply: RespWriter): void;
     }
   /** The command decides itself what to submit. */
   | {
       readonly type: "flow";
       /** True if the command runs at once inside MULTI, instead of being queued. */
       readonly isImmediate?: boolean;
-      mustWait?(connection: Connection, args: CommandArguments): boolean;
-      run(connection: Connection, args: CommandArguments): void;
+      mustWait?(connection: RespConnection, args: CommandArguments): boolean;
+      run(connection: RespConnection, args: CommandArguments): void;
     }
   | {
       readonly type: "container";
-      readonly subcommands: readonly CommandOf<Connection>[];
+      readonly subcommands: readonly CommandEntry[];
       /** The reply to the command without a subcommand (COMMAND). Most containers need a subcommand. */
       run?(reply: RespWriter): void;
     };
 
-/** A row of the command table. `Connection` is the command's view of its connection. */
-export interface CommandOf<Connection> extends CommandDescription {
-  readonly action: CommandAction<Connection>;
+/** A row of the command table. It has everything needed to run a command, to check it, and to describe it to clients. */
+export interface CommandEntry extends CommandDescription {
+  readonly action: CommandAction;
 }

@@ -4,11 +4,19 @@ import type { RespWriter } from "@quipu/protocol";
 import type { OutcomeValue } from "@quipu/state";
 import type { CommandArguments, Plan, PlanContext } from "@quipu/state/redis";
 import type { ConnectionScripts } from "./connection-scripts.ts";
+import { failureText } from "./refusal.ts";
 
 /** Writes a reply for which a format number is not enough. */
 export interface ReplyContext {
   write(reply: RespWriter, outcome: OutcomeValue): void;
-  fail(reply: RespWriter, error: QuipuError): void;
+  /** Handles a command that the state machine did not answer. By default, the reply is the error. */
+  fail?(reply: RespWriter, error: QuipuError): void;
+}
+
+/** Writes the reply to a command that the state machine did not answer. */
+export function writeFailure(reply: RespWriter, error: QuipuError, context: ReplyContext | undefined): void {
+  if (context?.fail === undefined) reply.error(failureText(error));
+  else context.fail(reply, error);
 }
 
 /**

@@ -6,7 +6,6 @@ import type { RespWriter } from "@quipu/protocol";
 import type { OutcomeValue } from "@quipu/state";
 import { formatByContext, type Plan, type ReplyFormat, type ShowOutcome } from "@quipu/state/redis";
 import type { ReplyContext } from "./plan.ts";
-import { failureText } from "./refusal.ts";
 import { writeOutcome } from "./reply-format.ts";
 
 export type Show = ShowOutcome<RespWriter>;
@@ -24,7 +23,6 @@ export function contextOf(show: Show): ReplyContext {
       if (outcome.type === "error") writeOutcome(reply, outcome, formatByContext);
       else show(reply, outcome);
     },
-    fail: (reply, error) => reply.error(failureText(error)),
   };
 }
 
@@ -43,7 +41,6 @@ export function onlyReply(planned: ReplyFormat | ReplyContext): ReplyContext {
       if (typeof planned === "number") writeOutcome(reply, only, planned);
       else planned.write(reply, only);
     },
-    fail: (reply, error) => reply.error(failureText(error)),
   };
 }
 
@@ -76,6 +73,5 @@ export function transactionReply(replies: readonly PlannedReply[]): ReplyContext
       else if (outcome.type === "array") writeReplies(reply, outcome.items, replies);
       else writeOutcome(reply, outcome, formatByContext);
     },
-    fail: (reply, error) => reply.error(failureText(error)),
   };
 }

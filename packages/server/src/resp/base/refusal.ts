@@ -13,21 +13,16 @@ export const evictedText =
 const encoder = new TextEncoder();
 const encodedByCode = new Map<ErrorCode, Uint8Array>();
 
-/** The error text for an outcome of the state machine. */
-export function errorText(code: ErrorCode): string {
-  return redisErrorText(code);
-}
-
 /** The error text for an outcome with details. */
 export function refusalText({ code, detail }: Extract<OutcomeValue, { readonly type: "error" }>): string {
-  return detail === undefined ? errorText(code) : `${errorCatalogue[code].resp} ${detailText(code, detail)}`;
+  return detail === undefined ? redisErrorText(code) : `${errorCatalogue[code].resp} ${detailText(code, detail)}`;
 }
 
 /** Returns the encoded error reply. It is cached by code, because refusals can be as frequent as additions. */
 export function encodedError(code: ErrorCode): Uint8Array {
   let encoded = encodedByCode.get(code);
   if (encoded === undefined) {
-    encoded = encoder.encode(`-${errorText(code)}\r\n`);
+    encoded = encoder.encode(`-${redisErrorText(code)}\r\n`);
     encodedByCode.set(code, encoded);
   }
   return encoded;

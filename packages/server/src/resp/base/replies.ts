@@ -11,8 +11,7 @@ import { formatByContext } from "@quipu/state/redis";
 import { Fifo } from "../../common/fifo.ts";
 import type { RespServerLimits } from "../../common/limits.ts";
 import type { ServerServices } from "./connection-interface.ts";
-import type { ReplyContext } from "./plan.ts";
-import { failureText } from "./refusal.ts";
+import { type ReplyContext, writeFailure } from "./plan.ts";
 import { commandNumberOf, replyMask, silentFlag, writeOutcome } from "./reply-format.ts";
 import type { ServerStatistics } from "./statistics.ts";
 
@@ -117,19 +116,15 @@ export class Replies {
     this.#countError(tag, error instanceof InternalError ? "INTERNAL" : error.code);
     const isSilent = (tag & silentFlag) !== 0;
     const reply = isSilent ? this.#scratch : this.writer;
-    if ((tag & formatByContext) === formatByContext) {
-      (isNewest ? this.#contexts.pop() : this.#contexts.shift())?.fail(reply, error);
-    } else {
-      reply.error(failureText(error));
-    }
+    const hasContext = (tag & formatByContext) === formatByContext;
+    writeFailure(reply, error, !hasContext ? undefined : isNewest ? this.#contexts.pop() : this.#contexts.shift());
     if (isSilent) this.#scratch.truncate(0);
   }
 
   /** Writes the error of the newest command to `reply`, which may be sent later. */
   failNewest(reply: RespWriter, tag: number, error: QuipuError): void {
     this.#countError(tag, error instanceof InternalError ? "INTERNAL" : error.code);
-    if ((tag & formatByContext) === formatByContext) this.#contexts.pop()?.fail(reply, error);
-    else reply.error(failureText(error));
+    writeFailure(reply, error, (tag & formatByContext) === formatByContext ? this.#contexts.pop() : undefined);
   }
 
   #countError(tag: number, code: ErrorCode): void {

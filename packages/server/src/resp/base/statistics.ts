@@ -1,7 +1,6 @@
 /** Statistics of the server, for INFO and the metrics of the server. CONFIG RESETSTAT resets them. */
-import { type Clock, errorCatalogue, type ErrorCode } from "@quipu/core";
+import { type Clock, errorCatalogue, type ErrorCode, redisErrorText } from "@quipu/core";
 import { CommandStatistics } from "./command-statistics.ts";
-import { errorText } from "./refusal.ts";
 
 /** Shortest time for which a rate is computed. */
 const rateMs = 1_000;
@@ -59,7 +58,7 @@ export class ServerStatistics {
   get errorsByWord(): ReadonlyMap<string, number> {
     const words = new Map<string, number>();
     for (const [reason, count] of this.errorsByReason) {
-      const word = reason in errorCatalogue ? firstWord(errorText(reason as ErrorCode)) : reason;
+      const word = reason in errorCatalogue ? firstWord(redisErrorText(reason as ErrorCode)) : reason;
       words.set(word, (words.get(word) ?? 0) + count);
     }
     return words;

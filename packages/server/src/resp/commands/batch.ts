@@ -6,7 +6,7 @@
  * A batch may instead be one transaction: `TXN` and its words (`transaction-words.ts`). Its single reply is an array,
  * or the error that prevented the transaction.
  */
-import { type ErrorCode, type Int64, int64Parse, type QuipuError } from "@quipu/core";
+import { type ErrorCode, type Int64, int64Parse, redisErrorText } from "@quipu/core";
 import { encodeUtf8, type RespWriter } from "@quipu/protocol";
 import { keySlot } from "@quipu/routing";
 import { presentMsOf } from "@quipu/shard";
@@ -35,7 +35,7 @@ import { viewOf } from "../base/command-arguments.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import type { ReplyContext } from "../base/plan.ts";
 import { type PlannedReply, writeReplies } from "../base/planned-reply.ts";
-import { errorText, failureText } from "../base/refusal.ts";
+import { failureText } from "../base/refusal.ts";
 import { writeOutcome } from "../base/reply-format.ts";
 import { expiryOfSessionId, issueOfSessionId } from "../base/session-id.ts";
 import { countAt, keysOfOperations, OperationList } from "./operation-words.ts";
@@ -91,7 +91,7 @@ function readOrRefuse(list: OperationList, args: CommandArguments, at: number, d
 }
 
 function refusedWith(text: string): ReplyContext {
-  return { write: (reply) => reply.error(text), fail: (reply, error) => reply.error(failureText(error)) };
+  return { write: (reply) => reply.error(text) };
 }
 
 const severalSlots = refusedWith(
@@ -185,7 +185,7 @@ export function submitBatch(connection: RespConnection, words: Words): void {
   if (expiresAtMs === undefined) throw new Refusal("ERR this is not a session id from Q.SESSION");
   // A shard knows only the sessions that have used it, and transactions use none.
   const endedAtMs = connection.client.user?.sessionsEndedAtMs ?? 0;
-  if (endedAtMs > 0 && issueOfSessionId(session) <= endedAtMs) throw new Refusal(errorText("SESSION_EXPIRED"));
+  if (endedAtMs > 0 && issueOfSessionId(session) <= endedAtMs) throw new Refusal(redisErrorText("SESSION_EXPIRED"));
   const number = numberAt(words, 2);
   const lowestOpen = numberAt(words, 3);
   if (typeof number === "bigint" || typeof lowestOpen === "bigint" || lowestOpen < 1 || lowestOpen > number) {
@@ -254,10 +254,6 @@ class BatchContext implements ReplyContext {
     writeOutcome(reply, outcome.items[1] as OutcomeValue, formatInteger);
     writeReplies(reply, replies.items, this.#replies);
   }
-
-  fail(reply: RespWriter, error: QuipuError): void {
-    reply.error(failureText(error));
-  }
 }
 
 /**
@@ -287,10 +283,6 @@ class TransactionContext implements ReplyContext {
     reply.integer(0);
     reply.arrayHeader(1);
     this.#results.write(reply, outcome);
-  }
-
-  fail(reply: RespWriter, error: QuipuError): void {
-    reply.error(failureText(error));
   }
 }
 

@@ -1,5 +1,4 @@
 /** `CLUSTER …`, READONLY, READWRITE, ASKING (https://redis.io/docs/latest/commands/?group=cluster). */
-import type { QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
 import { keySlot, slotCount } from "@quipu/routing";
 import { machinesOf } from "@quipu/shard";
@@ -13,11 +12,11 @@ import {
   scanCountMax,
   textAt,
 } from "@quipu/state/redis";
+import { fieldsOf } from "../../common/outcome-values.ts";
 import { clusterInfoText, nodeLine, nodesText, writeShards, writeSlots } from "../base/cluster-replies.ts";
 import type { RedisClusterRoles } from "../base/cluster-view.ts";
 import type { CommandEntry, RespConnection, ServerServices } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
-import { failureText } from "../base/refusal.ts";
 import { writeOutcome } from "../base/reply-format.ts";
 
 /**
@@ -120,7 +119,6 @@ function keysOfSlot(
               { slot, count, server: connection.server },
             );
           },
-          fail: (reply, error: QuipuError) => reply.error(failureText(error)),
         },
       );
     },
@@ -128,7 +126,7 @@ function keysOfSlot(
 }
 
 function keysIn(outcome: OutcomeValue): readonly Uint8Array[] {
-  const keys = outcome.type === "array" ? outcome.items[1] : undefined;
+  const keys = outcome.type === "array" ? fieldsOf("scan", outcome).keys : undefined;
   return keys?.type === "array" ? keys.items.flatMap((item) => (item.type === "bytes" ? [item.value] : [])) : [];
 }
 

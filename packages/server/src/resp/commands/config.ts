@@ -1,4 +1,7 @@
-/** `CONFIG GET|SET|RESETSTAT` for the settings in settings.ts. */
+/**
+ * `CONFIG GET|SET|RESETSTAT`, for the Redis settings that clients and monitoring tools ask for. Their values are true
+ * for Quipu, and no secrets. docs/operate/configuration.md describes the settings of Quipu itself.
+ */
 import { int64Parse } from "@quipu/core";
 import { encodeUtf8, type RespWriter } from "@quipu/protocol";
 import { globMatches } from "@quipu/state";
@@ -15,9 +18,6 @@ import { connectionBacklog, databaseCount } from "../../common/limits.ts";
 import { namesFrom, shortPattern } from "../base/command-arguments.ts";
 import type { CommandEntry, RespConnection, ServerServices } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
-
-// The Redis settings for CONFIG GET and CONFIG SET: those that clients and monitoring tools ask for, with values that
-// are true for Quipu, and no secrets. docs/operate/configuration.md describes the settings of Quipu itself.
 
 /** The maximum of `slowlog-max-len`. Each entry takes a few kilobytes at most. */
 const slowLogLengthMax = 10_000;

@@ -9,7 +9,7 @@ import { isOnDatabase, type Operation, type OutcomeValue, type Position, type Tr
 import { type CommandArguments, type CommandFlag, formatByContext, keysFrom, Refusal } from "@quipu/state/redis";
 import { carriedScriptBytesMax, loadedScriptBytesMax } from "../../common/limits.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
-import { planContextOf, type ReplyContext } from "../base/plan.ts";
+import { planContextOf, type ReplyContext, writeFailure } from "../base/plan.ts";
 import { contextOf, type PlannedReply, plannedReplyOf, transactionReply } from "../base/planned-reply.ts";
 import { failureText } from "../base/refusal.ts";
 import type { QueuedCommand, TransactionPlan } from "../base/transaction-state.ts";
@@ -105,7 +105,7 @@ function selectingContext(connection: RespConnection, databaseBefore: number, co
     },
     fail(reply, error) {
       settle(false);
-      context.fail(reply, error);
+      writeFailure(reply, error, context);
     },
   };
 }
@@ -301,7 +301,7 @@ function sendAhead(connection: RespConnection, operation: Operation, context: Re
   const kept = new RespWriter(connection.protocol);
   connection.submitCommand(operation, formatByContext, {
     write: (_, outcome) => context.write(kept, outcome),
-    fail: (_, error) => context.fail(kept, error),
+    fail: (_, error) => writeFailure(kept, error, context),
   });
   return () => kept.take();
 }
