@@ -19,7 +19,7 @@ function node(name: string, change: Partial<ClusterPeerStatus> = {}): ClusterPee
     node: Number(name.slice(1)),
     member: Number(name.slice(1)),
     address: "127.0.0.1:7381",
-    standing: "voter",
+    membership: "voter",
     isLeader: name === "n1",
     isReachable: true,
     through: null,
@@ -131,7 +131,7 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
   ["all nodes", statusOf({ cluster: clusterOf([node("n1"), node("n2"), node("n3")]) }), true, /all 3 nodes are ready/],
   [
     "the second node only follows",
-    statusOf({ cluster: clusterOf([node("n1"), node("n2", { standing: "learner" })]) }),
+    statusOf({ cluster: clusterOf([node("n1"), node("n2", { membership: "learner" })]) }),
     true,
     /all 2 nodes are ready\. One copy votes, and n2 follows; add a third node to survive a failure\.$/,
   ],
@@ -139,7 +139,7 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
     "a third node has come, but the second one is drained",
     statusOf({
       cluster: {
-        ...clusterOf([node("n1"), node("n2", { standing: "learner" }), node("n3", { standing: "learner" })]),
+        ...clusterOf([node("n1"), node("n2", { membership: "learner" }), node("n3", { membership: "learner" })]),
         planning: { isPaused: false, remarks: [], draining: ["n2"], machines: [], autoscale: null },
       },
     }),

@@ -19,7 +19,7 @@ const overview: Overview = {
     nodes: [
       {
         ...{ name: "n1", isLeader: true, isReachable: true, isReady: true },
-        ...{ standing: "voter", isDrained: false, commandsPerSecond: 1200, lag: 0, problem: null, http: null },
+        ...{ membership: "voter", isDrained: false, commandsPerSecond: 1200, lag: 0, problem: null, http: null },
       },
     ],
   },

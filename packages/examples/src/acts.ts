@@ -49,10 +49,10 @@ export class Stage {
     });
   }
 
-  async until<Result>(what: string, look: () => Promise<Result | undefined>): Promise<Result> {
+  async until<Result>(what: string, check: () => Promise<Result | undefined>): Promise<Result> {
     const endMs = performance.now() + wholeMsMax;
     while (performance.now() < endMs) {
-      const found = await look();
+      const found = await check();
       if (found !== undefined) return found;
       await delay(pollMs);
     }

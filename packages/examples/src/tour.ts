@@ -40,7 +40,7 @@ async function joinAll(stage: Stage): Promise<void> {
   for (const start of starts) start.catch(() => undefined);
   const isThere = stage.until("all nodes to be voters, with the log on raft", async () => {
     const { engine, cluster } = (await stage.cluster.status()) ?? {};
-    const voters = cluster?.nodes.filter(({ standing }) => standing === "voter").length;
+    const voters = cluster?.nodes.filter(({ membership }) => membership === "voter").length;
     return engine === "raft" && voters === stage.cluster.nodes.length ? true : undefined;
   });
   // Wait for the starts too, so that a failed start is reported at once instead of after a timeout.

@@ -187,7 +187,7 @@ function Nodes({ cluster, isAdmin }: { readonly cluster: ClusterSection; readonl
         />
         <tbody>
           {nodes.map(
-            ({ name, isReachable, isReady, isLeader, standing, isDrained, commandsPerSecond, lag, problem }) => (
+            ({ name, isReachable, isReady, isLeader, membership, isDrained, commandsPerSecond, lag, problem }) => (
               <tr key={name}>
                 <th scope="row">
                   {name}
@@ -200,7 +200,7 @@ function Nodes({ cluster, isAdmin }: { readonly cluster: ClusterSection; readonl
                       ? "not ready"
                       : isLeader
                         ? "leader"
-                        : standingText[standing]}
+                        : membershipText[membership]}
                   {isDrained && ", drained"}
                 </td>
                 <td class="number">{integer(String(Math.round(commandsPerSecond)))}</td>
@@ -247,7 +247,7 @@ function Backup({ backup }: { readonly backup: BackupSection }): JSX.Element {
   );
 }
 
-const standingText = { voter: "follower", learner: "learner", none: "joining" } as const;
+const membershipText = { voter: "follower", learner: "learner", none: "joining" } as const;
 const shardsShown = 12;
 
 function Shards({ cluster: { shards } }: { readonly cluster: ClusterSection }): JSX.Element {

@@ -51,7 +51,7 @@ export interface NodeRow {
   readonly isLeader: boolean;
   readonly isReachable: boolean;
   readonly isReady: boolean;
-  readonly standing: "voter" | "learner" | "none";
+  readonly membership: "voter" | "learner" | "none";
   /** True if the node gets no more leaders and replicas, because an operator wants to switch it off. */
   readonly isDrained: boolean;
   /** The load of the shards that the node leads. */

@@ -102,8 +102,8 @@ test("a server grows to five nodes while clients write, and each count is exact"
   const writers = [0, 1, 2].map((index) => new Writer(one.server.respPort, `key${index}`));
   const two = await machines.start("2", "--join", one.address, "--label", "zone=b");
   // One copy votes; the second follows.
-  const standings = async (): Promise<string> => (await nodesSeenBy(one)).map(({ standing }) => standing).join();
-  await until(async () => (await standings()) === "voter,learner");
+  const memberships = async (): Promise<string> => (await nodesSeenBy(one)).map(({ membership }) => membership).join();
+  await until(async () => (await memberships()) === "voter,learner");
   writers.push(new Writer(two.server.respPort, "key3"));
   // Two at once, through different nodes.
   const more = await Promise.all([
@@ -111,7 +111,7 @@ test("a server grows to five nodes while clients write, and each count is exact"
     machines.start("4", "--join", one.address),
   ]);
   const five = await machines.start("5", "--join", more[0].address, "--name", "last");
-  await until(async () => (await standings()) === "voter,voter,voter,voter,voter");
+  await until(async () => (await memberships()) === "voter,voter,voter,voter,voter");
   writers.push(new Writer(five.server.respPort, "key4"));
   await new Promise((resolve) => setTimeout(resolve, 1_000));
   const counts = await Promise.all(writers.map((writer) => writer.stop()));

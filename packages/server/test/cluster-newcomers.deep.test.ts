@@ -57,7 +57,7 @@ async function join(cluster: LocalCluster, first: LocalNode, newcomers: readonly
   for (const newcomer of newcomers) await add(first, newcomer);
   await Promise.all(newcomers.map(({ server }) => server.restart()));
   await whenStatus(cluster, first, ({ nodes }) => {
-    const voters = nodes.filter(({ standing }) => standing === "voter").map(({ name }) => name);
+    const voters = nodes.filter(({ membership }) => membership === "voter").map(({ name }) => name);
     return newcomers.every(({ name }) => voters.includes(name));
   });
 }

@@ -60,7 +60,7 @@ test("a single server is a cluster of one node, and may have several shards with
   expect(shards.map(({ shard }) => shard)).toEqual([0, 1, 2, 3]);
   expect(cluster).toMatchObject({
     leader: "n1",
-    nodes: [{ node: 1, standing: "voter", isReady: true, address: null }],
+    nodes: [{ node: 1, membership: "voter", isReady: true, address: null }],
   });
   expect(cluster?.shards.map(({ leader }) => leader)).toEqual(["n1", "n1", "n1", "n1"]);
   expect(healthOf(first.status()).sentence).toBe("The server is healthy: it accepts reads and changes.");

@@ -32,7 +32,7 @@ function watchedOf(replica: Replica, busy: readonly Uint8Array[] = []): WatchedS
 
 function run(day: Day, clock: HandClock, seconds: number): void {
   for (let second = 0; second < seconds; second++) {
-    day.look(statusOf({}));
+    day.sample(statusOf({}));
     clock.ms += 1_000;
   }
 }
@@ -68,7 +68,7 @@ test("the time of a write is the mean of all writes, not of seconds; without wri
     // One write of 8 ms in ten seconds, and ten of 2 ms; none in the last ten.
     const [commands, tookMs] = second === 3 ? [1, 8] : second === 5 ? [10, 2] : [0, 0];
     writeTimes.committed({ openedMs: 0, submittedMs: 0, committedMs: tookMs }, commands);
-    day.look({ ...statusOf({}), shards: [] });
+    day.sample({ ...statusOf({}), shards: [] });
     clock.ms += 1_000;
   }
   const commits = day.load.points.map(([, , , commitMs]) => commitMs);
@@ -208,7 +208,13 @@ interface Cluster {
 
 function statusOf({ engine = "raft", away = [], names = ["n1", "n2", "n3"], leaders = ["n1"] }: Cluster): NodeStatus {
   const nodes = names.map((name) => {
-    return { name, isReachable: !away.includes(name), isReady: !away.includes(name), standing: "voter", through: null };
+    return {
+      name,
+      isReachable: !away.includes(name),
+      isReady: !away.includes(name),
+      membership: "voter",
+      through: null,
+    };
   });
   const shards = leaders.map((leader, shard) => ({ shard, leader }));
   return { ready: true, engine, shards: [], cluster: { name: "n1", nodes, shards } } as unknown as NodeStatus;

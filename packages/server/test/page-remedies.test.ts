@@ -6,7 +6,7 @@ import { healthSection } from "../src/page/overviews.ts";
 function commandsFor(away: readonly string[]): readonly string[] {
   const nodes = ["n1", "n2", "n3"].map((name) => {
     const isThere = !away.includes(name);
-    return { name, isReachable: isThere, isReady: isThere, standing: "voter", through: null };
+    return { name, isReachable: isThere, isReady: isThere, membership: "voter", through: null };
   });
   const cluster = { name: "n1", nodes, shards: [{ shard: 0, leader: "n1" }] };
   const status = { ready: true, engine: "raft", shards: [], cluster } as unknown as NodeStatus;

@@ -52,13 +52,13 @@ async function read(text: string, from: string, options: HistoryOptions): Promis
 }
 
 function limitMemory(mebibytes: number): void {
-  const look = (): void => {
+  const check = (): void => {
     if (process.memoryUsage.rss() <= mebibytes * 1024 * 1024) return;
     const text = `the history needs more than ${mebibytes} MiB of memory: run quipu history --from where there is more`;
     process.stderr.write(`${describeError(new QuipuError("OVERLOADED", text))}\n`);
     process.exit(exitFailure);
   };
-  setInterval(look, memoryCheckMs).unref();
+  setInterval(check, memoryCheckMs).unref();
 }
 
 async function asked(key: string, options: HistoryOptions): Promise<HistoryDocument> {

@@ -89,9 +89,9 @@ async function run(lock: Lock, words: readonly string[], graceMs: number): Promi
 async function untilNoneIsLeft(job: LockedJob, { name, signal }: Lock): Promise<void> {
   // Check twice, because one scan can miss a process that starts another one and exits meanwhile.
   const isOver = (): boolean => job.processes().length === 0 && job.processes().length === 0;
-  for (let looks = 0; !isOver(); looks++) {
+  for (let checks = 0; !isOver(); checks++) {
     // Delay the message, because most processes exit a moment after the command.
-    if (looks === 5 && !signal.aborted) {
+    if (checks === 5 && !signal.aborted) {
       const left = job.processes().join(", ");
       process.stderr.write(
         `quipu: the command has ended; keeping the lock ${name} until its processes have too: ${left}\n`,

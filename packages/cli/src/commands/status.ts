@@ -142,7 +142,7 @@ const clusterColumns: readonly ClusterColumn[] = [
   { title: "node", text: (node) => node.name },
   {
     title: "role",
-    text: (node) => (node.isLeader ? "leader" : node.standing === "none" ? "not in it" : node.standing),
+    text: (node) => (node.isLeader ? "leader" : node.membership === "none" ? "not in it" : node.membership),
   },
   { title: "state", text: stateOf },
   { title: "applied", align: "right", text: (node) => node.appliedPosition ?? "-" },

@@ -173,8 +173,8 @@ function nodeBlock({ nodes }: ClusterSection): Block {
   ] as const;
   const text = (count: number): string => {
     const rows = all.slice(0, count).map((node) => {
-      const { name, isReachable, isReady, isLeader, standing, isDrained, commandsPerSecond, lag } = node;
-      const state = isReachable ? (isReady ? (isLeader ? "leader" : standing) : "not ready") : "not reachable";
+      const { name, isReachable, isReady, isLeader, membership, isDrained, commandsPerSecond, lag } = node;
+      const state = isReachable ? (isReady ? (isLeader ? "leader" : membership) : "not ready") : "not reachable";
       const load = formatCount(Math.round(commandsPerSecond));
       return [name, isDrained ? `${state}, drained` : state, load, lag === null ? "-" : formatCount(lag)];
     });

@@ -192,7 +192,7 @@ function isKeptByNodes({ engine }: NodeStatus): boolean {
 }
 
 function votersOf({ nodes }: ClusterStatus): readonly ClusterPeerStatus[] {
-  return nodes.filter(({ standing }) => standing === "voter");
+  return nodes.filter(({ membership }) => membership === "voter");
 }
 
 function majorityOf(count: number): number {

@@ -97,7 +97,7 @@ function nodeStatus(
     member: member ?? null,
     address: known.address === undefined ? null : formatAddress(known.address),
     ...(known.labels === undefined || known.labels.length === 0 ? {} : { labels: known.labels }),
-    standing: view === undefined ? "none" : standingOf(view.configuration, member),
+    membership: view === undefined ? "none" : membershipOf(view.configuration, member),
     isLeader: member !== undefined && view?.leader === member,
     isReachable,
     through: link?.through ?? null,
@@ -138,7 +138,7 @@ function planningStatus(
 ): PlanningStatus {
   const { isPaused, autoscale, machines = [] } = node === undefined ? noPlanning : planningOf(node.machine);
   // Prefer the leader's report, because the stored result may date from its last change.
-  const wish = reports.find(({ work }) => work?.wish !== undefined)?.work?.wish ?? autoscale?.wish;
+  const recommendation = reports.find(({ work }) => work?.wish !== undefined)?.work?.wish ?? autoscale?.wish;
   const draining = node?.placements?.draining ?? [];
   return {
     isPaused,
@@ -149,12 +149,17 @@ function planningStatus(
     autoscale:
       autoscale === null
         ? null
-        : { min: autoscale.min, max: autoscale.max, wanted: wish?.wanted ?? null, reason: wish?.reason ?? null },
+        : {
+            min: autoscale.min,
+            max: autoscale.max,
+            wanted: recommendation?.wanted ?? null,
+            reason: recommendation?.reason ?? null,
+          },
   };
 }
 
 /** Returns the role of a member in a configuration, as `quipu status` prints it. */
-function standingOf(configuration: Configuration, member: MemberId | undefined): "voter" | "learner" | "none" {
+function membershipOf(configuration: Configuration, member: MemberId | undefined): "voter" | "learner" | "none" {
   if (member === undefined) return "none";
   if (isVoter(configuration, member)) return "voter";
   return configuration.learners.includes(member) ? "learner" : "none";

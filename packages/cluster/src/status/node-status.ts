@@ -37,7 +37,7 @@ export interface ClusterPeerStatus {
    * The node's role in the current configuration. A `learner` receives the log but does not vote, and `none` is not in
    * the configuration.
    */
-  readonly standing: "voter" | "learner" | "none";
+  readonly membership: "voter" | "learner" | "none";
   readonly isLeader: boolean;
   /** False if the node has not been heard for some seconds. Always true for the answering node. */
   readonly isReachable: boolean;

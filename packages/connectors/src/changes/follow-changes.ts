@@ -75,13 +75,13 @@ async function follow(options: FollowOptions, { position, round }: Progress): Pr
   let unwritten = new Map<string, bigint | null>();
   let last = position;
   let isAsLeft = true;
-  let isLookDue = false;
+  let isCheckDue = false;
   let writing: Promise<void> | undefined;
   const write = async (): Promise<void> => {
-    while (isAsLeft && (isLookDue || unwritten.size > 0) && !signal.aborted) {
-      if (isLookDue) {
+    while (isAsLeft && (isCheckDue || unwritten.size > 0) && !signal.aborted) {
+      if (isCheckDue) {
         isAsLeft = (await persistently(options, () => table.isAsLeft())) ?? true;
-        isLookDue = false;
+        isCheckDue = false;
         continue;
       }
       const values = unwritten;
@@ -97,12 +97,12 @@ async function follow(options: FollowOptions, { position, round }: Progress): Pr
     writing = Promise.resolve().then(write);
     writing.catch(() => failing.abort());
   };
-  const look = (): void => {
-    isLookDue = true;
+  const check = (): void => {
+    isCheckDue = true;
     startWriting();
-    cancelLook = clock.setTimer(checkIntervalMs, look);
+    cancelCheck = clock.setTimer(checkIntervalMs, check);
   };
-  let cancelLook = clock.setTimer(checkIntervalMs, look);
+  let cancelCheck = clock.setTimer(checkIntervalMs, check);
   // oxlint-disable-next-line no-restricted-properties -- Neither is a timeout, and their controllers live as long.
   const ends = AbortSignal.any([signal, failing.signal]);
   try {
@@ -120,7 +120,7 @@ async function follow(options: FollowOptions, { position, round }: Progress): Pr
       if (unwritten.size >= unwrittenMax) await writing;
     }
   } finally {
-    cancelLook();
+    cancelCheck();
   }
   await writing;
   return isAsLeft ? { position: last, round } : undefined;

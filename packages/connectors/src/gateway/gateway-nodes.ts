@@ -41,7 +41,7 @@ export interface GatewayNode {
 
 export class GatewayNodes {
   /** Called after each check of all nodes. */
-  onLook: () => void = () => undefined;
+  onUpdate: () => void = () => undefined;
   readonly #options: GatewayNodesOptions;
   readonly #balancer: Balancer;
   readonly #nodes = new Map<string, GatewayNode>();
@@ -77,7 +77,7 @@ export class GatewayNodes {
 
   /** Does not wait for a check in progress, which may be waiting for a dead node. */
   close(): void {
-    for (const look of this.#loop) void look.close();
+    for (const controller of this.#loop) void controller.close();
   }
 
   /**
@@ -173,7 +173,7 @@ export class GatewayNodes {
 
   async #probeAll(): Promise<void> {
     await Promise.all(this.all.map((node) => this.#probe(node)));
-    this.onLook();
+    this.onUpdate();
   }
 
   async #probe(node: GatewayNode): Promise<void> {

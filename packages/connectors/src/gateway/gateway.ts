@@ -58,7 +58,7 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
   const connectionsMax = connectionsMaxWithin(descriptorLimit());
   const resp = new RespProxy({ nodes, clock, log, connectionsMax, tls });
   const http = new HttpProxy({ nodes, clock, log, connectionsMax, tls });
-  nodes.onLook = () => {
+  nodes.onUpdate = () => {
     resp.leaveUnready();
     http.leaveUnready();
   };

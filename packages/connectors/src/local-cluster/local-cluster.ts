@@ -176,7 +176,7 @@ export class LocalCluster {
 /** True if the cluster has a leader and `nodes` ready voters, each at most `lagMax` positions behind. */
 export function isWhole(cluster: ClusterStatus, nodes: number, lagMax = 1000): boolean {
   const whole = cluster.nodes.filter(
-    ({ standing, isReady, lag }) => standing === "voter" && isReady && lag !== null && lag <= lagMax,
+    ({ membership, isReady, lag }) => membership === "voter" && isReady && lag !== null && lag <= lagMax,
   );
   return cluster.leader !== null && whole.length === nodes;
 }

@@ -81,7 +81,7 @@ export class Provisioner {
   async run(): Promise<void> {
     while (!this.#isStopped) {
       try {
-        await this.#look();
+        await this.#reconcile();
         this.#pauseMs = 0;
         await this.#wait(this.#settings.checkIntervalMs);
       } catch (error) {
@@ -107,7 +107,7 @@ export class Provisioner {
     return pauseMs;
   }
 
-  async #look(): Promise<void> {
+  async #reconcile(): Promise<void> {
     const { nodes, planning } = await this.#options.status();
     const { autoscale, draining } = planning;
     await this.#returnMachines(nodes, planning);

@@ -28,7 +28,7 @@ export class DirectoryWatch {
   readonly #log: Log;
   #watched: WatchedDirectory | undefined;
   #lost: QuipuError | undefined;
-  #looking: Promise<void> = Promise.resolve();
+  #checking: Promise<void> = Promise.resolve();
   #cancelTimer: (() => void) | undefined;
   #isStopped = false;
 
@@ -44,26 +44,26 @@ export class DirectoryWatch {
 
   start(watched: WatchedDirectory): void {
     this.#watched = watched;
-    this.#lookLater();
+    this.#checkLater();
   }
 
   /** Checks a last time. Call it after the last write, while the files are still open. */
   async stop(): Promise<void> {
     this.#isStopped = true;
     this.#cancelTimer?.();
-    await this.#looking;
-    await this.look();
+    await this.#checking;
+    await this.check();
   }
 
-  #lookLater(): void {
+  #checkLater(): void {
     if (this.#isStopped) return;
     this.#cancelTimer = this.#clock.setTimer(checkIntervalMs, () => {
-      this.#looking = this.look().then(() => this.#lookLater());
+      this.#checking = this.check().then(() => this.#checkLater());
     });
   }
 
   /** Checks now. */
-  async look(): Promise<void> {
+  async check(): Promise<void> {
     if (this.#watched === undefined) return;
     const { data, disk, onChange } = this.#watched;
     let what: string | undefined;

@@ -2,9 +2,9 @@
  * The certificates of one purpose: files in one directory, under the names that Kubernetes and cert-manager give them.
  * They are read again while the server runs, so that a renewed certificate needs no restart.
  */
-import path from "node:path";
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
+import path from "node:path";
 import { createSecureContext } from "node:tls";
 import { type Clock, QuipuError } from "@quipu/core";
 import { fileProblem } from "../process/file-problem.ts";
@@ -88,8 +88,8 @@ export class CertificateFiles {
   watch(clock: Clock, log: Log): () => void {
     let lastProblem: string | undefined;
     let warnedAtMs = -Infinity;
-    const look = (): void => {
-      cancel = clock.setTimer(renewalCheckMs, look);
+    const check = (): void => {
+      cancel = clock.setTimer(renewalCheckMs, check);
       try {
         if (this.#renew(clock.wallMs())) log.info({ directory: this.directory }, "the renewed certificate is in use");
         lastProblem = undefined;
@@ -109,7 +109,7 @@ export class CertificateFiles {
         days < 0 ? "the certificate has expired" : "the certificate expires soon",
       );
     };
-    let cancel = clock.setTimer(0, look);
+    let cancel = clock.setTimer(0, check);
     return () => cancel();
   }
 

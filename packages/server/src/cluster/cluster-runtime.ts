@@ -419,7 +419,7 @@ class ClusterRuntime implements NodeRuntime {
     const { watch, onFatal } = this.#options;
     if (!isOfMissingFile(error)) return onFatal(error);
     // If the whole directory is gone, the directory watch reports that and decides whether the node ends.
-    void watch.look().then(() => {
+    void watch.check().then(() => {
       if (watch.lost === undefined) onFatal(error);
     });
   }
@@ -468,7 +468,7 @@ class ClusterRuntime implements NodeRuntime {
     this.#start.fail(new QuipuError("SHUTTING_DOWN", "the node is stopping"));
     await this.#preparing.catch(() => undefined);
     this.#opened?.transactions?.close();
-    await this.#options.watch.look();
+    await this.#options.watch.check();
     await this.#node?.stop();
     await this.#services?.close();
     await this.#externalLog?.close();

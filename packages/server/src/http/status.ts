@@ -79,7 +79,7 @@ const clusterSchema = z
         node: count.nullable(),
         member: count.nullable(),
         address: z.string().nullable().describe("For other nodes; null: the node is alone, and listens for none"),
-        standing: z.enum(["voter", "learner", "none"]),
+        membership: z.enum(["voter", "learner", "none"]),
         isLeader: z.boolean(),
         isReachable: z.boolean(),
         through: z

@@ -60,7 +60,7 @@ const each: <Item>(...parts: Parameters<typeof families<Figures, Item>>) => Fami
 const ofShards = (rows: Rows<ShardStatus>): Families => each((f) => f.status?.shards, { shard: (s) => s.shard }, rows);
 const seconds = (ms: number | string | null | undefined): number | undefined =>
   ms === null || ms === undefined ? undefined : Number(ms) / 1000;
-const voters = ({ nodes }: ClusterStatus): ClusterStatus["nodes"] => nodes.filter((n) => n.standing === "voter");
+const voters = ({ nodes }: ClusterStatus): ClusterStatus["nodes"] => nodes.filter((n) => n.membership === "voter");
 const total =
   (field: Total) =>
   (c: ClientFigures): number =>

@@ -56,8 +56,8 @@ export class FollowedCounters {
     this.#scarce = new ScarceCounters(options);
   }
 
-  look(atMs: number): void {
-    this.#scarce.look();
+  sample(atMs: number): void {
+    this.#scarce.advance();
     const busiest = this.#options.watched()?.busiestKeys?.(busiestMax) ?? [];
     for (const wanted of [...this.#scarce.found, ...busiest]) this.#counter(wanted);
     for (const counter of this.#counters.values()) this.#follow(counter, atMs);
@@ -184,7 +184,7 @@ const stepEnd = (atMs: number): number => (Math.floor(atMs / fineStepMs) + 1) * 
 const eachMax = 10;
 const everyMs = 60_000;
 /** The time limit of one slice of the search. The next slice continues where it stopped. */
-const lookMsMax = 2;
+const sliceMsMax = 2;
 
 export interface ScarceCountersOptions {
   readonly handler: RequestHandler;
@@ -216,7 +216,7 @@ export class ScarceCounters {
     return [...empty, ...scarce];
   }
 
-  look(): void {
+  advance(): void {
     const { clock, handler } = this.#options;
     const nowMs = clock.monotonicMs();
     if (this.#searching === undefined) {
@@ -226,7 +226,7 @@ export class ScarceCounters {
       this.#nextAtMs = nowMs + everyMs;
     }
     const before = this.#round.found;
-    this.#round.look(nowMs + lookMsMax);
+    this.#round.advance(nowMs + sliceMsMax);
     if (this.#round.found === before) return;
     this.#searched = this.#searching;
     this.#searching = undefined;

@@ -123,14 +123,14 @@ export class Overviews {
     this.#tickedAtMs = clock.monotonicMs();
     this.#status = status();
     this.#texts.clear();
-    this.day.look(this.#status);
-    this.#survey.look();
+    this.day.sample(this.#status);
+    this.#survey.advance();
     for (const reader of this.#readers.keys()) reader.onNews();
   }
 
   #overviewFor(user: User): Overview {
     const status = this.#status;
-    invariant(status !== undefined, "a page is read before the first look at the node");
+    invariant(status !== undefined, "a page is read before the first tick");
     return {
       user: { name: user.name, isAdmin: user.isAdmin, read: user.rights.read, write: user.rights.write },
       health: healthSection(status),
@@ -222,11 +222,11 @@ function clusterSection({ version, engine, cluster, node, shards, endpoints }: N
     keys: shards.reduce((sum, { keys }) => sum + keys, 0),
     respPort: endpoints.resp.port,
     respHost: endpoints.resp.host,
-    nodes: (cluster?.nodes ?? []).map(({ name, isLeader, isReachable, isReady, standing, lag, problem, http }) => {
+    nodes: (cluster?.nodes ?? []).map(({ name, isLeader, isReachable, isReady, membership, lag, problem, http }) => {
       const isDrained = draining.has(name);
       const led = (cluster?.shards ?? []).filter(({ leader }) => leader === name);
       const commandsPerSecond = led.reduce((sum, shard) => sum + shard.commandsPerSecond, 0);
-      return { name, isLeader, isReachable, isReady, standing, isDrained, commandsPerSecond, lag, problem, http };
+      return { name, isLeader, isReachable, isReady, membership, isDrained, commandsPerSecond, lag, problem, http };
     }),
     shards: (cluster?.shards ?? []).map(({ shard, leader, replicas, commandsPerSecond, move, split, disputed }) => {
       return { shard, leader, replicas, commandsPerSecond, move, split, disputed };
@@ -277,6 +277,6 @@ const recovery: Remedy = {
 };
 
 function lacksMajority(cluster: NodeStatus["cluster"]): boolean {
-  const voters = (cluster?.nodes ?? []).filter(({ standing }) => standing === "voter");
+  const voters = (cluster?.nodes ?? []).filter(({ membership }) => membership === "voter");
   return voters.filter(({ isReachable }) => isReachable).length * 2 <= voters.length;
 }

@@ -16,7 +16,7 @@ export class SearchRound<Search extends LeastLeftSearch | OldestHoldsSearch> {
   /** The time at which the result was last requested. */
   wantedAtMs: number;
   /** The time of the last slice. */
-  lookedAtMs: number = Number.NEGATIVE_INFINITY;
+  advancedAtMs: number = Number.NEGATIVE_INFINITY;
 
   constructor(clock: Pick<Clock, "monotonicMs">, machines: () => readonly CounterMachine[], begin: () => Search) {
     this.#clock = clock;
@@ -26,8 +26,8 @@ export class SearchRound<Search extends LeastLeftSearch | OldestHoldsSearch> {
   }
 
   /** Continues the search until it is complete, or until `endMs`. */
-  look(endMs: number): void {
-    this.lookedAtMs = this.#clock.monotonicMs();
+  advance(endMs: number): void {
+    this.advancedAtMs = this.#clock.monotonicMs();
     if (this.#search === undefined) {
       this.#search = this.#begin();
       this.#left = this.#machines();

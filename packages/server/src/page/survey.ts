@@ -15,7 +15,7 @@ const foundMax = 100;
 /** The number of holds to find. It is high so that users can look for the holds of one owner. */
 const holdsMax = 200;
 /** The time limit of one slice for all searches together. The next slice continues where they stopped. */
-const lookMsMax = 4;
+const sliceMsMax = 4;
 /** A search that nobody has asked for in this time is dropped. Open pages ask every second. */
 const wantedMsMax = 10_000;
 
@@ -42,16 +42,16 @@ export class Survey {
   }
 
   /** Continues the searches that are still wanted. */
-  look(): void {
+  advance(): void {
     const { clock } = this.#options;
     const nowMs = clock.monotonicMs();
     for (const rounds of [this.#scarce, this.#holds]) {
       for (const [kind, { wantedAtMs }] of rounds) if (nowMs - wantedAtMs > wantedMsMax) rounds.delete(kind);
     }
     const all = [...this.#scarce.values(), ...this.#holds.values()];
-    for (const round of all.toSorted((left, right) => left.lookedAtMs - right.lookedAtMs)) {
-      if (clock.monotonicMs() >= nowMs + lookMsMax) return;
-      round.look(nowMs + lookMsMax);
+    for (const round of all.toSorted((left, right) => left.advancedAtMs - right.advancedAtMs)) {
+      if (clock.monotonicMs() >= nowMs + sliceMsMax) return;
+      round.advance(nowMs + sliceMsMax);
     }
   }
 
@@ -68,7 +68,7 @@ export class Survey {
       round = new SearchRound(clock, () => machinesOf(handler), begin);
       rounds.set(kind, round);
       // Most nodes have so few counters that this first slice completes the search.
-      round.look(nowMs + lookMsMax);
+      round.advance(nowMs + sliceMsMax);
     }
     round.wantedAtMs = nowMs;
     return round.found;

@@ -184,10 +184,10 @@ export class ChaosCluster {
     );
   }
 
-  async until<Result>(what: string | (() => string), look: () => Promise<Result | undefined>): Promise<Result> {
+  async until<Result>(what: string | (() => string), check: () => Promise<Result | undefined>): Promise<Result> {
     const endMs = performance.now() + timeoutMs;
     for (;;) {
-      const found = await look();
+      const found = await check();
       if (found !== undefined) return found;
       if (performance.now() > endMs) {
         throw new Error(`waited ${timeoutMs} ms for ${typeof what === "string" ? what : what()}`);

@@ -273,7 +273,7 @@ async function addAndRemove({ cluster, note }: FaultContext): Promise<void> {
   await cluster.until(`${node.name} to follow the cluster`, async () => {
     const status = await cluster.status(node);
     const own = status?.cluster?.nodes.find(({ name }) => name === node.name);
-    return own?.isReady === true && own.standing !== "none" ? true : undefined;
+    return own?.isReady === true && own.membership !== "none" ? true : undefined;
   });
   note(`${node.name} follows`);
   // If an initial member has lost its vote, the node may vote and lead by now, and a leader cannot be removed.

@@ -13,7 +13,7 @@ export const awaitCommands: readonly CommandEntry[] = [
     flags: ["write", "blocking", "no_multi"],
     group: "quipu",
     since: "0.1.0",
-    summary: "Wait until a request in line has its lock",
+    summary: "Wait until a request in the wait queue has its lock",
     complexity: "O(1)",
     action: {
       type: "flow",
