@@ -9,6 +9,8 @@ import {
   int64Max,
   int64Min,
   int64Saturate,
+  type ResultFields,
+  resultItems,
   unreachable,
 } from "@quipu/core";
 import { changeExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
@@ -402,7 +404,13 @@ function replyOf(
 ): OutcomeValue {
   const remaining = later(fillTimeNs - resetNs, 0n) / intervalNs;
   const retrySeconds = retryNs === undefined ? -1n : secondsOf(retryNs);
-  const numbers = [isLimited ? 1n : 0n, fillTimeNs / intervalNs, remaining, retrySeconds, secondsOf(resetNs)];
+  const numbers = resultItems("throttle", {
+    isLimited: isLimited ? 1n : 0n,
+    limit: fillTimeNs / intervalNs,
+    remaining,
+    retryAfterSeconds: retrySeconds,
+    resetAfterSeconds: secondsOf(resetNs),
+  });
   return array(numbers.map((number) => integer(int64FromBigInt(number) as Int64)));
 }
 
@@ -506,7 +514,7 @@ export const bound: WriteKind<Bound> = {
     );
     const minimum = effectiveBound(rule, minimumEnd, ownMinimum);
     const maximum = effectiveBound(rule, maximumEnd, ownMaximum);
-    const bounds = array(boundsOutcome(minimum, maximum));
+    const bounds = array(resultItems("bound", { min: integerOrNil(minimum), max: integerOrNil(maximum) }));
     if (operation.minimum === "keep" && operation.maximum === "keep") return bounds;
     if (minimum !== null && maximum !== null && int64Compare(minimum, maximum) > 0) return failure("INVALID_ARGUMENT");
     // The held amounts must fit too.
@@ -550,9 +558,8 @@ export interface Describe extends KeyName {
 }
 
 /**
- * Reads value, version, bounds and expiry at once: nil, or array [value, position text, min | nil, max | nil, expiry ms
- * or -1, own min | nil, own max | nil]. The own bounds are those that override the rule, in the form that `putEntry`
- * takes.
+ * Reads value, version, bounds and expiry at once: nil, or the result `describe` of `resultFields`. The own bounds are in
+ * the form that `putEntry` takes.
  */
 export const describe: ReadKind<Describe> = {
   opcode: 73,
@@ -561,23 +568,27 @@ export const describe: ReadKind<Describe> = {
   keys: oneKey,
   encoding: keyFields,
   evaluate(state, { database, key }) {
-    const { counters } = state;
     const id = findForRead(state, database, key);
-    if (id < 0) return nil;
-    return array([
-      valueOutcome(counters.value(id)),
-      textOutcome(positionText(counters.versionLsn(id), counters.versionIndex(id))),
-      ...boundsOutcome(counters.bound(id, minimumEnd), counters.bound(id, maximumEnd)),
-      integer(expiresAt(state, id)),
-      ...boundsOutcome(counters.ownBound(id, minimumEnd), counters.ownBound(id, maximumEnd)),
-    ]);
+    return id < 0 ? nil : array(resultItems("describe", descriptionOf(state, id)));
   },
   hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
 };
 
-/** Returns the two items of a reply for a pair of bounds: min | nil, max | nil. */
-export function boundsOutcome(minimum: Int64 | null, maximum: Int64 | null): readonly OutcomeValue[] {
-  return [minimum, maximum].map((bound) => (bound === null ? nil : integer(bound)));
+function descriptionOf(state: State, id: number): ResultFields<"describe", OutcomeValue> {
+  const { counters } = state;
+  return {
+    value: valueOutcome(counters.value(id)),
+    version: textOutcome(positionText(counters.versionLsn(id), counters.versionIndex(id))),
+    min: integerOrNil(counters.bound(id, minimumEnd)),
+    max: integerOrNil(counters.bound(id, maximumEnd)),
+    expiresAtMs: integer(expiresAt(state, id)),
+    ownMin: integerOrNil(counters.ownBound(id, minimumEnd)),
+    ownMax: integerOrNil(counters.ownBound(id, maximumEnd)),
+  };
+}
+
+function integerOrNil(value: Int64 | null): OutcomeValue {
+  return value === null ? nil : integer(value);
 }
 
 export interface Available extends KeyNames {
@@ -638,11 +649,7 @@ export interface Info extends KeyName {
   readonly type: "info";
 }
 
-/**
- * Q.INFO: nil if the counter does not exist, or array [value, version text, min | nil, max | nil, expiry ms or -1,
- * held, available, amount that open holds will add, room below the maximum | nil, open holds]. The amounts are nil for
- * a byte string.
- */
+/** Q.INFO: nil if the counter does not exist, or the result `info` of `resultFields`. The amounts are nil for a byte string. */
 export const info: ReadKind<Info> = {
   opcode: 91,
   level: 1,
@@ -654,22 +661,15 @@ export const info: ReadKind<Info> = {
     const id = findForRead(state, database, key);
     if (id < 0) return nil;
     const { held } = counters;
-    const amounts = counters.isInteger(id)
-      ? [
-          amountHeld(held, id, minimumEnd),
-          availableOf(counters, id),
-          amountHeld(held, id, maximumEnd),
-          roomOf(counters, id),
-        ]
-      : [null, null, null, null];
-    return array([
-      valueOutcome(counters.value(id)),
-      textOutcome(positionText(counters.versionLsn(id), counters.versionIndex(id))),
-      ...boundsOutcome(counters.bound(id, minimumEnd), counters.bound(id, maximumEnd)),
-      integer(expiresAt(state, id)),
-      ...amounts.map((amount) => (amount === null ? nil : integer(amount))),
-      integer(held.holds(id)),
-    ]);
+    const isInteger = counters.isInteger(id);
+    const amounts = {
+      held: isInteger ? integer(amountHeld(held, id, minimumEnd)) : nil,
+      available: integerOrNil(availableOf(counters, id)),
+      adding: isInteger ? integer(amountHeld(held, id, maximumEnd)) : nil,
+      room: isInteger ? integerOrNil(roomOf(counters, id)) : nil,
+      holds: integer(held.holds(id)),
+    };
+    return array(resultItems("info", { ...descriptionOf(state, id), ...amounts }));
   },
   hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
 };

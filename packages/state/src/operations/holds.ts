@@ -1,5 +1,5 @@
 /** The operations on holds. `holds/` has the work of opening and settling one. */
-import { type Codec, codec, type Int64, tableWalkSteps } from "@quipu/core";
+import { type Codec, codec, type Int64, resultItems, tableWalkSteps } from "@quipu/core";
 import { bytesList, bytesOrNull, databaseCodec, fingerprintCodec, keyFields, listOf } from "../common/codec-fields.ts";
 import { FirstOf } from "../common/first-of.ts";
 import type { Database, KeyName } from "../common/keys.ts";
@@ -387,12 +387,12 @@ export function describeHold({ holds }: State, id: number, counter: Uint8Array |
   const amounts = all
     .filter(({ key }) => counter === null || compareBytes(key, counter) === 0)
     .sort((left, right) => compareBytes(left.key, right.key));
-  const items = [
-    bytes(spread?.type === "part" ? spread.primary.slice() : holds.name(id)),
-    owner === null ? nil : bytes(owner.slice()),
-    integer(holds.openedAtMs(id)),
-    integer(holds.endsAtMs(id)),
-  ];
+  const items = resultItems("listedHold", {
+    id: bytes(spread?.type === "part" ? spread.primary.slice() : holds.name(id)),
+    owner: owner === null ? nil : bytes(owner.slice()),
+    openedAtMs: integer(holds.openedAtMs(id)),
+    endsAtMs: integer(holds.endsAtMs(id)),
+  });
   for (const { key, delta } of amounts) items.push(bytes(key.slice()), integer(delta));
   return array(items);
 }

@@ -1,5 +1,5 @@
 /** The operations on locks. */
-import { codec, tableWalkSteps } from "@quipu/core";
+import { codec, resultItems, tableWalkSteps } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { fenced, holderOf, lockOfCommand } from "../access/present-lock.ts";
 import { bytesOrNull, databaseCodec, keyFields } from "../common/codec-fields.ts";
@@ -242,17 +242,23 @@ function* placesOf(
   owner: Uint8Array | null,
 ): Generator<OutcomeValue, void> {
   const isWanted = (place: Holder | Waiter): boolean => isOf(place, owner);
-  const shown = (place: Holder | Waiter, word: string, times: readonly OutcomeValue[]): OutcomeValue => {
-    const permits = place.permits === state.limits.lockHoldersMax ? 0 : place.permits;
-    const shownOwner = place.owner === null ? nil : bytes(place.owner);
-    const head = [bytes(name.key), integer(place.token), textOutcome(word), integer(permits)];
-    return array([...head, shownOwner, ...times]);
+  const shown = (place: Holder | Waiter, word: string, sinceMs: OutcomeValue, endsAtMs: number): OutcomeValue => {
+    const items = resultItems("listedLock", {
+      name: bytes(name.key),
+      token: integer(place.token),
+      state: textOutcome(word),
+      permits: integer(place.permits === state.limits.lockHoldersMax ? 0 : place.permits),
+      owner: place.owner === null ? nil : bytes(place.owner),
+      sinceMs,
+      endsAtMs: integer(endsAtMs),
+    });
+    return array(items);
   };
   for (const holder of holders.filter(isWanted)) {
     const isHeld = !holder.isLost && !isReached(holder.ends, state);
-    yield shown(holder, isHeld ? "held" : "lost", [integer(holder.sinceMs), integer(holder.ends.clockMs)]);
+    yield shown(holder, isHeld ? "held" : "lost", integer(holder.sinceMs), holder.ends.clockMs);
   }
-  for (const waiter of waiters.filter(isWanted)) yield shown(waiter, "waiting", [nil, integer(waiter.untilMs)]);
+  for (const waiter of waiters.filter(isWanted)) yield shown(waiter, "waiting", nil, waiter.untilMs);
 }
 
 export type LockKind = typeof takeLock | typeof awaitLock | typeof renewLock | typeof unlock | typeof locksList;
