@@ -3,7 +3,7 @@
  * Answers [position "lsn-index", replayed 0|1, [reply per operation]]. `operation-words.ts` says how operations are
  * written.
  *
- * A batch may instead be one transaction: `TXN` and its words (`transaction-words.ts`). Its single reply is an array,
+ * A batch may instead be one transaction: `TXN` and its words (`strict-transaction.ts`). Its single reply is an array,
  * or the error that prevented the transaction.
  */
 import { type ErrorCode, type Int64, int64Parse, redisErrorText } from "@quipu/core";

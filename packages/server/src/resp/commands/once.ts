@@ -32,7 +32,7 @@ function once(table: CommandTable, connection: RespConnection, args: CommandArgu
   const { id: given, bornAtMs, inner } = readHeader(args);
   const { command, format, context } = readInner(table, connection, inner, "Q.ONCE");
   const retentionMs = connection.server.idempotencyRetentionMs;
-  // For users with an owner, owner-handler.ts adds the owner to the key.
+  // For users with an owner, authorizing-handler.ts adds the owner to the key.
   const id = connection.client.user?.owner === undefined ? ownedId(undefined, given) : given;
   const terms = { type: "once", id, retentionMs, bornAtMs, forgetsRefusals: true } as const;
   if (command.type !== "transaction" && isWaitingLock(command)) replyWhenLocked(connection, command, terms);
