@@ -8,6 +8,8 @@ import path from "node:path";
 interface Layer {
   /** Workspace packages it may import, by folder name. */
   readonly packages: readonly string[];
+  /** Those of `packages` of which it may import only types, so that none of their code is bundled with it. */
+  readonly onlyTypes?: readonly string[];
   /** Modules of Node.js it may import. */
   readonly node: "all" | readonly string[];
 }
@@ -21,7 +23,7 @@ const belowServer: readonly string[] = [
   ...["shard", "cluster", "backup", "client", "page", "platform"],
 ];
 /** Tests of any layer may run on the simulator's faulty disk, clock and store, or start real servers. */
-const forAllTests: readonly string[] = ["simulator", "processes", "testkit"];
+const forAllTests: readonly string[] = ["simulator", "processes", "connectors", "testkit"];
 /** Only tests, benchmarks and demos use these. */
 const notShipped: readonly string[] = ["simulator", "testkit", "examples"];
 
@@ -47,18 +49,19 @@ export const layers: Readonly<Record<string, Layer>> = {
     packages: ["core", "routing", "state", "consensus", "protocol", "log", "shard", "cluster", "backup"],
     node: checksumOnly,
   },
-  client: { packages: ["core", "routing", "protocol"], node: "all" },
+  // The admin client needs the types of the status and of admin requests.
+  client: { packages: ["core", "routing", "protocol", "cluster"], onlyTypes: ["cluster"], node: "all" },
   "log-etcd": { packages: ["core", "log"], node: "all" },
   "log-postgresql": { packages: ["core", "log"], node: "all" },
   "log-zookeeper": { packages: ["core", "log"], node: "all" },
   // Runs in browsers. Servers only use its types.
   page: { packages: [], node: pure },
-  platform: { packages: ["core", "state", "protocol", "log", "page"], node: "all" },
-  server: { packages: [...belowServer, "processes"], node: "all" },
-  connectors: { packages: [...belowServer, "server"], node: "all" },
+  platform: { packages: ["core", "state", "protocol", "log", "shard", "page"], node: "all" },
+  server: { packages: belowServer, node: "all" },
+  connectors: { packages: [...belowServer, "processes", "server"], node: "all" },
   cli: { packages: [...belowServer, "processes", "server", "connectors"], node: "all" },
-  testkit: { packages: [...belowServer, "processes", "server", "cli"], node: "all" },
-  examples: { packages: [...belowServer, "processes", "server", "cli", "testkit"], node: "all" },
+  testkit: { packages: [...belowServer, "processes", "server", "connectors"], node: "all" },
+  examples: { packages: [...belowServer, "processes", "server", "connectors", "testkit"], node: "all" },
 };
 
 interface Manifest {
@@ -70,6 +73,7 @@ interface Manifest {
 interface Import {
   readonly specifier: string;
   readonly line: number;
+  readonly isType: boolean;
 }
 
 /** Static imports are at the beginning of a line, which excludes examples in comments. Dynamic ones may be anywhere. */
@@ -81,6 +85,7 @@ export function importsOf(source: string): readonly Import[] {
     [...source.matchAll(pattern)].map((match) => ({
       specifier: match[1] as string,
       line: source.slice(0, match.index).split("\n").length,
+      isType: /^\w+ type\b/.test(match[0]),
     })),
   );
 }
@@ -137,11 +142,14 @@ function checkImports(root: string, folder: string, manifests: ReadonlyMap<strin
   for (const part of ["src", "test"] as const) {
     for (const file of typeScriptFiles(path.join(root, "packages", folder, part))) {
       const shown = path.relative(root, file);
-      for (const { specifier, line } of importsOf(readFileSync(file, "utf8"))) {
+      for (const { specifier, line, isType } of importsOf(readFileSync(file, "utf8"))) {
         const problem = specifier.startsWith(".")
           ? checkRelative(root, folder, file, specifier)
           : checkBare(folder, part, shown, specifier, manifests);
         if (problem !== undefined) problems.push(`${shown}:${line}: ${problem}`);
+        if (!isType && layerOf(folder).onlyTypes?.some((other) => specifier === manifests.get(other)?.name) === true) {
+          problems.push(`${shown}:${line}: ${folder} may import only types of ${specifier}; use import type`);
+        }
       }
     }
   }

@@ -2,30 +2,24 @@
  * The reports of `quipu status`, `/readyz` and `/metrics` about a cluster that lost nodes: a sentence, a code, an exit
  * code.
  */
+import type { ClusterPeerStatus, ClusterShardStatus, ClusterStatus, NodeStatus, ShardStatus } from "@quipu/cluster";
 import type { Replica } from "@quipu/shard";
 import { testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { healthOf } from "quipudb-client/admin";
 import { Metrics } from "quipudb/metrics/metrics";
-import { healthOf } from "quipudb/status/node-health";
-import type {
-  ClusterNodeStatus,
-  ClusterShardStatus,
-  ClusterStatus,
-  NodeStatus,
-  ShardStatus,
-} from "quipudb/status/node-status";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { runCommandLine } from "../src/command-line.ts";
 
 const address = { host: "127.0.0.1", port: 1 };
 
-function node(name: string, change: Partial<ClusterNodeStatus> = {}): ClusterNodeStatus {
+function node(name: string, change: Partial<ClusterPeerStatus> = {}): ClusterPeerStatus {
   return {
     name,
     node: Number(name.slice(1)),
     member: Number(name.slice(1)),
     address: "127.0.0.1:7381",
-    standing: "voter",
+    membership: "voter",
     isLeader: name === "n1",
     isReachable: true,
     through: null,
@@ -61,7 +55,7 @@ function shard(number: number, change: Partial<ClusterShardStatus> = {}): Cluste
 const away = { isReachable: false, isReady: false } as const;
 
 function clusterOf(
-  nodes: readonly ClusterNodeStatus[],
+  nodes: readonly ClusterPeerStatus[],
   shards: readonly ClusterShardStatus[] = [shard(0)],
 ): ClusterStatus {
   return {
@@ -137,7 +131,7 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
   ["all nodes", statusOf({ cluster: clusterOf([node("n1"), node("n2"), node("n3")]) }), true, /all 3 nodes are ready/],
   [
     "the second node only follows",
-    statusOf({ cluster: clusterOf([node("n1"), node("n2", { standing: "learner" })]) }),
+    statusOf({ cluster: clusterOf([node("n1"), node("n2", { membership: "learner" })]) }),
     true,
     /all 2 nodes are ready\. One copy votes, and n2 follows; add a third node to survive a failure\.$/,
   ],
@@ -145,7 +139,7 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
     "a third node has come, but the second one is drained",
     statusOf({
       cluster: {
-        ...clusterOf([node("n1"), node("n2", { standing: "learner" }), node("n3", { standing: "learner" })]),
+        ...clusterOf([node("n1"), node("n2", { membership: "learner" }), node("n3", { membership: "learner" })]),
         planning: { isPaused: false, remarks: [], draining: ["n2"], machines: [], autoscale: null },
       },
     }),

@@ -2,12 +2,12 @@
  * A batch: operations that are sent together under one number, with their callers. It is settled exactly once as a
  * whole, with the replies or with an error. Each time it is sent is an attempt.
  */
-import { invariant, type Outcome, QuipuError, type ErrorCode } from "@quipu/core";
+import { type ErrorCode, invariant, namedResult, type Outcome, QuipuError } from "@quipu/core";
 import { ReplyError, type ReplyValue } from "@quipu/protocol";
-import { operationsPerBatchMax } from "./options.ts";
 import type { Expectation } from "./connection.ts";
 import type { Link } from "./link.ts";
-import { get, type Operation, type OperationResult, readResult, transaction } from "./operations.ts";
+import { get, itemsOf, type Operation, type OperationResult, readResult, transaction } from "./operations.ts";
+import { operationsPerBatchMax } from "./options.ts";
 import { isTemporary, replyErrorCode } from "./reply-errors.ts";
 import type { Session } from "./session.ts";
 
@@ -73,6 +73,11 @@ export class Batch {
     return this.#readKeys;
   }
 
+  /** True if an attempt may have been applied without an answer. Those that have not ended may still be. */
+  get #isUnknown(): boolean {
+    return this.inDoubt || this.pending > 0;
+  }
+
   /** Adds an operation; the caller appends its words to the body. */
   push(operation: Operation, key: string, words: number, resolve: Resolve, reject: Reject): void {
     invariant(this.body === undefined, "an operation for a sealed batch");
@@ -89,7 +94,7 @@ export class Batch {
     if (this.settled) return;
     this.settled = true;
     for (let index = 0; index < this.#asked.length; index++) {
-      const result = readResult(this.#asked[index] as Operation, replies[index]);
+      const result = readResult(this.#asked[index] as Operation, replies[index], this.#isUnknown);
       if (result instanceof QuipuError) this.#rejects[index]?.(this.#withOutcome(result));
       else this.#resolves[index]?.(result);
     }
@@ -100,8 +105,7 @@ export class Batch {
    * refusals, and the user may still have had the rights at that attempt.
    */
   #withOutcome(error: QuipuError): QuipuError {
-    const isUnknown =
-      error.code === "NOT_PERMITTED" && this.#readKeys === undefined && (this.inDoubt || this.pending > 0);
+    const isUnknown = error.code === "NOT_PERMITTED" && this.#readKeys === undefined && this.#isUnknown;
     return isUnknown ? new QuipuError(error.code, error.message, { outcome: "unknown" }) : error;
   }
 
@@ -112,10 +116,8 @@ export class Batch {
   fail(code: ErrorCode, message: string, cause?: unknown): void {
     if (this.settled) return;
     this.settled = true;
-    // Attempts that have not ended may still be applied.
-    const isUnknown = this.inDoubt || this.pending > 0;
     const isRead = this.#readKeys !== undefined || (this.isCommand && this.#asked[0]?.isRead === true);
-    const outcome: Outcome = isUnknown && !isRead ? "unknown" : "definite";
+    const outcome: Outcome = this.#isUnknown && !isRead ? "unknown" : "definite";
     for (const reject of this.#rejects) reject(new QuipuError(code, message, { outcome, cause }));
   }
 }
@@ -156,7 +158,7 @@ export class Attempt implements Expectation {
       return true;
     }
     if (this.#reads !== undefined) return this.#receiveRead(this.#reads, reply);
-    const replies = Array.isArray(reply) ? (reply as readonly ReplyValue[])[2] : undefined;
+    const { replies } = namedResult("batch", itemsOf(reply));
     if (Array.isArray(replies) && replies.length === this.batch.operations) {
       this.#owner.answered(this, replies as readonly ReplyValue[]);
     } else if (reply instanceof ReplyError) this.#owner.refused(this, reply);

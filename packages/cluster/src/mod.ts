@@ -8,6 +8,7 @@ export type { FollowedLogsOptions } from "./admin/followed-logs.ts";
 export { MemberChanges, type MemberChangesOptions } from "./admin/member-changes.ts";
 export type { ClusterAnswer } from "./admin/answer.ts";
 export { withOrder } from "./admin/planning.ts";
+export { notReady } from "./admin/refusal.ts";
 export { moveText, ShardMoves, type ShardMovesOptions } from "./admin/shard-moves.ts";
 export { requestSplit } from "./admin/split-shard.ts";
 export { keyTextOf } from "./admin/void-command.ts";
@@ -80,3 +81,19 @@ export { SystemEntry } from "./registry/system-entry.ts";
 export { ClusterPeers } from "./runtime/cluster-peers.ts";
 export { ControlPlane } from "./runtime/control-plane.ts";
 export { NodeShards, watchedShards } from "./shards/node-shards.ts";
+export { clusterStatus, leaderlessText, leadershipOf } from "./status/cluster-status.ts";
+export type {
+  ArchiveStatus,
+  ClusterPeerStatus,
+  ClusterShardStatus,
+  ClusterStatus,
+  ListenAddress,
+  NodeEndpoints,
+  NodeStatus,
+  PlanningStatus,
+  SettingsStatus,
+  ShardMoveStatus,
+  ShardStatus,
+  StandbyStatus,
+} from "./status/node-status.ts";
+export { awayText, chainOf, presentEngine, shardStatus } from "./status/shard-status.ts";

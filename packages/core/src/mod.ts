@@ -40,6 +40,7 @@ export { type Lsn, lsn } from "./lsn.ts";
 export { nodeVersionMin, nodeVersionProblem } from "./node-version.ts";
 export {
   clusterNodesMax,
+  clusterText,
   formatAddress,
   isJoiningName,
   isLoopback,
@@ -65,4 +66,12 @@ export {
 } from "./ports.ts";
 export { type Random, SeededRandom } from "./random.ts";
 export { redisErrorText } from "./redis-texts.ts";
+export {
+  type NamedResult,
+  namedResult,
+  type ResultFields,
+  resultFields,
+  resultItems,
+  type ResultName,
+} from "./results.ts";
 export { sleep, withTimeout } from "./timing.ts";

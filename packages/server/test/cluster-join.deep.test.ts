@@ -2,16 +2,16 @@
  * Clusters of real processes that grow by `--join`: from one node to five while clients write, without a list of nodes
  * anywhere. A node that does not fit is refused with one clear line, and the cluster stays as it was.
  */
-import path from "node:path";
 import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
+import path from "node:path";
+import type { ClusterPeerStatus } from "@quipu/cluster";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
 import { freePorts } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
+import { fetchStatus } from "quipudb-client/admin";
 import { afterEach, expect, test } from "vitest";
-import { fetchStatus } from "../src/api/endpoint.ts";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
-import type { ClusterNodeStatus } from "../src/status/node-status.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 90_000;
@@ -58,7 +58,7 @@ interface Machine {
   readonly address: string;
 }
 
-async function nodesSeenBy({ server }: Machine): Promise<readonly ClusterNodeStatus[]> {
+async function nodesSeenBy({ server }: Machine): Promise<readonly ClusterPeerStatus[]> {
   return (await fetchStatus(server.httpUrl, {})).cluster?.nodes ?? [];
 }
 
@@ -102,8 +102,8 @@ test("a server grows to five nodes while clients write, and each count is exact"
   const writers = [0, 1, 2].map((index) => new Writer(one.server.respPort, `key${index}`));
   const two = await machines.start("2", "--join", one.address, "--label", "zone=b");
   // One copy votes; the second follows.
-  const standings = async (): Promise<string> => (await nodesSeenBy(one)).map(({ standing }) => standing).join();
-  await until(async () => (await standings()) === "voter,learner");
+  const memberships = async (): Promise<string> => (await nodesSeenBy(one)).map(({ membership }) => membership).join();
+  await until(async () => (await memberships()) === "voter,learner");
   writers.push(new Writer(two.server.respPort, "key3"));
   // Two at once, through different nodes.
   const more = await Promise.all([
@@ -111,7 +111,7 @@ test("a server grows to five nodes while clients write, and each count is exact"
     machines.start("4", "--join", one.address),
   ]);
   const five = await machines.start("5", "--join", more[0].address, "--name", "last");
-  await until(async () => (await standings()) === "voter,voter,voter,voter,voter");
+  await until(async () => (await memberships()) === "voter,voter,voter,voter,voter");
   writers.push(new Writer(five.server.respPort, "key4"));
   await new Promise((resolve) => setTimeout(resolve, 1_000));
   const counts = await Promise.all(writers.map((writer) => writer.stop()));
@@ -131,7 +131,7 @@ test("a server grows to five nodes while clients write, and each count is exact"
   const [again] = await Promise.all([machines.start("2"), ...others.map(({ server }) => server.restart())]);
   expect(await RawConnection.askOnce(again.server.respPort, "GET", "key0")).toBe(String(counts[0]));
   // It has another port now, and no --label. The cluster writes down the port, and keeps the label.
-  const second = async (): Promise<ClusterNodeStatus | undefined> => (await nodesSeenBy(five))[1];
+  const second = async (): Promise<ClusterPeerStatus | undefined> => (await nodesSeenBy(five))[1];
   await until(async () => (await second())?.address?.split(":")[1] === again.address.split(":")[1]);
   expect((await second())?.labels).toEqual(["zone=b"]);
 });

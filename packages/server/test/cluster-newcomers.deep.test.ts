@@ -2,13 +2,13 @@
  * Real clusters whose leader is unknown to another node, because that node's settings and disk are older than the
  * leader's membership. The node must still find its way back to the cluster.
  */
+import type { ClusterStatus } from "@quipu/cluster";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
-import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
-import type { ClusterStatus } from "../src/status/node-status.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 60_000;
@@ -57,7 +57,7 @@ async function join(cluster: LocalCluster, first: LocalNode, newcomers: readonly
   for (const newcomer of newcomers) await add(first, newcomer);
   await Promise.all(newcomers.map(({ server }) => server.restart()));
   await whenStatus(cluster, first, ({ nodes }) => {
-    const voters = nodes.filter(({ standing }) => standing === "voter").map(({ name }) => name);
+    const voters = nodes.filter(({ membership }) => membership === "voter").map(({ name }) => name);
     return newcomers.every(({ name }) => voters.includes(name));
   });
 }

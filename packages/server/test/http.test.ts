@@ -1,7 +1,9 @@
 /** The HTTP server on a real state machine: injected requests, and some through a real socket. */
 import { once } from "node:events";
 import { connect as connectSocket } from "node:net";
+import type { NodeStatus } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
+import { HeldPort } from "@quipu/platform/connections/held-port";
 import { silentLog } from "@quipu/platform/process/log";
 import { type ListedTransaction, type Replica, submit } from "@quipu/shard";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
@@ -9,10 +11,8 @@ import { knownUsers } from "@quipu/testkit/fixtures/resp-server";
 import type { LightMyRequestResponse } from "fastify";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { HttpApplication } from "../src/http/application.ts";
-import { HeldPort } from "../src/http/held-port.ts";
 import { createHttpApplication, type HttpServerOptions, startHttpServer } from "../src/http/http-server.ts";
 import { Metrics } from "../src/metrics/metrics.ts";
-import type { NodeStatus } from "../src/status/node-status.ts";
 import { Users } from "../src/users/users.ts";
 
 const status: NodeStatus = {

@@ -1,15 +1,15 @@
 /** A complete node in this process: state after restarts, the lock, and clean-up after a failed start. */
-import path from "node:path";
 import { spawnSync } from "node:child_process";
 import { cpSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import type { NodeStatus } from "@quipu/cluster";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
+import { healthOf } from "quipudb-client/admin";
 import { expect, test } from "vitest";
 import type { Configuration } from "../src/config/settings.ts";
 import type { QuipuServer } from "../src/node/node.ts";
-import { healthOf } from "../src/status/node-health.ts";
-import type { NodeStatus } from "../src/status/node-status.ts";
 
 const root = temporaryDirectory();
 
@@ -60,7 +60,7 @@ test("a single server is a cluster of one node, and may have several shards with
   expect(shards.map(({ shard }) => shard)).toEqual([0, 1, 2, 3]);
   expect(cluster).toMatchObject({
     leader: "n1",
-    nodes: [{ node: 1, standing: "voter", isReady: true, address: null }],
+    nodes: [{ node: 1, membership: "voter", isReady: true, address: null }],
   });
   expect(cluster?.shards.map(({ leader }) => leader)).toEqual(["n1", "n1", "n1", "n1"]);
   expect(healthOf(first.status()).sentence).toBe("The server is healthy: it accepts reads and changes.");

@@ -1,13 +1,12 @@
 /** Tests the data that a node records for its web page: curves in bounded memory, and events. */
+import type { NodeStatus } from "@quipu/cluster";
 import { type Replica, submit, type WatchedShards, WriteTimes } from "@quipu/shard";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { expect, test } from "vitest";
 import type { HistoryDocument } from "../src/history/history-document.ts";
 import type { HistoryQuestion } from "../src/history/history-reader.ts";
-import { eventsBetween } from "../src/page/cluster-events.ts";
 import { Curve } from "../src/page/curve.ts";
-import { Day } from "../src/page/day.ts";
-import type { NodeStatus } from "../src/status/node-status.ts";
+import { Day, eventsBetween } from "../src/page/day.ts";
 
 const hourMs = 3_600_000;
 const beginMs = 1_800_000_000_000;
@@ -33,7 +32,7 @@ function watchedOf(replica: Replica, busy: readonly Uint8Array[] = []): WatchedS
 
 function run(day: Day, clock: HandClock, seconds: number): void {
   for (let second = 0; second < seconds; second++) {
-    day.look(statusOf({}));
+    day.sample(statusOf({}));
     clock.ms += 1_000;
   }
 }
@@ -69,7 +68,7 @@ test("the time of a write is the mean of all writes, not of seconds; without wri
     // One write of 8 ms in ten seconds, and ten of 2 ms; none in the last ten.
     const [commands, tookMs] = second === 3 ? [1, 8] : second === 5 ? [10, 2] : [0, 0];
     writeTimes.committed({ openedMs: 0, submittedMs: 0, committedMs: tookMs }, commands);
-    day.look({ ...statusOf({}), shards: [] });
+    day.sample({ ...statusOf({}), shards: [] });
     clock.ms += 1_000;
   }
   const commits = day.load.points.map(([, , , commitMs]) => commitMs);
@@ -209,7 +208,13 @@ interface Cluster {
 
 function statusOf({ engine = "raft", away = [], names = ["n1", "n2", "n3"], leaders = ["n1"] }: Cluster): NodeStatus {
   const nodes = names.map((name) => {
-    return { name, isReachable: !away.includes(name), isReady: !away.includes(name), standing: "voter", through: null };
+    return {
+      name,
+      isReachable: !away.includes(name),
+      isReady: !away.includes(name),
+      membership: "voter",
+      through: null,
+    };
   });
   const shards = leaders.map((leader, shard) => ({ shard, leader }));
   return { ready: true, engine, shards: [], cluster: { name: "n1", nodes, shards } } as unknown as NodeStatus;

@@ -83,6 +83,7 @@ export { ParkedCommands } from "./router/parked-commands.ts";
 export { commandOf } from "./router/requests.ts";
 export { Router } from "./router/router.ts";
 export { divideMulti } from "./router/whole-in-multi.ts";
+export { changeRules, finishRules, missingRules, readRules, type RulesPort, searchHere } from "./rules/change-rules.ts";
 export { type FetchedSnapshot, SnapshotFetcher } from "./snapshot/fetcher.ts";
 export { installSnapshot, loadSnapshot, restoreLogStart } from "./snapshot/install.ts";
 export { type PublisherSettings, SnapshotPublisher } from "./snapshot/publisher.ts";

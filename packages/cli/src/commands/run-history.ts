@@ -1,11 +1,11 @@
 /** Implements `quipu history`. */
 import { readHistory } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
-import { openStream } from "quipudb/api/endpoint";
+import { describeError, exitFailure } from "@quipu/platform/process/exit";
+import { openStream } from "quipudb-client/admin";
 import { openPlace } from "quipudb/backup/place";
 import { type HistoryDocument, historyDocument, historyTable } from "quipudb/history/history-document";
-import { archivedName, wrongName } from "quipudb/history/history-name";
-import { describeError, exitFailure } from "./exit.ts";
+import { archivedName, wrongName } from "quipudb/history/history-reader";
 import { lowerPriority } from "./low-priority.ts";
 import { type OutputForm, printResult } from "./output.ts";
 
@@ -52,13 +52,13 @@ async function read(text: string, from: string, options: HistoryOptions): Promis
 }
 
 function limitMemory(mebibytes: number): void {
-  const look = (): void => {
+  const check = (): void => {
     if (process.memoryUsage.rss() <= mebibytes * 1024 * 1024) return;
     const text = `the history needs more than ${mebibytes} MiB of memory: run quipu history --from where there is more`;
     process.stderr.write(`${describeError(new QuipuError("OVERLOADED", text))}\n`);
     process.exit(exitFailure);
   };
-  setInterval(look, memoryCheckMs).unref();
+  setInterval(check, memoryCheckMs).unref();
 }
 
 async function asked(key: string, options: HistoryOptions): Promise<HistoryDocument> {

@@ -1,11 +1,10 @@
 /** `quipu status`: shows the health of a server. */
+import type { ClusterStatus, NodeStatus } from "@quipu/cluster";
+import { AlreadyReported } from "@quipu/platform/process/exit";
 import { formatCount, formatPairs, formatTable } from "@quipu/platform/terminal/table";
 import { Command } from "commander";
-import { fetchStatus } from "quipudb/api/endpoint";
-import { healthOf, isArchiveBehind } from "quipudb/status/node-health";
-import type { ClusterStatus, NodeStatus } from "quipudb/status/node-status";
-import { AlreadyReported } from "./exit.ts";
-import { drainedLines, endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+import { fetchStatus, healthOf, isArchiveBehind } from "quipudb-client/admin";
+import { drainedLines, endpointOption, type OutputForm, outputOption, printResult } from "./output.ts";
 
 export function statusCommand(): Command {
   return new Command("status")
@@ -143,7 +142,7 @@ const clusterColumns: readonly ClusterColumn[] = [
   { title: "node", text: (node) => node.name },
   {
     title: "role",
-    text: (node) => (node.isLeader ? "leader" : node.standing === "none" ? "not in it" : node.standing),
+    text: (node) => (node.isLeader ? "leader" : node.membership === "none" ? "not in it" : node.membership),
   },
   { title: "state", text: stateOf },
   { title: "applied", align: "right", text: (node) => node.appliedPosition ?? "-" },

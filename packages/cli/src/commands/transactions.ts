@@ -1,13 +1,12 @@
 /** `quipu transactions`: lists the cross-shard transactions in progress, and resolves one manually. */
+import type { ClusterAnswer } from "@quipu/cluster";
 import { formatTable } from "@quipu/platform/terminal/table";
 import type { ListedTransaction } from "@quipu/shard";
 import { Command } from "commander";
-import { fetchTransactions, resolveTransaction } from "quipudb/api/endpoint";
-import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+import { askNode, endpointOption, type NodeOptions, outputOption, printResult } from "./output.ts";
 
-interface CommonOptions {
-  readonly endpoint: string;
-  readonly output: OutputForm;
+interface TransactionList {
+  readonly transactions: readonly ListedTransaction[];
 }
 
 export function transactionsCommand(): Command {
@@ -25,8 +24,8 @@ Examples:
   quipu transactions
   quipu transactions resolve 1203-2-7-4711`,
     )
-    .action(async ({ endpoint, output }: CommonOptions) => {
-      const document = await fetchTransactions(endpoint, process.env);
+    .action(async ({ endpoint, output }: NodeOptions) => {
+      const document = await askNode<TransactionList>(endpoint, "GET", "/v1/transactions");
       printResult(output, document, () => describe(document.transactions));
     });
   command.addCommand(
@@ -34,8 +33,9 @@ Examples:
       .description("end a transaction now: complete it if it is committed, otherwise abort it")
       .argument("<ID>", "id of the transaction, as quipu transactions shows it")
       .action(async (id: string, _: unknown, self: Command) => {
-        const { endpoint, output } = self.optsWithGlobals<CommonOptions>();
-        const answer = await resolveTransaction(endpoint, id, process.env);
+        const { endpoint, output } = self.optsWithGlobals<NodeOptions>();
+        const path = `/v1/transactions/${encodeURIComponent(id)}/resolve`;
+        const answer = await askNode<ClusterAnswer>(endpoint, "POST", path, {});
         printResult(output, answer, () => answer.text);
       }),
   );

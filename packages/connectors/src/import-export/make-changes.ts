@@ -2,36 +2,45 @@
  * Makes all changes of a run: for each key, applies to Quipu the difference between the last imported value and the
  * value in Redis.
  */
+import { QuipuError, unreachable } from "@quipu/core";
 import { expiryMsMax } from "@quipu/state/redis";
-import { Window } from "quipudb/common/in-flight-window";
-import { SessionLink } from "../links/session-link.ts";
+import { Window } from "../common/in-flight-window.ts";
 import { Additions } from "./additions.ts";
-import { type Change, changeFor, hasEnded, isLost, type Plan } from "./change.ts";
+import { type Change, changeFor, hasEnded, isLost, type Plan, type Step } from "./change.ts";
 import { counterTest } from "./counter-names.ts";
-import type { Targets } from "./create-entry.ts";
-import { creationBytesMax, Creations, creationsPerBatch } from "./creations.ts";
+import {
+  create,
+  createField,
+  creationOf,
+  expiryWords,
+  isField,
+  overwrite,
+  replaceField,
+  type Target,
+} from "./create-entry.ts";
 import { partCount, type Taken } from "./entry-file.ts";
 import { type Entry, integerOf, isEqual, shownText } from "./entry.ts";
 import type { Addition, AdditionJob, PartContent } from "./import-directory.ts";
 import type { ImportOptions } from "./import-options.ts";
-import { changesOpenMax } from "./limits.ts";
-import { makeChange, type OtherChange } from "./make-change.ts";
+import { changesOpenMax, weightOf } from "./limits.ts";
 import type { Report } from "./report.ts";
-import { problem, type Problem, type Result } from "./result.ts";
+import { different, problem, type Problem, refused, type Result } from "./result.ts";
 
 /** The number of parts in progress at a time, so that the server has work while one part is being saved. */
 const workers = 4;
 
-const kibibyte = 1024;
+/** The number of creations that share one promise. They are most changes of a first import. */
+const creationsPerBatch = 500;
+/** The total size of the creations that share one promise. Longer entries are sent alone. */
+const creationBytesMax = 256 * 1024;
 
 /**
  * Makes the changes and adds their results to `report`. `isResumed` is true if an interrupted run may have made some of
  * them.
  */
 export async function makeChanges(options: ImportOptions, report: Report, isResumed: boolean): Promise<Report> {
-  const { directory, openLink, pause, isStopped, onTaken } = options;
-  const server = new SessionLink(openLink, pause);
-  const run = new ChangeRun(options, report, await Additions.open(directory, server), server, isResumed);
+  const { directory, target, isStopped, onTaken } = options;
+  const run = new ChangeRun(options, report, await Additions.open(directory, target.bulk), isResumed);
   let next = 0;
   const worker = async (): Promise<void> => {
     for (let part = next++; part < partCount; part = next++) {
@@ -47,7 +56,6 @@ export async function makeChanges(options: ImportOptions, report: Report, isResu
     throw error;
   };
   const ends = await Promise.allSettled(Array.from({ length: workers }, () => worker().catch(stop)));
-  await server.close();
   for (const end of ends) if (end.status === "rejected") throw end.reason;
   report.skipped = directory.progress.skipped;
   if (!report.isStopped) await directory.finishRun();
@@ -58,21 +66,17 @@ class ChangeRun {
   readonly #options: ImportOptions;
   readonly #report: Report;
   readonly #additions: Additions;
-  readonly #creations: Creations;
-  readonly #targets: Targets;
   readonly #isResumed: boolean;
   /** The conflicts that are not on disk yet. */
   readonly #conflicts: string[] = [];
   #hasRival = false;
   #findingsSaved: Promise<void> = Promise.resolve();
 
-  constructor(options: ImportOptions, report: Report, additions: Additions, server: SessionLink, isResumed: boolean) {
+  constructor(options: ImportOptions, report: Report, additions: Additions, isResumed: boolean) {
     this.#isResumed = isResumed;
     this.#options = options;
     this.#report = report;
     this.#additions = additions;
-    this.#creations = new Creations(server);
-    this.#targets = { target: options.target, server };
   }
 
   async makePart(part: number): Promise<void> {
@@ -143,10 +147,10 @@ class ChangeRun {
   }
 
   #change(content: PartContent, name: string, change: OtherChange, window: Window): void {
-    const { overwrites } = this.#options;
-    const weight = 1 + Math.floor(change.entry.value.length / kibibyte);
+    const { target, overwrites } = this.#options;
+    const weight = weightOf(change.entry);
     window.enter(weight);
-    makeChange(this.#targets, change, overwrites).then(
+    makeChange(target, change, overwrites).then(
       (result) => {
         this.#note(content, name, this.#judge(content, name, change, result));
         window.leave(weight);
@@ -156,19 +160,26 @@ class ChangeRun {
   }
 
   #create(content: PartContent, creations: ReadonlyMap<string, OtherChange>, window: Window): void {
-    window.enter(creations.size);
-    this.#creations.make([...creations.values()].map(({ entry }) => entry)).then(
+    const entries = [...creations.values()].map(({ entry }) => entry);
+    const weight = entries.reduce((sum, entry) => sum + weightOf(entry), 0);
+    window.enter(weight);
+    this.#options.target.bulk.runAll(entries.map(creationOf)).then(
       (replies) => {
+        // These errors do not concern one entry, so it is useless to try them one by one.
+        const loss = replies.find(
+          (reply) => reply instanceof QuipuError && (reply.outcome === "unknown" || reply.code === "CONNECTION_LOST"),
+        );
+        if (loss !== undefined) return window.fail(loss);
         let at = 0;
         for (const [name, change] of creations) {
-          const present = replies?.[at++];
+          const present = replies[at++];
           if (present === null) this.#note(content, name, "created");
           else if (present instanceof Uint8Array && isEqual(present, change.entry.value) && !this.#options.overwrites)
             this.#note(content, name, this.#judge(content, name, change, "unchanged"));
           // The creation was refused, or Quipu has another value.
           else this.#change(content, name, change, window);
         }
-        window.leave(creations.size);
+        window.leave(weight);
       },
       (error: unknown) => window.fail(error),
     );
@@ -269,4 +280,68 @@ function changedTooMuch(entry: Entry): Problem {
 function additionOf(name: string, { entry, setsExpiry, keepsLaterExpiry }: Change, delta: bigint): Addition {
   const expiry = setsExpiry ? { expiresAtMs: entry.expiresAtMs, keepsLaterExpiry } : {};
   return { key: name, delta: delta.toString(), total: shownText(entry.value), ...expiry };
+}
+
+// Makes one change in Quipu, except for additions (see `additions.ts`). Each change is safe to repeat.
+
+export interface OtherChange extends Change {
+  readonly step: Exclude<Step, { readonly type: "add" }>;
+}
+
+/** Makes the change. If `overwrites`, the entry replaces a different value in Quipu. */
+export function makeChange(target: Target, change: OtherChange, overwrites: boolean): Promise<Result> {
+  // Create without async functions in between: most changes of an import are creations, and each promise costs memory.
+  const { entry, step } = change;
+  if (step.type === "create") {
+    return isField(entry) ? createField(target, entry, overwrites) : create(target, entry, overwrites);
+  }
+  return changeEntry(target, change, overwrites).catch((error: unknown) => refused(entry, error));
+}
+
+async function changeEntry(target: Target, change: OtherChange, overwrites: boolean): Promise<Result> {
+  const { entry, step } = change;
+  switch (step.type) {
+    case "create":
+      return create(target, entry, false);
+    case "replace":
+      if (overwrites) return isField(entry) ? createField(target, entry, true) : overwrite(target, entry, false);
+      return isField(entry) ? replaceField(target, entry, step.from) : replace(target, entry, step.from);
+    case "keep":
+      return fallen(entry, step.before);
+    case "none":
+      return changeExpiry(target, change, overwrites);
+    default:
+      return unreachable(step);
+  }
+}
+
+async function changeExpiry(target: Target, change: OtherChange, overwrites: boolean): Promise<Result> {
+  const { entry, keepsLaterExpiry } = change;
+  const isSet = (await target.run([...expiryWords(entry), ...(keepsLaterExpiry ? ["GT"] : [])])) === 1;
+  if (isSet || (await target.run(["EXISTS", entry.key])) === 1) return "replaced";
+  return overwrites ? makeChange(target, { ...change, step: { type: "create" } }, true) : different(entry, null);
+}
+
+/**
+ * The script that replaces a value. It is atomic, so no client finds the key missing, and the old value stays if a rule
+ * refuses the new one. It returns the key's previous value.
+ */
+const replacingScript = `
+local present = redis.call('GET', KEYS[1])
+if present == ARGV[1] then redis.call('SET', KEYS[1], unpack(ARGV, 2)) end
+return present`;
+
+/** Replaces the value `from`. A key that has another value in Quipu, or was deleted, stays as it is. */
+async function replace(target: Target, entry: Entry, from: Uint8Array): Promise<Result> {
+  const { key, value, expiresAtMs } = entry;
+  const expiry = expiresAtMs === null ? [] : ["PXAT", String(expiresAtMs)];
+  const present = await target.bulk.runIdempotent(["EVAL", replacingScript, "1", key, from, value, ...expiry]);
+  if (!(present instanceof Uint8Array)) return different(entry, null);
+  if (isEqual(present, from)) return "replaced";
+  return isEqual(present, value) ? "unchanged" : different(entry, present);
+}
+
+function fallen(entry: Entry, before: Uint8Array): Problem {
+  const why = `fell from ${shownText(before)} to ${shownText(entry.value)} in Redis, which may have lost it; nothing was changed in Quipu`;
+  return problem(entry, why, "taken");
 }

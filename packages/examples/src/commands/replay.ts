@@ -4,12 +4,12 @@ import { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { Command, InvalidArgumentError, Option } from "commander";
 import type { Client } from "quipudb-client";
-import { connectTo } from "quipudb/api/endpoint";
+import { connectTo } from "quipudb-client/admin";
 import { countHits } from "../access-log/count-hits.ts";
 import { FileProgress, readHits } from "../access-log/file.ts";
 import { type HitField, hitFields } from "../access-log/parser.ts";
 import { counterKey, Tally } from "../access-log/tally.ts";
-import { endpointOption, outputOption, type OutputForm, printResult } from "@quipu/cli/commands/output";
+import { endpointOption, type OutputForm, outputOption, printResult } from "./options.ts";
 
 interface ReplayOptions {
   readonly endpoint: string;
@@ -35,7 +35,7 @@ export function replayCommand(): Command {
     .addOption(new Option("--field <FIELD>", "what to count").choices(hitFields).default("path"))
     .option("--prefix <TEXT>", "prefix of all keys, as in hits:path:/index.html", "hits:")
     .option("--top <N>", "number of largest counters to show", parseCount, 10)
-    .addOption(endpointOption("address of the server, http://host:port or quipu://host:port"))
+    .addOption(endpointOption())
     .addOption(outputOption())
     .addHelpText(
       "after",

@@ -2,9 +2,9 @@
  * The certificates of one purpose: files in one directory, under the names that Kubernetes and cert-manager give them.
  * They are read again while the server runs, so that a renewed certificate needs no restart.
  */
-import path from "node:path";
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
+import path from "node:path";
 import { createSecureContext } from "node:tls";
 import { type Clock, QuipuError } from "@quipu/core";
 import { fileProblem } from "../process/file-problem.ts";

@@ -2,53 +2,74 @@
  * The runtime of an ordinary node (not a standby). It gives `ClusterNode` its disk, network and settings, and reports
  * the node's status to operators. `ControlPlane` does everything that involves the other nodes.
  */
+import { networkInterfaces, totalmem } from "node:os";
+import { performance } from "node:perf_hooks";
+import { NodeBackupSource, serviceIdPrefix } from "@quipu/backup";
 import {
+  awayText,
+  chainOf,
   type ClusterAnswer,
   ClusterHandler,
   type ClusterMember,
   type ClusterMembership,
+  clusterMetadataDirectory,
   ClusterNode,
   type ClusterPeers,
   type ClusterRequest,
+  type ClusterStatus,
+  clusterStatus,
   ControlPlane,
+  leaderlessText,
+  leadershipOf,
+  loadExternalLog,
+  type MachinePort,
+  mayRefetch,
+  type NodeEndpoints,
   type NodeOptions,
+  presentEngine,
+  type ProcessUsage,
   type ServiceMember,
+  shardStatus,
   stoppedReplicas,
+  watchedShards,
 } from "@quipu/cluster";
-import { type Disk, DiskError, isLoopback, type PeerStatus, QuipuError } from "@quipu/core";
-import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
-import { slotCount } from "@quipu/routing";
-import type { RequestHandler } from "@quipu/shard";
-import type { RuntimeStatus, NodeRuntime } from "../runtime/node-runtime.ts";
 import {
-  clockLimitsOf,
-  type RuntimeOptions,
-  RuntimeStart,
-  loadingText,
-  sharedLimitsOf,
-} from "../runtime/runtime-start.ts";
+  type Clock,
+  clusterText,
+  type Disk,
+  DiskError,
+  invariant,
+  isLoopback,
+  type PeerStatus,
+  QuipuError,
+} from "@quipu/core";
+import { fileMetadataStore } from "@quipu/log";
 import {
   type DataDirectory,
-  isStoreReplaceable,
   takeDataDirectory,
   tellDamagedStore,
   withAdvice,
-} from "../data-directory/data-directory.ts";
-import { isOfMissingFile } from "../data-directory/directory-watch.ts";
+} from "@quipu/platform/data-directory/data-directory";
+import { isOfMissingFile } from "@quipu/platform/data-directory/directory-watch";
+import { PeerTransport } from "@quipu/platform/peers/peer-transport";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import { slotCount } from "@quipu/routing";
+import type { RequestHandler, WatchedShards } from "@quipu/shard";
 import { type ExternalLogBackend, externalLogBackendOf } from "../engines/external-log-backend.ts";
 import { ServiceEngines } from "../engines/service-engines.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
-import type { ClusterStatus, NodeEndpoints } from "../status/node-status.ts";
-import { awayText, chainOf, presentEngine, shardStatus } from "../status/shard-status.ts";
+import type { NodeRuntime, RuntimeStatus } from "../runtime/node-runtime.ts";
+import {
+  clockLimitsOf,
+  loadingText,
+  type RuntimeOptions,
+  RuntimeStart,
+  sharedLimitsOf,
+} from "../runtime/runtime-start.ts";
 import { version } from "../version.ts";
-import { backupSourceOf, isLedBy, watchedOf } from "./backup-source.ts";
-import { leadershipOf } from "./cluster-shards.ts";
-import { clusterStatus, leaderlessText } from "./cluster-status.ts";
-import { nodeMachine } from "./node-machine.ts";
 import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
-import { redisClusterOf } from "./redis-cluster.ts";
-import { redisClusterHandler } from "./redis-cluster-handler.ts";
+import { redisClusterHandler, redisClusterOf } from "./redis-cluster.ts";
 
 export async function openClusterRuntime(options: RuntimeOptions): Promise<NodeRuntime> {
   const runtime = new ClusterRuntime(options);
@@ -88,6 +109,7 @@ class ClusterRuntime implements NodeRuntime {
       node: () => this.#node,
       hasLostFiles: () => options.watch.lost !== undefined,
       onWaiting: (text) => this.#wait(text),
+      waitingFor: () => this.#obstacle,
     });
   }
 
@@ -346,7 +368,7 @@ class ClusterRuntime implements NodeRuntime {
     const { cluster, node, origin, bootstrap } = membership;
     this.#options.log.info({ cluster: cluster.toString(16), node, origin }, "in the cluster");
     if (this.#clusterPeers !== undefined) this.#wait("a majority of the cluster");
-    this.#openServices(`cluster ${cluster.toString(16).padStart(12, "0")}`);
+    this.#openServices(`cluster ${clusterText(cluster)}`);
     return {
       disk,
       cluster,
@@ -397,7 +419,7 @@ class ClusterRuntime implements NodeRuntime {
     const { watch, onFatal } = this.#options;
     if (!isOfMissingFile(error)) return onFatal(error);
     // If the whole directory is gone, the directory watch reports that and decides whether the node ends.
-    void watch.look().then(() => {
+    void watch.check().then(() => {
       if (watch.lost === undefined) onFatal(error);
     });
   }
@@ -446,7 +468,7 @@ class ClusterRuntime implements NodeRuntime {
     this.#start.fail(new QuipuError("SHUTTING_DOWN", "the node is stopping"));
     await this.#preparing.catch(() => undefined);
     this.#opened?.transactions?.close();
-    await this.#options.watch.look();
+    await this.#options.watch.check();
     await this.#node?.stop();
     await this.#services?.close();
     await this.#externalLog?.close();
@@ -457,5 +479,106 @@ class ClusterRuntime implements NodeRuntime {
     const text = "the log of this node was damaged or is too old, and was put aside: it comes back as a new member";
     this.#options.log.warn({ damage }, text);
     this.#wait(`its cluster to let it in anew: its log was put aside (wal.damaged-*), because ${damage}`);
+  }
+}
+
+/**
+ * True if the state can be fetched from elsewhere: on a member that is not the only voter, and on an external-log node.
+ */
+async function isStoreReplaceable(disk: Disk): Promise<boolean> {
+  if (!(await disk.exists(clusterMetadataDirectory))) return false;
+  const metadata = await fileMetadataStore(disk, clusterMetadataDirectory);
+  try {
+    return (await loadExternalLog(metadata)) !== undefined || (await mayRefetch(metadata));
+  } finally {
+    await metadata.close?.();
+  }
+}
+
+// Gives backups and event readers access to the shards of a serving node.
+
+/**
+ * True if this node leads the shard. An external-log node, for which `cluster` is undefined, counts as the leader of
+ * every shard.
+ */
+export function isLedBy(node: ClusterNode | undefined, cluster: number | undefined, shard: number): boolean {
+  // During the promotion of a standby, this is called while the new node is still opening its logs.
+  return node?.openShards !== undefined && (cluster === undefined || node.leads(shard));
+}
+
+/**
+ * Returns the node as a source of backups, or undefined while it does not serve. `cluster` is undefined on an
+ * external-log node.
+ */
+function backupSourceOf(
+  node: ClusterNode | undefined,
+  cluster: number | undefined,
+  clock: Clock,
+): NodeBackupSource | undefined {
+  const shards = node?.openShards;
+  if (node?.isServing !== true || shards === undefined) return undefined;
+  const logOf = (shard: number): ReturnType<ClusterNode["logOf"]>["log"] => node.logOf(shard).log;
+  // External-log nodes have no leader, so each of them archives everything.
+  const leads = (shard: number): boolean => isLedBy(node, cluster, shard);
+  const id = cluster === undefined ? `${serviceIdPrefix}${node.logId}` : clusterText(cluster);
+  return new NodeBackupSource({ cluster: id, shards, logOf, leads, clock });
+}
+
+/**
+ * Returns the shards that event readers can watch. Pass `node` only if it serves. `cluster` is undefined on an
+ * external-log node.
+ */
+export function watchedOf(node: ClusterNode | undefined, cluster: number | undefined): WatchedShards | undefined {
+  const shards = node?.openShards;
+  return shards && watchedShards(shards, cluster === undefined ? undefined : clusterText(cluster));
+}
+
+// Gives the control plane the real machine: its sockets, its addresses, and the load of this process.
+
+/** The half-life of the moving average of processor usage. */
+const halfLifeMs = 10_000;
+const mebibyte = 1024 * 1024;
+
+function nodeMachine({ configuration, ports, log }: RuntimeOptions): MachinePort {
+  // Created at the first sample, so that the work of the start does not count as load.
+  let meter: UsageMeter | undefined;
+  return {
+    openLinks: (options) => {
+      invariant(configuration.cluster !== undefined, "a node without cluster settings opens a peer port");
+      const { secret, tls } = configuration.cluster;
+      return PeerTransport.start({ ...options, secret, tls, clock: ports.clock, random: new CryptoRandom(), log });
+    },
+    ownHosts,
+    measure: () => (meter ??= new UsageMeter()).measure(),
+  };
+}
+
+/** Returns this machine's addresses, except loopback and IPv6 link-local ones. IPv4 addresses come first. */
+function ownHosts(): readonly string[] {
+  const all = Object.values(networkInterfaces()).flatMap((each) => each ?? []);
+  const outward = all.filter(({ internal, address }) => !internal && !address.startsWith("fe80:"));
+  return outward.toSorted((left, right) => left.family.localeCompare(right.family)).map(({ address }) => address);
+}
+
+class UsageMeter {
+  readonly #memoryBytesMax = Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY);
+  #last = performance.eventLoopUtilization();
+  #lastMs = performance.now();
+  #busyShare = 0;
+
+  /** Samples the utilization of the event loop. */
+  measure(): ProcessUsage {
+    const now = performance.eventLoopUtilization();
+    const nowMs = performance.now();
+    const { utilization } = performance.eventLoopUtilization(now, this.#last);
+    const kept = 0.5 ** ((nowMs - this.#lastMs) / halfLifeMs);
+    this.#busyShare = kept * this.#busyShare + (1 - kept) * utilization;
+    this.#last = now;
+    this.#lastMs = nowMs;
+    return {
+      busyPercent: Math.round(100 * this.#busyShare),
+      memoryMebibytes: Math.round(process.memoryUsage.rss() / mebibyte),
+      memoryMebibytesMax: Math.round(this.#memoryBytesMax / mebibyte),
+    };
   }
 }

@@ -3,15 +3,15 @@
  * node reports only what it knows itself. No label grows with the number of keys, clients or paths, because each value
  * of a label creates a new time series.
  */
+import type { ArchiveStatus, ClusterStatus, NodeStatus, ShardStatus } from "@quipu/cluster";
 import type { PeerStatus } from "@quipu/core";
+import type { ClientMemory } from "@quipu/platform/connections/client-memory";
 import type { ClientSlots } from "@quipu/platform/connections/client-slots";
+import type { DiskFigures } from "@quipu/platform/data-directory/disk-usage";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
-import type { ClientMemory } from "../clients/client-memory.ts";
+import { healthOf } from "quipudb-client/admin";
 import type { ServerStatistics } from "../resp/base/statistics.ts";
-import { healthOf } from "../status/node-health.ts";
-import type { ArchiveStatus, ClusterStatus, NodeStatus, ShardStatus } from "../status/node-status.ts";
 import type { Users } from "../users/users.ts";
-import type { DiskFigures } from "./disk-usage.ts";
 import { families, type Family, type MetricDescription, type Rows } from "./families.ts";
 
 /** The totals that CONFIG RESETSTAT sets back to 0. Prometheus treats that like a restart. */
@@ -60,7 +60,7 @@ const each: <Item>(...parts: Parameters<typeof families<Figures, Item>>) => Fami
 const ofShards = (rows: Rows<ShardStatus>): Families => each((f) => f.status?.shards, { shard: (s) => s.shard }, rows);
 const seconds = (ms: number | string | null | undefined): number | undefined =>
   ms === null || ms === undefined ? undefined : Number(ms) / 1000;
-const voters = ({ nodes }: ClusterStatus): ClusterStatus["nodes"] => nodes.filter((n) => n.standing === "voter");
+const voters = ({ nodes }: ClusterStatus): ClusterStatus["nodes"] => nodes.filter((n) => n.membership === "voter");
 const total =
   (field: Total) =>
   (c: ClientFigures): number =>

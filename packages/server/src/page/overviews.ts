@@ -2,17 +2,16 @@
  * Computes the content of a node's web page, once per second for all open pages together. A page gets only the sections
  * that have changed, and a slow reader gets only the latest state.
  */
+import type { NodeStatus } from "@quipu/cluster";
 import { type Clock, invariant, QuipuError } from "@quipu/core";
-import type { BackupSection, ClusterSection, Overview, StuckTransaction } from "@quipu/page";
+import type { BackupSection, ClusterSection, HealthSection, Overview, Remedy, StuckTransaction } from "@quipu/page";
 import { keySlot } from "@quipu/routing";
 import { isWithinShare, type KeyName, type OutcomeValue, OwnerUsage } from "@quipu/state";
-import type { OpenTransactions } from "../api/transaction-requests.ts";
+import { healthOf, isArchiveBehind, warningsOfStatus } from "quipudb-client/admin";
+import type { OpenTransactions } from "../common/open-transactions.ts";
 import { integerText } from "../common/outcome-values.ts";
-import { isArchiveBehind } from "../status/node-health.ts";
-import type { NodeStatus } from "../status/node-status.ts";
 import type { User } from "../users/rights.ts";
 import { Day, type DayOptions } from "./day.ts";
-import { healthSection } from "./remedies.ts";
 import { Survey, type SurveyOptions } from "./survey.ts";
 
 const everyMs = 1_000;
@@ -124,14 +123,14 @@ export class Overviews {
     this.#tickedAtMs = clock.monotonicMs();
     this.#status = status();
     this.#texts.clear();
-    this.day.look(this.#status);
-    this.#survey.look();
+    this.day.sample(this.#status);
+    this.#survey.advance();
     for (const reader of this.#readers.keys()) reader.onNews();
   }
 
   #overviewFor(user: User): Overview {
     const status = this.#status;
-    invariant(status !== undefined, "a page is read before the first look at the node");
+    invariant(status !== undefined, "a page is read before the first tick");
     return {
       user: { name: user.name, isAdmin: user.isAdmin, read: user.rights.read, write: user.rights.write },
       health: healthSection(status),
@@ -223,14 +222,61 @@ function clusterSection({ version, engine, cluster, node, shards, endpoints }: N
     keys: shards.reduce((sum, { keys }) => sum + keys, 0),
     respPort: endpoints.resp.port,
     respHost: endpoints.resp.host,
-    nodes: (cluster?.nodes ?? []).map(({ name, isLeader, isReachable, isReady, standing, lag, problem, http }) => {
+    nodes: (cluster?.nodes ?? []).map(({ name, isLeader, isReachable, isReady, membership, lag, problem, http }) => {
       const isDrained = draining.has(name);
       const led = (cluster?.shards ?? []).filter(({ leader }) => leader === name);
       const commandsPerSecond = led.reduce((sum, shard) => sum + shard.commandsPerSecond, 0);
-      return { name, isLeader, isReachable, isReady, standing, isDrained, commandsPerSecond, lag, problem, http };
+      return { name, isLeader, isReachable, isReady, membership, isDrained, commandsPerSecond, lag, problem, http };
     }),
     shards: (cluster?.shards ?? []).map(({ shard, leader, replicas, commandsPerSecond, move, split, disputed }) => {
       return { shard, leader, replicas, commandsPerSecond, move, split, disputed };
     }),
   };
+}
+
+// Suggests the commands that repair a node or its cluster. node-health.ts describes the problem itself.
+
+export function healthSection(status: NodeStatus): HealthSection {
+  const { acceptsChanges, sentence } = healthOf(status);
+  const isWhole = (status.cluster?.nodes ?? []).every(
+    ({ isReachable, isReady, through }) => isReachable && isReady && through === null,
+  );
+  const level = !acceptsChanges ? "bad" : isWhole && warningsOfStatus(status).length === 0 ? "good" : "warning";
+  return { level, sentence, remedies: remediesOf(status) };
+}
+
+function remediesOf({ follows, cluster, overloaded }: NodeStatus): readonly Remedy[] {
+  if (follows !== undefined && follows.problem !== null && !follows.isTakingOver) {
+    return [
+      { when: "If the other cluster is lost for good", command: "quipu cluster promote-standby", asksNode: true },
+    ];
+  }
+  // This node was removed, so nothing is wrong with the nodes that it cannot reach.
+  if (cluster?.removal !== undefined) return [];
+  const away = (cluster?.nodes ?? []).filter(({ isReachable }) => !isReachable);
+  if (away.length > 0) {
+    const starts = away.map(({ name }) => {
+      const when = `On the machine of ${name}, with the settings of its last start`;
+      return { when, command: "quipu start --data DIR", asksNode: false };
+    });
+    // Only a majority can admit a replacement node.
+    if (lacksMajority(cluster)) return [...starts, recovery];
+    return away.flatMap(({ name }, index) => {
+      const when = `If the machine or disk of ${name} is lost`;
+      return [...starts.slice(index, index + 1), { when, command: `quipu cluster replace ${name}`, asksNode: true }];
+    });
+  }
+  if (!overloaded) return [];
+  return [{ when: "To see which limit is reached", command: "quipu status --output json", asksNode: true }];
+}
+
+const recovery: Remedy = {
+  when: "If the disks of most nodes are lost for good: stop the node with the newest copy; this shows what you would lose",
+  command: "quipu cluster recover --data DIR",
+  asksNode: false,
+};
+
+function lacksMajority(cluster: NodeStatus["cluster"]): boolean {
+  const voters = (cluster?.nodes ?? []).filter(({ membership }) => membership === "voter");
+  return voters.filter(({ isReachable }) => isReachable).length * 2 <= voters.length;
 }

@@ -2,10 +2,9 @@
 import { type Clock, int64Format } from "@quipu/core";
 import type { BusyCounter, CountersSection, HoldsSection, OpenHold, ScarceCounter } from "@quipu/page";
 import { keySlot } from "@quipu/routing";
-import { type BusyKey, type RequestHandler, machinesOf, summariesOf, type WatchedShards } from "@quipu/shard";
-import { LeastLeftSearch, type LeftOfCounter, type OldHold, OldestHoldsSearch } from "@quipu/state";
-import { listedHold } from "../api/listed-hold.ts";
-import { integerText } from "../common/outcome-values.ts";
+import { type BusyKey, machinesOf, type RequestHandler, summariesOf, type WatchedShards } from "@quipu/shard";
+import { LeastLeftSearch, type LeftOfCounter, OldestHoldsSearch, type OldHold } from "@quipu/state";
+import { exactText, fieldsOf, integerText, listedHold } from "../common/outcome-values.ts";
 import type { User } from "../users/rights.ts";
 import { SearchRound } from "./search-round.ts";
 
@@ -16,7 +15,7 @@ const foundMax = 100;
 /** The number of holds to find. It is high so that users can look for the holds of one owner. */
 const holdsMax = 200;
 /** The time limit of one slice for all searches together. The next slice continues where they stopped. */
-const lookMsMax = 4;
+const sliceMsMax = 4;
 /** A search that nobody has asked for in this time is dropped. Open pages ask every second. */
 const wantedMsMax = 10_000;
 
@@ -43,16 +42,16 @@ export class Survey {
   }
 
   /** Continues the searches that are still wanted. */
-  look(): void {
+  advance(): void {
     const { clock } = this.#options;
     const nowMs = clock.monotonicMs();
     for (const rounds of [this.#scarce, this.#holds]) {
       for (const [kind, { wantedAtMs }] of rounds) if (nowMs - wantedAtMs > wantedMsMax) rounds.delete(kind);
     }
     const all = [...this.#scarce.values(), ...this.#holds.values()];
-    for (const round of all.toSorted((left, right) => left.lookedAtMs - right.lookedAtMs)) {
-      if (clock.monotonicMs() >= nowMs + lookMsMax) return;
-      round.look(nowMs + lookMsMax);
+    for (const round of all.toSorted((left, right) => left.advancedAtMs - right.advancedAtMs)) {
+      if (clock.monotonicMs() >= nowMs + sliceMsMax) return;
+      round.advance(nowMs + sliceMsMax);
     }
   }
 
@@ -69,7 +68,7 @@ export class Survey {
       round = new SearchRound(clock, () => machinesOf(handler), begin);
       rounds.set(kind, round);
       // Most nodes have so few counters that this first slice completes the search.
-      round.look(nowMs + lookMsMax);
+      round.advance(nowMs + sliceMsMax);
     }
     round.wantedAtMs = nowMs;
     return round.found;
@@ -129,19 +128,8 @@ function openHold(database: number, item: OldHold["description"]): OpenHold {
   return { database, id, owner, openedAtMs: Number(openedAtMs), endsAtMs: Number(endsAtMs), amounts };
 }
 
-const decoder = new TextDecoder("utf-8", { fatal: true });
-
-/** Decodes a key. Returns undefined if it is not UTF-8, and so cannot be named over HTTP. */
-function textOf(key: Uint8Array): string | undefined {
-  try {
-    return decoder.decode(key);
-  } catch {
-    return undefined;
-  }
-}
-
 function scarceCounter({ database, key, value, left, end }: LeftOfCounter): readonly ScarceCounter[] {
-  const text = textOf(key);
+  const text = exactText(key);
   return text === undefined ? [] : [{ database, key: text, value: int64Format(value), left: int64Format(left), end }];
 }
 
@@ -149,9 +137,16 @@ function scarceCounter({ database, key, value, left, end }: LeftOfCounter): read
  * Describes a busy counter. Returns an empty list for other names, such as those of holds, and for deleted counters.
  */
 function busyCounter(watched: WatchedShards, { database, key, share }: BusyKey): readonly BusyCounter[] {
-  const text = textOf(key);
+  const text = exactText(key);
   const machine = watched.machineOf(watched.map.shardOf(keySlot(key)));
   const description = machine?.read({ type: "describe", database, key });
   if (text === undefined || description?.type !== "array") return [];
-  return [{ database, key: text, value: integerText(description.items[0]), share: Math.round(share * 1_000) / 1_000 }];
+  return [
+    {
+      database,
+      key: text,
+      value: integerText(fieldsOf("describe", description).value),
+      share: Math.round(share * 1_000) / 1_000,
+    },
+  ];
 }

@@ -13,23 +13,21 @@ import {
   standbyDirectory,
   StandbyFiles,
 } from "@quipu/backup";
-import type { ClusterAnswer, ClusterRequest } from "@quipu/cluster";
+import { type ClusterAnswer, type ClusterRequest, type NodeEndpoints, shardStatus } from "@quipu/cluster";
 import { type PeerStatus, QuipuError } from "@quipu/core";
+import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
+import { takeDataDirectory, type TakenDirectory, volumeEntries } from "@quipu/platform/data-directory/data-directory";
 import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
 import { Closers } from "@quipu/platform/process/closers";
 import type { RequestHandler } from "@quipu/shard";
-import { DirectoryStore } from "../backup/directory-store.ts";
 import { placeOf } from "../backup/place.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
 import { restoreInto } from "../backup/restore-into.ts";
 import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
-import { takeDataDirectory, type TakenDirectory, volumeEntries } from "../data-directory/data-directory.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
-import type { RuntimeStatus, NodeRuntime } from "../runtime/node-runtime.ts";
+import type { NodeRuntime, RuntimeStatus } from "../runtime/node-runtime.ts";
 import { type RuntimeOptions, RuntimeStart } from "../runtime/runtime-start.ts";
-import type { NodeEndpoints } from "../status/node-status.ts";
-import { shardStatus } from "../status/shard-status.ts";
 
 const noLog = { chain: () => ({ version: 1, segments: [] }), tailNow: () => undefined } as const;
 

@@ -5,12 +5,12 @@
  * The replicated state holds the warnings, and the position up to which they are delivered. So a new leader continues
  * from there. It resends, with the same ids, any warnings that were delivered but not yet recorded as such.
  */
+import { createHash, createHmac } from "node:crypto";
 import type { Clock } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
-import { Controller, type ControllerMonitor } from "@quipu/shard";
-import { type Operation, warnedName, type Warning } from "@quipu/state";
+import { Controller, type ControllerMonitor, type RequestHandler, submit } from "@quipu/shard";
+import { type Operation, type OutcomeValue, systemDatabase, warnedName, type Warning } from "@quipu/state";
 import { type LedShard, ShardDelivery, type Taken, takeNext, type WarnedMachine } from "./shard-delivery.ts";
-import { headersOf, messageOf } from "./warning-message.ts";
 
 export interface WebhookOptions {
   readonly url: string;
@@ -186,5 +186,122 @@ export class Webhook {
       // The next check tries again.
       .catch((error: unknown) => this.#loop.failed(error, shard))
       .finally(() => this.#confirming.delete(shard));
+  }
+}
+
+// Builds the webhook message for a warning, signed according to Standard Webhooks 1.0.0
+// (https://www.standardwebhooks.com).
+
+export interface WebhookMessage {
+  /** The message's id. It is the same in every attempt, whichever node makes it. */
+  readonly id: string;
+  readonly body: string;
+}
+
+export function messageOf(shard: number, warning: Warning): WebhookMessage {
+  const { position, atMs, end, value, limit } = warning;
+  const { database, key, field } = warnedName(warning);
+  const data = {
+    database,
+    ...textOf("key", key),
+    ...(field === null ? {} : textOf("field", field)),
+    value: value.toString(),
+    limit: limit.toString(),
+    shard,
+    position: position.lsn.toString(),
+  };
+  const body = JSON.stringify({ type: `counter.${end}`, timestamp: new Date(atMs).toISOString(), data });
+  return { id: idOf(warning), body };
+}
+
+/** Derives the id of a message. It omits the shard's number, which changes when a split moves the counter. */
+function idOf({ database, key, position, atMs }: Warning): string {
+  const name = `${database} ${position.lsn} ${position.index} ${atMs} `;
+  return `warning_${createHash("sha256").update(name).update(key).digest("hex").slice(0, 32)}`;
+}
+
+/** Returns the JSON fields for a name. A name that is not UTF-8 is also given in Base64. */
+function textOf(name: "key" | "field", bytes: Uint8Array): Readonly<Record<string, string>> {
+  const text = new TextDecoder().decode(bytes);
+  const isText = Buffer.compare(Buffer.from(text), bytes) === 0;
+  return isText ? { [name]: text } : { [name]: text, [`${name}Base64`]: Buffer.from(bytes).toString("base64") };
+}
+
+/**
+ * Returns the signed headers. `wallMs` is the time of this attempt; receivers refuse old messages, which prevents
+ * replay attacks.
+ */
+export function headersOf(
+  { id, body }: WebhookMessage,
+  wallMs: number,
+  secrets: readonly Uint8Array[],
+): Readonly<Record<string, string>> {
+  const seconds = Math.floor(wallMs / 1000);
+  const sign = (secret: Uint8Array): string =>
+    `v1,${createHmac("sha256", secret).update(`${id}.${seconds}.${body}`).digest("base64")}`;
+  return {
+    "content-type": "application/json",
+    "webhook-id": id,
+    "webhook-timestamp": String(seconds),
+    "webhook-signature": secrets.map(sign).join(" "),
+  };
+}
+
+// Chooses the external-log node that sends warnings, since these nodes have no leader
+// (docs/design/state-machine.md#warnings). The sender is the node that holds a lock in the replicated state. A node
+// asks for the lock only while it has something to send, so an idle node writes nothing.
+
+/** The lease of the lock. If the sender fails, another node continues after this time. */
+const leaseMs = 30_000;
+/** The interval at which the sender renews its lease, and the others try to take the lock. */
+const askEveryMs = 10_000;
+/** The name of the lock. It is in the system database, so clients cannot see it. */
+const lock = { database: systemDatabase, key: new TextEncoder().encode("webhook") };
+
+export class SendingTurn {
+  readonly #handler: RequestHandler;
+  readonly #clock: Pick<Clock, "monotonicMs">;
+  #token: number | undefined;
+  #untilMs = 0;
+  #nextAskMs = 0;
+  #isAsking = false;
+
+  constructor(handler: RequestHandler, clock: Pick<Clock, "monotonicMs">) {
+    this.#handler = handler;
+    this.#clock = clock;
+  }
+
+  /** True if this node may send now. Call it repeatedly while there is something to send. */
+  isOurs(): boolean {
+    const nowMs = this.#clock.monotonicMs();
+    const isOurs = nowMs < this.#untilMs;
+    if (!isOurs) this.#token = undefined;
+    if (!this.#isAsking && nowMs >= this.#nextAskMs) void this.#ask(nowMs);
+    return isOurs;
+  }
+
+  async #ask(nowMs: number): Promise<void> {
+    this.#isAsking = true;
+    this.#nextAskMs = nowMs + askEveryMs;
+    const terms = { ...lock, leaseMs };
+    const request: Operation =
+      this.#token === undefined
+        ? { type: "lock", ...terms, waitMs: 0, permits: 1, delayMs: 0, owner: null }
+        : { type: "renewLock", ...terms, token: this.#token };
+    const outcome = await this.#outcomeOf(request);
+    this.#isAsking = false;
+    if (outcome?.type !== "integer") return;
+    if (request.type === "lock") this.#token = Number(outcome.value);
+    // Count the lease from before the request, so that it ends here before it ends in the state.
+    this.#untilMs = nowMs + leaseMs;
+  }
+
+  /** Submits a request, and resolves to undefined if it fails. Any lease then expires by itself. */
+  async #outcomeOf(request: Operation): Promise<OutcomeValue | undefined> {
+    try {
+      return (await submit(this.#handler, request)).outcome;
+    } catch {
+      return undefined;
+    }
   }
 }

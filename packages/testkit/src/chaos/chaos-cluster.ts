@@ -2,13 +2,13 @@
  * A cluster of real processes in which a test can cause faults. Each node runs `fault-node.ts`, and the other nodes
  * reach it through a proxy.
  */
-import path from "node:path";
 import { rmSync } from "node:fs";
+import path from "node:path";
 import { fileURLToPath } from "node:url";
+import type { NodeStatus } from "@quipu/cluster";
+import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { isWhole, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePort } from "@quipu/processes";
-import { ChildServer } from "quipudb/local-cluster/child-server";
-import { isWhole, LocalCluster, type LocalNode } from "quipudb/local-cluster/local-cluster";
-import type { NodeStatus } from "quipudb/status/node-status";
 import type { FaultCommand } from "../fault-node.ts";
 import { PeerProxy } from "./peer-proxy.ts";
 
@@ -184,10 +184,10 @@ export class ChaosCluster {
     );
   }
 
-  async until<Result>(what: string | (() => string), look: () => Promise<Result | undefined>): Promise<Result> {
+  async until<Result>(what: string | (() => string), check: () => Promise<Result | undefined>): Promise<Result> {
     const endMs = performance.now() + timeoutMs;
     for (;;) {
-      const found = await look();
+      const found = await check();
       if (found !== undefined) return found;
       if (performance.now() > endMs) {
         throw new Error(`waited ${timeoutMs} ms for ${typeof what === "string" ? what : what()}`);

@@ -1,12 +1,12 @@
 /** The interfaces through which commands see their connection and the server. */
 import type { Clock, Lsn, Random } from "@quipu/core";
+import type { ClientMemory } from "@quipu/platform/connections/client-memory";
 import type { ClientSlots } from "@quipu/platform/connections/client-slots";
 import type { RareWarning } from "@quipu/platform/process/rare-warning";
 import type { RespVersion, RespWriter } from "@quipu/protocol";
 import type { KeyEvents, RequestHandler, ShardPositions } from "@quipu/shard";
 import type { Command } from "@quipu/state";
-import type { CommandArguments, Plan, ReplyFormat } from "@quipu/state/redis";
-import type { ClientMemory } from "../../clients/client-memory.ts";
+import type { CommandArguments, CommandDescription, Plan, ReplyFormat } from "@quipu/state/redis";
 import type { RespServerLimits } from "../../common/limits.ts";
 import type { Turns } from "../../common/turns.ts";
 import type { HistoryReader } from "../../history/history-reader.ts";
@@ -14,10 +14,9 @@ import type { User } from "../../users/rights.ts";
 import type { Users } from "../../users/users.ts";
 import type { ClusterPort } from "./cluster-port.ts";
 import type { CommandRow } from "./command-statistics.ts";
-import type { CommandOf } from "./command.ts";
 import type { ConnectionScripts } from "./connection-scripts.ts";
 import type { LatencyEvents } from "./latency-events.ts";
-import type { ReplyContext } from "./plan.ts";
+import type { PlanCommand, ReplyContext } from "./plan.ts";
 import type { ScriptQueue } from "./script-queue.ts";
 import type { ServerSettings } from "./server-settings.ts";
 import type { SlowLog } from "./slow-log.ts";
@@ -166,9 +165,6 @@ export interface NodeAddress {
   readonly port: number;
 }
 
-/** A command of the table. */
-export type CommandEntry = CommandOf<RespConnection>;
-
 export interface FoundCommand {
   readonly entry: CommandEntry | undefined;
   /** Set if the first word is known but the second is not one of its subcommands. */
@@ -183,4 +179,40 @@ export interface CommandTable {
   entries(): Iterable<CommandEntry>;
   find(words: CommandArguments): FoundCommand;
   findByName(name: string): CommandEntry | undefined;
+}
+
+export type CommandAction =
+  /**
+   * One operation of the state machine. `plan` has no side effects: it is called again if the command had to wait, and
+   * later for a command in MULTI.
+   */
+  | { readonly type: "state"; plan: PlanCommand }
+  /** The connection itself replies. */
+  | {
+      readonly type: "local";
+      /**
+       * True if all earlier commands must have their replies first. HELLO, for example, changes how replies are
+       * written.
+       */
+      readonly isBarrier?: boolean;
+      run(connection: RespConnection, args: CommandArguments, reply: RespWriter): void;
+    }
+  /** The command decides itself what to submit. */
+  | {
+      readonly type: "flow";
+      /** True if the command runs at once inside MULTI, instead of being queued. */
+      readonly isImmediate?: boolean;
+      mustWait?(connection: RespConnection, args: CommandArguments): boolean;
+      run(connection: RespConnection, args: CommandArguments): void;
+    }
+  | {
+      readonly type: "container";
+      readonly subcommands: readonly CommandEntry[];
+      /** The reply to the command without a subcommand (COMMAND). Most containers need a subcommand. */
+      run?(reply: RespWriter): void;
+    };
+
+/** A row of the command table. It has everything needed to run a command, to check it, and to describe it to clients. */
+export interface CommandEntry extends CommandDescription {
+  readonly action: CommandAction;
 }

@@ -1,6 +1,5 @@
 /** Statistics of the server, for INFO and the metrics of the server. CONFIG RESETSTAT resets them. */
-import { type Clock, errorCatalogue, type ErrorCode } from "@quipu/core";
-import { errorText } from "../../arguments/refusal.ts";
+import { type Clock, errorCatalogue, type ErrorCode, redisErrorText } from "@quipu/core";
 import { CommandStatistics } from "./command-statistics.ts";
 
 /** Shortest time for which a rate is computed. */
@@ -59,7 +58,7 @@ export class ServerStatistics {
   get errorsByWord(): ReadonlyMap<string, number> {
     const words = new Map<string, number>();
     for (const [reason, count] of this.errorsByReason) {
-      const word = reason in errorCatalogue ? firstWord(errorText(reason as ErrorCode)) : reason;
+      const word = reason in errorCatalogue ? firstWord(redisErrorText(reason as ErrorCode)) : reason;
       words.set(word, (words.get(word) ?? 0) + count);
     }
     return words;

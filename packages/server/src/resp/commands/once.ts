@@ -4,7 +4,7 @@
  */
 import { ownedId } from "@quipu/state";
 import { type CommandArguments, integerAt, isWord, keyAt, nameAt, Refusal, syntaxError } from "@quipu/state/redis";
-import { timeOfUuid7 } from "../../common/uuid7.ts";
+import { timeOfUuid7 } from "../../common/idempotency-key.ts";
 import { isWaitingLock } from "../../locks/take-lock.ts";
 import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-interface.ts";
 import { replyWhenLocked } from "../base/lock-reply.ts";
@@ -32,7 +32,7 @@ function once(table: CommandTable, connection: RespConnection, args: CommandArgu
   const { id: given, bornAtMs, inner } = readHeader(args);
   const { command, format, context } = readInner(table, connection, inner, "Q.ONCE");
   const retentionMs = connection.server.idempotencyRetentionMs;
-  // For users with an owner, owner-handler.ts adds the owner to the key.
+  // For users with an owner, authorizing-handler.ts adds the owner to the key.
   const id = connection.client.user?.owner === undefined ? ownedId(undefined, given) : given;
   const terms = { type: "once", id, retentionMs, bornAtMs, forgetsRefusals: true } as const;
   if (command.type !== "transaction" && isWaitingLock(command)) replyWhenLocked(connection, command, terms);

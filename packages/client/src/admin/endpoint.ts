@@ -1,0 +1,204 @@
+/**
+ * Sends HTTP requests to a node, for the `quipu` commands, the gateway and standbys. The HTTP address of a node also
+ * leads to its RESP port.
+ */
+import type { ClusterAnswer, ClusterRequest, NodeStatus } from "@quipu/cluster";
+import { errorCatalogue, type ErrorCode, QuipuError } from "@quipu/core";
+import { type Client, connect } from "../client.ts";
+import { isNobodyThere, isUnresolved } from "../wrong-server.ts";
+
+export const defaultEndpoint = "http://127.0.0.1:7380";
+
+/** The timeout of a read. A running server answers in milliseconds. */
+const requestTimeoutMs = 10_000;
+/** The timeout of a change. It is longer than the time that a node waits for the leader's answer. */
+const changeTimeoutMs = 30_000;
+/** The default idle timeout of a stream. A node may have to read a lot before it sends anything. */
+const silenceMsDefault = 300_000;
+
+export interface ClientEnvironment {
+  readonly QUIPU_TOKEN?: string | undefined;
+}
+
+/** Fetches the node's status with `GET /v1/cluster`. */
+export async function fetchStatus(endpoint: string, environment: ClientEnvironment): Promise<NodeStatus> {
+  return (await requestDocument(endpoint, "GET", "/v1/cluster", environment)) as NodeStatus;
+}
+
+/** Sends an operator's request with `POST /v1/cluster/requests`. Any node accepts it. */
+export async function askCluster(
+  endpoint: string,
+  request: ClusterRequest,
+  environment: ClientEnvironment,
+): Promise<ClusterAnswer> {
+  return (await requestDocument(endpoint, "POST", "/v1/cluster/requests", environment, request)) as ClusterAnswer;
+}
+
+/**
+ * Sends a request and resolves to the JSON document of the answer, or to undefined if the answer is empty. Rejects with
+ * the server's own error.
+ */
+export async function requestDocument(
+  endpoint: string,
+  method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE",
+  path: string,
+  environment: ClientEnvironment,
+  body?: unknown,
+  timeoutMs: number = method === "GET" ? requestTimeoutMs : changeTimeoutMs,
+): Promise<unknown> {
+  const signal = AbortSignal.timeout(timeoutMs);
+  const response = await request(endpoint, path, environment, { method, signal }, body);
+  try {
+    const text = await response.text();
+    return text === "" ? undefined : (JSON.parse(text) as unknown);
+  } catch (cause) {
+    const text = `the answer of ${endpoint} is incomplete, or no JSON`;
+    if (method === "GET") throw new QuipuError("CONNECTION_LOST", `${text}; try again`, { outcome: "definite", cause });
+    throw new QuipuError("INDOUBT", `${text}; the change may have been made: check with quipu status`, { cause });
+  }
+}
+
+/**
+ * Sends a GET for an answer of any length, and resolves when the answer begins. The connection is aborted if the caller
+ * waits `silenceMsMax` and no data arrives. The caller itself may take any time between two pieces.
+ */
+export async function openStream(
+  endpoint: string,
+  path: string,
+  environment: ClientEnvironment,
+  silenceMsMax: number = silenceMsDefault,
+): Promise<AsyncIterable<Uint8Array>> {
+  const controller = new AbortController();
+  const watched: Watched = async (coming) => {
+    const giveUp = (): void => controller.abort(new DOMException("nothing came", "TimeoutError"));
+    const watch = setTimeout(giveUp, silenceMsMax);
+    try {
+      return await coming;
+    } finally {
+      clearTimeout(watch);
+    }
+  };
+  const { body } = await watched(request(endpoint, path, environment, { method: "GET", signal: controller.signal }));
+  // The DOM types do not declare that a body is iterable.
+  return piecesOf(body as unknown as AsyncIterable<Uint8Array>, watched);
+}
+
+type Watched = <Result>(coming: Promise<Result>) => Promise<Result>;
+
+async function* piecesOf(body: AsyncIterable<Uint8Array>, watched: Watched): AsyncGenerator<Uint8Array, void> {
+  const pieces = body[Symbol.asyncIterator]();
+  let isOver = false;
+  try {
+    for (;;) {
+      isOver = true; // Stays true if the read fails.
+      const next = await watched(pieces.next());
+      if (next.done === true) return;
+      isOver = false;
+      yield next.value;
+    }
+  } catch (cause) {
+    throw new QuipuError("CONNECTION_LOST", `the connection ended: ${String(cause)}`, { outcome: "definite", cause });
+  } finally {
+    if (!isOver) await pieces.return?.();
+  }
+}
+
+/** Sends an HTTP request with the token. Rejects with the server's own error. */
+async function request(
+  endpoint: string,
+  path: string,
+  environment: ClientEnvironment,
+  options: { readonly method: string; readonly signal?: AbortSignal },
+  body?: unknown,
+): Promise<Response> {
+  const url = addressOf(endpoint, path);
+  const token = environment.QUIPU_TOKEN;
+  let response: Response;
+  try {
+    response = await fetch(url, {
+      headers: {
+        ...(token === undefined ? {} : { authorization: `Bearer ${token}` }),
+        ...(body === undefined ? {} : { "content-type": "application/json" }),
+      },
+      ...options,
+      ...(body === undefined ? {} : { body: JSON.stringify(body) }),
+    });
+  } catch (cause) {
+    throw noAnswer(url, options.method !== "GET", cause);
+  }
+  if (!response.ok) throw refusal(response.status, (await response.json().catch(() => undefined)) as unknown);
+  return response;
+}
+
+function addressOf(endpoint: string, path: string): URL {
+  let url: URL;
+  try {
+    url = new URL(path, endpoint);
+  } catch (cause) {
+    const text = `--endpoint ${endpoint} is not a valid address; example: ${defaultEndpoint}`;
+    throw new QuipuError("INVALID_CONFIGURATION", text, { cause });
+  }
+  if (url.protocol === "http:" || url.protocol === "https:") return url;
+  throw new QuipuError("INVALID_CONFIGURATION", `--endpoint: expected http://host:port, not ${endpoint}`);
+}
+
+function noAnswer({ origin }: URL, isChange: boolean, cause: unknown): QuipuError {
+  const untrusted = certificateProblem(origin, cause);
+  if (untrusted !== undefined) return new QuipuError("INVALID_CONFIGURATION", untrusted, { cause });
+  if (isChange && !isNobodyThere(cause)) {
+    const text = `${origin} did not answer; the change may have been made: check with quipu status`;
+    return new QuipuError("INDOUBT", text, { cause });
+  }
+  const text = isUnresolved(cause)
+    ? `the host name in ${origin} has no address; correct --endpoint, or try again when the name is in DNS`
+    : isNobodyThere(cause)
+      ? `no server listens at ${origin}; start one (quipu start --data DIR), or set --endpoint`
+      : isTimeout(cause)
+        ? `${origin} accepts connections, but does not answer: the server hangs, or is not an HTTP server; check its log`
+        : `the server at ${origin} does not speak HTTP; --endpoint needs the HTTP port, by default 7380`;
+  return new QuipuError("CONNECTION_LOST", text, { outcome: "definite", cause });
+}
+
+/** Explains a TLS failure. Returns undefined if the connection failed for another reason. */
+function certificateProblem(origin: string, error: unknown): string | undefined {
+  const { code = "", message } = (error instanceof Error ? (error.cause ?? {}) : {}) as Partial<NodeJS.ErrnoException>;
+  if (code.startsWith("ERR_SSL_")) return `${origin} does not use TLS: use http:// in --endpoint (${message})`;
+  if (!/CERT|UNABLE_TO_/.test(code)) return undefined;
+  return `the certificate of ${origin} is not trusted: set QUIPU_CA_FILE to the ca.crt of its authority (${message})`;
+}
+
+function isTimeout(error: unknown): boolean {
+  return error instanceof Error && error.name === "TimeoutError";
+}
+
+function refusal(status: number, document: unknown): QuipuError {
+  const problem = (document ?? {}) as { readonly code?: string; readonly detail?: string };
+  const code = problem.code !== undefined && problem.code in errorCatalogue ? problem.code : "INVALID_ARGUMENT";
+  const hint = status === 401 ? " (set QUIPU_TOKEN)" : "";
+  return new QuipuError(code as ErrorCode, `${problem.detail ?? `the server answered ${status}`}${hint}`);
+}
+
+/** Returns an SDK client for an HTTP or a quipu:// address. */
+export async function connectTo(endpoint: string, environment: ClientEnvironment): Promise<Client> {
+  return connect(await respAddressOf(endpoint, environment));
+}
+
+/** Returns the server's address for the Redis protocol, including the token. */
+export async function respAddressOf(endpoint: string, environment: ClientEnvironment): Promise<string> {
+  if (!/^https?:/.test(endpoint)) return withToken(endpoint, environment);
+  const status = await fetchStatus(endpoint, environment);
+  // Use the host from the endpoint: the server itself may only know 0.0.0.0.
+  const { hostname: host, protocol } = new URL(endpoint);
+  const scheme = protocol === "https:" ? "quipus" : "quipu";
+  return withToken(`${scheme}://${host}:${status.endpoints.resp.port}`, environment);
+}
+
+/**
+ * Adds the token to an address that has no password. The address may name several hosts, so it cannot be parsed as a
+ * URL.
+ */
+function withToken(address: string, { QUIPU_TOKEN: token }: ClientEnvironment): string {
+  const [start, scheme, login = ""] = /^([a-z]+:\/\/)(?:([^/@]*)@)?/.exec(address) ?? [];
+  if (token === undefined || start === undefined || login.includes(":")) return address;
+  return `${scheme}${login}:${encodeURIComponent(token)}@${address.slice(start.length)}`;
+}

@@ -1,0 +1,288 @@
+/**
+ * Summarizes the health of a node in one sentence, and tells whether it accepts changes. `quipu status` and `/readyz`
+ * use it. It needs only the node's status, so every program with that status gets the same result.
+ */
+import type { ClusterPeerStatus, ClusterStatus, NodeStatus, StandbyStatus } from "@quipu/cluster";
+import type { ErrorCode } from "@quipu/core";
+
+export interface NodeHealth {
+  /** False if the node refuses or delays some changes. */
+  readonly acceptsChanges: boolean;
+  /** A message for the operator: the problem and what to do, or that there is none. */
+  readonly sentence: string;
+  /** The reason why the node accepts no requests. Undefined while it is ready. */
+  readonly code?: ErrorCode;
+}
+
+/**
+ * The archive lag above which there is a warning. A new cluster needs some seconds for its first backup, and a store
+ * may be briefly unavailable.
+ */
+const archiveLagMsMax = 60_000;
+
+/** True if the cluster should have an archive, but its recent changes could not be restored from it. */
+export function isArchiveBehind({ archive, settings, follows, replacedAt, ready }: NodeStatus): boolean {
+  if (!ready || follows !== undefined || replacedAt !== undefined) return false;
+  return archive === undefined ? settings?.values["archive"] !== undefined : archive.lagMs > archiveLagMsMax;
+}
+
+/** Returns a sentence for each problem that clients do not notice. */
+export function warningsOfStatus(status: NodeStatus): readonly string[] {
+  const { settings, cluster } = status;
+  const others = (cluster?.nodes ?? []).filter(
+    (node) => node.name !== cluster?.name && node.differingSettings !== undefined,
+  );
+  const differing = [...new Set(others.flatMap(({ differingSettings = [] }) => differingSettings))].join(", ");
+  const ofOthers = `The setting ${differing} of the cluster does not fit ${names(others)}: quipu status there says why.`;
+  return [
+    ...(isArchiveBehind(status) || hasArchiveProblem(status) ? [archiveText(status)] : []),
+    ...(settings?.warnings ?? []),
+    ...(others.length === 0 ? [] : [ofOthers]),
+    ...controllerWarnings(status),
+  ];
+}
+
+function controllerWarnings({ controllers = [], cluster }: NodeStatus): readonly string[] {
+  const own = controllers
+    .filter(({ needsAttention }) => needsAttention)
+    .map(
+      ({ name, failingMs, lastError }) =>
+        `The controller "${name}" has been failing for ${Math.round(failingMs / 1000)} s: ${lastError}.`,
+    );
+  const others = (cluster?.nodes ?? []).flatMap(({ name, isReachable, failingControllers: failing = [] }) =>
+    name === cluster?.name || !isReachable
+      ? []
+      : failing.map((each) => `The controller "${each}" keeps failing on ${name}: quipu status there says why.`),
+  );
+  return [...own, ...others];
+}
+
+/** True if the archive has a problem. A missing first backup does not count, since a new cluster is still making it. */
+function hasArchiveProblem({ archive }: NodeStatus): boolean {
+  if (archive === undefined || archive.problem === null) return false;
+  return archive.readAgoMs === null || archive.restorableUntilMs !== null;
+}
+
+function archiveText({ archive }: NodeStatus): string {
+  if (archive === undefined) return "This node archives nothing.";
+  const { restorableUntilMs, lagMs, readAgoMs, problem } = archive;
+  if (readAgoMs === null) return `This node cannot read the archive: ${problem ?? "its place does not answer"}.`;
+  const what =
+    restorableUntilMs === null
+      ? "Nothing can be restored from the archive"
+      : `The archive is ${Math.round(lagMs / 1000)} s behind, and a restore would end at ${new Date(restorableUntilMs).toISOString()}`;
+  return `${what}: ${problem ?? "the logs of the nodes say why"}.`;
+}
+
+export function healthOf(status: NodeStatus): NodeHealth {
+  const warnings = status.ready ? warningsOfStatus(status) : [];
+  const health = healthOfService(status, warnings.length === 0);
+  return { ...health, sentence: [health.sentence, ...warnings].join(" ") };
+}
+
+/** Returns the health without warnings. `isWell` is true if there are none, so that the sentence may say "healthy". */
+function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
+  const { cluster, ready, overloaded, notice } = status;
+  const lost = cluster === null ? undefined : majorityLost(cluster, isKeptByNodes(status));
+  if (status.stopping === true) return refusing("SHUTTING_DOWN", "The server is stopping and accepts no new requests.");
+  // A removed node cannot reach the others, but that does not mean that they have a problem.
+  if (!ready && cluster?.removal !== undefined) return refusing("NOT_READY", removedText(cluster.removal));
+  if (lost !== undefined) return ready ? { acceptsChanges: false, sentence: lost } : refusing("NOQUORUM", lost);
+  const stopped = stoppedHealth(status);
+  if (stopped !== undefined) return ready ? stopped : refusing("REPLICA_STOPPED", stopped.sentence);
+  if (!ready) {
+    const what = waitingForOf(status);
+    return refusing("NOT_READY", what === null ? "The server is starting." : `The server is waiting for ${what}.`);
+  }
+  if (status.follows !== undefined) return { acceptsChanges: false, sentence: followingText(status.follows) };
+  if (status.replacedAt !== undefined) return { acceptsChanges: false, sentence: replacedText(status.replacedAt) };
+  if (overloaded) {
+    const sentence = "The server rejects changes because a limit is reached or its disk is full; its log says which.";
+    return { acceptsChanges: false, sentence };
+  }
+  const healthy =
+    cluster === null
+      ? { acceptsChanges: true, sentence: readyText(1, isWell) }
+      : healthOfCluster(cluster, isKeptByNodes(status), isWell);
+  const health = notice === undefined ? healthy : { ...healthy, sentence: `${healthy.sentence} ${notice}` };
+  if (cluster === null) return health;
+  const only = health.acceptsChanges ? onlyCopyOf(status, cluster) : undefined;
+  return only === undefined ? health : { acceptsChanges: true, sentence: growingText(cluster, only) };
+}
+
+/**
+ * Returns the only node whose disk has all acknowledged changes, or undefined if more than one disk has them. This
+ * happens while a single server grows into a cluster: the new nodes cannot read the log of the engine `local`, and are
+ * ready only after they have copied the state.
+ */
+function onlyCopyOf({ shards }: NodeStatus, { name, nodes }: ClusterStatus): string | undefined {
+  if (nodes.length === 1) return undefined;
+  const ready = nodes.filter(({ isReady }) => isReady);
+  const isOnOneDisk = shards.some(({ chain }) => {
+    const isLocalNow = chain.at(-1)?.engine === "local";
+    return isLocalNow || (ready.length < 2 && chain.some(({ engine }) => engine === "local"));
+  });
+  return isOnOneDisk ? (ready[0]?.name ?? name) : undefined;
+}
+
+/**
+ * Describes one replica that has stopped at a record, preferring this node's own. Returns undefined if there is none.
+ */
+function stoppedHealth({ stoppedReplicas: all = [], shards, cluster }: NodeStatus): NodeHealth | undefined {
+  const [first] = all;
+  if (first === undefined) return undefined;
+  const { shard, position, command, what } = first;
+  const stopped = all.filter((each) => each.shard === shard).map(({ node }) => node);
+  const replicas = cluster?.shards.find((each) => each.shard === shard)?.replicas ?? [];
+  const isLeft = ({ name, isReachable }: ClusterPeerStatus): boolean =>
+    isReachable && replicas.includes(name) && !stopped.includes(name);
+  const left = cluster?.nodes.filter(isLeft) ?? [];
+  const others = new Set(all.map((each) => each.shard).filter((each) => each !== shard));
+  const more = others.size === 0 ? "" : ` Replicas of ${shardNames([...others])} have stopped too.`;
+  const where = cluster === null || cluster.nodes.length === 1 ? "" : ` on ${stopped.join(", ")}`;
+  const problem = `A bug has stopped shard ${shard}${where} at position ${position}, in ${what}.`;
+  if (left.length > 0) {
+    const acceptsChanges = !shards.some(({ isStopped }) => isStopped);
+    return { acceptsChanges, sentence: `${problem} It waits for a copy of the state from ${names(left)}.${more}` };
+  }
+  const todo =
+    command === null
+      ? "This cannot be voided: install a version of Quipu that fixes the bug."
+      : `Install a version that fixes the bug, or go on without the command: quipu shards void ${shard} ${command}`;
+  return { acceptsChanges: false, sentence: `${problem}${more} ${todo}` };
+}
+
+function growingText({ nodes }: ClusterStatus, only: string): string {
+  const others = nodes.filter(({ name }) => name !== only);
+  const unreachable = others.filter(({ isReachable }) => !isReachable);
+  const todo = unreachable.length === 0 ? "" : ` Start ${names(unreachable)}, or repair the network.`;
+  return `The cluster accepts changes, but until ${names(others)} ${is(others)} ready, only ${only} has all data on disk.${todo}`;
+}
+
+function followingText({ endpoint, lagMs, problem, isTakingOver }: StandbyStatus): string {
+  if (isTakingOver) return "This cluster takes over from the one that it followed, and accepts changes soon.";
+  const lag = lagMs === null ? "" : `, ${(lagMs / 1000).toFixed(1)} s behind`;
+  if (problem === null) return `This cluster follows ${endpoint}${lag}: it accepts reads, and no changes.`;
+  const todo = "If that cluster is lost for good, promote this one: quipu cluster promote-standby";
+  return `This cluster cannot follow ${endpoint} at present${lag}: ${problem}. ${todo}`;
+}
+
+function replacedText(since: string): string {
+  return `Another cluster took over from this one at ${since}. This one refuses changes, and reads show the values of that moment: send clients to the other cluster.`;
+}
+
+function removedText(removal: string): string {
+  return `This server serves no clients: ${removal}. Stop it; to let it join again, start it with an empty data directory.`;
+}
+
+function readyText(nodes: number, isWell: boolean): string {
+  if (!isWell) return `The ${nodes === 1 ? "server" : "cluster"} accepts changes, but needs attention.`;
+  return nodes === 1
+    ? "The server is healthy: it accepts reads and changes."
+    : `The cluster is healthy: all ${nodes} nodes are ready.`;
+}
+
+function refusing(code: ErrorCode, sentence: string): NodeHealth {
+  return { acceptsChanges: false, sentence, code };
+}
+
+/** True if the nodes store the log themselves by consensus, not in a service or on a single disk. */
+function isKeptByNodes({ engine }: NodeStatus): boolean {
+  return engine === "raft" || engine === "multi-paxos";
+}
+
+function votersOf({ nodes }: ClusterStatus): readonly ClusterPeerStatus[] {
+  return nodes.filter(({ membership }) => membership === "voter");
+}
+
+function majorityOf(count: number): number {
+  return Math.floor(count / 2) + 1;
+}
+
+/** Returns an error text if the majority is lost and needed, otherwise undefined. */
+function majorityLost(cluster: ClusterStatus, isNeeded: boolean): string | undefined {
+  const voters = votersOf(cluster);
+  const away = voters.filter(({ isReachable }) => !isReachable);
+  const needed = majorityOf(voters.length);
+  const reached = voters.length - away.length;
+  if (!isNeeded || voters.length === 0 || reached >= needed) return undefined;
+  return (
+    `The cluster cannot accept changes: ${cluster.name} reaches ${reached} of ${voters.length} voters, but needs ${needed}. ` +
+    `Start ${names(away)}, or repair the network.`
+  );
+}
+
+function healthOfCluster(cluster: ClusterStatus, isKeptHere: boolean, isWell: boolean): NodeHealth {
+  const leaderless = isKeptHere ? cluster.shards.filter(({ leader }) => leader === null).map(({ shard }) => shard) : [];
+  if (leaderless.length > 0) {
+    const which = cluster.shards.length === 1 ? "the cluster has" : `${shardNames(leaderless)} ${have(leaderless)}`;
+    return {
+      acceptsChanges: false,
+      sentence: `Some changes are waiting, because ${which} no leader; an election is in progress.`,
+    };
+  }
+  const voters = votersOf(cluster);
+  const away = cluster.nodes.filter(({ isReachable, isReady }) => !isReachable || !isReady);
+  if (away.length === 0) {
+    const healthy = readyText(cluster.nodes.length, isWell);
+    const advice = isKeptHere ? thirdNodeAdvice(cluster, voters) : "";
+    const sentence = relayOf(cluster) ?? `${healthy}${advice}`;
+    return { acceptsChanges: true, sentence };
+  }
+  const serving = voters.filter((voter) => !away.includes(voter)).length;
+  const spare = serving - majorityOf(voters.length);
+  const left = isKeptHere && spare <= 0 ? " If one more node fails, the cluster cannot accept changes." : "";
+  const state = away.every(({ isReachable }) => !isReachable) ? "not reachable" : "not ready";
+  return {
+    acceptsChanges: true,
+    sentence: `The cluster accepts changes, but ${names(away)} ${is(away)} ${state}.${left}`,
+  };
+}
+
+/** Returns advice if there are fewer than three voters: two cannot elect a leader when they lose contact. */
+function thirdNodeAdvice({ nodes, planning }: ClusterStatus, voters: readonly ClusterPeerStatus[]): string {
+  if (nodes.length === 1 || voters.length >= 3) return "";
+  const followers = nodes.filter((node) => !voters.includes(node));
+  if (nodes.length > 2) {
+    const drained = followers.find(({ name }) => planning.draining.includes(name));
+    const next =
+      drained === undefined
+        ? "The others vote when they have caught up"
+        : `Drained nodes do not vote: add a node, or run quipu cluster drain ${drained.name} --cancel`;
+    return ` But only ${names(voters)} ${voters.length === 1 ? "votes" : "vote"}, so it does not survive every failure. ${next}.`;
+  }
+  const copies =
+    followers.length === 0
+      ? "Both copies vote, so the cluster needs both"
+      : `One copy votes, and ${names(followers)} follows`;
+  return ` ${copies}; add a third node to survive a failure.`;
+}
+
+/** Describes the nodes that are reachable only through a relay. Returns undefined if there are none. */
+function relayOf({ name, nodes }: ClusterStatus): string | undefined {
+  const far = nodes.filter(({ through }) => through !== null);
+  const [first] = far;
+  if (first === undefined) return undefined;
+  return `The cluster accepts changes, but ${name} reaches ${names(far)} only through ${first.through}. Repair the network between them.`;
+}
+
+/** The maximum number of shards that a text names. A cluster may have thousands. */
+const namedMax = 5;
+
+function shardNames(shards: readonly number[]): string {
+  if (shards.length === 1) return `shard ${shards[0]}`;
+  const more = shards.length - namedMax;
+  return `shards ${shards.slice(0, namedMax).join(", ")}${more > 0 ? ` and ${more} more` : ""}`;
+}
+
+function names(nodes: readonly ClusterPeerStatus[]): string {
+  return nodes.map(({ name }) => name).join(", ");
+}
+
+const is = (many: readonly unknown[]): string => (many.length === 1 ? "is" : "are");
+const have = (many: readonly unknown[]): string => (many.length === 1 ? "has" : "have");
+
+/** Returns a readable description of what the node is waiting for, or null if it serves. */
+export function waitingForOf({ waitingFor, cluster }: Pick<NodeStatus, "waitingFor" | "cluster">): string | null {
+  return waitingFor ?? cluster?.waitingFor ?? null;
+}

@@ -1,0 +1,268 @@
+/**
+ * Builds the status of the cluster as one node sees it, from its own log and configuration, its links, and the other
+ * nodes' reports.
+ */
+import { type Configuration, isVoter, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { clusterText, formatAddress, type PeerAddress } from "@quipu/core";
+import type { ShardMap } from "@quipu/routing";
+import { moveText } from "../admin/shard-moves.ts";
+import type { ClusterNode } from "../node/cluster-node.ts";
+import type { ReachedPeer } from "../peers/control-channel.ts";
+import type { NodeReport } from "../peers/node-report.ts";
+import { isMoving, type Placement, replicaNodes } from "../placement/placement.ts";
+import { type RegisteredNode, registryOf } from "../registry/node-registry.ts";
+import { noPlanning, planningOf } from "../registry/planning-entry.ts";
+import type {
+  ClusterPeerStatus,
+  ClusterShardStatus,
+  ClusterStatus,
+  PlanningStatus,
+  ShardMoveStatus,
+} from "./node-status.ts";
+
+type View = NonNullable<ClusterNode["view"]>;
+
+export interface ClusterStatusParts {
+  readonly name: string;
+  readonly cluster: number;
+  /** The peer addresses that this process was started with, by name. A single node has no address. */
+  readonly listed: ReadonlyMap<string, PeerAddress | undefined>;
+  readonly peers: readonly ReachedPeer[];
+  readonly node: ClusterNode | undefined;
+  readonly view: View | undefined;
+  readonly own: NodeReport | undefined;
+  readonly reports: ReadonlyMap<string, NodeReport>;
+  readonly waitingFor: string | undefined;
+  readonly removal: string | undefined;
+}
+
+export function clusterStatus(parts: ClusterStatusParts): ClusterStatus {
+  const { name, cluster, view, waitingFor, removal } = parts;
+  const nodes = nodesOf(parts);
+  const agreement = parts.node?.openShard?.status.agreement;
+  return {
+    id: cluster === 0 ? null : clusterText(cluster),
+    name,
+    waitingFor: waitingFor ?? null,
+    ...(removal === undefined ? {} : { removal }),
+    role: view?.role ?? "none",
+    term: view?.term ?? 0,
+    leader: nodes.find(({ isLeader }) => isLeader)?.name ?? null,
+    committedPosition: String(view?.committedPosition ?? 0),
+    featureLevel: agreement?.featureLevel ?? 1,
+    comparedPosition: String(agreement?.comparedUpTo ?? 0),
+    divergences: agreement?.divergences ?? 0,
+    nodes,
+    shards: clusterShards({ node: parts.node, nodes, reports: reportsNow(parts) }),
+    planning: planningStatus(parts.node, nodes, reportsNow(parts)),
+  };
+}
+
+/** Returns the reports of this node and of all reachable nodes. */
+function reportsNow({ own, reports, peers }: ClusterStatusParts): readonly NodeReport[] {
+  const others = peers.flatMap(({ name, reachable }) => (reachable ? (reports.get(name) ?? []) : []));
+  return own === undefined ? others : [own, ...others];
+}
+
+/** Lists the nodes in the node registry or, until there is one, the nodes that this process was started with. */
+function nodesOf(parts: ClusterStatusParts): readonly ClusterPeerStatus[] {
+  const { node, listed, peers } = parts;
+  const nodeRegistry = node === undefined ? undefined : registryOf(node.machine);
+  const links = new Map(peers.map((peer) => [peer.name, peer]));
+  const known =
+    nodeRegistry?.nodes ?? [...listed].map(([name, address]) => ({ name, address, node: links.get(name)?.node ?? 0 }));
+  return known
+    .map((each) => nodeStatus(parts, each, links.get(each.name)))
+    .toSorted((left, right) => (left.node ?? 0) - (right.node ?? 0) || left.name.localeCompare(right.name));
+}
+
+function nodeStatus(
+  parts: ClusterStatusParts,
+  known: Pick<RegisteredNode, "name" | "node" | "labels"> & { readonly address: PeerAddress | undefined },
+  link: ReachedPeer | undefined,
+): ClusterPeerStatus {
+  const { view, own, reports } = parts;
+  const isOwn = known.name === parts.name;
+  const isReachable = isOwn || link?.reachable === true;
+  const report = isOwn ? own : isReachable ? reports.get(known.name) : undefined;
+  const number = known.node === 0 && isOwn ? numberOf(parts) : known.node;
+  const member = memberOfNode(view, number);
+  const committed = Math.max(
+    view?.committedPosition ?? 0,
+    ...[...reports.values()].map((each) => each.committedPosition),
+  );
+  return {
+    name: known.name,
+    node: number === 0 ? null : number,
+    member: member ?? null,
+    address: known.address === undefined ? null : formatAddress(known.address),
+    ...(known.labels === undefined || known.labels.length === 0 ? {} : { labels: known.labels }),
+    membership: view === undefined ? "none" : membershipOf(view.configuration, member),
+    isLeader: member !== undefined && view?.leader === member,
+    isReachable,
+    through: link?.through ?? null,
+    isReady: report?.ready ?? false,
+    phase: report?.phase ?? null,
+    version: report?.version ?? null,
+    appliedPosition: report === undefined ? null : String(report.appliedPosition),
+    lag: report === undefined ? null : Math.max(0, committed - report.committedPosition),
+    roundTripMs: link?.roundTripMs ?? null,
+    resp: report?.resp ?? null,
+    http: report?.http ?? null,
+    ...(report?.differing === undefined ? {} : { differingSettings: report.differing }),
+    ...(report?.failing === undefined ? {} : { failingControllers: report.failing }),
+    problem: isOwn ? null : (link?.problem ?? null),
+  };
+}
+
+function numberOf({ node }: ClusterStatusParts): number {
+  return node === undefined ? 0 : nodeOf(node.member);
+}
+
+/**
+ * Returns the member of a node. During a replacement a node has two members; then it returns the voter, or else the
+ * last one.
+ */
+function memberOfNode(view: View | undefined, node: number): MemberId | undefined {
+  if (view === undefined) return undefined;
+  const { configuration } = view;
+  const own = (member: MemberId): boolean => nodeOf(member) === node;
+  return configuration.voters.find(own) ?? membersOf(configuration).findLast(own);
+}
+
+/** Returns the planning status. `node` is undefined until its logs are open. */
+function planningStatus(
+  node: ClusterNode | undefined,
+  nodes: readonly ClusterPeerStatus[],
+  reports: readonly NodeReport[],
+): PlanningStatus {
+  const { isPaused, autoscale, machines = [] } = node === undefined ? noPlanning : planningOf(node.machine);
+  // Prefer the leader's report, because the stored result may date from its last change.
+  const recommendation = reports.find(({ work }) => work?.wish !== undefined)?.work?.wish ?? autoscale?.wish;
+  const draining = node?.placements?.draining ?? [];
+  return {
+    isPaused,
+    // Only the leader of the cluster has remarks.
+    remarks: reports.flatMap(({ work }) => work?.remarks ?? []),
+    draining: nodes.filter((each) => each.node !== null && draining.includes(each.node)).map(({ name }) => name),
+    machines,
+    autoscale:
+      autoscale === null
+        ? null
+        : {
+            min: autoscale.min,
+            max: autoscale.max,
+            wanted: recommendation?.wanted ?? null,
+            reason: recommendation?.reason ?? null,
+          },
+  };
+}
+
+/** Returns the role of a member in a configuration, as `quipu status` prints it. */
+function membershipOf(configuration: Configuration, member: MemberId | undefined): "voter" | "learner" | "none" {
+  if (member === undefined) return "none";
+  if (isVoter(configuration, member)) return "voter";
+  return configuration.learners.includes(member) ? "learner" : "none";
+}
+
+/** The maximum number of slot ranges that one message lists. */
+const slotRangesNamedMax = 8;
+
+/** Describes the wait for a leader. If only some shards lack one, it lists their hash slots. */
+export function leaderlessText(node: ClusterNode): string {
+  const { map } = node.shards;
+  const isHere = (shard: number): boolean => node.openShards?.hasReplica(shard) === true;
+  const leaderless = map.shards.filter((shard) => isHere(shard) && node.leadershipOf(shard).leader === undefined);
+  if (leaderless.length === map.shards.length) return "a leader: no majority can be reached";
+  const slots = leaderless.flatMap((shard) => map.rangesOf(shard).map(({ first, last }) => `${first}-${last}`));
+  const named = slots.length > slotRangesNamedMax ? [...slots.slice(0, slotRangesNamedMax), "..."] : slots;
+  return `a leader of ${leaderless.length} of ${map.shards.length} shards; out of reach are hash slots ${named.join(", ")}`;
+}
+
+export interface ClusterShardsParts {
+  /** Undefined until the node's logs are open. */
+  readonly node: ClusterNode | undefined;
+  readonly nodes: readonly ClusterPeerStatus[];
+  /** The reports of this node and of all reachable nodes. */
+  readonly reports: readonly NodeReport[];
+}
+
+function clusterShards({ node, nodes, reports }: ClusterShardsParts): readonly ClusterShardStatus[] {
+  const shards = node?.openShards;
+  if (node === undefined || shards === undefined) return [];
+  const names = new Map(nodes.map(({ node: number, name }) => [number, name]));
+  const nameOf = (member: MemberId): string => names.get(nodeOf(member)) ?? `node ${nodeOf(member)}`;
+  const loads = new Map<number, number>();
+  for (const { loads: ofNode = [] } of reports) {
+    for (const [shard, perSecond] of ofNode) loads.set(shard, (loads.get(shard) ?? 0) + perSecond);
+  }
+  const voters = node.view?.configuration.voters ?? [];
+  const nameOfNode = (number: number): string => names.get(number) ?? `node ${number}`;
+  const running = new Set(nodes.filter(({ isReachable }) => isReachable).map(({ node: number }) => number));
+  return shards.map.shards.map((shard) => {
+    const { leader, term } = leadershipOf(node, shard, reports);
+    const placement = node.placements?.of(shard);
+    const replicas =
+      placement === undefined
+        ? (node.logOf(shard).members ?? voters).map(nameOf)
+        : replicaNodes(placement).map(nameOfNode);
+    const agreement = shards.find(shard)?.status.agreement;
+    return {
+      shard,
+      slots: shards.map.rangesOf(shard).map(({ first, last }) => ({ first, last })),
+      leader: leader === undefined ? null : nameOf(leader),
+      term,
+      replicas: replicas.sort((left, right) => left.localeCompare(right)),
+      move: placement === undefined || !isMoving(placement) ? null : moveOf(placement, nameOfNode, running),
+      split: splitOf(shards.map, shard),
+      commandsPerSecond: loads.get(shard) ?? 0,
+      followers: followersOf(node, shard).map(({ member, lag }) => ({ name: nameOf(member), lag })),
+      divergences: agreement?.divergences ?? 0,
+      disputed: agreement?.undecided !== undefined,
+    };
+  });
+}
+
+function splitOf(map: ShardMap, shard: number): ClusterShardStatus["split"] {
+  const split = map.splitOf(shard);
+  if (split === undefined) return null;
+  return { shard: split.child, slots: split.leaving.ranges.map(([first, last]) => ({ first, last })) };
+}
+
+/** Returns the leader of a shard's log. If all replicas are on other nodes, it relies on their latest reports. */
+export function leadershipOf(
+  node: ClusterNode,
+  shard: number,
+  reports: Iterable<NodeReport>,
+): Pick<ReturnType<ClusterNode["leadershipOf"]>, "leader" | "term"> {
+  const known = node.leadershipOf(shard);
+  if (known.leader !== undefined || node.placements?.of(shard) === undefined) return known;
+  let newest = known as Pick<typeof known, "leader" | "term">;
+  for (const { member, leads = [] } of reports) {
+    const led = leads.find(([number]) => number === shard);
+    if (led !== undefined && led[1] > newest.term)
+      newest = { leader: member as MemberId, term: led[1] as typeof known.term };
+  }
+  return newest;
+}
+
+function moveOf(
+  placement: Placement,
+  nameOf: (node: number) => string,
+  running: ReadonlySet<number | null>,
+): ShardMoveStatus {
+  const { nodes, leaving, drained, reason, sinceMs } = placement;
+  const state = moveText(placement, nameOf, (node) => running.has(node));
+  return { to: nodes.map(nameOf), from: [...leaving, ...drained].map(nameOf), state, reason, sinceMs };
+}
+
+/**
+ * Returns the lag of each follower of a shard. The list is empty unless this node leads the shard, since only the
+ * leader knows.
+ */
+function followersOf(node: ClusterNode, shard: number): readonly { readonly member: MemberId; readonly lag: number }[] {
+  const { group } = node.logOf(shard);
+  if (group?.leadership.role !== "leader") return [];
+  const { last, progress } = group.inspect();
+  return progress.map(({ member, match }) => ({ member, lag: last - match }));
+}

@@ -1,0 +1,231 @@
+/** Runs a cluster of several processes on this machine, for `quipu dev`, demos, tests and benchmarks. */
+import { randomBytes } from "node:crypto";
+import { existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import type { ClusterStatus, NodeStatus } from "@quipu/cluster";
+import { freePort } from "@quipu/processes";
+import { fetchStatus } from "quipudb-client/admin";
+import { ChildServer, type ChildServerOptions } from "./child-server.ts";
+
+export interface LocalClusterOptions {
+  /** The directory that holds the cluster secret and a data directory for each node. */
+  readonly directory: string;
+  readonly nodes: number;
+  /** The ports of the first node. Each further node adds 10. By default, free ports are used. */
+  readonly firstPorts?: {
+    readonly resp: number;
+    readonly http: number;
+    readonly peer: number;
+    readonly cluster: number;
+  };
+  readonly extraArguments?: readonly string[];
+  /**
+   * The number of nodes that bootstrap the cluster. The others join when they are added. By default, all are initial
+   * members.
+   */
+  readonly initialMembers?: number;
+  /** Returns extra arguments for one node. */
+  readonly argumentsOf?: (name: string) => readonly string[];
+  readonly environment?: Readonly<Record<string, string>>;
+  /** A program to run instead of the `quipu` command. Only tests use it. */
+  readonly program?: ChildServerOptions["program"];
+  /** Returns the address at which `viewer` connects to `target`, so that tests can put proxies in between. */
+  readonly addressSeenBy?: (viewer: string, target: string, port: number) => string;
+  readonly startTimeoutMs?: number;
+}
+
+export interface LocalNode {
+  readonly name: string;
+  readonly peerPort: number;
+  readonly dataDirectory: string;
+  readonly server: ChildServer;
+}
+
+/** The distance between the ports of consecutive nodes. */
+const portStep = 10;
+
+export class LocalCluster {
+  readonly secretFile: string;
+  readonly #options: LocalClusterOptions;
+  readonly #nodes: LocalNode[] = [];
+  /** The number of nodes added later. It only grows, so names and ports are not reused. */
+  #joined = 0;
+
+  private constructor(options: LocalClusterOptions) {
+    this.#options = options;
+    this.secretFile = path.join(options.directory, "cluster-secret");
+  }
+
+  /**
+   * Chooses the ports and creates the secret, but starts nothing. Further nodes that have data in the directory are
+   * included too.
+   */
+  static async prepare(options: LocalClusterOptions): Promise<LocalCluster> {
+    mkdirSync(options.directory, { recursive: true });
+    const cluster = new LocalCluster(options);
+    if (!existsSync(cluster.secretFile)) {
+      writeFileSync(cluster.secretFile, `${randomBytes(32).toString("hex")}\n`, { mode: 0o600 });
+    }
+    const peerPorts = new Map<string, number>();
+    for (let index = 0; index < options.nodes; index++) {
+      const fixed = options.firstPorts === undefined ? undefined : options.firstPorts.peer + index * portStep;
+      peerPorts.set(`n${index + 1}`, fixed ?? (await freePort()));
+    }
+    for (let index = 0; index < options.nodes; index++) {
+      cluster.#nodes.push(await prepareNode(options, cluster.secretFile, listedOthers(options, index, peerPorts)));
+    }
+    // Include nodes that joined in an earlier run, since some shards may be only on them.
+    const numbers = readdirSync(options.directory).map((name) => Number(/^n(\d+)$/.exec(name)?.[1] ?? 0));
+    for (const number of numbers.filter((each) => each > options.nodes).toSorted((left, right) => left - right)) {
+      cluster.#joined = number - options.nodes - 1;
+      await cluster.prepareJoiner();
+    }
+    return cluster;
+  }
+
+  /** Prepares and starts a cluster. Resolves when all nodes serve. */
+  static async start(options: LocalClusterOptions): Promise<LocalCluster> {
+    const cluster = await LocalCluster.prepare(options);
+    try {
+      await cluster.startAll();
+      return cluster;
+    } catch (error) {
+      cluster.killNow();
+      throw error;
+    }
+  }
+
+  /** Prepares one more node, which joins the others when it is started. */
+  async prepareJoiner(): Promise<LocalNode> {
+    const index = this.#options.nodes + this.#joined++;
+    const { firstPorts } = this.#options;
+    const peerPort = firstPorts === undefined ? await freePort() : firstPorts.peer + index * portStep;
+    const peerArguments = this.#nodes.flatMap((node) => ["--join", `127.0.0.1:${node.peerPort}`]);
+    const node = await prepareNode(this.#options, this.secretFile, {
+      name: `n${index + 1}`,
+      index,
+      peerPort,
+      peerArguments,
+    });
+    this.#nodes.push(node);
+    return node;
+  }
+
+  /** Ends the process of a node that the cluster does not need any more, and deletes its data. */
+  async discard(node: LocalNode): Promise<void> {
+    this.#nodes.splice(this.#nodes.indexOf(node), 1);
+    if (node.server.isRunning) await node.server.stop("SIGTERM");
+    rmSync(node.dataDirectory, { recursive: true, force: true });
+  }
+
+  get nodes(): readonly LocalNode[] {
+    return this.#nodes;
+  }
+
+  node(name: string): LocalNode {
+    const node = this.#nodes.find((each) => each.name === name);
+    if (node === undefined) throw new Error(`the cluster has no node ${name}`);
+    return node;
+  }
+
+  /** The SDK address that lists the RESP ports of all nodes. */
+  get url(): string {
+    return `quipu://${this.#nodes.map(({ server }) => `127.0.0.1:${server.respPort}`).join(",")}`;
+  }
+
+  async startAll(): Promise<void> {
+    await Promise.all(this.#nodes.map(({ server }) => server.restart()));
+  }
+
+  /** Starts only the first `initialMembers` nodes. */
+  async startInitialMembers(initialMembers: number): Promise<void> {
+    await Promise.all(this.#nodes.slice(0, initialMembers).map(({ server }) => server.restart()));
+  }
+
+  async stop(signal: "SIGTERM" | "SIGKILL" = "SIGTERM"): Promise<void> {
+    const running = this.#nodes.filter(({ server }) => server.isRunning);
+    await Promise.all(running.map(({ server }) => server.stop(signal)));
+  }
+
+  killNow(): void {
+    for (const { server } of this.#nodes) server.killNow();
+  }
+
+  /** Returns the status from the first node that answers, or undefined if none does. */
+  async status(from: readonly LocalNode[] = this.#nodes): Promise<NodeStatus | undefined> {
+    const answers = from.filter(({ server }) => server.isRunning).map(({ server }) => fetchStatus(server.httpUrl, {}));
+    return Promise.any(answers).catch(() => undefined);
+  }
+
+  /**
+   * Returns the node that most nodes name as leader, since a node that was cut off may name an old one. Undefined if no
+   * node names one.
+   */
+  async leader(): Promise<LocalNode | undefined> {
+    const statuses = await Promise.all(this.#nodes.map((node) => this.status([node])));
+    const votes = new Map<string, number>();
+    for (const status of statuses) {
+      const name = status?.cluster?.leader;
+      if (name !== null && name !== undefined) votes.set(name, (votes.get(name) ?? 0) + 1);
+    }
+    const [best] = [...votes].toSorted(([, left], [, right]) => right - left);
+    return best === undefined ? undefined : this.node(best[0]);
+  }
+}
+
+/** True if the cluster has a leader and `nodes` ready voters, each at most `lagMax` positions behind. */
+export function isWhole(cluster: ClusterStatus, nodes: number, lagMax = 1000): boolean {
+  const whole = cluster.nodes.filter(
+    ({ membership, isReady, lag }) => membership === "voter" && isReady && lag !== null && lag <= lagMax,
+  );
+  return cluster.leader !== null && whole.length === nodes;
+}
+
+interface Place {
+  readonly name: string;
+  /** The node's index among all nodes that the cluster ever had. */
+  readonly index: number;
+  readonly peerPort: number;
+  /** The arguments that tell the node where its peers are. */
+  readonly peerArguments: readonly string[];
+}
+
+/** Returns the settings of a node that is started with --cluster-peers. */
+function listedOthers(options: LocalClusterOptions, index: number, peerPorts: ReadonlyMap<string, number>): Place {
+  const [name, peerPort] = [...peerPorts][index] as [string, number];
+  // A node that joins later is not in the lists of the earlier ones.
+  const known = [...peerPorts].slice(0, Math.max(options.initialMembers ?? options.nodes, index + 1));
+  const seen = known.map(
+    ([target, port]) => `${target}=${options.addressSeenBy?.(name, target, port) ?? `127.0.0.1:${port}`}`,
+  );
+  return { name, index, peerPort, peerArguments: ["--cluster-peers", seen.join(",")] };
+}
+
+async function prepareNode(
+  options: LocalClusterOptions,
+  secretFile: string,
+  { name, index, peerPort, peerArguments }: Place,
+): Promise<LocalNode> {
+  const { directory, firstPorts, environment, program, startTimeoutMs } = options;
+  const dataDirectory = path.join(directory, name);
+  const server: ChildServerOptions = {
+    dataDirectory,
+    ...(firstPorts === undefined
+      ? {}
+      : {
+          respPort: firstPorts.resp + index * portStep,
+          httpPort: firstPorts.http + index * portStep,
+          clusterPort: firstPorts.cluster + index * portStep,
+        }),
+    extraArguments: [
+      ...["--name", name, "--cluster-secret-file", secretFile, "--peer-port", String(peerPort)],
+      ...peerArguments,
+      ...(options.extraArguments ?? []),
+      ...(options.argumentsOf?.(name) ?? []),
+    ],
+    ...(environment === undefined ? {} : { environment }),
+    ...(program === undefined ? {} : { program }),
+    ...(startTimeoutMs === undefined ? {} : { startTimeoutMs }),
+  };
+  return { name, peerPort, dataDirectory, server: await ChildServer.prepare(server) };
+}

@@ -1,0 +1,117 @@
+/** A blob store in a directory. A file gets its final name only when it is complete and synced. */
+import { randomBytes } from "node:crypto";
+import type { Dirent } from "node:fs";
+import { mkdir, open, readdir, readFile, rename, rm } from "node:fs/promises";
+import path from "node:path";
+import { QuipuError } from "@quipu/core";
+import type { BlobStore } from "@quipu/log";
+import { undefinedIfMissing } from "../ports/known-files.ts";
+import { fileProblem } from "../process/file-problem.ts";
+
+/** The suffix of files that are still being written. */
+const temporarySuffix = ".incomplete";
+
+export class DirectoryStore implements BlobStore {
+  readonly #root: string;
+
+  constructor(root: string) {
+    this.#root = path.resolve(root);
+  }
+
+  /** Returns the path of a blob. Rejects names that leave the directory, since names may come from untrusted files. */
+  #fileOf(name: string): string {
+    if (!name.split(/[/\\]/).includes("..")) return path.join(this.#root, name);
+    throw new QuipuError("BACKUP_CORRUPT", `${JSON.stringify(name)} would lead out of ${this.#root}`);
+  }
+
+  async put(name: string, bytes: Uint8Array): Promise<void> {
+    const file = this.#fileOf(name);
+    const temporary = `${file}-${randomBytes(4).toString("hex")}${temporarySuffix}`;
+    try {
+      await makeDirectory(path.dirname(file));
+      await writeSynced(temporary, bytes);
+      await rename(temporary, file);
+      await syncDirectory(path.dirname(file));
+    } catch (cause) {
+      await rm(temporary, { force: true }).catch(() => undefined);
+      throw problem("write", file, cause);
+    }
+  }
+
+  async get(name: string): Promise<Uint8Array | undefined> {
+    const file = this.#fileOf(name);
+    try {
+      return await readFile(file).catch(undefinedIfMissing);
+    } catch (cause) {
+      throw problem("read", file, cause);
+    }
+  }
+
+  async remove(name: string): Promise<void> {
+    const file = this.#fileOf(name);
+    await rm(file, { force: true }).catch((cause: unknown) => {
+      throw problem("remove", file, cause);
+    });
+  }
+
+  async list(prefix: string): Promise<readonly string[]> {
+    const directory = path.dirname(this.#fileOf(`${prefix}x`));
+    return (await entriesOf(directory))
+      .filter((entry) => entry.isFile() && !entry.name.endsWith(temporarySuffix))
+      .map((entry) => path.relative(this.#root, path.join(entry.parentPath, entry.name)).replaceAll(path.sep, "/"))
+      .filter((name) => name.startsWith(prefix))
+      .sort();
+  }
+}
+
+/** Lists a directory recursively. Returns no entries if it does not exist. */
+async function entriesOf(directory: string): Promise<readonly Dirent[]> {
+  try {
+    return (await readdir(directory, { recursive: true, withFileTypes: true }).catch(undefinedIfMissing)) ?? [];
+  } catch (cause) {
+    throw problem("list", directory, cause);
+  }
+}
+
+/**
+ * Creates a directory and its parents. The option `recursive` is avoided because it reports a read-only file system as
+ * ENOENT.
+ */
+async function makeDirectory(directory: string): Promise<void> {
+  const make = (): Promise<void> =>
+    mkdir(directory, { mode: 0o700 }).catch((error: NodeJS.ErrnoException) => {
+      if (error.code !== "EEXIST") throw error;
+    });
+  try {
+    await make();
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== "ENOENT" || path.dirname(directory) === directory) throw error;
+    await makeDirectory(path.dirname(directory));
+    await make();
+  }
+}
+
+async function writeSynced(file: string, bytes: Uint8Array): Promise<void> {
+  const handle = await open(file, "wx", 0o600);
+  try {
+    await handle.writeFile(bytes);
+    await handle.sync();
+  } finally {
+    await handle.close();
+  }
+}
+
+async function syncDirectory(directory: string): Promise<void> {
+  const handle = await open(directory, "r");
+  try {
+    await handle.sync();
+  } finally {
+    await handle.close();
+  }
+}
+
+function problem(verb: string, file: string, cause: unknown): QuipuError {
+  const isFull = ["ENOSPC", "EDQUOT"].includes((cause as NodeJS.ErrnoException | null)?.code ?? "");
+  const text = `cannot ${verb} ${file}: ${fileProblem(cause)}`;
+  return new QuipuError(isFull ? "DISK_FULL" : "BACKUP_PLACE_UNUSABLE", text, { cause });
+}

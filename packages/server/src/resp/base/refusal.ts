@@ -1,0 +1,58 @@
+/**
+ * The error replies of the Redis protocol. Errors that Redis also has use its texts; all others use the error
+ * catalogue.
+ */
+import { errorCatalogue, type ErrorCode, type QuipuError, redisErrorText } from "@quipu/core";
+import type { OutcomeValue } from "@quipu/state";
+import { detailText } from "../../common/error-detail.ts";
+
+/** The reply to a client that is disconnected for using too much memory. */
+export const evictedText =
+  "-OVERLOADED clients use too much memory, and this connection used most; send smaller requests\r\n";
+
+const encoder = new TextEncoder();
+const encodedByCode = new Map<ErrorCode, Uint8Array>();
+
+/** The error text for an outcome with details. */
+export function refusalText({ code, detail }: Extract<OutcomeValue, { readonly type: "error" }>): string {
+  return detail === undefined ? redisErrorText(code) : `${errorCatalogue[code].resp} ${detailText(code, detail)}`;
+}
+
+/** Returns the encoded error reply. It is cached by code, because refusals can be as frequent as additions. */
+export function encodedError(code: ErrorCode): Uint8Array {
+  let encoded = encodedByCode.get(code);
+  if (encoded === undefined) {
+    encoded = encoder.encode(`-${redisErrorText(code)}\r\n`);
+    encodedByCode.set(code, encoded);
+  }
+  return encoded;
+}
+
+/** The error text for a command that the state machine did not answer. */
+export function failureText(error: QuipuError): string {
+  return redisErrorText(error.code, error.message);
+}
+
+/** The number of bytes of an unknown command that Redis quotes. */
+const quotedBytesMax = 128;
+
+export function unknownCommandText(commandArguments: readonly Uint8Array[]): string {
+  const [name, ...rest] = commandArguments.map(printable);
+  let quoted = "";
+  for (const argument of rest) {
+    if (quoted.length >= quotedBytesMax) break;
+    quoted += `'${argument.slice(0, quotedBytesMax - quoted.length)}' `;
+  }
+  return `ERR unknown command '${(name ?? "").slice(0, quotedBytesMax)}', with args beginning with: ${quoted}`;
+}
+
+export function unknownSubcommandText(container: string, subcommand: Uint8Array): string {
+  const shown = printable(subcommand).slice(0, quotedBytesMax);
+  return `ERR unknown subcommand '${shown}'. Try ${container.toUpperCase()} HELP.`;
+}
+
+const decoder = new TextDecoder();
+
+function printable(bytes: Uint8Array): string {
+  return decoder.decode(bytes.subarray(0, 2 * quotedBytesMax));
+}

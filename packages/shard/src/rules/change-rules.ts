@@ -1,0 +1,209 @@
+/**
+ * Changes the rules of a cluster (docs/design/state-machine.md#rules). The first shard has the authoritative list: a
+ * change replaces the version that it has read, or starts over. Then every shard adopts the new list, and the change is
+ * acknowledged when all have it.
+ */
+import { type Clock, QuipuError, sleep } from "@quipu/core";
+import { decodeUtf8 } from "@quipu/protocol";
+import {
+  type CounterMachine,
+  decodeRules,
+  firstBreaches,
+  type Operation,
+  type Rule,
+  type RuleList,
+  RuleSet,
+  rulesMax,
+  systemDatabase,
+} from "@quipu/state";
+import { machinesOf, type RequestHandler, summariesOf } from "../requests/caller.ts";
+import { readNow, submit } from "../requests/promise-caller.ts";
+import { searchElsewhere, type SearchResult, searchShard, type ShardSearch } from "../requests/shard-search.ts";
+
+export interface RuleChange {
+  readonly database: number;
+  /** Returns the new rules of the database, or the same array if nothing changes. */
+  readonly change: (rules: readonly Rule[]) => readonly Rule[];
+  readonly force: boolean;
+  /** If true, everything is checked, but nothing is changed. */
+  readonly dryRun?: boolean;
+}
+
+/** The number of attempts at a change while others change the rules concurrently. */
+const attemptsMax = 16;
+/**
+ * The time limit for all shards to adopt the rules. It is longer than a leader election, or a transaction that a shard
+ * waits for.
+ */
+const finishMsMax = 15_000;
+const pauseMs = 100;
+
+const none = new Uint8Array(0);
+
+/**
+ * Changes the rules of a database, and resolves to false if there was nothing to change. Unless `force` is set, it
+ * rejects with BOUND_EXCLUDES_VALUE if counters would break the new rules.
+ */
+export async function changeRules(
+  port: RulesPort,
+  { database, change, force, dryRun = false }: RuleChange,
+): Promise<boolean> {
+  for (let attempt = 0; attempt < attemptsMax; attempt++) {
+    const present = await readRules(port.replica);
+    const own = present.rules.filter((rule) => rule.database === database);
+    const changed = change(own);
+    if (changed === own && !dryRun) {
+      // Perhaps the same change was interrupted before all shards had it.
+      await finish(port);
+      return false;
+    }
+    const next = {
+      version: present.version + 1,
+      rules: [...present.rules.filter((rule) => rule.database !== database), ...changed],
+    };
+    refuseUnusable(next);
+    if (!force) await refuseOutside(port, database, present, next);
+    if (dryRun) return changed !== own;
+    const { outcome } = await submit(port.replica, { type: "adoptRules", database: systemDatabase, list: next });
+    if (outcome.type === "integer" && outcome.value === 0) continue;
+    if (outcome.type === "error") throw new QuipuError(outcome.code, "the first shard did not take the rules; retry");
+    await finish(port);
+    return true;
+  }
+  throw new QuipuError("OVERLOADED", "others are changing the rules at the same time; retry");
+}
+
+/** Reads the rules of all databases, linearizably. */
+export async function readRules(replica: RequestHandler): Promise<RuleList> {
+  const { outcome } = await readNow(replica, { type: "listRules", database: systemDatabase, prefix: none });
+  if (outcome.type !== "bytes") throw new QuipuError("OVERLOADED", "the rules cannot be read now; retry");
+  return decodeRules(outcome.value);
+}
+
+function refuseUnusable(list: RuleList): void {
+  if (list.rules.length > rulesMax) {
+    throw new QuipuError("OVERLOADED", `there are ${rulesMax} rules, the maximum; combine some under a shorter prefix`);
+  }
+  const { problem } = new RuleSet(list);
+  if (problem === undefined) return;
+  const prefix = decodeUtf8(problem.prefix);
+  throw new QuipuError("INVALID_ARGUMENT", `MIN would be greater than MAX for keys that begin with ${prefix}`);
+}
+
+/** Searches all shards: this node's replicas, after they have caught up, and those on other nodes. */
+async function searchEveryShard(port: RulesPort, search: ShardSearch): Promise<readonly SearchResult[]> {
+  // Every shard answers this read, even one that has just been split off.
+  const countShards = async (): Promise<number> => {
+    await readNow(port.replica, { type: "databaseSize", database: 0 });
+    return summariesOf(port.replica).length;
+  };
+  for (;;) {
+    const shards = await countShards();
+    const here = machinesOf(port.replica).map((machine) => searchHere(port, machine, search));
+    const results = [...(await Promise.all(here)), ...(await searchElsewhere(port.replica, search))];
+    // After a split, counters may have left a shard before the search reached them.
+    if ((await countShards()) === shards) return results;
+  }
+}
+
+/** Throws BOUND_EXCLUDES_VALUE if existing counters would break the new rules. */
+async function refuseOutside(port: RulesPort, database: number, present: RuleList, next: RuleList): Promise<void> {
+  const searches = await searchEveryShard(port, { type: "breaches", database, present, next });
+  const count = searches.reduce((sum, search) => sum + search.count, 0);
+  if (count === 0) return;
+  const examples = firstBreaches(searches.flatMap((search) => search.examples));
+  const names = examples.map(({ key, value, held: [down, up], expires }) => {
+    const about = [typeof value === "object" ? "text" : String(value)];
+    if (down !== 0) about.push(`${down} held`);
+    if (up !== 0) about.push(`+${up} held`);
+    if (expires) about.push("expires");
+    return `${decodeUtf8(key)} (${about.join(", ")})`;
+  });
+  const counters = count === 1 ? "1 counter breaks" : `${count} counters break`;
+  throw new QuipuError(
+    "BOUND_EXCLUDES_VALUE",
+    `${counters} the rule: ${names.join(", ")}${count > names.length ? ", …" : ""}; change them first, or repeat with FORCE (--force): then they stay as they are, and may only move towards the allowed range`,
+  );
+}
+
+/**
+ * Distributes the rules to all shards. Retries while a shard has no leader, or transactions keep it from adopting them.
+ */
+async function finish(port: RulesPort): Promise<void> {
+  const untilMs = port.clock.monotonicMs() + finishMsMax;
+  for (;;) {
+    const failure = await finishRules(port).then(
+      () => undefined,
+      (error: unknown) => String(error),
+    );
+    if (failure === undefined) return;
+    if (port.clock.monotonicMs() >= untilMs) {
+      throw new QuipuError(
+        "INDOUBT",
+        `the rules are changed, but not all shards have them yet (${failure}); the nodes go on trying: see Q.RULE SHOW`,
+      );
+    }
+    await sleep(port.clock, pauseMs);
+  }
+}
+
+// Completes a change of rules that the first shard has stored: gives every shard the rules, and every counter its
+// window.
+
+/** The parts of a node that changes of rules need. */
+export interface RulesPort {
+  readonly replica: RequestHandler;
+  readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
+}
+
+/**
+ * Gives every shard the rules of the first one, and all counters their windows. Rejects if a shard does not answer.
+ *
+ * A version is settled only after all shards have it and have then been searched. So nothing is missed if several nodes
+ * do this at the same time.
+ */
+export async function finishRules(port: RulesPort): Promise<void> {
+  for (;;) {
+    const shards = summariesOf(port.replica).length;
+    const machines = machinesOf(port.replica);
+    const list = missingRules(machines);
+    if (list === undefined) return;
+    const { version } = list;
+    if (machines.length > 1) await submitToAll(port.replica, { type: "adoptRules", database: null, list });
+    const unsettled = machines.filter(({ rules }) => !rules.areWindowsSettled && rules.list.version === version);
+    for (const machine of unsettled) await searchHere(port, machine, { type: "windows" });
+    if (unsettled.length === 0) continue;
+    // Search the shards that have replicas only on other nodes, because all shards are settled together.
+    await searchElsewhere(port.replica, { type: "windows" });
+    // Every shard answers this read, even one that has just been split off.
+    await readNow(port.replica, { type: "databaseSize", database: 0 });
+    // After a split, counters may have left a shard before the search reached them.
+    if (summariesOf(port.replica).length !== shards) continue;
+    await submitToAll(port.replica, { type: "settleWindows", database: null, version });
+  }
+}
+
+/**
+ * Returns the list of rules that some shard has not adopted or settled yet, if any. A shard accepts no new windows
+ * until its last ones are settled, so the oldest version comes first.
+ */
+export function missingRules(machines: readonly CounterMachine[]): RuleList | undefined {
+  const [first, ...others] = machines.map(({ rules }) => rules);
+  const unsettled = [first, ...others]
+    .filter((rules) => rules?.areWindowsSettled === false)
+    .map((rules) => rules?.list);
+  const oldest = unsettled.toSorted((left, right) => (left?.version ?? 0) - (right?.version ?? 0))[0];
+  const isBehind = others.some(({ list }) => list.version < (first?.list.version ?? 0));
+  return oldest ?? (isBehind ? first?.list : undefined);
+}
+
+/** Runs a search on one of this node's replicas. */
+export function searchHere(port: RulesPort, machine: CounterMachine, search: ShardSearch): Promise<SearchResult> {
+  const run = (operation: Operation): Promise<void> => submitToAll(port.replica, operation);
+  return searchShard({ machine, clock: port.clock, run }, search);
+}
+
+async function submitToAll(replica: RequestHandler, operation: Operation): Promise<void> {
+  const { outcome } = await submit(replica, operation);
+  if (outcome.type === "error") throw new QuipuError(outcome.code, "a shard did not take the rules");
+}
