@@ -3,5 +3,6 @@
  * share.
  */
 export { cancelStatement } from "./cancel.ts";
+export { LogMarks } from "./log-marks.ts";
 export type { PostgresqlOptions } from "./options.ts";
 export { type PostgresqlService, postgresqlService } from "./service.ts";

@@ -1,11 +1,10 @@
 /** EVALSHA and SCRIPT give the same replies on one shard and on several. */
 import { createHash } from "node:crypto";
-import type { Caller, RequestHandler, HandlerRequest } from "@quipu/shard";
+import { type Caller, DelegatingHandler, type HandlerRequest, type RequestHandler } from "@quipu/shard";
 import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { describe, expect, test } from "vitest";
-import { DelegatingHandler } from "../src/common/delegating-handler.ts";
 
 const hashOf = (source: string): string => createHash("sha1").update(source).digest("hex");
 const increment = "return redis.call('INCR', KEYS[1])";

@@ -75,6 +75,7 @@ export {
   type ShardSummary,
   summariesOf,
 } from "./requests/caller.ts";
+export { DelegatingHandler } from "./requests/delegating-handler.ts";
 export { type Answer, readNow, submit } from "./requests/promise-caller.ts";
 export { StableHandler } from "./requests/stable-handler.ts";
 export { searchElsewhere, type SearchResult, searchShard, type ShardSearch } from "./requests/shard-search.ts";

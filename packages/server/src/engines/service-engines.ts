@@ -21,7 +21,6 @@ import { externalEngine, type ExternalService, type Loglet, type LogletEngine, t
 import type { Log } from "@quipu/platform/process/log";
 import { z } from "zod";
 import { amongOwn, endpointExamples, endpointsOf, type ServiceSettings } from "../config/service-settings.ts";
-import { LogMarks } from "./log-marks.ts";
 
 /** The part of a switch request that describes the service. */
 export interface EngineRequest {
@@ -322,7 +321,7 @@ async function postgresql({
   directory,
   onReplication,
 }: PostgresqlPlace): Promise<ExternalService> {
-  const { postgresqlService } = await import("@quipu/log-postgresql");
+  const { LogMarks, postgresqlService } = await import("@quipu/log-postgresql");
   return postgresqlService({
     endpoints,
     // The default prefix starts with a slash, because etcd and ZooKeeper need a path.

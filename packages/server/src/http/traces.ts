@@ -6,11 +6,17 @@
  */
 import { propagation, ROOT_CONTEXT, type Span, SpanKind, SpanStatusCode, trace } from "@opentelemetry/api";
 import type { Int64, QuipuError } from "@quipu/core";
-import type { Caller, RequestHandler, HandlerRequest, RecordTimes, WriteStage } from "@quipu/shard";
+import {
+  type Caller,
+  DelegatingHandler,
+  type HandlerRequest,
+  type RecordTimes,
+  type RequestHandler,
+  type WriteStage,
+} from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { codeOf } from "../clients/http-problem.ts";
-import { DelegatingHandler } from "../common/delegating-handler.ts";
 import { version } from "../version.ts";
 
 const spans = new WeakMap<FastifyRequest, Span>();

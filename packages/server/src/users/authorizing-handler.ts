@@ -3,7 +3,13 @@
  * commands, commands in transactions and batches or with idempotency keys, and searches for keys.
  */
 import { lsn, QuipuError } from "@quipu/core";
-import type { AddRequest, Caller, HandlerRequest, RequestHandler } from "@quipu/shard";
+import {
+  type AddRequest,
+  type Caller,
+  DelegatingHandler,
+  type HandlerRequest,
+  type RequestHandler,
+} from "@quipu/shard";
 import {
   clientKeyOf,
   type Command,
@@ -16,7 +22,6 @@ import {
   operationsOf,
   ownedId,
 } from "@quipu/state";
-import { DelegatingHandler } from "../common/delegating-handler.ts";
 import type { User } from "./rights.ts";
 
 // A request handler that keeps users other than admins from lifting the rules. Their `Q.BOUND` may only narrow what a

@@ -3,14 +3,18 @@
  * when this node last saw it, so that the node notices if PostgreSQL loses data. Marks are written for every batch
  * without fsync: they survive `kill -9`, but a power failure loses the last few seconds.
  */
-import path from "node:path";
 import { closeSync, constants, mkdirSync, openSync, readFileSync, rmSync, writeSync } from "node:fs";
+import path from "node:path";
 import type { Mark, MarkStore } from "@quipu/log";
-import type { Log } from "@quipu/platform/process/log";
 
 const marksDirectory = "marks";
 /** The fixed size of a mark, so that each one completely overwrites the previous one. */
 const markCharacters = 64;
+
+/** The part of a node's log output that is needed here. */
+interface Log {
+  warn(fields: Readonly<Record<string, unknown>>, message: string): void;
+}
 
 export class LogMarks implements MarkStore {
   readonly #directory: string;

@@ -1,18 +1,16 @@
 /** A request handler that delegates everything to another one. Handlers that change requests extend it. */
 import type { Lsn } from "@quipu/core";
+import type { CounterMachine } from "@quipu/state";
 import {
   type Caller,
-  type RequestHandler,
   type HandlerRequest,
   machinesOf,
-  type RecordTimes,
-  searchElsewhere,
-  type SearchResult,
-  type ShardSearch,
+  type RequestHandler,
   type ShardSummary,
   summariesOf,
-} from "@quipu/shard";
-import type { CounterMachine } from "@quipu/state";
+} from "./caller.ts";
+import { searchElsewhere, type SearchResult, type ShardSearch } from "./shard-search.ts";
+import type { RecordTimes } from "./write-times.ts";
 
 export class DelegatingHandler implements RequestHandler {
   readonly #handler: RequestHandler;
