@@ -223,7 +223,7 @@ test("a replica that is stopped while it takes over goes on with that, and never
   const directory = await holdDataDirectory(data);
   restoreBegun(directory);
   await directory.release();
-  await expect(openNodeIn(data)).rejects.toThrow("It was taking over");
+  await expect(openNodeIn(data)).rejects.toThrow("It was being promoted");
   const second = await openNodeIn(data, { standbyOf: [httpOf(first)] });
   expect(await add(second, "key", 1n)).toBe(6n);
   await second.close();
@@ -241,7 +241,7 @@ test("a cluster that was replaced says so, and its successor can be restored fro
   await askCluster(httpOf(second), { type: "promoteStandby", force: true }, {});
   expect(healthOf(first.status())).toMatchObject({
     acceptsChanges: false,
-    sentence: expect.stringContaining("took over"),
+    sentence: expect.stringContaining("was promoted at"),
   });
   await until(async () => (await files.ids()).length === 2);
   await add(second, "key", 1n);

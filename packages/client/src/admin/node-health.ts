@@ -159,8 +159,8 @@ function growingText({ nodes }: ClusterStatus, only: string): string {
   return `The cluster accepts changes, but until ${names(others)} ${is(others)} ready, only ${only} has all data on disk.${todo}`;
 }
 
-function followingText({ endpoint, lagMs, problem, isTakingOver }: StandbyStatus): string {
-  if (isTakingOver) return "This cluster takes over from the one that it followed, and accepts changes soon.";
+function followingText({ endpoint, lagMs, problem, isPromoting }: StandbyStatus): string {
+  if (isPromoting) return "This standby is being promoted, and accepts changes soon.";
   const lag = lagMs === null ? "" : `, ${(lagMs / 1000).toFixed(1)} s behind`;
   if (problem === null) return `This cluster follows ${endpoint}${lag}: it accepts reads, and no changes.`;
   const todo = "If that cluster is lost for good, promote this one: quipu cluster promote-standby";
@@ -168,7 +168,7 @@ function followingText({ endpoint, lagMs, problem, isTakingOver }: StandbyStatus
 }
 
 function replacedText(since: string): string {
-  return `Another cluster took over from this one at ${since}. This one refuses changes, and reads show the values of that moment: send clients to the other cluster.`;
+  return `The standby of this cluster was promoted at ${since}. This cluster refuses changes, and reads show the values of that moment: send clients to the other cluster.`;
 }
 
 function removedText(removal: string): string {

@@ -153,7 +153,7 @@ export interface StandbyStatus {
   /** The reason why the primary cluster cannot be followed at present, or null. */
   readonly problem: string | null;
   /** True while the standby is being promoted. It will accept changes soon. */
-  readonly isTakingOver: boolean;
+  readonly isPromoting: boolean;
 }
 
 /** The settings that all nodes of the cluster share. */

@@ -213,7 +213,7 @@ export const nodeStatusSchema: z.ZodType<NodeStatus> = z
         endpoint: z.string().describe("HTTP address of the other cluster"),
         lagMs: count.nullable().describe("How old the state may be; null: there is none yet"),
         problem: z.string().nullable().describe("Why the other cluster cannot be followed at present"),
-        isTakingOver: z.boolean().describe("It accepts changes soon"),
+        isPromoting: z.boolean().describe("It accepts changes soon"),
       })
       .exactOptional()
       .describe("The server follows another cluster, and accepts no changes"),

@@ -246,7 +246,7 @@ export function healthSection(status: NodeStatus): HealthSection {
 }
 
 function remediesOf({ follows, cluster, overloaded }: NodeStatus): readonly Remedy[] {
-  if (follows !== undefined && follows.problem !== null && !follows.isTakingOver) {
+  if (follows !== undefined && follows.problem !== null && !follows.isPromoting) {
     return [
       { when: "If the other cluster is lost for good", command: "quipu cluster promote-standby", asksNode: true },
     ];

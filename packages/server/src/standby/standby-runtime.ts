@@ -57,10 +57,7 @@ export async function openStandbyRuntime(options: RuntimeOptions, endpoints: rea
     const text = `${directory.path} has counters of its own: to follow ${endpoints[0]}, start with an empty --data directory`;
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
-  log.warn(
-    {},
-    "this cluster has taken over from the one that it followed, so --standby-of has no effect: leave it out",
-  );
+  log.warn({}, "this standby was promoted, so --standby-of has no effect: leave it out");
   const runtime = await openClusterRuntime(options);
   const notifying = await notifyReplaced(parts);
   closers.add("the notice to the other cluster", () => void notifying?.close());
@@ -76,7 +73,7 @@ export function requireNoStandby(dataDirectory: string): void {
   const files = new StandbyFiles(directory);
   if (files.owner !== "standby") return;
   const next = files.isTakingOver
-    ? "It was taking over from that cluster, and goes on with that"
+    ? "It was being promoted, and goes on with that"
     : "To promote it, run quipu cluster promote-standby then";
   const text = `${directory.path} has the copy of another cluster: start the server with --standby-of as before, also if that cluster is gone. ${next}`;
   throw new QuipuError("INVALID_CONFIGURATION", text);
@@ -187,7 +184,7 @@ class StandbyRuntime implements NodeRuntime {
         endpoint: this.#endpoint,
         lagMs: follower === undefined ? null : Math.round(follower.lagMs),
         problem: problem ?? null,
-        isTakingOver,
+        isPromoting: isTakingOver,
       },
     };
   }
