@@ -60,6 +60,11 @@ export class Batch {
     return this.isCommand || this.#asked[0] === transaction;
   }
 
+  /** See {@link Operation.waitsForKeys}. */
+  get waitsForKeys(): boolean {
+    return this.#asked[0]?.waitsForKeys === true;
+  }
+
   get takesMore(): boolean {
     return !this.isAlone && this.#asked.length < operationsPerBatchMax;
   }

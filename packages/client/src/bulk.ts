@@ -82,7 +82,7 @@ export class Bulk {
 
   /**
    * Runs up to 1,024 commands once under a number that the caller chooses. A caller that stores the id and the commands
-   * first can repeat the call after a crash, and gets the first replies.
+   * first can repeat the call after a crash, and gets the first replies. It waits while transactions have reserved its keys.
    * @throws QuipuError SESSION_EXPIRED, SESSION_NUMBER_USED or IDEMPOTENCY_MISMATCH if the server cannot tell any more
    * what happened to this number
    */
@@ -92,7 +92,7 @@ export class Bulk {
       return replies.length === commands.length ? { replies, isRepeated } : invalidReply;
     });
     const words = commands.flatMap(countedWords);
-    return await sendAlone(this.#dispatcherOf(""), batchCommand, [
+    return await sendAlone(this.#dispatcherOf(""), { ...batchCommand, waitsForKeys: true }, [
       "Q.BATCH",
       session,
       String(number),

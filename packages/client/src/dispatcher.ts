@@ -163,7 +163,8 @@ export class Dispatcher implements AttemptOwner {
     const code = replyErrorCode(error);
     // This attempt changed nothing. Only another answer can show whether an earlier attempt was applied, or still will
     // be.
-    const isPassing = isTemporary(code) || (code === "CONFLICT" && (batch.inDoubt || batch.pending > 1));
+    const isUndecided = batch.inDoubt || batch.pending > 1;
+    const isPassing = isTemporary(code) || (code === "CONFLICT" && (isUndecided || batch.waitsForKeys));
     this.#ended(attempt, isPassing ? "refused" : "succeeded");
     if (this.#queue.length > 0) this.#scheduleFlush();
     if (batch.settled) return;

@@ -26,6 +26,8 @@ export interface Operation {
   readonly read: (reply: ReplyValue, isRepeated: boolean) => OperationResult | QuipuError | typeof invalidReply;
   /** True if the operation changes nothing, so that its outcome is never unknown. */
   readonly isRead?: true;
+  /** True if the request is repeated while transactions have reserved its keys, instead of failing with CONFLICT. */
+  readonly waitsForKeys?: true;
 }
 
 export const invalidReply: unique symbol = Symbol("invalid reply");

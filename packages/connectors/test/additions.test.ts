@@ -71,11 +71,11 @@ const answered = (...replies: string[]): string =>
   `*3\r\n+1-0\r\n:0\r\n*${replies.length}\r\n${replies.join("\r\n")}\r\n`;
 
 test("a batch is repeated unchanged until the server answers", async () => {
-  const server = new FakeServer([refused("NOQUORUM none"), lost, answered(":7")]);
+  const server = new FakeServer([refused("TRYAGAIN reserved"), refused("NOQUORUM none"), lost, answered(":7")]);
   const additions = await server.additions();
   const job = await additions.begin(0, list(1));
   expect(await additions.make(job)).toEqual([undefined]);
-  expect(server.sent).toHaveLength(3);
+  expect(server.sent).toHaveLength(4);
   expect(new Set(server.sent).size).toBe(1);
   expect(server.links).toBe(2);
 });

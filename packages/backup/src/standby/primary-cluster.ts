@@ -134,7 +134,7 @@ export class PrimaryCluster {
       const refusal = ((cause as AggregateError).errors as readonly Error[]).find((error) => !isSilence(error));
       if (refusal === undefined) return false;
       const what = `${this.name} still runs, and has not confirmed that it accepts no changes any more: ${reasonOf(refusal)}`;
-      const next = "Stop that cluster, or give both clusters the same admin secret";
+      const next = `Stop that cluster${isRefusal(refusal) ? ", or give both clusters the same admin secret" : ""}`;
       throw new QuipuError("CONFLICT", `${what}. ${next}`, { cause });
     }
   }

@@ -195,6 +195,11 @@ function finishComparison(result: Comparison, report: Report, options: ImportCom
 
 /** The time for which a change is retried. It outlasts an election, or the restart of a node. */
 const requestTimeoutMs = 60_000;
+/**
+ * The time after which an unanswered change is also sent to another node. It is long, because the second copy of a script
+ * would take the work of the first for a change by an application.
+ */
+const hedgeMinMs = 30_000;
 
 /** Connects to the target database, and calls `use`. */
 async function withTarget<Result>(
@@ -202,7 +207,8 @@ async function withTarget<Result>(
   use: (target: Client) => Promise<Result>,
 ): Promise<Result> {
   const address = await respAddressOf(endpoint, process.env);
-  const client = await connect(withDatabase(address, database ?? databaseIn(address) ?? 0), { requestTimeoutMs });
+  const options = { requestTimeoutMs, hedgeMinMs };
+  const client = await connect(withDatabase(address, database ?? databaseIn(address) ?? 0), options);
   try {
     return await use(client);
   } finally {

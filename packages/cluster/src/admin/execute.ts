@@ -19,7 +19,9 @@ export type ClusterRequest = Exclude<RequestOf<(typeof exported)[keyof typeof ex
 /** A request of an operator, or one that only nodes send to each other. */
 export type LeaderRequest = ClusterRequest | AdmitRequest | ProgressRequest;
 
-const operations = Object.values<object>(exported).filter((each): each is AnyOperation => "runsOn" in each);
+const operations = Object.values<unknown>(exported).filter(
+  (each): each is AnyOperation => each instanceof Object && "runsOn" in each,
+);
 const ofOperators = operations.filter(({ type }) => type !== replicaProgress.type);
 const all: readonly AnyOperation[] = [...operations, admitNode];
 

@@ -1,5 +1,6 @@
 /** Limits of import, export and recount. */
 import { defaultLimits } from "@quipu/state";
+import type { Entry } from "./entry.ts";
 
 /** The longest key and the longest value that a Quipu server stores. */
 export const keyBytesMax: number = defaultLimits.keyBytesMax;
@@ -11,9 +12,9 @@ export const stringBytesMax: number = defaultLimits.valueBytesMax;
  */
 export const changesOpenMax = 16_384;
 
-/** Returns the number of changes that an entry counts as. */
-export function weightOf({ key, value }: { readonly key: Uint8Array; readonly value: Uint8Array }): number {
-  return 1 + Math.floor((key.length + value.length) / 1024);
+/** Returns the number of changes that an entry counts as. `replaced` is an old value that is sent with it. */
+export function weightOf({ key, field, value }: Pick<Entry, "key" | "field" | "value">, replaced?: Uint8Array): number {
+  return 1 + Math.floor((key.length + (field?.length ?? 0) + value.length + (replaced?.length ?? 0)) / 1024);
 }
 
 /** The maximum number of problems or differences that a report lists. The rest are only counted. */

@@ -148,7 +148,7 @@ class ChangeRun {
 
   #change(content: PartContent, name: string, change: OtherChange, window: Window): void {
     const { target, overwrites } = this.#options;
-    const weight = weightOf(change.entry);
+    const weight = weightOf(change.entry, change.step.type === "replace" ? change.step.from : undefined);
     window.enter(weight);
     makeChange(target, change, overwrites).then(
       (result) => {
