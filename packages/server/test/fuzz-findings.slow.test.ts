@@ -264,3 +264,12 @@ test("a transaction whose steps run out between two parts of a command is refuse
   expect(await lastReply([["MULTI"], burn, hold, ["INCR", "b"], ["EXEC"]])).toMatch(/^-ERR.*1000000 steps/);
   expect(await lastReply([["EXISTS", "b"]])).toBe("0");
 });
+
+test("amounts in the slot of their hold's id do not count as parts", async () => {
+  const lastReply = await fourShards();
+  const amounts = Array.from({ length: 128 }, (_, at) => ["ADD", `{a}${at}`, "1"]).flat();
+  const ids = Array.from({ length: 9 }, (_, at) => `{a}hold${at}`);
+  await lastReply(ids.map((id) => ["Q.HOLD", id, "60000", ...amounts]));
+  await lastReply([["MULTI"], ["INCR", "b"], ...ids.map((id) => ["Q.SETTLE", id, ...amounts]), ["EXEC"]]);
+  expect(await lastReply([["INCR", "{a}0"]])).toBe("10");
+});

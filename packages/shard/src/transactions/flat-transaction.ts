@@ -115,7 +115,9 @@ export function flatten(
     const probes = isProbed ? probesOf(operation) : [];
     const assumption = assume(index, operations.length, probes.length);
     const shares = sharesOf(operation, assumption.probed, assumption.isOnOneShard === true);
-    if (isHoldCommand(operation) || operation.type === "hold") holdParts += shares.operations.length - 1;
+    if (isHoldCommand(operation) || operation.type === "hold") {
+      holdParts += shares.operations.filter(({ type }) => type === operation.type).length - 1;
+    }
     if (holdParts > holdPartsMax) {
       throw refused(
         `the holds of a transaction over several shards have at most ${holdPartsMax} counters outside the slots of their ids; send fewer holds at once`,

@@ -28,6 +28,7 @@ import {
   refusalOf,
   storedOutcomes,
   storedReply,
+  type ReplyPlan,
 } from "./reply-plan.ts";
 import type { Steps } from "./steps.ts";
 import { threePhase } from "./three-phase.ts";
@@ -456,11 +457,11 @@ function revise(flat: FlatTransaction, outcomes: readonly (OutcomeValue | undefi
       plan.probes === 0 || hasSameShares(operation, assumption.probed, probed, assumption.isOnOneShard === true);
     const refusal = isAsAssumed ? refusalOf(plan, own) : undefined;
     const isPartly = refusal !== undefined && isWholeOrNothing(plan);
-    // If the other operations were withheld, the refused one would find the room or the steps that they have used. So
-    // each attempt would reverse the finding of the last.
+    // If the other operations were withheld, the refused one would find the room, the steps or the bytes of the reply
+    // that they have used. So each attempt would reverse the finding of the last.
     const isShardFull = isPartly && refusal.code === "OVERLOADED" && !isAtLimit;
-    const isOutOfSteps = isPartly && refusal.code === "TOO_MANY_STEPS" && own[plan.probes]?.type !== "error";
-    if (refusal !== undefined && (flat.atomicity === "all" || isShardFull || isOutOfSteps)) {
+    const isOverBudget = isPartly && isBudgetError(plan, refusal.code) && own[plan.probes]?.type !== "error";
+    if (refusal !== undefined && (flat.atomicity === "all" || isShardFull || isOverBudget)) {
       attemptFailure ??= { ...refusal, type: "refused", place: from };
     }
     const withheld = isPartly ? own.slice(plan.probes).map((outcome) => outcome?.type !== "error") : [];
@@ -510,4 +511,12 @@ export function unknownReply({ message }: QuipuError): QuipuError {
     "INDOUBT",
     `${message}; but an earlier request with this idempotency key may be done, so retry`,
   );
+}
+
+/**
+ * True if the error means that the request has used up its steps or the size of its reply. In an MSET, VALUE_TOO_LARGE is
+ * about one value.
+ */
+function isBudgetError({ type }: ReplyPlan, code: ErrorCode): boolean {
+  return code === "TOO_MANY_STEPS" || (code === "VALUE_TOO_LARGE" && (type === "hold" || type === "settle"));
 }

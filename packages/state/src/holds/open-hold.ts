@@ -108,7 +108,6 @@ function answerAgain(state: State, id: number, operation: Hold, fingerprint: Sha
   const { holds } = state;
   if (holds.state(id) !== holdOpen) return endedHold(state, id);
   if (!holds.isOf(id, fingerprint)) return mismatchedHold(holds.name(id));
-  spendOnHold(state, id);
   const held = heldFor(state, id, operation);
   if (held === undefined) return mismatchedHold(holds.name(id));
   const gone = new Set(held.filter(({ entry, amount }) => holds.isGone(entry, amount)).map(({ amount }) => amount));
@@ -131,11 +130,14 @@ interface Held {
 }
 
 /** Returns the amounts that a repeated operation names, in its order. Undefined if a part of the hold is not here. */
-function heldFor({ holds }: State, id: number, operation: Hold): readonly Held[] | undefined {
+function heldFor(state: State, id: number, operation: Hold): readonly Held[] | undefined {
+  const { holds } = state;
   const { amounts, spread } = holds.content(id);
   const own = amounts.map((amount) => ({ entry: id, amount }));
   const isShare = operation.spread !== null;
   if (isShare && spread === null) {
+    // Each share searches the whole hold, so the length of the request does not limit this work.
+    spendOnHold(state, id);
     return own.filter(({ amount }) => operation.amounts.some(({ key }) => compareBytes(key, amount.key) === 0));
   }
   if (isShare || spread?.type !== "primary") return own;
