@@ -169,12 +169,14 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
   });
 
   test("a counter that was lost in the store of one node", async () => {
-    const [victim] = followers;
+    const [victim, other] = followers;
     await write(leader, "lost");
     await cluster.whenEqual();
+    // Without a majority the log cannot move on. Otherwise the victim might get a snapshot before it compares its state.
+    other.server.signal("SIGSTOP");
     await cluster.stop(victim);
     await loseCounter(path.join(victim.dataDirectory, "store"), "lost");
-    await cluster.restart(victim);
+    await cluster.restart(victim).finally(() => other.server.signal("SIGCONT"));
     // Nodes compare the states of a busy shard every second, those of an idle one twice a minute.
     const writing = setInterval(() => void write(leader, "busy").catch(() => undefined), 100);
     await raised("QuipuStatesDiverged", at(victim)).finally(() => clearInterval(writing));
