@@ -1,4 +1,5 @@
 /** The chain checkers of all shards of a cluster, with queries about the groups that the chains name. */
+import { membersOf, nodeOf } from "@quipu/consensus";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
 import { AppendChecker } from "./append-checker.ts";
@@ -37,11 +38,15 @@ export class ChainCheckers {
 
   constructor(options: ChainCheckersOptions) {
     this.#options = options;
-    const { shards, checkerOf, nodeUpTo, effects } = options;
+    const { shards, checkerOf, stateUpTo, nodeUpTo, effects } = options;
     this.#chains = Array.from({ length: shards }, (_, shard) => this.#makeChain(shard));
     this.placements = new PlacementChecker(effects, checkerOf, (shard, node, group) => {
       const segment = this.of(shard).segments.find((each) => each.group === group);
-      return nodeUpTo(node, shard) >= (segment?.base ?? 1) - 1;
+      // The leader judges the member in the group. Its node may have lost the disk since, and be a new member by now.
+      const configuration = checkerOf(group)?.configuration;
+      const member = configuration && membersOf(configuration).find((each) => nodeOf(each) === node);
+      const upTo = member === undefined ? nodeUpTo(node, shard) : stateUpTo(member, shard);
+      return upTo >= (segment?.base ?? 1) - 1;
     });
     this.metadata = new MetadataChecker((key, version, value) => {
       if (key.startsWith(placementKeys)) this.placements.stored(Number(key.slice(placementKeys.length)), value);
