@@ -170,7 +170,12 @@ export class EventReader {
     const isWanted = ({ type }: ReportedEvent): boolean => type === "warning" || !this.#skipsChanges;
     // Unknown removals are no gap for a reader that wants only warnings.
     if (!this.#skipsChanges || gap !== "removals") this.#gap ??= gap;
-    this.#queue = [...found.filter(isWanted), { type: "mark", shard, position: applied }, ...this.#queue];
+    // The missed events go before the shard's later ones, but after what is queued from the shard that had their keys
+    // before a split.
+    const later = this.#queue.findIndex((item) => item.shard === shard && item.position > applied);
+    const missed: readonly Waiting[] = [...found.filter(isWanted), { type: "mark", shard, position: applied }];
+    const after = later < 0 ? [] : this.#queue.splice(later);
+    this.#queue = [...this.#queue, ...missed, ...after];
     this.#shorten();
     this.onEvents();
   }
