@@ -93,7 +93,7 @@ export class ForwardingWorld {
         isLeaderless: () => !node.log.connected,
       },
       leaderOf: () => this.leader,
-      ...(forwardingLimits === undefined ? {} : { host: forwardingLimits }),
+      ...(forwardingLimits === undefined ? {} : { forwardingLimits }),
       ...(forwardingFailpoint === undefined ? {} : { forwardingFailpoint }),
     };
     const host = new ForwardingService(options, handlerOf(node), () => node.replica?.remembered);
