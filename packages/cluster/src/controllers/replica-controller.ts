@@ -100,7 +100,7 @@ export class ReplicaController {
     if (placement === undefined) return false;
     const chain = chainOf(shard);
     const isWanted = this.#isWanted(placement);
-    if (!chain.hasReplica) {
+    if (!chain.hasReplica && (isWanted || !chain.takesPart)) {
       if (isWanted) await this.#addReplica(shard, chain);
       else await this.#clearAfterCrash(shard, chain);
       return isWanted;

@@ -231,6 +231,15 @@ export class ShardChain {
     return this.groupsMade.some((group) => group <= renounced.of(shard));
   }
 
+  /**
+   * True if the disk has a group of the chain that this node has not renounced. A node without a replica has one if the
+   * log switched to that group while the replica was closing.
+   */
+  get takesPart(): boolean {
+    const { renounced, shard } = this.#options;
+    return this.groupsMade.some((group) => group > renounced.of(shard) && this.groupsNamed.includes(group));
+  }
+
   /** The highest group of the log that this node knows; 0 if there is none. */
   get newestGroup(): number {
     return Math.max(0, ...this.groupsMade, ...this.groupsNamed);
