@@ -27,7 +27,7 @@ export const errorAdvice: Readonly<Record<ErrorCode, string>> = {
   NOT_FOUND: "Nothing, if this answers your question. `add` creates a counter.",
   KEY_TOO_LARGE: "Use a shorter key; the message names the limit.",
   VALUE_TOO_LARGE:
-    "Use a shorter value; the message names the limit. For a hash with more than 100,000 fields use `HSCAN` instead of `HGETALL`.",
+    "Use a shorter value, or fewer large values in one request ([limits](resp.md#limits)). For a hash with more than 100,000 fields use `HSCAN` instead of `HGETALL`.",
   TOO_MANY_STEPS:
     "Divide the script or the transaction, shorten the pattern, or use `SCAN` instead of `KEYS` ([steps](resp.md#steps)).",
   IDEMPOTENCY_MISMATCH: "Use a new key for each new request. Check whether two clients generate the same keys.",

@@ -134,7 +134,7 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
   NO_SCRIPT: definite(400, "NOSCRIPT", "No matching script. Please use EVAL."),
   NOT_FOUND: definite(404, "ERR", "Nothing with this name exists."),
   KEY_TOO_LARGE: definite(400, "ERR", "The key is longer than the limit."),
-  VALUE_TOO_LARGE: definite(413, "ERR", "The value is longer than the limit."),
+  VALUE_TOO_LARGE: definite(413, "ERR", "The value, or the reply, is longer than the limit."),
   TOO_MANY_STEPS: definite(
     422,
     "ERR",

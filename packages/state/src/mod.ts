@@ -65,7 +65,7 @@ export {
 } from "./operations/operations.ts";
 export type { ExpireConditions } from "./operations/keys.ts";
 export { type ThrottleRate } from "./operations/counters.ts";
-export { type OutcomeValue, RunOutcome } from "@quipu/tables/common/outcome";
+export { outcomeBytes, type OutcomeValue, RunOutcome } from "@quipu/tables/common/outcome";
 export { commandOf, commandsOf, eachKeyIn, featureLevelOf, RecordBuilder } from "./record/record.ts";
 export {
   readRecordId,

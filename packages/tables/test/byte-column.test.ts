@@ -35,7 +35,7 @@ test("a column of byte strings holds what plain ones would", () => {
     }
     for (const [id, value] of plain) {
       expect(column.get(id)).toEqual(value);
-      expect(hashOf((hash) => column.hash(id, hash))).toEqual(hashOf((hash) => hash.bytes(value)));
+      expect(hashOf((hash) => column.hash(id, hash))).toEqual(hashOf((hash) => hash.constant(value)));
     }
   });
   fc.assert(property, { numRuns: effort(300) });

@@ -123,6 +123,21 @@ const fromShards: readonly KnownDifference[] = [
   },
   {
     from: "shards",
+    subject: "Refused",
+    text: "A transaction over several shards may be refused as a whole if its reply has more than 16 MiB, if the values that it changes on one shard have more than 16 MiB, or if it renames more than 3 MiB to one shard.",
+  },
+  {
+    from: "shards",
+    subject: "Other replies",
+    text: "If the reply to a transaction over several shards has more than 3 MiB, it is not stored. A repetition with its idempotency key changes nothing, and gets `INDOUBT`.",
+  },
+  {
+    from: "shards",
+    subject: "Other replies",
+    text: "A node without a replica of a shard fetches about 24 MiB of replies from it at once. If pipelines ask for more, further replies of more than 256 bytes become `OVERLOADED` or `INDOUBT`.",
+  },
+  {
+    from: "shards",
     subject: "Other replies",
     text: "`DBSIZE`, `KEYS`, `SCAN`, `RANDOMKEY`, `Q.HOLDS`, `Q.LOCKS`, `Q.RULE LIST`, `FLUSHDB` and `FLUSHALL` ask each shard separately, also in a `MULTI`. So the reply is not one moment of the whole cluster.",
   },

@@ -11,6 +11,7 @@ import type { VirtualLog } from "@quipu/log";
 import { forwardedBytesMax, randomIdEnd, type ShardRequest } from "@quipu/protocol";
 import { commandPlaceText, type Operation, type OutcomeValue, readRecordId, type RecordId } from "@quipu/state";
 import type { ForwardingFailpoint } from "../common/failpoint.ts";
+import { ReplyRoom } from "../replica/forwarded-results.ts";
 import { defaultForwardingLimits, type ForwardingLimits } from "../replica/forwarding-limits.ts";
 import type { RememberedListener, RememberedRecords } from "../replica/remembered-records.ts";
 import type { Caller, HandlerRequest, ReplicaHandler } from "../requests/caller.ts";
@@ -203,7 +204,12 @@ export class ForwardingService implements RememberedListener {
     this.#reads += operations.length;
     const caller = new GatheredOutcomes(operations.length, (outcomes) => {
       this.#reads -= operations.length;
-      this.#answer(asker, { type: "reads", outcomes });
+      const room = new ReplyRoom(this.#limits.replyBytesMax);
+      let refusal: QuipuError | undefined;
+      const sent = outcomes.map((each) =>
+        each instanceof QuipuError || room.takes(each) ? each : (refusal ??= tooMuchRead()),
+      );
+      this.#answer(asker, { type: "reads", outcomes: sent });
     });
     const handler = this.#handler;
     const failpoint = this.#options.forwardingFailpoint;
@@ -303,6 +309,10 @@ function nameOf({ node, incarnation, number }: RecordId): string {
 
 function notServing(): QuipuError {
   return new QuipuError("OVERLOADED", "the node has no replica of this shard that serves; nothing was changed");
+}
+
+function tooMuchRead(): QuipuError {
+  return new QuipuError("OVERLOADED", "too many large values are read from another node at once; read fewer, or retry");
 }
 
 function busy(): QuipuError {

@@ -307,7 +307,7 @@ function noService(): QuipuError {
   return new QuipuError("NOQUORUM", "no node with a replica of this shard can be reached; nothing was changed");
 }
 
-/** Twice the largest outcome of a command. A larger reply comes from a faulty node. */
+/** More than a service sends (`ReplyRoom`). A larger reply comes from a faulty node. */
 const replyBytesMax = 128 * 1024 * 1024;
 
 interface Partial {

@@ -8,6 +8,7 @@ import {
   commandWaits,
   commandWasRun,
   type CounterMachine,
+  outcomeBytes,
   type OutcomeValue,
   readOutcome,
   type Resumed,
@@ -27,6 +28,36 @@ export type AppliedCommands = Pick<
 
 const tags = { run: 0, outcome: 1, waits: 2, returned: 3 } as const;
 
+/** Outcomes up to this size are always sent, so that one client's large values do not fail the additions of others. */
+const shortOutcomeBytes = 256;
+
+/**
+ * Limits the size of the outcomes that a replica encodes for one forwarded record or request. Without it, some thousand
+ * short commands that return a large value would need gigabytes on every replica.
+ */
+export class ReplyRoom {
+  #bytesLeft: number;
+
+  constructor(bytesMax: number) {
+    this.#bytesLeft = bytesMax;
+  }
+
+  /** Takes room for the outcome. Returns false if it is long, and earlier ones have used up the room. */
+  takes(outcome: OutcomeValue): boolean {
+    const bytes = sentBytes(outcome);
+    if (this.#bytesLeft <= 0) return bytes <= shortOutcomeBytes;
+    this.#bytesLeft -= bytes;
+    return true;
+  }
+}
+
+/** Returns the approximate size of an outcome with the keys in the details of its errors. */
+function sentBytes(outcome: OutcomeValue): number {
+  if (outcome.type === "array") return outcome.items.reduce((sum, item) => sum + sentBytes(item), 0);
+  const detail = outcome.type === "error" ? outcome.detail : undefined;
+  return outcomeBytes(outcome) + (detail !== undefined && "key" in detail ? detail.key.length : 0);
+}
+
 export function writeRun(writer: ByteWriter, run: RunOutcome): void {
   writer.u8(tags.run);
   writer.int64(run.first);
@@ -36,21 +67,22 @@ export function writeRun(writer: ByteWriter, run: RunOutcome): void {
   if (run.admitted < run.count) writeOutcome(writer, refusal(run), true);
 }
 
-export function writeResult(writer: ByteWriter, outcome: OutcomeValue): void {
+/** Writes the outcome of a command, or INDOUBT if there is no room for it. */
+export function writeResult(writer: ByteWriter, outcome: OutcomeValue, room: ReplyRoom): void {
   writer.u8(tags.outcome);
-  writeOutcome(writer, outcome, true);
+  writeOutcome(writer, room.takes(outcome) ? outcome : { type: "error", code: "INDOUBT" }, true);
 }
 
 export function writeWaits(writer: ByteWriter): void {
   writer.u8(tags.waits);
 }
 
-export function writeResumed(writer: ByteWriter, resumed: Resumed): void {
+export function writeResumed(writer: ByteWriter, resumed: Resumed, room: ReplyRoom): void {
   if (resumed.type === "returned") {
     writer.u8(tags.returned);
     writer.raw(resumed.bytes);
   } else if (resumed.type === "run") writeRun(writer, resumed.run);
-  else writeResult(writer, resumed.outcome);
+  else writeResult(writer, resumed.outcome, room);
 }
 
 /**

@@ -15,6 +15,11 @@ export const forwarderReplicaLimits: ReplicaLimits = { ...defaultReplicaLimits, 
 
 export interface ForwardingLimits {
   /**
+   * The size of the outcomes of one record, or one request with reads, after which long outcomes become errors. A
+   * replica encodes them without a pause.
+   */
+  readonly replyBytesMax: number;
+  /**
    * The maximum size of the outcomes of forwarded records that a replica remembers for one shard: those of a few
    * hundred records.
    */
@@ -37,6 +42,7 @@ export interface ForwardingLimits {
 const mebibyte = 1024 * 1024;
 
 export const defaultForwardingLimits: ForwardingLimits = {
+  replyBytesMax: 24 * mebibyte,
   rememberedBytesMax: 16 * mebibyte,
   rememberedMax: 65_536,
   rememberedMsMax: 60_000,

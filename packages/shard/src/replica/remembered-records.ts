@@ -12,7 +12,7 @@ import {
   type RecordId,
   type Resumed,
 } from "@quipu/state";
-import { writeResult, writeResumed, writeRun, writeWaits } from "./forwarded-results.ts";
+import { ReplyRoom, writeResult, writeResumed, writeRun, writeWaits } from "./forwarded-results.ts";
 import { forwarderRecordsMax, type ForwardingLimits } from "./forwarding-limits.ts";
 
 /** Is notified of the outcomes that forwarding nodes wait for. */
@@ -37,6 +37,7 @@ export class RememberedRecords {
   /** The outcomes, oldest first: of records by their id, and of commands that have waited by their position. */
   readonly #remembered = new Map<string, Remembered>();
   #bytes = 0;
+  #lastRoom: { readonly position: Lsn; readonly room: ReplyRoom } | undefined;
   /** The positions of the forwarded commands that wait behind a transaction. */
   readonly #waiting = new Set<string>();
 
@@ -65,7 +66,7 @@ export class RememberedRecords {
     for (let command = 0; machine.remainingCommands > 0; command++) {
       const result = machine.applyNext();
       if (result === commandWasRun) writeRun(writer, machine.run);
-      else if (result === commandHasOutcome) writeResult(writer, machine.outcome);
+      else if (result === commandHasOutcome) writeResult(writer, machine.outcome, this.#room);
       else {
         writeWaits(writer);
         this.#waiting.add(commandPlaceText({ lsn: position, command }));
@@ -75,6 +76,15 @@ export class RememberedRecords {
     this.#forget(this.#nameOf({ ...id, number: id.number - forwarderRecordsMax }));
     this.#remember(this.#nameOf(id), results);
     this.listener?.applied(id, results);
+  }
+
+  /** The room for the outcomes of the present record, and of the waiting commands that it lets run. */
+  get #room(): ReplyRoom {
+    const position = this.#machine.appliedLsn;
+    if (this.#lastRoom?.position !== position) {
+      this.#lastRoom = { position, room: new ReplyRoom(this.#limits.replyBytesMax) };
+    }
+    return this.#lastRoom.room;
   }
 
   /** Called for a record that was not applied because it is a duplicate or void. */
@@ -112,7 +122,7 @@ export class RememberedRecords {
     if (!this.#waiting.delete(place)) return;
     const writer = this.#writer;
     writer.reset();
-    writeResumed(writer, resumed);
+    writeResumed(writer, resumed, this.#room);
     const results = writer.copy();
     this.#remember(place, results);
     this.listener?.resumed(place, results);

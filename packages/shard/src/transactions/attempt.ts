@@ -4,15 +4,17 @@
  * protocols.
  */
 import { QuipuError } from "@quipu/core";
-import type {
-  CommitProtocol,
-  FinishCommand,
-  OutcomeValue,
-  PlacedOutcome,
-  PrepareCommand,
-  StepAnswer,
-  TransactionId,
-  TransactionOnce,
+import {
+  type CommitProtocol,
+  defaultLimits,
+  type FinishCommand,
+  outcomeBytes,
+  type OutcomeValue,
+  type PlacedOutcome,
+  type PrepareCommand,
+  type StepAnswer,
+  type TransactionId,
+  type TransactionOnce,
 } from "@quipu/state";
 import type { Branch } from "./branches.ts";
 import { isSentBack, keysPerTurn, type StepResult, type Steps } from "./steps.ts";
@@ -69,6 +71,12 @@ export interface AttemptOptions {
   ) => readonly Branch[];
 }
 
+/**
+ * Each shard limits only its own outcomes, so the coordinator limits their sum. The margin is for the short outcomes that
+ * a single shard gives beyond its limit.
+ */
+const voteBytesMax = defaultLimits.outcomeBytesMax + 1024 * 1024;
+
 export class Attempt {
   readonly options: AttemptOptions;
   /**
@@ -80,6 +88,8 @@ export class Attempt {
   readonly isReadOnly: boolean;
   readonly #outcomes: (OutcomeValue | undefined)[];
   readonly #isLarge: boolean;
+  /** The size of the outcomes in all votes so far. */
+  #voteBytes = 0;
   /** Participants that may have reserved something. */
   #holders: Branch[] = [];
   /** True once the caller was told that nothing was changed, so that the transaction must not commit. */
@@ -158,6 +168,8 @@ export class Attempt {
     };
     const result = await this.inTurn(branch, () => steps.sendWork(branch.slots, step, user));
     if (result.type === "prepared") {
+      for (const { outcome } of result.outcomes) this.#voteBytes += outcomeBytes(outcome);
+      if (this.#voteBytes > voteBytesMax) return { type: "refused", place: -1, code: "VALUE_TOO_LARGE" };
       this.take(result.outcomes);
       return undefined;
     }

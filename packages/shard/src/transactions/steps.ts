@@ -1,5 +1,5 @@
 /** Sends the steps of transactions to their shards, and returns the answers. */
-import { type Clock, type Int64, InternalError, type QuipuError, sleep } from "@quipu/core";
+import { type Clock, type Int64, InternalError, QuipuError, sleep } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import {
   decodeStepAnswer,
@@ -63,6 +63,10 @@ class StepCaller implements Caller {
 
 /** Decodes the answer to a step. It never throws, because a replica calls it in the middle of a record. */
 function resultOf(outcome: OutcomeValue): StepResult {
+  // The step was applied on another node, but its answer was too long to send. It must not count as refused.
+  if (outcome.type === "error" && outcome.code === "INDOUBT") {
+    return { type: "lost", error: new QuipuError("INDOUBT", "the answer of a shard was too long to forward") };
+  }
   try {
     return decodeStepAnswer(outcome);
   } catch (error) {

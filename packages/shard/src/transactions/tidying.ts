@@ -5,7 +5,7 @@
  * (`recovery.ts`).
  */
 import type { Clock } from "@quipu/core";
-import type { OutcomeValue, TransactionId } from "@quipu/state";
+import { outcomeBytes, type OutcomeValue, type TransactionId } from "@quipu/state";
 import type { CoordinatorLimits } from "./limits.ts";
 import { isTooLong, type Steps } from "./steps.ts";
 
@@ -39,7 +39,7 @@ export class Tidying {
 
   add(finished: Finished): void {
     this.#finished.push(finished);
-    this.#outcomes += finished.reply?.type === "array" ? finished.reply.items.length : 1;
+    this.#outcomes += finished.reply === null ? 1 : weightOf(finished.reply);
     if (this.#outcomes >= this.#limits.tidyMax) this.flush();
     else this.#cancelTimer ??= this.#clock.setTimer(this.#limits.tidyMs, () => this.flush());
   }
@@ -78,6 +78,11 @@ export class Tidying {
       void this.#steps.send(slot, { type: "forget", transactions });
     }
   }
+}
+
+/** Counts the outcomes in a reply. A KiB counts as one too, so that long replies do not pile up in one command. */
+function weightOf(reply: OutcomeValue): number {
+  return (reply.type === "array" ? reply.items.length : 1) + (outcomeBytes(reply) >> 10);
 }
 
 function groupBy<Item>(items: readonly Item[], groupOf: (item: Item) => number): Iterable<readonly Item[]> {

@@ -119,7 +119,7 @@ test("a reply that takes several messages arrives whole", async () => {
   } as const;
   remoteShard.submit(caller, 1, { type: "write", command: { ...set, key: text("a") } });
   await world.pass(100, () => caller.replies.length === 1);
-  const keys = new Array<Uint8Array>(20).fill(text("a"));
+  const keys = new Array<Uint8Array>(16).fill(text("a"));
   const outcomes: OutcomeValue[] = [];
   const taker = Object.assign(new RecordingCaller(), { deliver: (_: number, of: OutcomeValue) => outcomes.push(of) });
   remoteShard.submit(taker, 2, { type: "read", operation: { type: "getMany", database: 0, keys } });
@@ -231,4 +231,23 @@ test("a host counts what users have, and finds their holds, for a guest", async 
     { keys: 3, holds: 2, idempotencyKeys: 1 },
   ]);
   expect([holds, earlier.holds]).toEqual([[{ database: 2, key: text("a:{1}") }], []]);
+});
+
+test.each([
+  ["readInOrder", "!INDOUBT"],
+  ["read", "!OVERLOADED/definite"],
+] as const)("a gigabyte of replies to %s ends no replica, and short replies still arrive", async (type, refusal) => {
+  await open({ forwardingLimits: { replyBytesMax: 1_500_000 } });
+  const remoteShard = world.remoteShard();
+  const [caller, other] = [new RecordingCaller(), new RecordingCaller()];
+  const value = new Uint8Array(1_000_000).fill(120);
+  remoteShard.submit(other, 1, { type: "write", command: { type: "append", database: 0, key: text("a"), value } });
+  await world.pass(100, () => other.replies.length === 1);
+  const deliver = caller.deliver.bind(caller);
+  caller.deliver = (tag, outcome) => deliver(tag, outcome.type === "bytes" ? { type: "ok" } : outcome);
+  for (let count = 0; count < 1_100; count++) remoteShard.submit(caller, 0, { type, operation: get("a") });
+  remoteShard.submit(other, 2, { type, operation: get("b") });
+  await world.pass(1_000, () => caller.replies.length === 1_100 && other.replies.length === 2);
+  expect([...new Set(caller.replies)]).toEqual(["0:ok", `0:${refusal}`]);
+  expect(other.replies).toEqual(["1:1000000", "2:nil"]);
 });

@@ -6,7 +6,7 @@
 import { ByteReader, ByteWriter } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { itemsMax } from "@quipu/tables/common/codec-fields";
-import { readOutcome, writeOutcome } from "@quipu/tables/common/codec-outcome";
+import { viewOutcome, writeOutcome } from "@quipu/tables/common/codec-outcome";
 import { array, bytes, failure, one, type OutcomeValue } from "@quipu/tables/common/outcome";
 import { eachKey, opcodeOf, type Operation } from "../operations/operations.ts";
 
@@ -89,7 +89,7 @@ function read(reply: Uint8Array): Read {
   const outcomes = Array.from({ length: count }, () => ({
     slot: reader.u16(),
     opcode: reader.u8(),
-    outcome: readOutcome(reader),
+    outcome: viewOutcome(reader),
   }));
   return { position, outcomes };
 }

@@ -9,7 +9,7 @@ import { type ByteReader, type ByteWriter, codec, DecodeError, OutOfSteps } from
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { firstFieldDatabase, hashNameOf } from "@quipu/tables/common/field-name";
 import type { Database, KeyName } from "@quipu/tables/common/keys";
-import { failure, isEncodable, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { failure, isEncodable, outcomeBytes, type OutcomeValue } from "@quipu/tables/common/outcome";
 import { overUserLimit } from "@quipu/tables/common/owners";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import type { State } from "@quipu/tables/state";
@@ -201,7 +201,7 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
   if (kind.mode !== "read") {
     const isRefused =
       state.counters.rules.hasOnlyUp && kind.growsOnly?.(operation) !== true && mayOnlyGrow(state, operation);
-    return isRefused ? failure("ONLY_UP") : kind.apply(state, operation);
+    return isRefused ? failure("ONLY_UP") : applyWrite(state, operation, kind);
   }
   const outcome = kind.evaluate(state, operation, state.outcomeBytesLeft, state.logTimeMs);
   if (
@@ -211,6 +211,21 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
     return outcome;
   if (outcome.type !== "error" && state.takesOutcome(outcome)) return outcome;
   return failure("VALUE_TOO_LARGE");
+}
+
+/** A write may have an outcome of this size when the reply is full, so that additions and the like still succeed. */
+const freeOutcomeBytes = 1_024;
+
+/**
+ * Applies a write, and keeps its outcome within the size of the reply. A write that returns stored data and changes
+ * something calls `takesOutcome` itself before the change. All other outcomes are charged here.
+ */
+function applyWrite(state: State, operation: Operation, kind: WriteKind<Operation>): OutcomeValue {
+  const { outcomeBytesLeft } = state;
+  const outcome = kind.apply(state, operation);
+  const isCharged = state.outcomeBytesLeft !== outcomeBytesLeft;
+  if (isCharged || outcomeBytes(outcome) <= freeOutcomeBytes || state.takesOutcome(outcome)) return outcome;
+  return failure(kind.isRefusal?.(operation, outcome) === true ? "VALUE_TOO_LARGE" : "INDOUBT");
 }
 
 /**

@@ -44,6 +44,26 @@ export const get: ReadKind<Get> = {
   hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
 };
 
+export interface LengthOf extends KeyName {
+  readonly type: "lengthOf";
+}
+
+/** STRLEN, HSTRLEN: integer, the bytes of the value as text | nil. */
+export const lengthOf: ReadKind<LengthOf> = {
+  opcode: 77,
+  level: 1,
+  mode: "read",
+  keys: oneKey,
+  encoding: keyFields,
+  evaluate(state, { database, key }) {
+    const id = findForRead(state, database, key);
+    if (id < 0) return nil;
+    const value = state.counters.value(id);
+    return integer((typeof value === "object" ? value : value.toString()).length);
+  },
+  hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
+};
+
 export interface GetMany extends KeyNames {
   readonly type: "getMany";
 }
@@ -261,7 +281,7 @@ export const append: WriteKind<Append> = {
     const found = counters.find(database, key);
     const present = found < 0 ? new Uint8Array(0) : counters.value(found);
     const before = typeof present === "object" ? present : formatDecimal({ digits: BigInt(present), scale: 0 });
-    if (before.length > shortBytesMax) state.budget.spend(before.length >> 7);
+    if (before.length > shortBytesMax) state.budget.spend(before.length >> 5);
     const text = new Uint8Array(before.length + value.length);
     text.set(before);
     text.set(value, before.length);
@@ -275,6 +295,7 @@ export const append: WriteKind<Append> = {
 
 export type StringKind =
   | typeof get
+  | typeof lengthOf
   | typeof getMany
   | typeof getAndDelete
   | typeof getAndExpire
@@ -282,4 +303,13 @@ export type StringKind =
   | typeof setMany
   | typeof append;
 
-export const stringKinds: Kinds<StringKind> = { get, getMany, getAndDelete, getAndExpire, set, setMany, append };
+export const stringKinds: Kinds<StringKind> = {
+  get,
+  lengthOf,
+  getMany,
+  getAndDelete,
+  getAndExpire,
+  set,
+  setMany,
+  append,
+};

@@ -226,7 +226,7 @@ export const hashCommands: readonly OperationCommand[] = operationRows("hash", [
     since: "3.2.0",
     summary: "Get the length of the value of a field",
     plan: (args, context) => ({
-      operation: { type: "get", ...fieldAt(args, context, 2) },
+      operation: { type: "lengthOf", ...fieldAt(args, context, 2) },
       format: formatByContext,
       show: showLength,
     }),

@@ -126,10 +126,8 @@ function planSetMany(command: "mset" | "msetnx") {
 }
 
 /** Writes the length of a value: the reply to STRLEN and HSTRLEN. */
-export const showLength: ShowOutcome = (reply, outcome) => {
-  if (outcome.type === "bytes") reply.integer(outcome.value.length);
-  else reply.integer(outcome.type === "integer" ? outcome.value.toString().length : 0);
-};
+export const showLength: ShowOutcome = (reply, outcome) =>
+  reply.integer(outcome.type === "integer" ? outcome.value : 0);
 
 export const stringCommands: readonly OperationCommand[] = operationRows("string", [
   {
@@ -201,7 +199,7 @@ export const stringCommands: readonly OperationCommand[] = operationRows("string
     since: "2.2.0",
     summary: "Get the length of the value of a key",
     plan: (args, { database }) => ({
-      operation: { type: "get", database, key: keyAt(args, 1) },
+      operation: { type: "lengthOf", database, key: keyAt(args, 1) },
       format: formatByContext,
       show: showLength,
     }),

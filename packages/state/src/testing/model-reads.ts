@@ -29,6 +29,10 @@ export function answerRead(state: ModelState, operation: ReadOperation): Expecte
   switch (operation.type) {
     case "get":
       return get(operation.key);
+    case "lengthOf": {
+      const found = state.get(database, textOf(operation.key));
+      return found === undefined ? nil : integer(String(found.value).length);
+    }
     case "getMany":
       return array(...operation.keys.map(get));
     case "exists":

@@ -24,7 +24,17 @@ const onAnything: readonly string[] = [
   ...["enterWindows", "runScript", "readScript"],
 ];
 const onHashes: readonly string[] = ["countFields", "fields", "scanFields"];
-const reads: readonly string[] = ["get", "getMany", "exists", "typeOf", "describe", "info", "available", "versionOf"];
+const reads: readonly string[] = [
+  "get",
+  "lengthOf",
+  "getMany",
+  "exists",
+  "typeOf",
+  "describe",
+  "info",
+  "available",
+  "versionOf",
+];
 
 /** True for SET NX without GET, and MSETNX, which an existing key of any type refuses. */
 function onlyLooks(operation: Operation): boolean {

@@ -335,6 +335,7 @@ function repliesWhere(
 
 const readTypes: ReadonlySet<string> = new Set<ReadOperation["type"]>([
   "get",
+  "lengthOf",
   "getMany",
   "exists",
   "typeOf",

@@ -45,6 +45,16 @@ export function changesInJournal(state: State): Map<string, KeyChanges & { reado
   return found;
 }
 
+/** Returns the size of the names, texts and holds that a branch would store for these changes. */
+export function bytesOfChanges(changes: Iterable<KeyChanges>): number {
+  let bytes = 0;
+  for (const { entries, hold } of changes) {
+    bytes += hold?.length ?? 0;
+    for (const { key, content } of entries) bytes += key.length + textBytes(content);
+  }
+  return bytes;
+}
+
 function textBytes(content: CounterContent | null): number {
   return typeof content?.value === "object" ? content.value.length : 0;
 }

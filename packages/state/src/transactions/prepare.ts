@@ -23,7 +23,7 @@ import {
 import type { Add } from "../operations/counters.ts";
 import { eachImpliedKey, eachKey, type Operation } from "../operations/operations.ts";
 import type { BranchWork, PrepareCommand } from "../record/step-commands.ts";
-import { changesInJournal } from "./key-changes.ts";
+import { bytesOfChanges, changesInJournal } from "./key-changes.ts";
 import { needsOfWork, onlyAddOf } from "./needs.ts";
 import { replyKnown } from "./replies.ts";
 import { Stall, stallOf } from "./stall.ts";
@@ -104,6 +104,8 @@ function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): St
   const changes = changesInJournal(state);
   state.journal.rollBack();
   if (failedAt >= 0) return refusedAt(outcomes, places, failedAt);
+  if (bytesOfChanges(changes.values()) > state.limits.branchBytesMax)
+    return { type: "failed", code: "VALUE_TOO_LARGE" };
 
   const branch = branchOf(step);
   // Create the slots in ascending order, because inserting one in between would move all later ones.

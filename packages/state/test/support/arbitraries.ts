@@ -236,7 +236,7 @@ function reads(fields: Fields): fc.Arbitrary<Operation> {
   const keys = fc.array(key, { minLength: 1, maxLength: 3 });
   return fc.oneof<fc.Arbitrary<Operation>[]>(
     fc.record({
-      type: fc.constantFrom("get", "typeOf", "describe", "versionOf", "info", "holdHead"),
+      type: fc.constantFrom("get", "lengthOf", "typeOf", "describe", "versionOf", "info", "holdHead"),
       database,
       key,
     }),

@@ -150,13 +150,21 @@ export function writeOutcome(writer: ByteWriter, outcome: OutcomeValue, withDeta
 
 /** Copies byte strings, because the outcome lives longer than the bytes that are read. */
 export function readOutcome(reader: ByteReader, withDetails: boolean = false): OutcomeValue {
-  return readNested(reader, 0, withDetails);
+  return readNested(reader, 0, withDetails, copied);
+}
+
+/**
+ * Reads a stored outcome from bytes that never change. Its byte strings are views, so that repeating a short request
+ * does not copy a long reply.
+ */
+export function viewOutcome(reader: ByteReader): OutcomeValue {
+  return readNested(reader, 0, false, codec.bytes);
 }
 
 /** An outcome as it is stored, without details. */
 export const outcomeCodec: Codec<OutcomeValue> = { bytesMin: 1, write: writeOutcome, read: readOutcome };
 
-function readNested(reader: ByteReader, depth: number, withDetails: boolean): OutcomeValue {
+function readNested(reader: ByteReader, depth: number, withDetails: boolean, bytes: Codec<Uint8Array>): OutcomeValue {
   const tag = reader.u8();
   switch (tag) {
     case outcomeTags.ok:
@@ -166,7 +174,7 @@ function readNested(reader: ByteReader, depth: number, withDetails: boolean): Ou
     case outcomeTags.integer:
       return { type: "integer", value: reader.int64() };
     case outcomeTags.bytes:
-      return { type: "bytes", value: reader.bytes().slice() };
+      return { type: "bytes", value: bytes.read(reader) };
     case outcomeTags.error: {
       const code = errorCodesByNumber[reader.u8()];
       if (code === undefined) throw new DecodeError("unknown error number");
@@ -177,7 +185,7 @@ function readNested(reader: ByteReader, depth: number, withDetails: boolean): Ou
       if (depth === outcomeDepthMax) throw new DecodeError(`outcome nested deeper than ${outcomeDepthMax}`);
       const count = reader.itemCount(outcomeItemsMax, 1);
       const items: OutcomeValue[] = [];
-      for (let index = 0; index < count; index++) items.push(readNested(reader, depth + 1, withDetails));
+      for (let index = 0; index < count; index++) items.push(readNested(reader, depth + 1, withDetails, bytes));
       return { type: "array", items };
     }
     default:

@@ -143,18 +143,31 @@ export class ContentHash {
 
   bytes(bytes: Uint8Array, start: number = 0, end: number = bytes.length): void {
     this.word(end - start);
+    let { low, high } = this;
     let at = start;
     for (; at + 4 <= end; at += 4) {
-      this.word(
+      const word =
         (bytes[at] as number) |
-          ((bytes[at + 1] as number) << 8) |
-          ((bytes[at + 2] as number) << 16) |
-          ((bytes[at + 3] as number) << 24),
-      );
+        ((bytes[at + 1] as number) << 8) |
+        ((bytes[at + 2] as number) << 16) |
+        ((bytes[at + 3] as number) << 24);
+      low = Math.imul(rotate(low, 5) ^ word, 0x9e3779b1);
+      high = Math.imul((rotate(high, 13) + word) | 0, 0x85ebca77);
     }
+    this.low = low;
+    this.high = high;
     let tail = 0;
     for (let shift = 0; at < end; at++, shift += 8) tail |= (bytes[at] as number) << shift;
     this.word(tail);
+  }
+
+  /** Adds bytes that never change. A long string is added by its digest. */
+  constant(bytes: Uint8Array): void {
+    if (bytes.length < digestedBytesMin) return this.bytes(bytes);
+    const { low, high } = digestOf(bytes);
+    this.word(bytes.length);
+    this.word(low);
+    this.word(high);
   }
 
   finish(): void {
@@ -167,6 +180,26 @@ export class ContentHash {
     this.low = low ^ (low >>> 15);
     this.high = high ^ (high >>> 15);
   }
+}
+
+/** The length from which a string is worth a cached digest: hashing it takes about 5 µs. */
+export const digestedBytesMin = 4_096;
+
+const digests = new WeakMap<Uint8Array, ContentHash>();
+
+/**
+ * Returns the hash of bytes that never change, and computes it only once. An entry is hashed before and after each
+ * change, so a DEL or EXPIRE would otherwise take time in proportion to the value.
+ */
+export function digestOf(bytes: Uint8Array): Readonly<Pick<ContentHash, "low" | "high">> {
+  let digest = digests.get(bytes);
+  if (digest !== undefined) return digest;
+  digest = new ContentHash();
+  digest.start(0);
+  digest.bytes(bytes);
+  digest.finish();
+  digests.set(bytes, digest);
+  return digest;
 }
 
 /** A sum of entry hashes. The order does not matter, and hashes can be subtracted. Each lane wraps at 2^32. */

@@ -89,6 +89,8 @@ export interface MachineLimits {
   readonly transactionsMax: number;
   /** Total size of the outcomes of cross-shard transactions. One transaction may exceed it. */
   readonly transactionBytesMax: number;
+  /** Size of the entries that one prepared transaction changes on this shard. A larger one gets VALUE_TOO_LARGE. */
+  readonly branchBytesMax: number;
   /**
    * The most that the deadline of a transaction may be ahead of log time. Its result is remembered until that deadline.
    */
@@ -110,8 +112,8 @@ export const defaultLimits: MachineLimits = {
   flushedAtOnceMax: 10_000, // A few milliseconds.
   keyBytesMax: 65_535, // The name of a field has two bytes for the length of its key. A longer key is a mistake.
   valueBytesMax: 1024 * 1024, // Values are counters and small strings.
-  outcomeBytesMax: 64 * 1024 * 1024, // An outcome is in memory, and may be stored, as a whole.
-  readBytesMax: 64 * 1024 * 1024, // As outcomeBytesMax: an MGET may name one long value a million times.
+  outcomeBytesMax: 16 * 1024 * 1024, // An outcome is copied and hashed in one piece, and must fit into an item of a snapshot.
+  readBytesMax: 16 * 1024 * 1024, // As outcomeBytesMax: an MGET may name one long value a million times.
   hashFieldsReadMax: 100_000, // About 100 ms, in which the event loop does nothing else.
   requestStepsMax: 1_000_000, // At most about 100 ms, in which the node does nothing else.
   idempotencyEntriesMax: 20_000_000, // A day of 230 keyed requests a second.
@@ -139,7 +141,8 @@ export const defaultLimits: MachineLimits = {
   sessionsReplyBytesMax: 512 * 1024 * 1024, // Every session at 5 KiB, or 32 of them at their own limit.
   writersMax: 65_536, // Nodes are numbered by the cluster, not by clients.
   transactionsMax: 200_000, // 10,000 a second, each remembered until a deadline of some seconds has passed.
-  transactionBytesMax: 256 * 1024 * 1024, // Four of the longest possible replies.
+  transactionBytesMax: 256 * 1024 * 1024, // Sixteen of the longest possible replies.
+  branchBytesMax: 16 * 1024 * 1024, // As outcomeBytesMax: they are stored with the outcomes, perhaps in one entry.
   // More than any coordinator needs, because a shard's log time lags at first if a node with a wrong clock bootstrapped
   // it.
   transactionLifetimeMaxMs: 24 * hourMs,

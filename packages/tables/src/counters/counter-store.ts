@@ -20,7 +20,7 @@ import {
 } from "../common/counter-entry.ts";
 import type { CounterFailpoint } from "../common/failpoint.ts";
 import { databaseEnd, databasesBehind, firstFieldDatabase, isLeftoverDatabase } from "../common/field-name.ts";
-import type { ContentHash, HashSum } from "../common/hash.ts";
+import { type ContentHash, digestedBytesMin, digestOf, type HashSum } from "../common/hash.ts";
 import type { Position } from "../common/keys.ts";
 import { ExpiryMeans } from "../common/keyspace.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
@@ -424,6 +424,8 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
       this.#setKind(id, kindBytes);
       if (value === hashValue) return this.fields.open(id);
       this.#texts.set(id, value);
+      // The request that brings a long value pays for its hash, so that a checkpoint does not find hundreds to compute.
+      if (value.length >= digestedBytesMin) digestOf(value);
       this.#addBytes(this.database(id), value.length);
     }
   }
@@ -642,7 +644,7 @@ function hashCounter(store: CounterStore, table: ByteTable, id: number, hash: Co
   table.hashOutlyingKey(id, hash);
   const value = store.value(id);
   if (typeof value === "bigint") hash.bigint(value);
-  else if (typeof value === "object") hash.bytes(value);
+  else if (typeof value === "object") hash.constant(value);
   hash.double(store.expiresAt(id));
   for (const end of [minimumEnd, maximumEnd] as const) {
     const bound = store.ownBound(id, end);

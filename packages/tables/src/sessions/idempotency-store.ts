@@ -5,7 +5,7 @@
  * The name space of the table is the slot, which is the scope of the id.
  */
 import { ByteReader, type ByteWriter, codec, DecodeError, invariant } from "@quipu/core";
-import { errorCodesByNumber, errorNumbers, readOutcome, writeOutcome } from "../common/codec-outcome.ts";
+import { errorCodesByNumber, errorNumbers, readOutcome, viewOutcome, writeOutcome } from "../common/codec-outcome.ts";
 import type { ContentHash, HashSum } from "../common/hash.ts";
 import { failure, integer, nil, ok, type OutcomeValue } from "../common/outcome.ts";
 import { ownerOf, OwnerUsage } from "../common/owners.ts";
@@ -183,7 +183,7 @@ export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable
     writeOutcome(this.#writer, outcome);
     codec.flag.write(this.#writer, description !== undefined);
     if (description !== undefined) writeOutcome(this.#writer, description);
-    this.#encoded.set(id, this.#writer.copy());
+    this.#encoded.set(id, this.#writer.bytes());
     this.#outcomeBytes += this.#writer.length;
     this.#owned.add(this.#ownerOf(id), 0, this.#writer.length);
   }
@@ -200,7 +200,7 @@ export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable
       case tagEncoded:
       case tagDescribed:
         this.#reader.reset(this.#encoded.get(id));
-        return readOutcome(this.#reader);
+        return viewOutcome(this.#reader);
       default: {
         const code = errorCodesByNumber[tag - tagError];
         invariant(code !== undefined, `idempotency entry ${id} has outcome tag ${tag}`);
@@ -213,8 +213,8 @@ export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable
   description(id: number): OutcomeValue | undefined {
     if (this.#words.word(id, fieldTag) !== tagDescribed) return undefined;
     this.#reader.reset(this.#encoded.get(id));
-    readOutcome(this.#reader);
-    return codec.flag.read(this.#reader) ? readOutcome(this.#reader) : undefined;
+    viewOutcome(this.#reader);
+    return codec.flag.read(this.#reader) ? viewOutcome(this.#reader) : undefined;
   }
 
   #isEncoded(id: number): boolean {

@@ -3,7 +3,7 @@
  * and eight bytes; an object for each would cost hundreds.
  */
 import { NumberMap } from "@quipu/core";
-import { type ContentHash, shortKeyBytesMax } from "../common/hash.ts";
+import { type ContentHash, digestedBytesMin, digestOf, shortKeyBytesMax } from "../common/hash.ts";
 import { Int32Column } from "./columns.ts";
 import { KeyArena } from "./key-arena.ts";
 
@@ -22,7 +22,9 @@ export class ByteColumn {
     this.#lengths.ensure(id);
     this.#lengths.set(id, length + 1);
     if (length > shortKeyBytesMax) {
-      this.#long.set(id, bytes.slice());
+      const copy = bytes.slice();
+      if (length >= digestedBytesMin) digestOf(copy);
+      this.#long.set(id, copy);
       return;
     }
     const count = wordsOf(length);
@@ -39,10 +41,10 @@ export class ByteColumn {
     return this.#lengths.get(id) - 1;
   }
 
-  /** Returns a copy. The id must have a byte string. */
+  /** Returns bytes that never change, and that the caller must not change. The id must have a byte string. */
   get(id: number): Uint8Array {
     const length = this.lengthOf(id);
-    if (length > shortKeyBytesMax) return (this.#long.get(id) as Uint8Array).slice();
+    if (length > shortKeyBytesMax) return this.#long.get(id) as Uint8Array;
     const bytes = new Uint8Array(length);
     this.#arena.copy(this.#references.get(id), length, bytes, 0);
     return bytes;
@@ -56,10 +58,10 @@ export class ByteColumn {
     else this.#arena.release(this.#references.get(id), wordsOf(length));
   }
 
-  /** Adds the byte string to `hash`, with the same result as {@link ContentHash.bytes}. */
+  /** Adds the byte string to `hash`, with the same result as {@link ContentHash.constant}. */
   hash(id: number, hash: ContentHash): void {
     const length = this.lengthOf(id);
-    if (length > shortKeyBytesMax) return hash.bytes(this.#long.get(id) as Uint8Array);
+    if (length > shortKeyBytesMax) return hash.constant(this.#long.get(id) as Uint8Array);
     hash.word(length);
     this.#arena.hash(this.#references.get(id), wordsOf(length), hash);
     if ((length & 3) === 0) hash.word(0);

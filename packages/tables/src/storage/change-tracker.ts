@@ -330,7 +330,7 @@ export class ChangeTracker {
       this.#flags.set(id, flags & ~frozenBit);
       if (this.#hasContent(id)) {
         this.#flags.set(id, (flags & ~frozenBit) | stored);
-        sink.put(this.#entries.storeKey(id), this.#entries.storeValue(id));
+        left = put(sink, this.#entries.storeKey(id), this.#entries.storeValue(id), left);
       } else if ((flags & stored) !== 0) {
         this.#deleted.push(id);
         sink.delete(this.#entries.storeKey(id));
@@ -340,7 +340,7 @@ export class ChangeTracker {
       const saved = this.#saved.pop();
       if (saved === undefined) break;
       if (saved.value === undefined) sink.delete(saved.key);
-      else sink.put(saved.key, saved.value);
+      else left = put(sink, saved.key, saved.value, left);
     }
     return left;
   }
@@ -402,4 +402,10 @@ export class ChangeTracker {
     this.#entries.hashEntry(id, this.#hash);
     this.#hash.finish();
   }
+}
+
+/** Writes one of `left` entries. Returns `left`, less one for each 16 KiB, so that a slice of long entries stays short. */
+function put(sink: ChangeSink, key: Uint8Array, value: Uint8Array, left: number): number {
+  sink.put(key, value);
+  return Math.max(1, left - ((key.length + value.length) >> 14));
 }

@@ -6,7 +6,7 @@ import { type ErrorCode, InternalError, type QuipuError } from "@quipu/core";
 import type { ClientMemory } from "@quipu/platform/connections/client-memory";
 import type { ClientStream } from "@quipu/platform/connections/client-stream";
 import { type RespVersion, RespWriter } from "@quipu/protocol";
-import type { OutcomeValue } from "@quipu/state";
+import { outcomeBytes, type OutcomeValue } from "@quipu/state";
 import { formatByContext } from "@quipu/state/redis";
 import { Fifo } from "../../common/fifo.ts";
 import type { RespServerLimits } from "../../common/limits.ts";
@@ -17,6 +17,8 @@ import type { ServerStatistics } from "./statistics.ts";
 
 /** While the socket is full, replies are collected up to this size: about as much as a socket accepts at once. */
 const gatheredBytes = 16 * 1024;
+
+const unread: OutcomeValue = { type: "error", code: "CONNECTION_LOST" };
 
 const allocate = (bytes: number): Uint8Array => Buffer.allocUnsafe(bytes);
 
@@ -95,8 +97,11 @@ export class Replies {
     this.#contexts.push(context);
   }
 
-  answer(tag: number, outcome: OutcomeValue): void {
-    if (outcome.type === "error") this.#countError(tag, outcome.code);
+  answer(tag: number, given: OutcomeValue): void {
+    if (given.type === "error") this.#countError(tag, given.code);
+    // The limit on unsent replies does not stop a pipeline whose replies go nowhere, so long ones are not written.
+    const isUnread = this.#socket.destroyed || (tag & silentFlag) !== 0;
+    const outcome = isUnread && outcomeBytes(given) > gatheredBytes ? unread : given;
     const how = tag & replyMask;
     if (how < formatByContext) {
       writeOutcome(this.writer, outcome, how);
