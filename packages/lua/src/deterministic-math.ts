@@ -62,6 +62,8 @@ const exponentialSeries = seriesOf(18, factorial);
 const artanhSeries = seriesOf(15, (term) => 2 * term + 1);
 
 function sumOf(series: readonly Pair[], x: Pair): Pair {
+  // The other terms could not change the rounded result, and products of such small numbers are very slow.
+  if (Math.abs(x.high) < 1e-100) return one;
   let sum = pairOf(0);
   for (const coefficient of series) sum = plus(coefficient, times(sum, x));
   return sum;

@@ -19,29 +19,35 @@ interface Capture {
 const classes: Readonly<Record<string, (code: number) => boolean>> = {
   a: (code) => isLower(code | 0x20),
   c: (code) => code < 32 || code === 127,
-  d: (code) => code >= 48 && code <= 57,
+  d: isDigit,
   l: isLower,
   p: (code) => code > 32 && code < 127 && !isAlphanumeric(code),
   s: (code) => code === 32 || (code >= 9 && code <= 13),
   u: (code) => code >= 65 && code <= 90,
   w: isAlphanumeric,
-  x: (code) => (code >= 48 && code <= 57) || ((code | 0x20) >= 97 && (code | 0x20) <= 102),
+  x: (code) => isDigit(code) || ((code | 0x20) >= 97 && (code | 0x20) <= 102),
   z: (code) => code === 0,
 };
+
+function isDigit(code: number): boolean {
+  return code >= 48 && code <= 57;
+}
 
 function isLower(code: number): boolean {
   return code >= 97 && code <= 122;
 }
 
 function isAlphanumeric(code: number): boolean {
-  return (code >= 48 && code <= 57) || isLower(code | 0x20);
+  return isDigit(code) || isLower(code | 0x20);
 }
 
-function isInClass(code: number, letter: string): boolean {
-  const lower = letter.toLowerCase();
-  const test = classes[lower];
-  if (test === undefined) return letter.charCodeAt(0) === code;
-  return test(code) === (lower === letter);
+/** The test of each class, by the code of its lower-case letter. */
+const classesByCode = Array.from({ length: 256 }, (_, code) => classes[String.fromCharCode(code)]);
+
+/** `letter` is the code after a `%`. An upper-case letter negates its class; other characters stand for themselves. */
+function isInClass(code: number, letter: number): boolean {
+  const test = classesByCode[letter | 0x20];
+  return test === undefined ? letter === code : test(code) === isLower(letter);
 }
 
 export class Matcher {
@@ -59,8 +65,9 @@ export class Matcher {
 
   /** Matches the pattern from index `from` against the text at `at`. Returns the end of the match, or -1. */
   match(at: number, from: number): number {
-    this.captures = [];
+    if (this.captures.length > 0) this.captures = [];
     this.#nesting = 0;
+    this.#runtime.spend(1);
     return this.#match(at, from);
   }
 
@@ -73,7 +80,8 @@ export class Matcher {
 
   #matchHere(start: number, from: number): number {
     const pattern = this.#pattern;
-    let [at, part] = [start, from];
+    let at = start;
+    let part = from;
     while (part < pattern.length) {
       this.#runtime.spend(1);
       const first = pattern[part];
@@ -95,7 +103,7 @@ export class Matcher {
         part = end;
         continue;
       }
-      if (first === "%" && /\d/.test(pattern[part + 1] ?? "")) {
+      if (first === "%" && isDigit(pattern.charCodeAt(part + 1))) {
         at = this.#again(at, pattern[part + 1] as string);
         if (at < 0) return -1;
         part += 2;
@@ -146,7 +154,7 @@ export class Matcher {
   #isIn(code: number, part: number, end: number): boolean {
     const first = this.#pattern[part];
     if (first === ".") return true;
-    if (first === "%") return isInClass(code, this.#pattern[part + 1] as string);
+    if (first === "%") return isInClass(code, this.#pattern.charCodeAt(part + 1));
     return first === "[" ? this.#isInSet(code, part, end - 1) : first?.charCodeAt(0) === code;
   }
 
@@ -156,7 +164,7 @@ export class Matcher {
     const isNegated = pattern[part + 1] === "^";
     for (let at = part + (isNegated ? 2 : 1); at < last; at++) {
       if (pattern[at] === "%") {
-        if (isInClass(code, pattern[++at] as string)) return !isNegated;
+        if (isInClass(code, pattern.charCodeAt(++at))) return !isNegated;
       } else if (pattern[at + 1] === "-" && at + 2 < last) {
         if (pattern.charCodeAt(at) <= code && code <= pattern.charCodeAt(at + 2)) return !isNegated;
         at += 2;

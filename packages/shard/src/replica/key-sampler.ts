@@ -2,7 +2,7 @@
  * Estimates which counters of a node's shards change most often, for operators. Like {@link SlotSampler}, it samples
  * the keys of one record per interval.
  */
-import type { Clock } from "@quipu/core";
+import { type Clock, stringOfBytes } from "@quipu/core";
 import { eachKeyIn, type KeyName } from "@quipu/state";
 
 const sampleIntervalMs = 50;
@@ -53,7 +53,7 @@ export class KeySampler {
     eachKeyIn(record, operationsMax, (key, times, database, isCounter) => {
       if (!isCounter) return;
       this.#total += weight * times;
-      const name = `${database}:${latin1(key)}`;
+      const name = `${database}:${stringOfBytes(key)}`;
       const known = this.#keys.get(name);
       if (known === undefined) this.#keys.set(name, { database, key: key.slice(), weight: weight * times });
       else known.weight += weight * times;
@@ -78,9 +78,3 @@ export class KeySampler {
 }
 
 const heaviestFirst = (left: Sampled, right: Sampled): number => right.weight - left.weight;
-
-function latin1(bytes: Uint8Array): string {
-  let text = "";
-  for (const byte of bytes) text += String.fromCharCode(byte);
-  return text;
-}

@@ -8,6 +8,8 @@ import type { Budget } from "@quipu/core";
 
 /** The number of pattern bytes whose comparison costs one step. */
 const comparisonsPerStep = 6;
+/** Steps are spent in portions, because spending takes longer than comparing. */
+const comparisonsPerPayment = 256 * comparisonsPerStep;
 
 const codeStar = 42;
 const codeMinus = 45;
@@ -26,10 +28,15 @@ export function globMatches(pattern: Uint8Array, text: Uint8Array, budget?: Budg
   let starPattern = -1;
   let starText = 0;
   while (textAt < text.length) {
-    if (++comparisons >= comparisonsPerStep) {
+    if (++comparisons >= comparisonsPerPayment) {
       budget?.spend(Math.floor(comparisons / comparisonsPerStep));
       comparisons = 0;
     }
+    // The last byte of the text is left to the code below.
+    const same = plainLength(pattern, patternAt, text, textAt, text.length - 1);
+    patternAt += same;
+    textAt += same;
+    comparisons += same;
     if (patternAt < pattern.length && pattern[patternAt] === codeStar) {
       starPattern = ++patternAt;
       // A star at the end matches the rest, which then costs no steps.
@@ -53,6 +60,18 @@ export function globMatches(pattern: Uint8Array, text: Uint8Array, budget?: Budg
   for (; textAt === text.length && pattern[patternAt] === codeStar; patternAt++) comparisons++;
   budget?.spend(Math.floor(comparisons / comparisonsPerStep));
   return textAt === text.length && patternAt === pattern.length;
+}
+
+/** Returns how many plain bytes and `?` of the pattern, from `from` on, match `text[start, end)`. */
+function plainLength(pattern: Uint8Array, from: number, text: Uint8Array, start: number, end: number): number {
+  const lengthMax = Math.min(pattern.length - from, end - start);
+  let length = 0;
+  for (; length < lengthMax; length++) {
+    const token = pattern[from + length];
+    if (token !== text[start + length] && token !== codeQuestion) break;
+    if (token === codeStar || token === codeOpen || token === codeBackslash) break;
+  }
+  return length;
 }
 
 /** Returns the next position in the pattern if the token at `at`, which is not `*`, matches `byte`; otherwise -1. */

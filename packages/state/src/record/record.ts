@@ -252,7 +252,10 @@ export function eachKeyIn(
         const otherName = otherNames.has(operation.type) && "key" in operation ? operation.key : undefined;
         eachKey(operation, (database, key) => {
           // Skip fields: their hash has been reported just before.
-          if (database < systemDatabase && keysLeft-- > 0) take(key, 1, database, key !== otherName);
+          if (database >= systemDatabase || keysLeft <= 0) return;
+          // A long key takes as much time as many short ones.
+          keysLeft -= 1 + (key.length >> 6);
+          take(key, 1, database, key !== otherName);
         });
       }
     }
