@@ -1,12 +1,21 @@
 /** The queue of an event reader never exceeds its limit, and delivers no event twice. */
-import { lsn } from "@quipu/core";
+import { lsn, SeededRandom } from "@quipu/core";
 import type { SplitCommand } from "@quipu/state";
 import { SlotSet } from "@quipu/routing";
 import { expect, test } from "vitest";
+import type { ChangeEvent } from "../src/events/event.ts";
 import { EventReader } from "../src/events/event-reader.ts";
+import { Interest } from "../src/events/interest.ts";
+import { SendingTurns } from "../src/events/sending-turns.ts";
+import { ManualClock } from "../src/testing/manual-clock.ts";
 
 const waitingMax = 10;
-const host = { waitingMax, appliedOf: () => undefined, closed: () => undefined };
+const host = {
+  waitingMax,
+  appliedOf: () => undefined,
+  closed: () => undefined,
+  turns: { run: (send: () => void) => send() },
+};
 const query = { database: 0, key: new Uint8Array(0), isPrefix: true };
 const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
 
@@ -17,9 +26,14 @@ function opened(): EventReader {
   return reader;
 }
 
+/** A change whose value is its position. */
+function eventOf(shard: number, position: number, key: string): ChangeEvent {
+  return { type: "change", shard, position: lsn(position), database: 0, key: bytesOf(key), value: position };
+}
+
 /** One record with one change. */
 function change(reader: EventReader, position: number, key: string): void {
-  reader.changed(0, lsn(position), [{ database: 0, key: bytesOf(key), value: position }]);
+  reader.changed(0, lsn(position), [eventOf(0, position, key)]);
 }
 
 const taken = (reader: EventReader): readonly string[] =>
@@ -56,7 +70,7 @@ test("a node that is behind the reader tells it nothing twice", () => {
 
 /** One record with a change of each key. */
 function record(reader: EventReader, position: number, keys: string): void {
-  const changes = [...keys].map((key) => ({ database: 0, key: bytesOf(key), value: 1 }));
+  const changes = [...keys].map((key) => ({ ...eventOf(0, position, key), value: 1 }));
   reader.changed(0, lsn(position), changes);
 }
 
@@ -76,4 +90,70 @@ test("a page is not empty while there are events", () => {
   reader.split(0, split);
   record(reader, 9, "a");
   expect(reader.take(1).map(({ resumeAt }) => resumeAt)).toEqual(["0:9,1:3"]);
+});
+
+const values = (reader: EventReader): string =>
+  taken(reader)
+    .map((text) => text.split(" ")[0])
+    .join();
+
+test("the changes of a key stay in order when a split moves it while its earlier changes are still queued", () => {
+  const reader = opened();
+  change(reader, 11, "a");
+  // The child has applied a change before the reader joins it, and applies another during the search.
+  expect(reader.begin(1, 101, [0])).toBe(11);
+  reader.changed(1, lsn(102), [eventOf(1, 102, "a")]);
+  reader.caughtUp(1, 101, [eventOf(1, 101, "a")], undefined);
+  expect(values(reader)).toBe("a=11,a=101,a=102");
+});
+
+test("the changes of a key stay in order when the search of a split child ends before that of its parent", () => {
+  const reader = new EventReader(host, query, new Map([[0, lsn(5)]]));
+  reader.begin(0, 20, []);
+  reader.begin(1, 101, [0]);
+  reader.caughtUp(1, 101, [eventOf(1, 101, "a")], undefined);
+  reader.caughtUp(0, 20, [eventOf(0, 8, "a")], undefined);
+  expect(values(reader)).toBe("a=8,a=101");
+});
+
+test("long keys fill the queue sooner, and are told apart by their ends", () => {
+  const reader = opened();
+  const start = "k".repeat(1_100);
+  for (let position = 1; position <= 5; position++) change(reader, position, `${start}${position % 2}`);
+  expect(values(reader).replaceAll(start, "")).toBe("0=4,1=5");
+});
+
+test("a record with many events for many readers wakes a few of them in each turn", () => {
+  const clock = new ManualClock();
+  const busy = { ...host, waitingMax: 1_000, turns: new SendingTurns(clock) };
+  const events = Array.from({ length: 500 }, (_, index) => eventOf(0, 1, `${index}`));
+  let woken = 0;
+  for (let count = 0; count < 10; count++) {
+    const reader = new EventReader(busy, query, undefined);
+    reader.onEvents = () => void woken++;
+    reader.changed(0, lsn(1), events);
+  }
+  for (const expected of [4, 8, 10, 10]) {
+    expect(woken).toBe(expected);
+    clock.advance(1);
+  }
+});
+
+test("the index of readers finds exactly those that want a key, while they come and go", () => {
+  const random = new SeededRandom(1);
+  const anyName = (): { database: number; key: Uint8Array } => ({
+    database: random.below(2),
+    key: Uint8Array.from({ length: random.below(4) }, () => 255 * random.below(2)),
+  });
+  const interest = new Interest();
+  const readers: EventReader[] = [];
+  for (let round = 0; round < 2_000; round++) {
+    const added = new EventReader(host, { ...anyName(), isPrefix: random.chance(2, 3) }, undefined);
+    for (const gone of readers.splice(random.below(20), 1, added)) interest.delete(gone);
+    interest.add(added);
+    const name = anyName();
+    const found = [...interest.divide([name]).keys()].flatMap((audience) => [...audience.readers]);
+    expect(readers.map((reader) => found.includes(reader))).toEqual(readers.map((reader) => reader.wants(name)));
+    expect(found.every((reader) => readers.includes(reader))).toBe(true);
+  }
 });

@@ -10,6 +10,7 @@ export {
   lsnCodec,
   systemDatabase,
 } from "@quipu/tables/common/codec-fields";
+export { digestOf } from "@quipu/tables/common/hash";
 export { outcomeCodec, readOutcome, writeOutcome } from "@quipu/tables/common/codec-outcome";
 export {
   type Command,

@@ -15,6 +15,8 @@ interface Case {
   /** The requests that prepare the case. They are not measured. */
   readonly before?: () => Iterable<readonly Words[]>;
   readonly requests: () => readonly Words[];
+  /** The patterns to which another connection subscribes meanwhile. */
+  readonly patterns?: Words;
   /** The number of connections that send the requests at the same time. Default: 1. */
   readonly clients?: number;
   /** The time for which the server may keep working on the requests after it has replied. */
@@ -57,6 +59,10 @@ function casesOf(scale: number): readonly Case[] {
       requests: () => [["Q.TRANSACTION", ...keys("t").flatMap((key) => ["ADD", key, 1])]],
     },
     {
+      name: "MULTI of 8 Q.HOLD of 127 counters, the most over shards",
+      requests: () => multi(many(8, (hold) => holdOf(`s${hold}`, keys("t").slice(127 * hold, 127 * hold + 127)))),
+    },
+    {
       name: "MULTI of 125 Q.HOLD of 127 counters",
       requests: () => multi(many(125, (hold) => holdOf(`m${hold}`, keys("t").slice(127 * hold, 127 * hold + 127)))),
     },
@@ -70,6 +76,17 @@ function casesOf(scale: number): readonly Case[] {
       name: "HGETALL of 100,000 fields",
       before: () => filling(100_000, (index) => ["HINCRBY", "large", `field:${index}`, index]),
       requests: () => [["HGETALL", "large"]],
+    },
+    {
+      name: "MULTI of 1,100 refused Q.CAS on a value of 1 MiB, under Q.ONCE",
+      before: () => many(100, (index) => [["SET", `{script}${index}`, "x".repeat(2 ** 20)]]),
+      requests: () => [["MULTI"], ...many(1_100, () => ["Q.CAS", "{script}0", 1, 2]), ["Q.ONCE", "id", "EXEC"]],
+    },
+    { name: "DEL of 100 values of 1 MiB", requests: () => [["DEL", ...many(100, (index) => `{script}${index}`)]] },
+    {
+      name: "MSET of 1,000 keys that 490 subscriptions watch",
+      patterns: many(490, (index) => `__keyspace@0__:*z${index}`),
+      requests: () => [["MSET", ...pairs("w").slice(0, 2_000)]],
     },
     { name: "a script that takes all steps", requests: () => [endless] },
     { name: "64 such scripts in a pipeline", requests: () => many(64, () => endless) },
@@ -137,6 +154,14 @@ async function measure(port: number, pid: number, each: Case): Promise<readonly 
   const other = new Connection(port);
   const clients = many(each.clients ?? 1, () => new Connection(port));
   for (const requests of each.before?.() ?? []) await other.send(encode(requests));
+  const subscriber = new Connection(port);
+  if (each.patterns !== undefined)
+    await subscriber.send(
+      encode([
+        ["HELLO", 3],
+        ["PSUBSCRIBE", ...each.patterns],
+      ]),
+    );
   await Promise.all(clients.map((client) => client.send(encode([]))));
   const [requests, increment] = [encode(each.requests()), encode([["INCR", "{script}other"]])];
   let [endMs, longestMs, tail] = [Infinity, 0, ""];
@@ -148,7 +173,7 @@ async function measure(port: number, pid: number, each: Case): Promise<readonly 
     await other.send(increment);
     longestMs = Math.max(longestMs, processorMs() - beforeMs);
   }
-  for (const { socket } of [other, ...clients]) socket.destroy();
+  for (const { socket } of [other, subscriber, ...clients]) socket.destroy();
   return [longestMs, tail];
 }
 

@@ -2,8 +2,8 @@
  * One reader of events. The events that it has not taken yet wait in a queue. If the queue gets long, only the last
  * change and the last warning of each key are kept; if there are too many keys, the reader gets a gap instead.
  */
-import type { Lsn, QuipuError } from "@quipu/core";
-import type { SplitCommand } from "@quipu/state";
+import { type Lsn, type QuipuError, stringOfBytes } from "@quipu/core";
+import { digestOf, type KeyName, type SplitCommand } from "@quipu/state";
 import type { EventFailpoint } from "../common/failpoint.ts";
 import type { ShardPositions } from "../requests/caller.ts";
 import {
@@ -12,9 +12,9 @@ import {
   type GapReason,
   positionsText,
   type ReadEvent,
-  type ReportedChange,
   type WarningEvent,
 } from "./event.ts";
+import type { SendingTurns } from "./sending-turns.ts";
 
 /** A queue item without an event: all events of the shard up to `position` come before it. */
 interface Mark {
@@ -33,6 +33,7 @@ export interface ReaderHost {
   /** Returns the applied position of the shard, or undefined if this node gets no changes of it at present. */
   appliedOf(shard: number): number | undefined;
   closed(reader: EventReader): void;
+  readonly turns: Pick<SendingTurns, "run">;
   /** The cluster to which the positions belong. */
   readonly cluster?: string | undefined;
   /** A deliberate bug. */
@@ -47,6 +48,9 @@ export class EventReader {
   endedBecause: QuipuError | undefined;
   readonly #host: ReaderHost;
   #queue: Waiting[] = [];
+  /** The size of the keys in the queue. */
+  #keyBytes = 0;
+  readonly #wake = (): void => this.onEvents();
   /** By shard: the position up to which changes are in the queue or were taken. */
   readonly #seen: Map<number, number>;
   readonly #taken: Map<number, number>;
@@ -79,6 +83,7 @@ export class EventReader {
       this.#gap = undefined;
     }
     const items = this.#queue.splice(0, this.#pageLength(count));
+    this.#keyBytes -= keyBytesOf(items);
     for (const [at, item] of items.entries()) {
       const isLast = !isSameRecord(item, items[at + 1]) || this.#host.failpoint === "position-inside-record";
       if (isLast) this.#taken.set(item.shard, item.position);
@@ -123,6 +128,18 @@ export class EventReader {
     return this.#gap !== undefined;
   }
 
+  /** The maximum number of events that may wait for this reader at present. */
+  get waitingMax(): number {
+    return this.#host.waitingMax;
+  }
+
+  /** True if the key is one of those that this reader follows. */
+  wants({ database, key }: KeyName): boolean {
+    const { query } = this;
+    const fits = query.isPrefix ? key.length >= query.key.length : key.length === query.key.length;
+    return database === query.database && fits && query.key.every((byte, at) => byte === key[at]);
+  }
+
   get #takenText(): string {
     return positionsText(this.#taken, this.#host.cluster);
   }
@@ -132,7 +149,7 @@ export class EventReader {
   }
 
   close(): void {
-    this.#queue = [];
+    this.#replaceQueue([]);
     this.#host.closed(this);
   }
 
@@ -156,7 +173,7 @@ export class EventReader {
     if (!this.#taken.has(shard)) this.#taken.set(shard, after);
     if (after >= applied || this.#host.failpoint === "missed-changes-not-told") return undefined;
     // Drop the queued events after that position: the search finds them again.
-    this.#queue = this.#queue.filter((item) => item.shard !== shard || item.position <= after);
+    this.#replaceQueue(this.#queue.filter((item) => item.shard !== shard || item.position <= after));
     this.#catchingUp.set(shard, after);
     return after;
   }
@@ -170,32 +187,27 @@ export class EventReader {
     const isWanted = ({ type }: ReportedEvent): boolean => type === "warning" || !this.#skipsChanges;
     // Unknown removals are no gap for a reader that wants only warnings.
     if (!this.#skipsChanges || gap !== "removals") this.#gap ??= gap;
-    // The missed events go before the shard's later ones, but after what is queued from the shard that had their keys
-    // before a split.
-    const later = this.#queue.findIndex((item) => item.shard === shard && item.position > applied);
     const missed: readonly Waiting[] = [...found.filter(isWanted), { type: "mark", shard, position: applied }];
-    const after = later < 0 ? [] : this.#queue.splice(later);
-    this.#queue = [...this.#queue, ...missed, ...after];
-    this.#shorten();
-    this.onEvents();
+    // The positions of a split child begin above those of its parent. So this order is right for each key, whichever of
+    // their searches ends first.
+    const all = [...this.#queue, ...missed];
+    this.#replaceQueue(all.sort((left, right) => left.position - right.position || left.shard - right.shard));
+    this.#queued(missed.length, keyBytesOf(missed));
   }
 
   /** Queues the changes and warnings of one record. */
-  changed(
-    shard: number,
-    position: Lsn,
-    changes: readonly ReportedChange[],
-    warnings: readonly WarningEvent[] = [],
-  ): void {
+  changed(shard: number, position: Lsn, changes: readonly ChangeEvent[], warnings: readonly WarningEvent[] = []): void {
     // This node may be behind the node that the reader used before.
     if (position <= (this.#seen.get(shard) ?? 0)) return;
     this.#seen.set(shard, position);
-    if (!this.#skipsChanges)
-      for (const change of changes) this.#queue.push({ type: "change", shard, position, ...change });
-    else if (warnings.length === 0) return;
-    this.#queue.push(...warnings);
-    this.#shorten();
-    this.onEvents();
+    // The changes of a record all have different keys, so the queue could not be shortened.
+    if (!this.#skipsChanges && changes.length > this.waitingMax) return this.lose("changes");
+    const events = this.#skipsChanges ? warnings : [...changes, ...warnings];
+    if (events.length === 0) return;
+    for (const event of events) this.#queue.push(event);
+    const keyBytes = keyBytesOf(events);
+    this.#keyBytes += keyBytes;
+    this.#queued(events.length, keyBytes);
   }
 
   /** Notes that the shard has reported all changes up to `applied`. */
@@ -214,18 +226,40 @@ export class EventReader {
   /** Drops the queue and reports a gap. */
   lose(reason: GapReason): void {
     this.#gap = reason;
-    this.#queue = [];
+    this.#replaceQueue([]);
     for (const [shard, position] of this.#seen) this.#taken.set(shard, position);
     this.onEvents();
   }
 
-  #shorten(): void {
-    const { waitingMax } = this.#host;
-    if (this.#queue.length <= waitingMax) return;
-    this.#queue = withLastChanges(this.#queue);
-    // Require half of the queue to be free, so that it is not shortened again for each new event.
-    if (this.#queue.length > waitingMax / 2) this.lose("changes");
+  #replaceQueue(queue: Waiting[]): void {
+    this.#queue = queue;
+    this.#keyBytes = keyBytesOf(queue);
   }
+
+  /** The used part of the queue's room, by events or by bytes. Above 1, the queue is too long. */
+  get #fullness(): number {
+    return Math.max(this.#queue.length, this.#keyBytes / keyBytesPerEvent) / this.waitingMax;
+  }
+
+  /** Called after `count` events were queued. Shortens the queue if necessary, and wakes the reader in its turn. */
+  #queued(count: number, keyBytes: number): void {
+    if (this.#fullness > 1) {
+      this.#replaceQueue(withLastChanges(this.#queue, this.waitingMax / 2));
+      // Require half of the queue to be free, so that it is not shortened again for each new event.
+      if (this.#fullness > 1 / 2) return this.lose("changes");
+    }
+    // Matching and sending 32 bytes of a key can take as long as a short event.
+    this.#host.turns.run(this.#wake, count + (keyBytes >> 5));
+  }
+}
+
+/** The room for keys in a queue, for each event that it may hold. */
+const keyBytesPerEvent = 512;
+
+function keyBytesOf(items: readonly Waiting[]): number {
+  let bytes = 0;
+  for (const item of items) if (item.type !== "mark") bytes += item.key.length;
+  return bytes;
 }
 
 function isSameRecord(item: Waiting, other: Waiting | undefined): boolean {
@@ -233,14 +267,28 @@ function isSameRecord(item: Waiting, other: Waiting | undefined): boolean {
   return item.shard === other.shard && item.position === other.position;
 }
 
-function withLastChanges(queue: readonly Waiting[]): Waiting[] {
-  const names = new Set<string>();
-  const kept = queue.toReversed().filter((item) => {
-    if (item.type === "mark") return true;
-    const name = `${item.type} ${String.fromCharCode(...item.key)}`;
-    if (names.has(name)) return false;
-    names.add(name);
-    return true;
-  });
-  return kept.toReversed();
+/** Keeps only the last change and the last warning of each key. Stops when it has kept more than `countMax` items. */
+function withLastChanges(queue: readonly Waiting[], countMax: number): Waiting[] {
+  const seen = new Set<string>();
+  const kept: Waiting[] = [];
+  for (let at = queue.length - 1; at >= 0 && kept.length <= countMax; at--) {
+    const item = queue[at] as Waiting;
+    if (item.type === "mark" || seen.size < seen.add(nameOf(item)).size) kept.push(item);
+  }
+  return kept.reverse();
+}
+
+/** The names of events are cached, because a thousand queues may hold the same event. */
+const names = new WeakMap<ReportedEvent, string>();
+/** A longer key is named by its beginning and its digest, because sets of very long strings are slow. */
+const namedBytesMax = 1_024;
+
+function nameOf(event: ReportedEvent): string {
+  let name = names.get(event);
+  if (name !== undefined) return name;
+  const { type, key } = event;
+  const digest = key.length > namedBytesMax ? JSON.stringify(digestOf(key)) : "";
+  name = `${type} ${stringOfBytes(key.subarray(0, namedBytesMax))}${digest}`;
+  names.set(event, name);
+  return name;
 }

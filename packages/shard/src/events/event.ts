@@ -19,13 +19,10 @@ export interface EventQuery {
   readonly user?: { readonly owner: string | undefined; readonly limits: { readonly readers?: number } } | undefined;
 }
 
-export interface ReportedChange extends WatchedChange {
-  /** The cause of the change. Set only if the reader asked for it and has not missed the record. */
-  readonly changedBy?: ChangedBy;
-}
-
-export interface ChangeEvent extends ReportedChange {
+export interface ChangeEvent extends WatchedChange {
   readonly type: "change";
+  /** The cause of the change. Set if some reader asked for it, and this one has not missed the record. */
+  readonly changedBy?: ChangedBy;
   readonly shard: number;
   /** The LSN of the record. */
   readonly position: Lsn;

@@ -1,61 +1,87 @@
 /**
- * An index from a key to the readers that want its events. The cost of a lookup depends on the number of distinct
- * prefix lengths, not on the number of readers.
+ * An index from a key to the readers that want its events. Readers of the same key or prefix form one audience. A lookup
+ * is a binary search among the audiences, so its cost does not depend on the number of readers.
  */
+import { stringOfBytes } from "@quipu/core";
 import type { EventQuery } from "./event.ts";
 import type { EventReader } from "./event-reader.ts";
 
-type Readers = Map<string, Set<EventReader>>;
+/** The readers of one key, or of one prefix. */
+export interface Audience {
+  readonly name: string;
+  readonly readers: Set<EventReader>;
+  /** The audience of the longest prefix of this one's name. It wants all the keys that this one wants. */
+  wider: Audience | undefined;
+}
 
 export class Interest {
-  readonly #ofKeys: Readers = new Map();
-  readonly #ofPrefixes: Readers = new Map();
-  /** The distinct lengths of the names in `#ofPrefixes`. */
-  #lengths: readonly number[] = [];
+  /** Sorted by name, so that all names with the same prefix directly follow that prefix. */
+  readonly #audiences: Audience[] = [];
 
   add(reader: EventReader): void {
-    const readers = this.#readersFor(reader.query);
-    const name = nameOf(reader.query.database, reader.query.key);
-    const present = readers.get(name);
-    if (present === undefined) readers.set(name, new Set([reader]));
-    else present.add(reader);
-    this.#noteLengths();
+    const name = nameOf(reader.query);
+    const wider = this.#narrowest(name);
+    if (wider?.name === name) return void wider.readers.add(reader);
+    const audience = { name, readers: new Set([reader]), wider };
+    const at = this.#countUpTo(name);
+    for (const other of this.#audiences.slice(at, this.#countUpTo(name + endOfKey + endOfKey))) {
+      if (other.wider === wider) other.wider = audience;
+    }
+    this.#audiences.splice(at, 0, audience);
   }
 
   delete(reader: EventReader): void {
-    const readers = this.#readersFor(reader.query);
-    const name = nameOf(reader.query.database, reader.query.key);
-    const present = readers.get(name);
-    present?.delete(reader);
-    if (present?.size === 0) readers.delete(name);
-    this.#noteLengths();
+    const at = this.#countUpTo(nameOf(reader.query)) - 1;
+    const audience = this.#audiences[at];
+    if (audience?.readers.delete(reader) !== true || audience.readers.size > 0) return;
+    this.#audiences.splice(at, 1);
+    for (const other of this.#audiences) if (other.wider === audience) other.wider = audience.wider;
   }
 
-  has(database: number, key: Uint8Array): boolean {
-    const name = nameOf(database, key);
-    return this.#ofKeys.has(name) || this.#lengths.some((length) => this.#ofPrefixes.has(name.slice(0, length)));
+  /** Returns the narrowest audience that wants the key, if any does. {@link Audience.wider} leads to the others. */
+  of(database: number, key: Uint8Array): Audience | undefined {
+    return this.#narrowest(nameOf({ database, key, isPrefix: false }));
   }
 
-  of(database: number, key: Uint8Array): readonly EventReader[] {
-    const name = nameOf(database, key);
-    const sets = [this.#ofKeys.get(name)];
-    for (const length of this.#lengths) {
-      if (length <= name.length) sets.push(this.#ofPrefixes.get(name.slice(0, length)));
+  /** Returns the audience with the longest name that `name` begins with. */
+  #narrowest(name: string): Audience | undefined {
+    // Each prefix of `name` is also a prefix of the last name that is not after it.
+    let audience = this.#audiences[this.#countUpTo(name) - 1];
+    const near = audience?.name ?? "";
+    let common = 0;
+    while (common < near.length && near.charCodeAt(common) === name.charCodeAt(common)) common++;
+    while (audience !== undefined && audience.name.length > common) audience = audience.wider;
+    return audience;
+  }
+
+  /** Returns the number of audiences whose names are not after `name`. */
+  #countUpTo(name: string): number {
+    let [from, to] = [0, this.#audiences.length];
+    while (from < to) {
+      const middle = (from + to) >>> 1;
+      if ((this.#audiences[middle] as Audience).name <= name) from = middle + 1;
+      else to = middle;
     }
-    return sets.flatMap((readers) => (readers === undefined ? [] : [...readers]));
+    return from;
   }
 
-  #readersFor({ isPrefix }: EventQuery): Readers {
-    return isPrefix ? this.#ofPrefixes : this.#ofKeys;
-  }
-
-  #noteLengths(): void {
-    this.#lengths = [...new Set([...this.#ofPrefixes.keys()].map((name) => name.length))];
+  /** Returns, for each audience that wants some of the items, those items in their order. */
+  divide<Item extends Pick<EventQuery, "database" | "key">>(items: readonly Item[]): Map<Audience, Item[]> {
+    const divided = new Map<Audience, Item[]>();
+    for (const item of items) {
+      for (let audience = this.of(item.database, item.key); audience !== undefined; audience = audience.wider) {
+        const own = divided.get(audience);
+        if (own === undefined) divided.set(audience, [item]);
+        else own.push(item);
+      }
+    }
+    return divided;
   }
 }
 
-function nameOf(database: number, key: Uint8Array): string {
-  let name = String.fromCharCode(database);
-  for (const byte of key) name += String.fromCharCode(byte);
-  return name;
+/** A character above all bytes. It ends the name of a whole key, which is then a prefix of no other name. */
+const endOfKey = "\u0100";
+
+function nameOf({ database, key, isPrefix }: EventQuery): string {
+  return String.fromCharCode(database) + stringOfBytes(key) + (isPrefix ? "" : endOfKey);
 }

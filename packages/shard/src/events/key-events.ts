@@ -16,12 +16,13 @@ import type { BusyKey } from "../replica/key-sampler.ts";
 import type { EventPosition, EventQuery } from "./event.ts";
 import { EventReader, type ReaderHost } from "./event-reader.ts";
 import { Interest } from "./interest.ts";
+import { SendingTurns } from "./sending-turns.ts";
 import { ShardEvents } from "./shard-events.ts";
 
 /** The maximum number of readers on one node. Each has a connection. */
 const readersMax = 1_000;
 /**
- * The maximum number of events that wait for all readers of a node together: some 60 MB. Each reader gets an equal
+ * The maximum number of events that wait for all readers of a node together: some 60 MB, and at most 512 MB of keys. Each reader gets an equal
  * share.
  */
 const waitingMax = 1_000_000;
@@ -60,6 +61,7 @@ export interface KeyEventsOptions {
 }
 
 export class KeyEvents implements ReaderHost {
+  readonly turns: SendingTurns;
   readonly #options: KeyEventsOptions;
   readonly #readers = new Set<EventReader>();
   readonly #interest = new Interest();
@@ -74,6 +76,7 @@ export class KeyEvents implements ReaderHost {
 
   constructor(options: KeyEventsOptions) {
     this.#options = options;
+    this.turns = new SendingTurns(options.clock);
   }
 
   /**

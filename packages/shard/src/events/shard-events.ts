@@ -25,6 +25,8 @@ interface Absent {
   readonly after: number;
   readonly upTo: number;
   readonly found: FoundChange[];
+  /** True if `found` is incomplete, because the reader could not queue more. */
+  isTooFarBehind?: boolean;
 }
 
 export interface ShardEventsOptions {
@@ -87,40 +89,28 @@ export class ShardEvents implements KeyWatcher {
     return this.machine.warnings
       .afterRecord(after)
       .map((warning) => warningEvent(this.#shard, warning))
-      .filter(({ position, database, key }) => {
-        return position <= upTo && this.#options.interest.of(database, key).includes(reader);
-      });
+      .filter((warning) => warning.position <= upTo && reader.wants(warning));
   }
 
   // KeyWatcher
 
   wants(database: number, key: Uint8Array): boolean {
-    return this.#options.interest.has(database, key);
+    return this.#options.interest.of(database, key) !== undefined;
   }
 
   applied(record: WatchedRecord): void {
     const { position, changes, isWhole, bytes, byScripts, split } = record;
     const { interest, readers } = this.#options;
-    const warnings = record.warnings.map((warning) => warningEvent(this.#shard, warning));
-    const of = (reader: EventReader): readonly WarningEvent[] =>
-      warnings.filter(({ database, key }) => interest.of(database, key).includes(reader));
-    const byReader = new Map<EventReader, (typeof changes)[number][]>();
-    for (const change of changes) {
-      for (const reader of interest.of(change.database, change.key)) {
-        const own = byReader.get(reader);
-        if (own === undefined) byReader.set(reader, [change]);
-        else own.push(change);
-      }
+    const warnings = interest.divide(record.warnings.map((warning) => warningEvent(this.#shard, warning)));
+    // All readers share the objects of the events.
+    const events = changes.map((change) => ({ type: "change" as const, shard: this.#shard, position, ...change }));
+    const wanted = interest.divide(events);
+    if ([...wanted.keys()].some((audience) => [...audience.readers].some(({ query }) => query.includesOperations))) {
+      const operationOn = lastOperations(bytes, byScripts);
+      for (const event of events) Object.assign(event, { changedBy: operationOn(event) });
     }
-    let operationOn: ReturnType<typeof lastOperations> | undefined;
-    for (const [reader, own] of byReader) {
-      if (reader.query.includesOperations !== true) {
-        reader.changed(this.#shard, position, own, of(reader));
-        continue;
-      }
-      const on = (operationOn ??= lastOperations(bytes, byScripts));
-      const reported = own.map((change) => ({ ...change, changedBy: on(change) }));
-      reader.changed(this.#shard, position, reported, of(reader));
+    for (const [audience, own] of wanted) {
+      for (const reader of audience.readers) reader.changed(this.#shard, position, own, warnings.get(audience));
     }
     if (!isWhole) for (const reader of readers) this.#reportTruncated(reader, position);
     if (split !== undefined) for (const reader of readers) reader.split(this.#shard, split);
@@ -130,7 +120,7 @@ export class ShardEvents implements KeyWatcher {
   #reportTruncated(reader: EventReader, position: WatchedRecord["position"]): void {
     if (reader.query.isPrefix) return reader.lose("changes");
     const change = this.machine.lastChangeOf(reader.query);
-    if (change.position.lsn === position) reader.changed(this.#shard, position, [change]);
+    if (change.position.lsn === position) reader.changed(this.#shard, position, [this.#eventOf(change)]);
   }
 
   // Readers that have missed changes
@@ -147,12 +137,11 @@ export class ShardEvents implements KeyWatcher {
 
   #search(absent: ReadonlyMap<EventReader, Absent>): void {
     const { interest, clock } = this.#options;
+    const slice: FoundChange[] = [];
     const search = new ChangeSearch({
       after: Math.min(...[...absent.values()].map(({ after }) => after)),
-      wants: (database, key) => interest.has(database, key),
-      found: (change) => {
-        for (const reader of interest.of(change.database, change.key)) note(absent.get(reader), change);
-      },
+      wants: (database, key) => this.wants(database, key),
+      found: (change) => slice.push(change),
     });
     const step = (): void => {
       this.#cancelSearch = undefined;
@@ -160,7 +149,11 @@ export class ShardEvents implements KeyWatcher {
         this.#waiting.push(...[...absent.values()].map((each) => ({ ...each, found: [] })));
         return this.#searchAfter(splittingPauseMs);
       }
-      if (this.machine.search(search)) {
+      const hasMore = this.machine.search(search);
+      for (const [{ readers }, changes] of interest.divide(slice.splice(0))) {
+        for (const reader of readers) note(absent.get(reader), changes);
+      }
+      if (hasMore) {
         this.#cancelSearch = clock.setTimer(pauseMs, step);
         return;
       }
@@ -170,12 +163,16 @@ export class ShardEvents implements KeyWatcher {
     step();
   }
 
-  #found({ reader, after, upTo, found }: Absent): void {
+  #found({ reader, after, upTo, found, isTooFarBehind }: Absent): void {
+    if (isTooFarBehind === true || found.length > reader.waitingMax) {
+      reader.caughtUp(this.#shard, upTo, [], undefined);
+      return reader.lose("changes");
+    }
     const removed = this.machine.removedAfter(after);
     const changes = [
       ...found.map((change) => ({ event: this.#eventOf(change), index: change.position.index })),
       ...(removed ?? []).flatMap(({ database, key, lsn }) => {
-        const isWanted = lsn <= upTo && this.#options.interest.of(database, key).includes(reader);
+        const isWanted = lsn <= upTo && reader.wants({ database, key });
         const event = { type: "change", shard: this.#shard, position: lsn, database, key, value: null } as const;
         return isWanted ? [{ event, index: 0 }] : [];
       }),
@@ -191,9 +188,14 @@ function inOrder(events: readonly (ChangeEvent | WarningEvent)[]): readonly (Cha
   return events.toSorted((left, right) => left.position - right.position);
 }
 
-/** Collects a change if it is in the missed range. Later changes are reported as they are applied. */
-function note(absent: Absent | undefined, change: FoundChange): void {
-  if (absent === undefined) return;
-  const { lsn } = change.position;
-  if (lsn > absent.after && lsn <= absent.upTo) absent.found.push(change);
+/**
+ * Collects the changes in the missed range, until they are more than the reader can queue. Later changes are reported as
+ * they are applied.
+ */
+function note(absent: Absent | undefined, changes: readonly FoundChange[]): void {
+  if (absent === undefined || absent.reader.query.only === "warnings") return;
+  const { reader, after, upTo, found } = absent;
+  absent.isTooFarBehind ||= found.length > reader.waitingMax;
+  if (absent.isTooFarBehind) return;
+  for (const change of changes) if (change.position.lsn > after && change.position.lsn <= upTo) found.push(change);
 }

@@ -78,6 +78,8 @@ export class KeyWatch {
   readonly #byScripts = new Map<string, ChangedBy>();
   readonly #stopListening: () => void;
   #isWhole = true;
+  /** The entry that this record has changed last, or -1. */
+  #lastId = -1;
   #bytes: Uint8Array = new Uint8Array(0);
   /** False between records, when entries may change for other reasons, such as a split. */
   #isInRecord = false;
@@ -98,6 +100,7 @@ export class KeyWatch {
   beginRecord(bytes: Uint8Array): void {
     this.#bytes = bytes;
     this.#isInRecord = true;
+    this.#lastId = -1;
   }
 
   #note(id: number): void {
@@ -105,6 +108,9 @@ export class KeyWatch {
     const database = counters.database(id);
     // A change of a field is also one of its hash.
     if (!this.#isInRecord || database >= systemDatabase || counters.departed?.has(id) === true) return;
+    // One command changes several fields of an entry. An id that is given to another key is absent at its first change.
+    if (id === this.#lastId && counters.isPresent(id)) return;
+    this.#lastId = id;
     const key = counters.key(id);
     if (!this.#watcher.wants(database, key)) return;
     const name = keyText(database, key);

@@ -5,7 +5,6 @@
 import { encodeUtf8 } from "@quipu/protocol";
 import type { ChangeEvent, EventQuery, EventReader, KeyEvents } from "@quipu/shard";
 import { globMatches } from "@quipu/state";
-import { Fifo } from "../../common/fifo.ts";
 import { databaseCount } from "../../common/limits.ts";
 import type { RespConnection } from "./connection-interface.ts";
 
@@ -44,7 +43,7 @@ function wordOf({ value, changedBy = "unknown" }: ChangeEvent): string {
 
 /** The maximum number of subscriptions of one connection. */
 export const subscriptionsMax = 1_000;
-/** The number of events taken from a reader at once, before other connections have their turn. */
+/** The number of events taken from a reader at once, before the next reader has its turn. */
 const eventsAtOnce = 100;
 /** A client with more unread bytes than this gets no events for a while, and afterwards only the latest changes. */
 const unsentBytesMax = 256 * 1024;
@@ -83,8 +82,8 @@ export class Subscriptions {
   readonly #connection: RespConnection;
   readonly #events: KeyEvents;
   readonly #all = new Map<string, Subscription>();
-  /** Events that were taken from the readers but are not sent yet. */
-  readonly #taken = new Fifo<{ readonly subscription: Subscription; readonly event: ChangeEvent }>();
+  /** The present round over all readers. It is kept when a turn ends before it. */
+  #round: Iterator<void, void> | undefined;
   #isScheduled = false;
 
   constructor(connection: RespConnection, events: KeyEvents) {
@@ -117,7 +116,7 @@ export class Subscriptions {
     for (const reader of readers) {
       // Discard the current value, which is not a notification.
       reader.take(eventsAtOnce);
-      reader.onEvents = () => this.#schedule();
+      reader.onEvents = () => this.#schedule(queueMicrotask);
     }
     this.#all.set(id, { id, name: name.slice(), isPattern, readers });
     this.#changed();
@@ -143,44 +142,51 @@ export class Subscriptions {
   }
 
   /** Schedules sending for later, because the replica is in the middle of applying a record. */
-  #schedule(delayMs?: number): void {
+  #schedule(later: (send: () => void) => void): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
-    const send = (): void => {
+    later(() => {
       this.#isScheduled = false;
       this.#send();
-    };
-    if (delayMs === undefined) queueMicrotask(send);
-    else this.#connection.server.clock.setTimer(delayMs, send);
+    });
   }
 
   #send(): void {
     const connection = this.#connection;
-    const { unsent } = connection.buffers;
-    // A message must not appear among the replies to pending reads.
-    if (connection.pendingReads > 0 || unsent > unsentBytesMax) return this.#schedule(pauseMs);
     const { clock } = connection.server;
+    // A message must not appear among the replies to pending reads.
+    if (connection.pendingReads > 0 || connection.buffers.unsent > unsentBytesMax) {
+      return this.#schedule((send) => clock.setTimer(pauseMs, send));
+    }
     const untilMs = clock.monotonicMs() + sendingMsMax;
-    let hasMore = this.#taken.length > 0;
-    if (!hasMore) {
+    this.#round ??= this.#sendAll();
+    let isDone = false;
+    do isDone = this.#round.next().done === true;
+    while (!isDone && clock.monotonicMs() < untilMs);
+    connection.flush();
+    if (isDone) this.#round = undefined;
+    else this.#schedule((send) => this.#events.turns.runLater(send));
+  }
+
+  /** Sends the events of all readers until none has any. Yields after each event. */
+  *#sendAll(): Generator<void, void> {
+    for (let hasMore = true; hasMore;) {
+      hasMore = false;
+      let hasEnded = false;
       for (const subscription of this.#all.values()) {
         for (const reader of subscription.readers) {
-          const taken = reader.take(eventsAtOnce);
-          hasMore ||= taken.length >= eventsAtOnce;
-          for (const { event } of taken) if (event.type === "change") this.#taken.push({ subscription, event });
-          // If the reader has ended, close the connection. The client reconnects, perhaps to another node.
-          if (taken.length > 0 || reader.endedBecause === undefined) continue;
-          if (this.#taken.length === 0) return connection.closeWhenAnswered();
-          hasMore = true;
+          hasEnded ||= reader.endedBecause !== undefined;
+          for (const { event } of reader.take(eventsAtOnce)) {
+            hasMore = true;
+            if (event.type === "change" && this.#all.get(subscription.id) === subscription)
+              this.#tell(subscription, event);
+            yield;
+          }
         }
       }
+      // If a reader has ended, close the connection. The client reconnects, perhaps to another node.
+      if (hasEnded) return this.#connection.closeWhenAnswered();
     }
-    for (let next = this.#taken.shift(); next !== undefined; next = this.#taken.shift()) {
-      if (this.#all.get(next.subscription.id) === next.subscription) this.#tell(next.subscription, next.event);
-      if (clock.monotonicMs() >= untilMs) break;
-    }
-    connection.flush();
-    if (hasMore || this.#taken.length > 0) this.#schedule(0);
   }
 
   #tell({ name, isPattern }: Subscription, event: ChangeEvent): void {
