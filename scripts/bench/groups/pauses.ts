@@ -43,6 +43,25 @@ const looping = (rounds: number): Words => ["EVAL", loop, 1, "{script}", rounds]
 const loopingByKey: Words = ["EVAL", loop.replace("ARGV[1]", "redis.call('GET', KEYS[1])"), 1, "{script}rounds"];
 const endless: Words = ["EVAL", "local t = {} for i = 1, 1e9 do t['k' .. i] = i end", 1, "{script}"];
 
+const scriptCases: readonly Case[] = [
+  { name: "a script that takes all steps", requests: () => [endless] },
+  { name: "64 such scripts in a pipeline", requests: () => many(64, () => endless) },
+  { name: "the same after short scripts", requests: () => [...many(1_000, () => short), ...many(64, () => endless)] },
+  {
+    name: "one script, first with short loops, then 64 times with long ones",
+    requests: () => [...many(1_000, () => looping(1)), ...many(64, () => looping(1e9))],
+  },
+  {
+    name: "the same, but the length of the loop is in a key",
+    requests: () =>
+      [1, 1e9].flatMap((rounds) => [
+        ["SET", "{script}rounds", rounds],
+        ...many(rounds === 1 ? 1_000 : 64, () => loopingByKey),
+      ]),
+  },
+  { name: "64 clients with a long script each", clients: 64, requests: () => [endless] },
+];
+
 function casesOf(scale: number): readonly Case[] {
   const count = 1_000_000 * scale;
   const flush = (): Words[][] => [[["FLUSHALL"]]];
@@ -88,22 +107,7 @@ function casesOf(scale: number): readonly Case[] {
       patterns: many(490, (index) => `__keyspace@0__:*z${index}`),
       requests: () => [["MSET", ...pairs("w").slice(0, 2_000)]],
     },
-    { name: "a script that takes all steps", requests: () => [endless] },
-    { name: "64 such scripts in a pipeline", requests: () => many(64, () => endless) },
-    { name: "the same after short scripts", requests: () => [...many(1_000, () => short), ...many(64, () => endless)] },
-    {
-      name: "one script, first with short loops, then 64 times with long ones",
-      requests: () => [...many(1_000, () => looping(1)), ...many(64, () => looping(1e9))],
-    },
-    {
-      name: "the same, but the length of the loop is in a key",
-      requests: () =>
-        [1, 1e9].flatMap((rounds) => [
-          ["SET", "{script}rounds", rounds],
-          ...many(rounds === 1 ? 1_000 : 64, () => loopingByKey),
-        ]),
-    },
-    { name: "64 clients with a long script each", clients: 64, requests: () => [endless] },
+    ...scriptCases,
     {
       name: `FLUSHALL of ${count} keys and as many holds, and the 10 s after it`,
       *before() {
