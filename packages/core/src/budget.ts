@@ -68,6 +68,11 @@ export class Budget {
     this.#spent -= steps;
   }
 
+  /** Notes work that no request pays for, so that the node still takes a break after much of it. */
+  worked(steps: number): void {
+    this.#spent += steps;
+  }
+
   /** The work of all requests so far, in steps. It differs between replicas, and must not decide an outcome. */
   get spent(): number {
     return this.#spent + this.stepsMax - this.#left;

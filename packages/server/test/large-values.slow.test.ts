@@ -62,3 +62,31 @@ test("a transaction over shards that would store too many large values is refuse
   expect(await lastReply(node, [["TTL", "{a}0"]])).toBe("-1");
   expect(await lastReply(node, [["DEL", "b", ...keys]])).toBe("17");
 });
+
+test("a stale read over shards has the limit of one shard", async () => {
+  const node = await nodeWith(4, ["a", "c"]);
+  expect(
+    await lastReply(node, [
+      ["Q.READMODE", "STALE"],
+      ["MGET", ...many(9, () => ["a", "c"]).flat()],
+    ]),
+  ).toMatch(tooLarge);
+});
+
+test("a release whose probe finds the reply full is not executed", async () => {
+  const node = await nodeWith(4, ["a"]);
+  // With this value, the reads leave ten bytes of the reply.
+  await node.send("admin", [
+    ["SET", "{a}rest", large.slice(170)],
+    ["Q.HOLD", "{a}hold", "60000", "ADD", "{a}n", "1"],
+  ]);
+  const reads = [...many(15, () => ["GET", "a"]), ["GET", "{a}rest"]];
+  await node.send("admin", [["MULTI"], ["INCR", "b"], ...reads, ["Q.RELEASE", "{a}hold"], ["EXEC"]]);
+  expect(await lastReply(node, [["Q.RELEASE", "{a}hold"]])).toBe("1");
+});
+
+test("the keys of a hold have a limit together", async () => {
+  const node = await nodeWith(1, []);
+  const amounts = many(3, (index) => ["ADD", `${index}`.repeat(50_000), "1"]).flat();
+  expect(await lastReply(node, [["Q.HOLD", "hold", "60000", ...amounts]])).toMatch(/at most 131072 bytes/);
+});

@@ -4,6 +4,7 @@
  */
 import { describe, expect, test } from "vitest";
 import type { Operation, ReadOperation } from "../src/operations/operations.ts";
+import { costOf } from "../src/record/command.ts";
 import { Bench, bytes, type Plain } from "./bench.ts";
 
 const key = bytes("k");
@@ -113,4 +114,38 @@ describe("a read that is not logged", () => {
     for (let index = 0; index < 20; index++) bench.run({ type: "add", database: 0, key: bytes(`${index}`), delta: 1 });
     expect(once(bench, [keys("*") as Operation])).toEqual([expect.arrayContaining(["0", "19"])]);
   });
+});
+
+test("a batch that returns values is costly, and one that only adds is not", () => {
+  const batch = { type: "session", session: key, expiresAtMs: 1, number: 1, lowestOpen: 1 } as const;
+  const costOfMany = (operation: Operation): number =>
+    costOf({ ...batch, operations: Array.from({ length: 16 }, () => operation) });
+  expect(costOfMany(get)).toBe(1);
+  expect(costOfMany({ type: "add", database: 0, key, delta: 1 })).toBe(0);
+});
+
+test("a command does not wait for a transaction if that would store megabytes of the keys of its holds", () => {
+  const bench = new Bench();
+  const amounts = [{ key: new Uint8Array(65_000), delta: 1 }];
+  bench.run({ type: "hold", database: 0, key, lifetimeMs: 60_000, owner: null, upTo: false, amounts, spread: null });
+  bench.run({
+    type: "prepare",
+    transaction: { primarySlot: 0, node: 9, incarnation: 1, number: 1 },
+    ...{
+      startedAtMs: 1,
+      deadlineMs: bench.machine.logTimeMs + 5_000,
+      participants: [0, 1],
+      remembers: false,
+      once: null,
+    },
+    protocol: "two",
+    work: { watches: [], conditions: [], atomicity: "all", operations: [get], places: [0] },
+  });
+  const settle: Operation = { type: "settle", database: 0, key, amounts: null, counters: [], places: [], parts: 0 };
+  expect(
+    once(
+      bench,
+      Array.from({ length: 300 }, () => settle),
+    ),
+  ).toBe("OVERLOADED");
 });

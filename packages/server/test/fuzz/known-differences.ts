@@ -129,12 +129,12 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
-    text: "If the reply to a transaction over several shards has more than 3 MiB, it is not stored. A repetition with its idempotency key changes nothing, and gets `INDOUBT`.",
+    text: "If the reply to a transaction over several shards has more than 3 MiB, it is not stored. A repetition with its idempotency key changes nothing, and gets `INDOUBT`. A `Q.BATCH` whose replies from all shards have more than 64 MiB is executed, and gets `INDOUBT`.",
   },
   {
     from: "shards",
     subject: "Other replies",
-    text: "A node without a replica of a shard fetches about 24 MiB of replies from it at once. If pipelines ask for more, further replies of more than 256 bytes become `OVERLOADED` or `INDOUBT`.",
+    text: "A node without a replica of a shard fetches about 24 MiB of replies from it at once. If pipelines ask for more, further replies of more than 256 bytes become `OVERLOADED` or `INDOUBT`. It refuses a read whose keys have more than 8 MiB.",
   },
   {
     from: "shards",

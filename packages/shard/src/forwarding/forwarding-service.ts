@@ -38,6 +38,9 @@ interface Asker {
   readonly request: number;
 }
 
+/** The time for which reads share one room for their replies: about as long as it takes to send a full one. */
+const readRoomMs = 100;
+
 export class ForwardingService implements RememberedListener {
   readonly #options: ForwardingServiceOptions;
   readonly #handler: ReplicaHandler;
@@ -51,6 +54,7 @@ export class ForwardingService implements RememberedListener {
   /** The requests that wait for the outcome of a command, by the command's position. */
   readonly #awaited = new Map<string, (Asker & { readonly index: number })[]>();
   #reads = 0;
+  #readRoom: ReplyRoom | undefined;
 
   /** `remembered` returns the remembered records of the serving replica, or undefined if no replica serves. */
   constructor(
@@ -204,12 +208,7 @@ export class ForwardingService implements RememberedListener {
     this.#reads += operations.length;
     const caller = new GatheredOutcomes(operations.length, (outcomes) => {
       this.#reads -= operations.length;
-      const room = new ReplyRoom(this.#limits.replyBytesMax);
-      let refusal: QuipuError | undefined;
-      const sent = outcomes.map((each) =>
-        each instanceof QuipuError || room.takes(each) ? each : (refusal ??= tooMuchRead()),
-      );
-      this.#answer(asker, { type: "reads", outcomes: sent });
+      this.#answer(asker, { type: "reads", outcomes: this.#withinRoom(outcomes) });
     });
     const handler = this.#handler;
     const failpoint = this.#options.forwardingFailpoint;
@@ -219,6 +218,18 @@ export class ForwardingService implements RememberedListener {
       else if (after === undefined) handler.submit(caller, tag, { type: "read", operation, ifReserved });
       else handler.submit(caller, tag, { type: "readAfter", position: after, operation });
     }
+  }
+
+  /** Replaces long outcomes by a refusal once the reads of this moment have used up their room. */
+  #withinRoom(outcomes: readonly (OutcomeValue | QuipuError)[]): readonly (OutcomeValue | QuipuError)[] {
+    const room = (this.#readRoom ??= new ReplyRoom(this.#limits.replyBytesMax));
+    const wasUsed = room.isUsed;
+    let refusal: QuipuError | undefined;
+    const sent = outcomes.map((each) =>
+      each instanceof QuipuError || room.takes(each) ? each : (refusal ??= tooMuchRead()),
+    );
+    if (room.isUsed && !wasUsed) this.#options.clock.setTimer(readRoomMs, () => (this.#readRoom = undefined));
+    return sent;
   }
 
   // Searches

@@ -18,6 +18,8 @@ interface WaitingRead {
   readonly tag: number;
   /** A copy of the operation, because the caller reuses its buffer. */
   readonly operation: ReadOperation;
+  /** The size of its encoding. */
+  readonly bytes: number;
 }
 
 interface Group {
@@ -85,7 +87,7 @@ export class RemoteReads {
       return;
     }
     this.#count += 1;
-    const read = { caller, tag, operation: this.#copy(operation) };
+    const read = { caller, tag, operation: this.#copy(operation), bytes: this.#writer.length };
     if (after !== undefined) {
       void this.#ask(this.#groupOf([read], after)).then((group) => this.#answer(group));
       return;
@@ -128,7 +130,7 @@ export class RemoteReads {
   #send(): void {
     const { readsOfRequestMax, readRequestsMax } = this.#options.limits;
     while (this.#waiting.length > 0 && this.#sent.length < readRequestsMax) {
-      const group = this.#groupOf(this.#waiting.splice(0, readsOfRequestMax), undefined);
+      const group = this.#groupOf(takeGroup(this.#waiting, readsOfRequestMax), undefined);
       this.#sent.push(group);
       void this.#ask(group).then(() => this.#answerInOrder());
     }
@@ -188,7 +190,7 @@ export class RemoteReads {
   async #askAlone(caller: Caller, epoch: number): Promise<void> {
     const reads = this.#behind.get(caller) ?? [];
     while (reads.length > 0) {
-      const group = this.#groupOf(reads.splice(0, this.#options.limits.readsOfRequestMax), undefined, true);
+      const group = this.#groupOf(takeGroup(reads, this.#options.limits.readsOfRequestMax), undefined, true);
       this.#answer(await this.#ask({ ...group, epoch }));
     }
     this.#behind.delete(caller);
@@ -215,6 +217,16 @@ export class RemoteReads {
       if (reads[at + 1]?.caller !== caller) caller.flush();
     }
   }
+}
+
+/** The size of the reads in one request, far below that of a message. A longer read travels alone. */
+const groupBytesMax = 1024 * 1024;
+
+/** Removes and returns the first reads, as many as fit into one request, but at least one. */
+function takeGroup(reads: WaitingRead[], countMax: number): readonly WaitingRead[] {
+  let bytes = 0;
+  const beyond = reads.findIndex((read, at) => at === countMax || ((bytes += read.bytes) > groupBytesMax && at > 0));
+  return reads.splice(0, beyond < 0 ? reads.length : beyond);
 }
 
 function isReserved(outcome: OutcomeValue | QuipuError | undefined): boolean {

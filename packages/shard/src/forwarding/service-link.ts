@@ -7,7 +7,7 @@
  */
 import type { MemberId } from "@quipu/consensus";
 import { ByteReader, type Clock, DecodeError, QuipuError, type Random } from "@quipu/core";
-import type { ShardReply } from "@quipu/protocol";
+import { forwardedBytesMax, type ShardReply } from "@quipu/protocol";
 import type { RemoteShardLimits } from "../replica/forwarding-limits.ts";
 import type { SnapshotLink } from "../snapshot/settings.ts";
 import {
@@ -108,9 +108,14 @@ export class ServiceLink {
     return new Promise((resolve, reject) => {
       if (this.#closedBecause !== undefined) return reject(this.#closedBecause);
       if (this.#waiting.length >= waitingMax) return reject(noService());
+      const body = encodeRequest(request);
+      if (body.length > forwardedBytesMax) {
+        const text = `a request to a shard on another node has at most ${forwardedBytesMax} bytes; name fewer keys`;
+        return reject(new QuipuError("VALUE_TOO_LARGE", text));
+      }
       const isOrdered = request.type === "record";
       const order = ++this.#calls;
-      this.#waiting.push({ order, body: encodeRequest(request), isOrdered, replyMsMax, resolve, reject });
+      this.#waiting.push({ order, body, isOrdered, replyMsMax, resolve, reject });
       this.#pump();
     });
   }

@@ -32,10 +32,12 @@ const tags = { run: 0, outcome: 1, waits: 2, returned: 3 } as const;
 const shortOutcomeBytes = 256;
 
 /**
- * Limits the size of the outcomes that a replica encodes for one forwarded record or request. Without it, some thousand
+ * Limits the size of the outcomes that a replica encodes for one forwarded record, or for the reads of a moment. Without it, some thousand
  * short commands that return a large value would need gigabytes on every replica.
  */
 export class ReplyRoom {
+  /** True once a long outcome has taken room. */
+  isUsed = false;
   #bytesLeft: number;
 
   constructor(bytesMax: number) {
@@ -45,7 +47,9 @@ export class ReplyRoom {
   /** Takes room for the outcome. Returns false if it is long, and earlier ones have used up the room. */
   takes(outcome: OutcomeValue): boolean {
     const bytes = sentBytes(outcome);
-    if (this.#bytesLeft <= 0) return bytes <= shortOutcomeBytes;
+    if (bytes <= shortOutcomeBytes) return true;
+    if (this.#bytesLeft <= 0) return false;
+    this.isUsed = true;
     this.#bytesLeft -= bytes;
     return true;
   }

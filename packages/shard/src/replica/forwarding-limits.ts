@@ -15,7 +15,7 @@ export const forwarderReplicaLimits: ReplicaLimits = { ...defaultReplicaLimits, 
 
 export interface ForwardingLimits {
   /**
-   * The size of the outcomes of one record, or one request with reads, after which long outcomes become errors. A
+   * The size of the outcomes of one record, or of the reads of a moment, after which long outcomes become errors. A
    * replica encodes them without a pause.
    */
   readonly replyBytesMax: number;

@@ -1,7 +1,7 @@
 /** Combines the answers of several shards into one reply. */
 import { type Int64, InternalError, invariant, type Lsn, QuipuError } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
-import type { OutcomeValue } from "@quipu/state";
+import { defaultLimits, outcomeBytes, type OutcomeValue } from "@quipu/state";
 import { type Caller, type HandlerRequest, SentBack } from "../requests/caller.ts";
 
 export interface ShardAnswer {
@@ -130,16 +130,21 @@ export function joinAnswers(
   let isUnknown = false;
   for (const { outcome } of answers) {
     const hasFailed = outcome instanceof QuipuError;
-    if (hasFailed && outcome.outcome === "unknown") isUnknown = true;
+    isUnknown ||= hasFailed ? outcome.outcome === "unknown" : outcome.type === "error" && outcome.code === "INDOUBT";
     if (hasFailed || outcome.type === "error") failure ??= outcome;
     else outcomes.push(outcome);
   }
   try {
+    // Each shard has checked the size of its own reply only. The reply to a change is given up only if it is far too long.
+    const bytes = outcomes.reduce((sum, outcome) => sum + outcomeBytes(outcome), 0);
+    if (bytes > defaultLimits.readBytesMax * (changes ? 4 : 1)) failure ??= { type: "error", code: "VALUE_TOO_LARGE" };
     if (failure === undefined) return combine(outcomes);
   } catch (error) {
     return new InternalError(error, changes ? "unknown" : "definite");
   }
   if (!changes || (outcomes.length === 0 && !isUnknown)) return failure;
+  if (outcomes.length === answers.length)
+    return new QuipuError("INDOUBT", "the request was executed, but its reply is too long");
   const reason = failure instanceof QuipuError ? failure.message : failure.type === "error" ? failure.code : "";
   return new QuipuError(
     "INDOUBT",

@@ -3,14 +3,7 @@
  * shard, and the answers are combined to what one machine would reply. They are not atomic.
  */
 import { keySlot, type ShardMap, slotCount, type SlotRange } from "@quipu/routing";
-import {
-  type DatabaseOperation,
-  defaultLimits,
-  type Operation,
-  type OutcomeValue,
-  scanCursor,
-  slotOfCursor,
-} from "@quipu/state";
+import { type DatabaseOperation, type Operation, type OutcomeValue, scanCursor, slotOfCursor } from "@quipu/state";
 import { itemsOf, numberOf } from "../transactions/outcome-parts.ts";
 
 export interface Spread<Request = Operation> {
@@ -130,10 +123,7 @@ function knownEverywhere(outcomes: readonly OutcomeValue[]): OutcomeValue {
 }
 
 function joined(outcomes: readonly OutcomeValue[]): OutcomeValue {
-  const items = outcomes.flatMap(itemsOf);
-  const bytes = items.reduce((sum, item) => sum + (item.type === "bytes" ? item.value.length : 0), 0);
-  // Each shard has checked the limit for its own keys only.
-  return bytes > defaultLimits.readBytesMax ? { type: "error", code: "VALUE_TOO_LARGE" } : { type: "array", items };
+  return { type: "array", items: outcomes.flatMap(itemsOf) };
 }
 
 /**

@@ -434,6 +434,8 @@ function hasAssumptions({ atomicity, replies }: FlatTransaction): boolean {
   return replies.some((plan) => plan.probes > 0 || (atomicity === "each" && isWholeOrNothing(plan)));
 }
 
+const budgetCodes: readonly ErrorCode[] = ["TOO_MANY_STEPS", "VALUE_TOO_LARGE"];
+
 interface Revision {
   /** The assumptions for the next attempt, one for each command. */
   readonly assumptions: readonly Assumption[];
@@ -461,6 +463,9 @@ function revise(flat: FlatTransaction, outcomes: readonly (OutcomeValue | undefi
     // that they have used. So each attempt would reverse the finding of the last.
     const isShardFull = isPartly && refusal.code === "OVERLOADED" && !isAtLimit;
     const isOverBudget = isPartly && isBudgetError(plan, refusal.code) && own[plan.probes]?.type !== "error";
+    // The command itself may have succeeded although its probe found no room, so its reply cannot be that error.
+    const unprobed = probed.find((each) => each.type === "error" && budgetCodes.includes(each.code));
+    if (unprobed?.type === "error") attemptFailure ??= { ...unprobed, type: "refused", place: from };
     if (refusal !== undefined && (flat.atomicity === "all" || isShardFull || isOverBudget)) {
       attemptFailure ??= { ...refusal, type: "refused", place: from };
     }

@@ -251,3 +251,30 @@ test.each([
   expect([...new Set(caller.replies)]).toEqual(["0:ok", `0:${refusal}`]);
   expect(other.replies).toEqual(["1:1000000", "2:nil"]);
 });
+
+test("reads with long keys travel in several messages, and one that fits into none fails alone", async () => {
+  await open();
+  const remoteShard = world.remoteShard();
+  const caller = new RecordingCaller();
+  for (const count of [70, 70, 140, 1]) {
+    const keys = new Array<Uint8Array>(count).fill(new Uint8Array(65_000));
+    remoteShard.submit(caller, count, { type: "read", operation: { type: "exists", database: 0, keys } });
+  }
+  await world.pass(1_000, () => caller.replies.length === 4);
+  expect(caller.replies).toEqual(["70:0", "70:0", "140:!VALUE_TOO_LARGE/definite", "1:0"]);
+});
+
+test("session reads of large values share their room, which is free again a moment later", async () => {
+  await open({ forwardingLimits: { replyBytesMax: 1_500 } });
+  const remoteShard = world.remoteShard();
+  const caller = new RecordingCaller();
+  const value = new Uint8Array(1_000).fill(120);
+  remoteShard.submit(caller, 0, { type: "write", command: { type: "append", database: 0, key: text("a"), value } });
+  await world.pass(100, () => caller.replies.length === 1);
+  for (const refusals of [1, 2]) {
+    for (const tag of [1, 2, 3])
+      remoteShard.submit(caller, tag, { type: "readAfter", position: lsn(1), operation: get("a") });
+    await world.pass(300);
+    expect(caller.replies.filter((reply) => reply.includes("OVERLOADED"))).toHaveLength(refusals);
+  }
+});

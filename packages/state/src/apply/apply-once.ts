@@ -7,7 +7,17 @@ import { keySlot, slotCount } from "@quipu/routing";
 import { ContentHash } from "@quipu/tables/common/hash";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { readTerms, termDescribes, termForgetsRefusals, termsOf } from "@quipu/tables/common/once-terms";
-import { array, failure, integer, nil, one, type OutcomeValue, RunOutcome, zero } from "@quipu/tables/common/outcome";
+import {
+  array,
+  failure,
+  integer,
+  nil,
+  one,
+  outcomeBytes,
+  type OutcomeValue,
+  RunOutcome,
+  zero,
+} from "@quipu/tables/common/outcome";
 import { overUserLimit, ownerBytesOf, ownerOf, resourceBits } from "@quipu/tables/common/owners";
 import { opcodeRun, readRun } from "@quipu/tables/common/run-layout";
 import type { TransactionOnce } from "@quipu/tables/common/transaction-id";
@@ -16,7 +26,7 @@ import { applyEncodedRun } from "../access/apply-run.ts";
 import { removeOverdueOfRun } from "../access/overdue.ts";
 import { applyOperation, eachKey, evaluateRead, isRefusedOperation } from "../operations/operations.ts";
 import { readOnceCommand } from "../record/codec.ts";
-import { type OnceCommand, operationsOf } from "../record/command.ts";
+import { type OnceCommand, operationsOf, stepsToStore } from "../record/command.ts";
 import { hasRoomForLateReply, usedUpForOnce } from "../users/shares.ts";
 import { applyTransaction } from "./apply-transaction.ts";
 import { fingerprintOf, hasIgnoredParts } from "./fingerprint.ts";
@@ -248,6 +258,7 @@ function storeOutcome(
   const { low, high } = fingerprint;
   const id = state.idempotency.add(slot, bytes, idStart, idEnd, found, low, high, expiresAtMs);
   state.idempotency.setOutcome(id, outcome, description);
+  state.budget.worked(stepsToStore(outcomeBytes(outcome)));
 }
 
 /**

@@ -6,7 +6,7 @@ import { overUserLimit, ownerBytesOf, ownerOf, resourceBits, type StateResource 
 import { revoked } from "@quipu/tables/sessions/session-store";
 import type { State } from "@quipu/tables/state";
 import { applyOperation, type Operation } from "../operations/operations.ts";
-import type { SessionCommand } from "../record/command.ts";
+import { type SessionCommand, stepsToStore } from "../record/command.ts";
 import { hasShareOfSessionReplies, hasShareOfSessions } from "../users/shares.ts";
 import { encodeReply, repeatReply } from "./session-reply.ts";
 
@@ -68,7 +68,9 @@ function execute(state: State, command: SessionCommand, session: number): Outcom
   const position = textOutcome(positionText(state.lsn, state.index + 1));
   const outcomes = command.operations.map((operation) => applyOperation(state, inBatch(operation)));
   state.sessions.acknowledge(session, command.lowestOpen);
-  state.sessions.addReply(session, command.number, encodeReply(position.value, command.operations, outcomes));
+  const reply = encodeReply(position.value, command.operations, outcomes);
+  state.sessions.addReply(session, command.number, reply);
+  state.budget.worked(stepsToStore(reply.length));
   return array([position, zero, array(outcomes)]);
 }
 

@@ -50,11 +50,17 @@ export function encodeReply(
  * because a fingerprint of each operation would slow down every batch.
  */
 export function repeatReply(reply: Uint8Array, operations: readonly Operation[]): OutcomeValue {
-  const { position, outcomes } = read(reply);
-  const fits = (operation: Operation, at: number): boolean =>
-    outcomes[at]?.opcode === opcodeOf(operation) && outcomes[at].slot === slotOf(operation);
-  if (operations.length !== outcomes.length || !operations.every(fits)) return failure("IDEMPOTENCY_MISMATCH");
-  return array([bytes(position), one, array(outcomes.map(({ outcome }) => outcome))]);
+  reader.reset(reply);
+  const position = reader.bytes();
+  if (reader.varint() !== operations.length) return failure("IDEMPOTENCY_MISMATCH");
+  const outcomes: OutcomeValue[] = [];
+  for (const operation of operations) {
+    // Compare before decoding, so that a cheap operation cannot ask for the work of a long outcome.
+    if (reader.u16() !== slotOf(operation) || reader.u8() !== opcodeOf(operation))
+      return failure("IDEMPOTENCY_MISMATCH");
+    outcomes.push(viewOutcome(reader));
+  }
+  return array([bytes(position), one, array(outcomes)]);
 }
 
 /**

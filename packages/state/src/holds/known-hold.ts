@@ -21,6 +21,11 @@ const smallContentBytesMax = 256;
  * steps for each of its holds.
  */
 const counterStepsMax = 600;
+/** The content of a full hold with keys of usual length. Longer keys cost more, because each is hashed several times. */
+const usualContentBytesMax = 8_192;
+
+/** About the most steps that {@link spendOnHold} charges. */
+export const holdStepsMax = 36_000;
 
 /**
  * Charges the steps for a hold's counters. Call it before a command visits counters that it does not name. Throws
@@ -28,7 +33,9 @@ const counterStepsMax = 600;
  */
 export function spendOnHold({ holds, budget }: State, id: number): void {
   const bytes = holds.contentBytes(id);
-  if (bytes > smallContentBytesMax) budget.spend(Math.min(bytes >> 1, counterStepsMax) + (bytes >> 5));
+  if (bytes <= smallContentBytesMax) return;
+  const ofLongKeys = Math.max(0, bytes - usualContentBytesMax) >> 2;
+  budget.spend(Math.min(bytes >> 1, counterStepsMax) + (bytes >> 5) + ofLongKeys);
 }
 
 export interface MayBeInBatch {

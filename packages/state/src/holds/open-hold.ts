@@ -161,6 +161,7 @@ function isValid({ limits }: State, { key: name, owner, lifetimeMs, amounts, spr
     lifetimeMs <= limits.holdLifetimeMaxMs &&
     (amounts.length > 0 || spread?.type === "primary") &&
     amounts.length <= limits.holdCountersMax &&
+    amounts.reduce((sum, amount) => sum + amount.key.length, 0) <= limits.holdKeyBytesMax &&
     amounts.every(({ delta }) => delta !== 0) &&
     areDistinct(amounts)
   );

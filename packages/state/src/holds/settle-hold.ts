@@ -3,7 +3,7 @@
  * meanwhile. Everything else must fit the bounds: more than was held, counters that the hold did not name, and the
  * amounts of an expired hold.
  */
-import type { ErrorCode, Int64 } from "@quipu/core";
+import { type ErrorCode, type Int64, stringOfBytes } from "@quipu/core";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import { array, failure, integer, nil, type OutcomeValue, textOutcome } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
@@ -77,10 +77,8 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
  */
 function inOrderOfShares(id: Uint8Array, held: readonly Amount[], amounts: readonly Amount[]): readonly Amount[] {
   const shares = sharesOfHold(id, held);
-  const ranked = amounts.map((amount) => {
-    const rank = shares.findIndex((share) => share.amounts.some(({ key }) => compareBytes(key, amount.key) === 0));
-    return { amount, rank: rank < 0 ? shares.length : rank };
-  });
+  const ranks = new Map(shares.flatMap((share, rank) => share.amounts.map(({ key }) => [stringOfBytes(key), rank])));
+  const ranked = amounts.map((amount) => ({ amount, rank: ranks.get(stringOfBytes(amount.key)) ?? shares.length }));
   return ranked.sort((left, right) => left.rank - right.rank).map(({ amount }) => amount);
 }
 
@@ -124,7 +122,7 @@ function plan(
   let newBytes = 0;
   for (const amount of amounts) {
     const { key, delta } = amount;
-    const own = held.find((each) => each === amount || compareBytes(each.key, key) === 0);
+    const own = held.find((each) => each === amount) ?? held.find((each) => compareBytes(each.key, key) === 0);
     const counter = counters.lookup(database, key, 0, key.length);
     if (own !== undefined && holds.isGone(id, own)) {
       bookings.push({ key, delta, next: undefined });

@@ -353,8 +353,12 @@ export class CounterMachine extends MachineView {
   #applyCommand(command: Exclude<Command, TransactionStep>, isContended: boolean, start: number): 0 | 1 | 2 {
     const state = this.state;
     if (command.type === "split") return this.#finishWith(applySplit(state, command, this.#header.commandCount === 1));
-    const stall = isContended ? stallOf(state, needsNow(state, command)) : undefined;
-    if (stall !== undefined) return this.#wait(stall, start, null);
+    if (isContended) {
+      const needs = needsNow(state, command);
+      if (needs === undefined) return this.#finishWith(failure("OVERLOADED"));
+      const stall = stallOf(state, needs);
+      if (stall !== undefined) return this.#wait(stall, start, null);
+    }
     if (command.type === "once") {
       const reader = this.#reader;
       reader.reset(reader.source, start + 1, reader.end);

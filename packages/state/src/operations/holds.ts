@@ -43,6 +43,7 @@ import {
   endedHold,
   findHold,
   forbiddenHold,
+  holdStepsMax,
   isTooWideForBatch,
   type MayBeInBatch,
   spendOnHold,
@@ -93,6 +94,7 @@ export const settle: WriteKind<Settle> = {
   opcode: 41,
   level: 1,
   mode: "write",
+  stepsMax: holdStepsMax,
   on: "anything",
   keys({ key, amounts, counters }, take) {
     take(key);
@@ -150,6 +152,7 @@ export const release: WriteKind<Release> = {
   opcode: 42,
   level: 1,
   mode: "write",
+  stepsMax: holdStepsMax,
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
@@ -188,6 +191,7 @@ export const extend: WriteKind<Extend> = {
   opcode: 43,
   level: 1,
   mode: "write",
+  stepsMax: holdStepsMax,
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
@@ -247,7 +251,7 @@ export const followPrimary: WriteKind<FollowPrimary> = {
 };
 
 function keysOutcome(keys: readonly Uint8Array[]): OutcomeValue {
-  return array(keys.map((key) => bytes(key.slice())));
+  return array(keys.map(bytes));
 }
 
 /** `key` is the id of the hold. */
@@ -267,9 +271,11 @@ export const holdHead: ReadKind<HoldHead> = {
   on: "anything",
   keys: oneKey,
   encoding: keyFields,
-  evaluate({ holds }, { database, key }) {
+  evaluate(state, { database, key }) {
+    const { holds } = state;
     const id = holds.find(database, key);
     if (id < 0) return nil;
+    if (holds.hasContent(id)) spendOnHold(state, id);
     const { amounts, spread } = holds.hasContent(id) ? holds.content(id) : { amounts: [], spread: null };
     const { places, parts } = spread?.type === "primary" ? spread : { places: [], parts: [] };
     return array([

@@ -273,7 +273,7 @@ export const append: WriteKind<Append> = {
   opcode: 30,
   level: 1,
   mode: "write",
-  stepsMax: 8_192,
+  stepsMax: 32_768,
   keys: oneKey,
   encoding: { ...keyFields, value: codec.bytes },
   apply(state, { database, key, value }) {

@@ -75,8 +75,33 @@ const costlyKeysMin = 1_024;
 /** Estimates the longest time that the command may take, from 0 to 1, where 1 is all the steps of a request. */
 export function costOf(command: Command): number {
   let steps = 0;
-  for (const operation of operationsOf(command)) steps += stepsMaxOf(operation);
+  const isReplyStored = command.type === "once" || command.type === "session";
+  for (const operation of operationsOf(command)) {
+    steps += stepsMaxOf(operation);
+    if (isReplyStored && returnsValues(operation))
+      steps += keyCountOf(operation) * stepsToStore(defaultLimits.valueBytesMax);
+  }
   return Math.min(1, steps / defaultLimits.requestStepsMax + costOfKeys(command));
+}
+
+/** Returns the time that it takes to copy and hash a reply of this size, in steps. */
+export function stepsToStore(replyBytes: number): number {
+  return replyBytes >> 4;
+}
+
+const valueTypes: ReadonlySet<Operation["type"]> = new Set([
+  "get",
+  "getMany",
+  "getAndDelete",
+  "getAndExpire",
+  "describe",
+  "compareAndSet",
+]);
+
+/** True if the outcome may contain the values of the operation's keys, which can be far longer than the request. */
+function returnsValues(operation: Operation): boolean {
+  if (operation.type === "add") return false;
+  return operation.type === "set" ? operation.returnPrevious : valueTypes.has(operation.type);
 }
 
 /** The part of {@link costOf} that is certain, because it depends on the number of keys. May be more than 1. */

@@ -26,6 +26,7 @@ const {
   holdLifetimeMaxMs: lifetimeMaxMs,
   holdNameBytesMax: nameBytesMax,
   holdCountersMax: countersMax,
+  holdKeyBytesMax: keyBytesMax,
 } = defaultLimits;
 
 /** Parses repeated `ADD key increment`, from index `from` to the end. */
@@ -90,6 +91,9 @@ function planHold(args: CommandArguments, { database }: PlanContext): Plan {
 
 function checkCount(amounts: readonly Amount[]): void {
   if (amounts.length > countersMax) throw new Refusal(`ERR a hold names at most ${countersMax} counters`);
+  if (amounts.reduce((sum, { key }) => sum + key.length, 0) > keyBytesMax) {
+    throw new Refusal(`ERR the keys of a hold have at most ${keyBytesMax} bytes together`);
+  }
 }
 
 function planSettle(args: CommandArguments, { database }: PlanContext): Plan {

@@ -34,11 +34,22 @@ export function needsOf(command: Command): Needs {
   return { keys, everything };
 }
 
-/** The needs of a command that was just read, also of keys that it does not name. */
-export function needsNow(state: State, command: Command): Needs {
+/** The most bytes of keys that a command may imply. If it has to wait, they are stored with it in one entry. */
+const impliedBytesMax = 16 * 1024 * 1024;
+/** The size that an implied key counts besides its bytes. A full batch of the largest usual holds still fits. */
+const impliedKeyBytes = 64;
+
+/** The needs of a command that was just read, also of keys that it does not name. Undefined if those are too many. */
+export function needsNow(state: State, command: Command): Needs | undefined {
   const implied: KeyName[] = [];
-  for (const operation of operationsOf(command.type === "once" ? command.command : command))
-    eachImpliedKey(state, operation, (database, key) => void implied.push({ database, key }));
+  let bytes = 0;
+  for (const operation of operationsOf(command)) {
+    eachImpliedKey(state, operation, (database, key) => {
+      implied.push({ database, key });
+      bytes += impliedKeyBytes + key.length;
+    });
+    if (bytes > impliedBytesMax) return undefined;
+  }
   return implied.length === 0 ? needsOf(command) : { ...needsOf(command), implied };
 }
 

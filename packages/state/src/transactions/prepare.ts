@@ -62,8 +62,9 @@ function areAllNamed(state: State, { operations }: BranchWork, needs: readonly N
       written ??= new Set(needs.filter(({ mode }) => mode === "write").map((need) => keyText(need.database, need.key)));
       areNamed &&= written.has(keyText(database, key));
     });
+    if (!areNamed) return false;
   }
-  return areNamed;
+  return true;
 }
 
 /** Repeats the vote, or answers with the decision if there is one. */

@@ -54,6 +54,8 @@ export interface MachineLimits {
   readonly holdNameBytesMax: number;
   /** Counters of one hold. */
   readonly holdCountersMax: number;
+  /** Total size of the keys of one hold. */
+  readonly holdKeyBytesMax: number;
   /** The longest lifetime of a hold. */
   readonly holdLifetimeMaxMs: number;
   /** The time after the end of a hold during which its id is remembered, and an expired hold can still be settled. */
@@ -124,6 +126,7 @@ export const defaultLimits: MachineLimits = {
   holdsMax: 10_000_000, // 2,700 a second, each remembered for an hour. About 2 GB.
   holdNameBytesMax: 255, // As idempotencyIdBytesMax.
   holdCountersMax: 128, // The lines of a large basket.
+  holdKeyBytesMax: 128 * 1024, // A short command that names only the id of the hold visits them all.
   holdLifetimeMaxMs: 366 * 24 * hourMs, // Allows booking for next year; a forgotten hold still expires.
   holdRetentionMs: hourMs, // A late payment arrives within minutes after the customer's hold has expired.
   lockNameBytesMax: 255, // As holdNameBytesMax.
