@@ -5,6 +5,7 @@
 import { describe, expect, test } from "vitest";
 import type { Operation, ReadOperation } from "../src/operations/operations.ts";
 import { costOf } from "../src/record/command.ts";
+import type { PrepareCommand } from "../src/record/step-commands.ts";
 import { Bench, bytes, type Plain } from "./bench.ts";
 
 const key = bytes("k");
@@ -124,23 +125,26 @@ test("a batch that returns values is costly, and one that only adds is not", () 
   expect(costOfMany({ type: "add", database: 0, key, delta: 1 })).toBe(0);
 });
 
+function prepare(bench: Bench, operations: readonly Operation[], once: PrepareCommand["once"]): void {
+  bench.tick(1);
+  bench.run({
+    type: "prepare",
+    transaction: { primarySlot: 0, node: 9, incarnation: 1, number: 1 },
+    startedAtMs: 1,
+    deadlineMs: bench.machine.logTimeMs + 5_000,
+    protocol: "three",
+    participants: [0, 1],
+    remembers: true,
+    once,
+    work: { watches: [], conditions: [], atomicity: "all", operations, places: [...operations.keys()] },
+  });
+}
+
 test("a command does not wait for a transaction if that would store megabytes of the keys of its holds", () => {
   const bench = new Bench();
   const amounts = [{ key: new Uint8Array(65_000), delta: 1 }];
   bench.run({ type: "hold", database: 0, key, lifetimeMs: 60_000, owner: null, upTo: false, amounts, spread: null });
-  bench.run({
-    type: "prepare",
-    transaction: { primarySlot: 0, node: 9, incarnation: 1, number: 1 },
-    ...{
-      startedAtMs: 1,
-      deadlineMs: bench.machine.logTimeMs + 5_000,
-      participants: [0, 1],
-      remembers: false,
-      once: null,
-    },
-    protocol: "two",
-    work: { watches: [], conditions: [], atomicity: "all", operations: [get], places: [0] },
-  });
+  prepare(bench, [get], null);
   const settle: Operation = { type: "settle", database: 0, key, amounts: null, counters: [], places: [], parts: 0 };
   expect(
     once(
@@ -148,4 +152,12 @@ test("a command does not wait for a transaction if that would store megabytes of
       Array.from({ length: 300 }, () => settle),
     ),
   ).toBe("OVERLOADED");
+});
+
+test("a prepared transaction stores the long key of its idempotency key once, and not for each slot", () => {
+  const bench = new Bench();
+  const operations = Array.from({ length: 100 }, (_, index) => ({ ...get, key: bytes(`${index}`) }));
+  const first = { database: 0, key: new Uint8Array(65_000) };
+  prepare(bench, operations, { id: key, retentionMs: 1_000, bornAtMs: null, first, fingerprint: { low: 1, high: 1 } });
+  expect(bench.machine.snapshot().filter(({ value }) => value.length > first.key.length)).toHaveLength(1);
 });

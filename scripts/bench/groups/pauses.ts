@@ -43,6 +43,25 @@ const looping = (rounds: number): Words => ["EVAL", loop, 1, "{script}", rounds]
 const loopingByKey: Words = ["EVAL", loop.replace("ARGV[1]", "redis.call('GET', KEYS[1])"), 1, "{script}rounds"];
 const endless: Words = ["EVAL", "local t = {} for i = 1, 1e9 do t['k' .. i] = i end", 1, "{script}"];
 
+const long = (end: number): string => `${"{script}".padEnd(60_000, "x")}${end}`;
+
+const longKeyCases: readonly Case[] = [
+  {
+    name: "WATCH of 1,000 keys of 1 KB",
+    requests: () => [["WATCH", ...many(1_000, (index) => long(index).slice(-1_000))]],
+  },
+  {
+    name: "MULTI of 200 HSCAN of a hash with 480 fields of 60 KB",
+    before: () => many(480, (index) => [["HSET", "long", long(index), 1]]),
+    requests: () => multi(many(200, () => ["HSCAN", "long", 2 ** 32 - 1])),
+  },
+  {
+    name: "MULTI of 16,000 Q.SETTLE of a hold with 120 KB of keys, after a DEL of a hash, without steps",
+    before: () => [[holdOf("{script}hold", [long(1), long(2)]), ["HSET", "{script}hash", "field", 1]]],
+    requests: () => multi([["DEL", "{script}hash"], endless, ...many(keyCount, () => ["Q.SETTLE", "{script}hold"])]),
+  },
+];
+
 const scriptCases: readonly Case[] = [
   { name: "a script that takes all steps", requests: () => [endless] },
   { name: "64 such scripts in a pipeline", requests: () => many(64, () => endless) },
@@ -107,6 +126,7 @@ function casesOf(scale: number): readonly Case[] {
       patterns: many(490, (index) => `__keyspace@0__:*z${index}`),
       requests: () => [["MSET", ...pairs("w").slice(0, 2_000)]],
     },
+    ...longKeyCases,
     ...scriptCases,
     {
       name: `FLUSHALL of ${count} keys and as many holds, and the 10 s after it`,

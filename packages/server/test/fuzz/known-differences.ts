@@ -155,7 +155,7 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
-    text: "Each shard counts the [steps](resp.md#steps) of its own part of a request. So a `MULTI` or `KEYS` that has too few steps on one shard may succeed on several. If the steps or the size of the reply run out in the middle of a command whose keys are on several shards, the whole `MULTI` is refused.",
+    text: "Each shard counts the [steps](resp.md#steps) of its own part of a request. So a `MULTI` or `KEYS` that has too few steps on one shard may succeed on several. Commands on large holds take somewhat more steps there. If the steps or the size of the reply run out in the middle of a command whose keys are on several shards, the whole `MULTI` is refused.",
     changesState: true,
     matches: ({ request, expected, around }) =>
       fails(expected, /takes more than \d+ steps/) &&

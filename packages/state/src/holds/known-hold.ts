@@ -24,6 +24,11 @@ const counterStepsMax = 600;
 /** The content of a full hold with keys of usual length. Longer keys cost more, because each is hashed several times. */
 const usualContentBytesMax = 8_192;
 
+/** True if commands on the hold cost steps. */
+export function isLargeHold({ holds }: State, id: number): boolean {
+  return holds.contentBytes(id) > smallContentBytesMax;
+}
+
 /** About the most steps that {@link spendOnHold} charges. */
 export const holdStepsMax = 36_000;
 

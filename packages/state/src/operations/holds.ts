@@ -44,6 +44,7 @@ import {
   findHold,
   forbiddenHold,
   holdStepsMax,
+  isLargeHold,
   isTooWideForBatch,
   type MayBeInBatch,
   spendOnHold,
@@ -101,9 +102,12 @@ export const settle: WriteKind<Settle> = {
     takeAmounts(amounts ?? [], take);
     for (const counter of counters) take(counter, "add");
   },
-  impliedKeys({ holds }, { database, key, amounts }, take) {
+  impliedKeys(state, { database, key, amounts }, take) {
+    const { holds, budget } = state;
     const id = amounts === null ? holds.find(database, key) : -1;
-    if (id >= 0 && holds.hasContent(id)) for (const amount of holds.content(id).amounts) take(amount.key);
+    // Without steps, the command will not get to the counters of a large hold.
+    if (id < 0 || !holds.hasContent(id) || (budget.isUsedUp && isLargeHold(state, id))) return;
+    for (const amount of holds.content(id).amounts) take(amount.key);
   },
   growsOnly: () => true,
   encoding: {
@@ -275,9 +279,13 @@ export const holdHead: ReadKind<HoldHead> = {
     const { holds } = state;
     const id = holds.find(database, key);
     if (id < 0) return nil;
-    if (holds.hasContent(id)) spendOnHold(state, id);
+    const isLarge = isLargeHold(state, id);
+    if (isLarge && state.budget.isUsedUp) return failure("TOO_MANY_STEPS");
     const { amounts, spread } = holds.hasContent(id) ? holds.content(id) : { amounts: [], spread: null };
     const { places, parts } = spread?.type === "primary" ? spread : { places: [], parts: [] };
+    // The keys are not copied, so this is little beside the steps of the command that follows.
+    if (isLarge)
+      state.budget.spend(2 * amounts.length + parts.reduce((sum, part) => sum + 20 + 2 * part.counters.length, 0));
     return array([
       holds.state(id) === holdOpen ? one : zero,
       integer(holds.dueAtMs(id)),

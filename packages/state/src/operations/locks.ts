@@ -145,6 +145,7 @@ export interface RenewLock extends KeyName {
 export const renewLock: WriteKind<RenewLock> = {
   opcode: 52,
   level: 1,
+  stepsMax: 10_000,
   mode: "write",
   on: "anything",
   keys: oneKey,
@@ -173,6 +174,7 @@ export interface Unlock extends KeyName {
 export const unlock: WriteKind<Unlock> = {
   opcode: 51,
   level: 1,
+  stepsMax: 10_000,
   mode: "write",
   on: "anything",
   keys: oneKey,

@@ -265,7 +265,7 @@ function mayOnlyGrow({ counters }: State, operation: Operation): boolean {
 }
 
 /** Removes expired keys that the operation names or implies. Reads of whole databases remove nothing. */
-export function removeOverdueOf(state: State, operation: Operation): void {
+function removeOverdueOf(state: State, operation: Operation): void {
   eachKey(operation, (database, key) => removeOverdueKey(state, database, key));
   eachImpliedKey(state, operation, (database, key) => removeOverdueKey(state, database, key));
 }

@@ -163,9 +163,11 @@ export class ContentHash {
 
   /** Adds bytes that never change. A long string is added by its digest. */
   constant(bytes: Uint8Array): void {
-    if (bytes.length < digestedBytesMin) return this.bytes(bytes);
-    const { low, high } = digestOf(bytes);
-    this.word(bytes.length);
+    if (bytes.length < digestedBytesMin) this.bytes(bytes);
+    else this.digest(digestOf(bytes));
+  }
+
+  digest({ low, high }: Digest): void {
     this.word(low);
     this.word(high);
   }
@@ -185,20 +187,26 @@ export class ContentHash {
 /** The length from which a string is worth a cached digest: hashing it takes about 5 µs. */
 export const digestedBytesMin = 4_096;
 
-const digests = new WeakMap<Uint8Array, ContentHash>();
+/** The finished hash of a byte string. */
+export type Digest = Readonly<Pick<ContentHash, "low" | "high">>;
+
+export function computeDigest(bytes: Uint8Array): Digest {
+  const hash = new ContentHash();
+  hash.start(0);
+  hash.bytes(bytes);
+  hash.finish();
+  return hash;
+}
+
+const digests = new WeakMap<Uint8Array, Digest>();
 
 /**
  * Returns the hash of bytes that never change, and computes it only once. An entry is hashed before and after each
  * change, so a DEL or EXPIRE would otherwise take time in proportion to the value.
  */
-export function digestOf(bytes: Uint8Array): Readonly<Pick<ContentHash, "low" | "high">> {
+export function digestOf(bytes: Uint8Array): Digest {
   let digest = digests.get(bytes);
-  if (digest !== undefined) return digest;
-  digest = new ContentHash();
-  digest.start(0);
-  digest.bytes(bytes);
-  digest.finish();
-  digests.set(bytes, digest);
+  if (digest === undefined) digests.set(bytes, (digest = computeDigest(bytes)));
   return digest;
 }
 

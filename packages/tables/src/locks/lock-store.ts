@@ -19,7 +19,7 @@ import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import type { ExpiryHeap } from "../storage/expiry-heap.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../storage/kept-entries.ts";
 import type { EndContext, EndingTable } from "../storage/state-table.ts";
-import { hasPlace, type Holder, type Lock, nextChangeMs, placesCodec, type Waiter } from "./lock.ts";
+import { hasPlace, leastPermits, type Holder, type Lock, nextChangeMs, placesCodec, type Waiter } from "./lock.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x6c; // l
@@ -71,11 +71,16 @@ export class LockStore implements EndingTable {
     const { failpoint } = this.#options;
     const holders = this.find(name)?.holders ?? [];
     if (failpoint === "fence-accepts-any-token") return true;
-    return holders.some(
-      (holder) =>
-        holder.token === token &&
-        (failpoint === "fence-ignores-lost-leases" || (!holder.isLost && !isReached(holder.ends, now))),
-    );
+    // Holders are in the order of their tokens. One request may check thousands of times among thousands of them.
+    let [from, to] = [0, holders.length];
+    while (from < to) {
+      const middle = (from + to) >>> 1;
+      if ((holders[middle]?.token ?? 0) < token) from = middle + 1;
+      else to = middle;
+    }
+    const holder = holders[from];
+    if (holder?.token !== token) return false;
+    return failpoint === "fence-ignores-lost-leases" || (!holder.isLost && !isReached(holder.ends, now));
   }
 
   /** Adds a request to the wait queue. It gets the lock at once if the lock has room and nobody is ahead of it. */
@@ -230,7 +235,9 @@ export class LockStore implements EndingTable {
 
   /** Grants the lock to the first waiters while there is room. Called after every change. */
   #settle(lock: Lock, now: Now): void {
-    for (let next = this.#next(lock); next !== undefined; next = this.#next(lock)) {
+    let least = leastPermits(lock);
+    for (let next = this.#next(lock, least); next !== undefined; next = this.#next(lock, least)) {
+      least = Math.min(least, next.permits);
       lock.waiters.splice(lock.waiters.indexOf(next), 1);
       const { token, permits, owner, delayMs, leaseMs } = next;
       const ends = deadlineIn(leaseMs, now);
@@ -241,10 +248,12 @@ export class LockStore implements EndingTable {
     else this.#schedule(lock);
   }
 
-  #next(lock: Lock): Waiter | undefined {
+  #next(lock: Lock, permitsOfHolders: number): Waiter | undefined {
     const next = lock.waiters.at(this.#options.failpoint === "last-waiter-first" ? -1 : 0);
     if (next === undefined) return undefined;
-    return hasPlace(lock, next.permits) || this.#options.failpoint === "lock-with-two-owners" ? next : undefined;
+    return hasPlace(lock, next.permits, permitsOfHolders) || this.#options.failpoint === "lock-with-two-owners"
+      ? next
+      : undefined;
   }
 
   #schedule(lock: Lock): void {

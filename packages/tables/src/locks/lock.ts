@@ -48,8 +48,13 @@ export interface Lock {
 }
 
 /** True if a request with `permits` can join the holders: it and all of them must accept the new number of holders. */
-export function hasPlace({ holders }: Lock, permits: number): boolean {
-  return holders.length < holders.reduce((least, holder) => Math.min(least, holder.permits), permits);
+export function hasPlace(lock: Lock, permits: number, ofHolders: number = leastPermits(lock)): boolean {
+  return lock.holders.length < Math.min(permits, ofHolders);
+}
+
+/** Returns the most holders that all present holders accept. */
+export function leastPermits({ holders }: Lock): number {
+  return holders.reduce((least, holder) => Math.min(least, holder.permits), Infinity);
 }
 
 /** Returns the log time at which the next lease or wait of the lock is due. */

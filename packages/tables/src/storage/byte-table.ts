@@ -7,7 +7,7 @@
  * the entry itself.
  */
 import { invariant } from "@quipu/core";
-import { ContentHash, KeyHasher, shortKeyBytesMax } from "../common/hash.ts";
+import { computeDigest, ContentHash, type Digest, KeyHasher, shortKeyBytesMax } from "../common/hash.ts";
 import { compareBytes } from "../common/store-key.ts";
 import { Int32Column } from "./columns.ts";
 import type { KeyOrder } from "./expiry-heap.ts";
@@ -104,6 +104,8 @@ export class ByteTable implements KeyOrder {
   readonly #hasher: KeyHasher;
   readonly #arena = new KeyArena();
   readonly #longKeys = new Map<number, Uint8Array>();
+  /** The hashes of the long keys, which scans and changes of an entry need again and again. */
+  readonly #longDigests = new Map<number, Digest>();
   /** First id of each chain plus one; 0 if empty. */
   readonly #buckets = new Int32Column();
   #bucketCount = firstBuckets;
@@ -241,8 +243,10 @@ export class ByteTable implements KeyOrder {
       entries.setWord(link - 1, fieldNext, next);
     }
     const words = (this.keyLength(id) + 3) >>> 2;
-    if (words > longestArenaWords) this.#longKeys.delete(id);
-    else if (words > this.#inlineWords) this.#arena.release(entries.word(id, fieldKey), words);
+    if (words > longestArenaWords) {
+      this.#longKeys.delete(id);
+      this.#longDigests.delete(id);
+    } else if (words > this.#inlineWords) this.#arena.release(entries.word(id, fieldKey), words);
     entries.setWord(id, fieldNext, this.#free);
     this.#free = id + 1;
     this.#size--;
@@ -285,7 +289,7 @@ export class ByteTable implements KeyOrder {
   /** Adds the key to a content hash, unless it is in the entry. */
   hashOutlyingKey(id: number, hash: ContentHash): void {
     const words = (this.keyLength(id) + 3) >>> 2;
-    if (words > longestArenaWords) hash.bytes(this.#longKeys.get(id) as Uint8Array);
+    if (words > longestArenaWords) hash.digest(this.#longDigests.get(id) as Digest);
     else if (words > this.#inlineWords) this.#arena.hash(this.entries.word(id, fieldKey), words, hash);
   }
 
@@ -294,6 +298,7 @@ export class ByteTable implements KeyOrder {
     const words = (end - start + 3) >>> 2;
     if (words > longestArenaWords) {
       this.#longKeys.set(id, bytes.slice(start, end));
+      this.#longDigests.set(id, computeDigest(bytes.subarray(start, end)));
     } else if (words > this.#inlineWords) {
       this.entries.setWord(id, fieldKey, this.#arena.store(this.#hasher.words, words));
     } else {

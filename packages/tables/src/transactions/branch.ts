@@ -2,7 +2,7 @@
  * A branch: the prepared part of a transaction on this shard. It has the reservations, and the data that other nodes
  * need to complete the transaction without its coordinator. A branch is stored under the slots of its keys, so that
  * slots can move to other shards. Each slot's entry also contains the head of the branch, but only the first has the
- * participants.
+ * participants and the idempotency key.
  */
 import type { Int64 } from "@quipu/core";
 import type { CounterContent } from "../common/counter-entry.ts";

@@ -72,8 +72,8 @@ const reservationsCodec = listOf(
 );
 
 /**
- * Encodes one slot of a branch. `isFirst` is true for its lowest slot. Only that one has the participants, because
- * there may be thousands of both slots and participants.
+ * Encodes one slot of a branch. `isFirst` is true for its lowest slot. Only that one has the participants and the
+ * idempotency key, because both may be long and there may be thousands of slots.
  */
 export function writeBranchSlot(
   writer: ByteWriter,
@@ -81,7 +81,7 @@ export function writeBranchSlot(
   isFirst: boolean = part === part.branch.slots[0],
 ): void {
   const { branch, reservations, outcomes } = part;
-  headCodec.write(writer, isFirst ? branch.head : { ...branch.head, participants: [] });
+  headCodec.write(writer, isFirst ? branch.head : { ...branch.head, participants: [], once: null });
   progressCodec.write(writer, branch);
   reservationsCodec.write(writer, reservations);
   placedOutcomesCodec.write(writer, outcomes);
@@ -96,7 +96,7 @@ export function readBranchSlot(
 ): BranchSlot {
   const head = { transaction, ...headCodec.read(reader) };
   const branch = known ?? new Branch(head);
-  if (head.participants.length > 0) branch.head = head;
+  if (head.participants.length > 0 || head.once !== null) branch.head = head;
   Object.assign(branch, progressCodec.read(reader));
   const entry = branch.in(slot);
   for (const reservation of reservationsCodec.read(reader)) entry.reservations.push(reservation);

@@ -1,4 +1,5 @@
 /** The state of MULTI and WATCH on one connection. */
+import { createHash } from "node:crypto";
 import type { Operation, Watch } from "@quipu/state";
 import type { CommandArguments } from "@quipu/state/redis";
 import type { PlannedReply } from "./planned-reply.ts";
@@ -54,6 +55,8 @@ export class TransactionState<Entry> {
    * noticed.
    */
   isListening = false;
+  /** The database and the hash of each watched key. */
+  readonly #watched = new Set<string>();
 
   /** Approximate memory of the queue and the watches. */
   get heldBytes(): number {
@@ -85,14 +88,21 @@ export class TransactionState<Entry> {
   end(): void {
     this.begin();
     this.isOpen = false;
-    this.watches = [];
+    this.unwatch();
   }
 
   watch(watch: Watch): void {
     // The first version of a key counts. Redis also ignores a second WATCH.
-    if (!this.watches.some((known) => known.database === watch.database && sameBytes(known.key, watch.key))) {
-      this.watches.push(watch);
-    }
+    // Keys are compared by their hashes, because a thousand long ones may differ only in their last bytes.
+    const name = `${watch.database} ${createHash("sha256").update(watch.key).digest("base64")}`;
+    if (this.#watched.has(name)) return;
+    this.#watched.add(name);
+    this.watches.push(watch);
+  }
+
+  unwatch(): void {
+    this.watches = [];
+    if (this.#watched.size > 0) this.#watched.clear();
   }
 }
 
@@ -106,8 +116,4 @@ const wordBytes = 150;
 /** Memory that words take while they are stored. */
 export function heldBytesOf(args: CommandArguments): number {
   return bytesOf(args) + args.length * wordBytes;
-}
-
-function sameBytes(left: Uint8Array, right: Uint8Array): boolean {
-  return left.length === right.length && left.every((byte, index) => byte === right[index]);
 }

@@ -204,7 +204,7 @@ export const transactionCommands: readonly CommandEntry[] = [
       type: "local",
       isBarrier: true,
       run({ transaction }, _, reply) {
-        transaction.watches = [];
+        transaction.unwatch();
         reply.simpleString("OK");
       },
     },
