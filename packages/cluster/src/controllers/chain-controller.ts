@@ -18,6 +18,8 @@ export interface ChainControllerOptions extends ControllerContext {
   readonly logs: ReadonlyMap<number, LogView>;
   /** True if the shard has a placement. {@link PlacementController} then starts its new segments. */
   readonly isPlaced: (shard: number) => boolean;
+  /** Discards the groups that failed switches of the shard have left on this node. */
+  readonly dropAbandoned: (shard: number) => Promise<void> | undefined;
   /** True if the node is being drained, and so must not become the leader of the metadata group. */
   readonly isDraining: (node: number) => boolean;
   /** Returns the metadata group. The function is undefined on external-log nodes, which form no cluster. */
@@ -30,6 +32,7 @@ export interface ChainControllerOptions extends ControllerContext {
 const checkIntervalMs = 1_000;
 /**
  * A log's tail is checked only once in this many passes, because with an external service that takes an extra request.
+ * Abandoned groups are searched as rarely.
  */
 const passesPerTail = 5;
 /**
@@ -93,6 +96,7 @@ class ChainMaintenance {
   async reconcile(): Promise<void> {
     const { log } = this.#view;
     this.#passes += 1;
+    if (this.#passes % passesPerTail === 0) await this.#options.dropAbandoned(this.#shard);
     if (log.chain().next !== undefined || this.#mayAskTail()) await log.finishSealedChain();
     await log.dropTrimmed();
     if (this.#isOnlyLog) this.#alignLeaders();

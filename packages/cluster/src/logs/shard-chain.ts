@@ -16,6 +16,7 @@ import {
   type LogletName,
   type MetadataStore,
   openVirtualLog,
+  type Register,
   type VirtualLog,
   type VirtualLogFailpoint,
 } from "@quipu/log";
@@ -32,7 +33,7 @@ import {
   shardOfGroup,
 } from "../metadata/group-numbers.ts";
 import { type IdentityRegister, startOf } from "../metadata/identity.ts";
-import { chainKey, placementKey } from "../metadata/register-names.ts";
+import { abandonedKey, chainKey, placementKey } from "../metadata/register-names.ts";
 import { isMoving, type Placement, replicaNodes } from "../placement/placement.ts";
 import { LogView } from "./log-view.ts";
 import type { OnlyVoterRegister } from "./only-voter.ts";
@@ -68,6 +69,9 @@ export interface ShardChainOptions {
   readonly clusterFailpoint: ClusterFailpoint | undefined;
 }
 
+/** A prepared group that is in no chain after this time is abandoned. Its preparation takes at most half as long. */
+const abandonedAfterMs = 20_000;
+
 /** One shard's virtual log on this node, with its chain of segments and the node's part in their groups. */
 export class ShardChain {
   readonly #options: ShardChainOptions;
@@ -79,6 +83,8 @@ export class ShardChain {
   #hasReplica: boolean;
   #initialMembers: readonly MemberId[] = [];
   #isClosed = false;
+  /** The highest group that was on the disk and ahead of the chain at the time `sinceMs`. */
+  #ahead: { readonly group: number; readonly sinceMs: number } | undefined;
   /** True while this node is giving up its replica. It must not ask to join the log's groups meanwhile. */
   isForgetting = false;
 
@@ -196,10 +202,12 @@ export class ShardChain {
   }
 
   /**
-   * True if the prepared segment `next` is still usable: none of its initial members has been dropped from the
-   * placement since.
+   * True if the prepared segment `next` is still usable: it was not abandoned, and none of its initial members has been
+   * dropped from the placement since.
    */
   #mayKeep(next: LogletName): boolean {
+    const { metadata, shard } = this.#options;
+    if ((groupOf(next) ?? Infinity) <= groupIn(metadata.known?.(abandonedKey(shard)))) return false;
     const placement = this.#options.placement();
     const placed = placement === undefined ? undefined : replicaNodes(placement);
     return placed === undefined || initialMembersOf(next).every((member) => placed.includes(nodeOf(member)));
@@ -398,6 +406,35 @@ export class ShardChain {
     };
   }
 
+  /**
+   * Discards prepared groups that have not entered the chain for a long time, because their switch failed or its node died.
+   * Otherwise they would fill the write-ahead log until no switch can succeed. Call it periodically.
+   */
+  async dropAbandoned(): Promise<void> {
+    const { metadata, shard, groups, clock } = this.#options;
+    const highest = Math.max(0, ...this.#aheadOf(this.groupsNamed));
+    if (highest === 0 || this.#chain === undefined) return void (this.#ahead = undefined);
+    const { group, sinceMs } = (this.#ahead ??= { group: highest, sinceMs: clock.monotonicMs() });
+    if (clock.monotonicMs() - sinceMs < abandonedAfterMs) return;
+    // A slow switch may still want one of them. It either sees the mark, or fails because the chain is rewritten after the
+    // mark, or has named its group in the chain that is read here.
+    const mark = await metadata.get(abandonedKey(shard));
+    const value = new TextEncoder().encode(String(group));
+    if (groupIn(mark) < group && !(await metadata.compareAndSet(abandonedKey(shard), mark?.version ?? 0, value)))
+      return;
+    const key = chainKey(shard);
+    const stored = await metadata.get(key);
+    if (stored === undefined || !(await metadata.compareAndSet(key, stored.version, stored.value))) return;
+    const named = [...groupsOf(decodeChain(key, stored.version, stored.value)), ...this.groupsNamed];
+    for (const each of this.#aheadOf(named)) if (each <= group) await groups.discardGroup(each);
+    this.#ahead = undefined;
+  }
+
+  /** Returns the groups on this node's disk that are later than all of `named`. */
+  #aheadOf(named: readonly number[]): readonly number[] {
+    return this.groupsMade.filter((group) => named.every((each) => each < group));
+  }
+
   /** Discards the groups of abandoned switches: those that are not in the chain although a later group is. */
   async #dropOrphans(chain: Chain): Promise<void> {
     const { shard, groups } = this.#options;
@@ -410,6 +447,11 @@ export class ShardChain {
       await groups.discardGroup(group);
     }
   }
+}
+
+/** Returns the group number in a register, or 0 if there is no such register. */
+function groupIn(register: Register | undefined): number {
+  return Number(new TextDecoder().decode(register?.value));
 }
 
 /**

@@ -19,6 +19,11 @@ export function placementKey(shard: number): string {
   return `replicas/${shard}`;
 }
 
+/** Returns the key of the highest group of a shard that may no longer enter its chain, because its switch was abandoned. */
+export function abandonedKey(shard: number): string {
+  return `abandoned/${shard}`;
+}
+
 /** The key of the default number of replicas of a shard. */
 export const replicasKey = "replicas";
 

@@ -15,10 +15,10 @@ const commandFormat = 1;
 const stateFormat = 1;
 
 /**
- * The maximum number of registers: a chain, a next group number and a placement for each shard, and a few more.
+ * The maximum number of registers: a chain, two group numbers and a placement for each shard, and a few more.
  * Exceeding it means a bug in the caller.
  */
-const registersMax = 3 * shardsMax + 64;
+const registersMax = 4 * shardsMax + 64;
 const stateBytesMax = 512 * 1024;
 
 export interface MetadataCommand {

@@ -189,6 +189,7 @@ export class ClusterNode {
     this.#controller = new ChainController({
       ...this.#context,
       isPlaced: (shard) => this.placements?.of(shard) !== undefined,
+      dropAbandoned: (shard) => clusterLog?.opening.chainOf(shard).dropAbandoned(),
       metadataGroup: clusterLog === undefined ? undefined : (): ConsensusGroup | undefined => this.metadataGroup,
     });
     if (clusterLog !== undefined) this.#followCluster(clusterLog);

@@ -230,7 +230,7 @@ export class MultiPaxos implements ConsensusCore<PaxosMessage> {
     const state = this.#state;
     const { log, outbox } = state;
     state.deliver();
-    if (outbox.openToken !== undefined) state.noteChosen();
+    state.noteChosen();
     this.#checkOrder();
     const { configuration } = log.start;
     if (

@@ -301,9 +301,15 @@ export class PaxosState {
     this.role = { role: "follower", leader, silentTicks: 0 };
   }
 
-  /** Saves the delivered position along with the persist that this step makes anyway. */
+  /**
+   * Saves the delivered position from time to time, if this step persists anyway. At a seal it saves it at once: a sealed
+   * log may never have a quorum again, so after a restart nobody could tell this member what was chosen.
+   */
   noteChosen(): void {
-    if (this.#delivered - this.#noted >= this.settings.chosenNotedSlots) this.#persistHardState(false);
+    const unnoted = this.#delivered - this.#noted;
+    const isAtSeal = unnoted > 0 && this.#delivered + 1 >= (this.log.sealIndex ?? Infinity);
+    if (isAtSeal || (this.outbox.openToken !== undefined && unnoted >= this.settings.chosenNotedSlots))
+      this.#persistHardState(false);
   }
 
   drop(): void {

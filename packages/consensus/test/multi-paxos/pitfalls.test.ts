@@ -360,6 +360,13 @@ describe("logs", () => {
     expect(one.disk.hardState.chosen).toBe(2);
   });
 
+  test("the chosen prefix is stored as soon as it reaches the seal", () => {
+    const one = new Lone();
+    one.receive(2, accept([1, 1], 1, ["a", "b", "<seal>"], { chosen: 3 }));
+    one.persist();
+    expect(one.disk.hardState.chosen).toBe(3);
+  });
+
   test("a trim keeps the seal, and the log never starts after it", () => {
     const one = new Lone();
     one.receive(2, accept([1, 1], 1, ["a", "b", "<seal>"], { chosen: 3 }));

@@ -121,7 +121,7 @@ export class NodeGroups {
     const { group } = parameters;
     return this.#inTurn(group, async () => {
       const { wal } = this.#options;
-      // Failed switches leave their groups behind until a later one succeeds. The remaining capacity is reserved for
+      // Failed switches leave their groups behind for some time. The remaining capacity is reserved for
       // groups that are in chains.
       if (wal.hardState(group) === undefined && wal.groups().length >= wal.groupsMax * madeShareMax) {
         throw new QuipuError(
