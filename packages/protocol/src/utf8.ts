@@ -1,5 +1,5 @@
 /**
- * UTF-8 in pure TypeScript, because pure packages have no TextEncoder. Lone surrogates become U+FFFD, as with
+ * UTF-8 for the words of the protocol, most of which are short. Lone surrogates become U+FFFD, as with
  * TextEncoder.
  */
 
@@ -56,8 +56,10 @@ export function encodeUtf8(text: string): Uint8Array {
   return bytes;
 }
 
-/** Decodes [start, end). Every byte that is not part of a well-formed sequence becomes U+FFFD; never throws. */
+/** Decodes [start, end). Malformed sequences become U+FFFD; never throws. */
 export function decodeUtf8(bytes: Uint8Array, start: number = 0, end: number = bytes.length): string {
+  if (end - start > shortBytesMax)
+    return new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes.subarray(start, end));
   let text = "";
   let at = start;
   while (at < end) {
@@ -74,6 +76,9 @@ export function decodeUtf8(bytes: Uint8Array, start: number = 0, end: number = b
   }
   return text;
 }
+
+/** Up to this length a loop is quick. For a megabyte it would take a third of a second. */
+const shortBytesMax = 128;
 
 /** Smallest code point that needs this many bytes; longer encodings of smaller ones are malformed. */
 const smallestOfLength = [0, 0, 0x80, 0x800, 0x10000] as const;

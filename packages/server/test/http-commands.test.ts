@@ -34,3 +34,26 @@ test("accepts any command on keys, and returns the reply that a Redis client wou
   }
   await application.close();
 });
+
+test("the limits of a request and of its reply are for all its commands together", async () => {
+  const { replica } = await openTestServer();
+  const { application, send } = await testApplication(replica);
+  const run = async (count: number, words: readonly unknown[]): Promise<string> => {
+    const operations = Array.from({ length: count }, () => ({ type: "command", words }));
+    return JSON.stringify((await send("POST", "/v1/transactions", { operations })).body).slice(0, 500);
+  };
+  const names = Array.from({ length: 9_000 }, () => "n");
+  expect.soft(await run(2, ["DEL", ...names])).toContain("at most 16384 keys");
+  expect.soft(await run(2, ["HDEL", "h", ...names])).toContain("at most 16384 fields");
+  expect
+    .soft(
+      await run(
+        8,
+        names.map(() => 1),
+      ),
+    )
+    .toContain("at most 65536 items");
+  await run(1, ["SET", "a", "\u0001".repeat(100_000)]);
+  expect.soft(await run(22, ["GET", "a"])).toContain("too long as JSON");
+  await application.close();
+});

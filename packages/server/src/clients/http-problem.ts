@@ -88,7 +88,9 @@ export function problemOfFailure(error: FastifyError | Error): Problem {
     const text = "send the body as JSON, with the header Content-Type: application/json";
     return problemOf(new QuipuError("INVALID_ARGUMENT", text), status);
   }
-  if (status >= 400 && status < 500) return problemOf(new QuipuError("INVALID_ARGUMENT", error.message), status);
+  // The message of a validation lists every mistake.
+  if (status >= 400 && status < 500)
+    return problemOf(new QuipuError("INVALID_ARGUMENT", error.message.slice(0, 2_000)), status);
   // This is a bug in the server, so it is unknown how far the request got.
   return problemOf(new InternalError(error, "unknown"), 500);
 }

@@ -21,6 +21,7 @@ import { z } from "zod";
 import { problemOf, problemOfFailure, sendProblem } from "../clients/http-problem.ts";
 import { inTurn, refuseMalformed } from "../clients/http-turns.ts";
 import { logInternalError } from "../common/internal-error.ts";
+import { refusalOfBody } from "./json-limits.ts";
 import { failedLoginWarning, type Users } from "../users/users.ts";
 import { version } from "../version.ts";
 import { admitClients, type HttpClients } from "./client-connections.ts";
@@ -152,7 +153,7 @@ function readStrictly(application: HttpApplication): void {
     } catch {
       return done(new QuipuError("INVALID_ARGUMENT", "the body is not valid UTF-8"));
     }
-    return void parse(request, text, done);
+    return void parse(request, text, (error, parsed: unknown) => done(error ?? refusalOfBody(parsed) ?? null, parsed));
   });
 }
 

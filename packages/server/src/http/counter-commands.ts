@@ -18,7 +18,7 @@ import {
 import { type Plan, Refusal } from "@quipu/state/redis";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
 import { errorOf, fieldsOf, integerText, itemsOf, unexpected } from "../common/outcome-values.ts";
-import { planOperation } from "../resp/commands/operation-words.ts";
+import { planOperation, type RequestSize } from "../resp/commands/operation-words.ts";
 import { type Precondition, preconditionOf } from "./preconditions.ts";
 import {
   type Call,
@@ -87,11 +87,12 @@ export function expiryWords({ expiresInMs, expiresAtMs }: ExpiryBody): readonly 
 export const planDelete = ({ database, key }: CounterName): Plan => planCommand(database, ["DEL", key]);
 
 /** Plans a command of the Redis protocol that names its keys (`resp/commands/operation-words.ts`). */
-export function planCommand(database: number, words: Words): Plan {
+export function planCommand(database: number, words: Words, size?: RequestSize): Plan {
   try {
     return planOperation(
       words.map((word) => (typeof word === "string" ? encodeText(word) : word)),
       database,
+      size,
     );
   } catch (error) {
     if (!(error instanceof Refusal)) throw error;

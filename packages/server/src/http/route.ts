@@ -14,6 +14,7 @@ import type { OpenTransactions } from "../common/open-transactions.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
 import type { Metrics } from "../metrics/metrics.ts";
 import type { ApplicationOptions, HttpApplication } from "./application.ts";
+import { refuseLongReply } from "./json-limits.ts";
 import { handlerOf } from "./request-user.ts";
 
 /** The parts of a node that routes use. */
@@ -107,7 +108,9 @@ export function addRoutes(
       handler: async (request, reply) => {
         const { params, query, body } = request;
         const [headers, handler] = [request.headers as ChangeHeaders, handlerOf(request, node.replica)];
-        return reply.send(await handle({ params, query, body, headers, handler, node, clock, request, reply }));
+        const result = await handle({ params, query, body, headers, handler, node, clock, request, reply });
+        refuseLongReply(result);
+        return reply.send(result);
       },
     });
   }

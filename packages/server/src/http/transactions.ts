@@ -17,6 +17,7 @@ import { z } from "zod";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
 import { errorOf, unexpected } from "../common/outcome-values.ts";
 import { type PlannedReply, plannedReplyOf, writeReplies } from "../resp/base/planned-reply.ts";
+import type { RequestSize } from "../resp/commands/operation-words.ts";
 import { namingHandler } from "../users/authorizing-handler.ts";
 import type { User } from "../users/rights.ts";
 import { counterName, fencesOf, parseInteger, planAdd, planCommand, planDelete, planSet } from "./counter-commands.ts";
@@ -99,7 +100,8 @@ export const transactionRoutes: readonly Route[] = [
     body: transactionBody,
     reply: transactionReply,
     handle: async ({ body, headers, handler, node, request }) => {
-      const plans = body.operations.map(planOf);
+      const size = { keys: body.operations.filter(({ type }) => type !== "command").length, repeatedKeyBytes: 0 };
+      const plans = body.operations.map((each) => planOf(each, size));
       const command = transactionOf(
         body,
         plans.map(({ operation }) => operation),
@@ -141,8 +143,8 @@ function conditionOf(body: ConditionBody): Condition {
   }
 }
 
-function planOf(body: OperationBody): Plan {
-  if (body.type === "command") return planCommand(body.database, body.words);
+function planOf(body: OperationBody, size: RequestSize): Plan {
+  if (body.type === "command") return planCommand(body.database, body.words, size);
   const name = counterName(body.database, body.key);
   switch (body.type) {
     case "add":

@@ -14,6 +14,7 @@ import type { RespServer } from "../resp/resp-server.ts";
 import { type Conversation, runCommands } from "../resp/run-commands.ts";
 import type { HttpApplication } from "./application.ts";
 import { fenceOf } from "./counter-commands.ts";
+import { refusalOfBody, refuseLongReply } from "./json-limits.ts";
 import { commandPath, userOf } from "./request-user.ts";
 
 /** The limit of a request body, which equals that of transactions. */
@@ -162,6 +163,7 @@ const isBase64 = ({ headers }: FastifyRequest): boolean => headers["upstash-enco
 
 function send(request: FastifyRequest, reply: FastifyReply, result: ReplyValue): FastifyReply {
   const status = result instanceof ReplyError ? statusOf(result) : 200;
+  if (!isBase64(request)) refuseLongReply(result);
   return reply
     .status(status)
     .type("application/json")
@@ -169,6 +171,7 @@ function send(request: FastifyRequest, reply: FastifyReply, result: ReplyValue):
 }
 
 function sendAll(request: FastifyRequest, reply: FastifyReply, results: readonly ReplyValue[]): FastifyReply {
+  if (!isBase64(request)) refuseLongReply(results);
   const texts = results.map((result) => answerText(result, isBase64(request)));
   return reply.type("application/json").send(`[${texts.join(",")}]`);
 }
@@ -186,11 +189,15 @@ function statusOf({ code }: ReplyError): number {
 const strict = new TextDecoder("utf-8", { fatal: true });
 
 function parseBody(body: Uint8Array): unknown {
+  let parsed: unknown;
   try {
-    return JSON.parse(strict.decode(body));
+    parsed = JSON.parse(strict.decode(body));
   } catch {
     throw new QuipuError("INVALID_ARGUMENT", 'the body must be JSON in UTF-8, such as ["INCR","visits"]');
   }
+  const refusal = refusalOfBody(parsed);
+  if (refusal !== undefined) throw refusal;
+  return parsed;
 }
 
 /** Converts a JSON command such as `["SET", "a", 5]` to its words. */

@@ -25,6 +25,7 @@ import { planContextOf } from "./base/plan.ts";
 import { unknownCommandText, unknownSubcommandText } from "./base/refusal.ts";
 import { bytesOf, heldBytesOf } from "./base/transaction-state.ts";
 import { commandTable, findCommand } from "./commands/command-table.ts";
+import { refuseTooManyKeys } from "./commands/operation-words.ts";
 import { httpRefusal, isHttpRequest } from "./cross-protocol.ts";
 
 /** Runs one command. Returns false if it has to wait; call again with the same arguments after the next reply. */
@@ -147,11 +148,6 @@ function check(
   redirectWhereNotServed(connection, entry, args);
   refuseWhileLoading(connection, entry);
   return entry;
-}
-
-function refuseTooManyKeys(count: number): void {
-  if (count <= requestKeysMax) return;
-  throw new Refusal(`ERR a command or a transaction names at most ${requestKeysMax} keys; send fewer keys at once`);
 }
 
 const allowedAmongMessages: ReadonlySet<string> = new Set(["ping", "quit", "reset"]);

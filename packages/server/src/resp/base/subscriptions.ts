@@ -43,6 +43,8 @@ function wordOf({ value, changedBy = "unknown" }: ChangeEvent): string {
 
 /** The maximum number of subscriptions of one connection. */
 export const subscriptionsMax = 1_000;
+/** The maximum size of the names to which one connection subscribes. The longest key fits four times. */
+export const subscribedBytesMax: number = 264 * 1024;
 /** The number of events taken from a reader at once, before the next reader has its turn. */
 const eventsAtOnce = 100;
 /** A client with more unread bytes than this gets no events for a while, and afterwards only the latest changes. */

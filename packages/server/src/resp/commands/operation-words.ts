@@ -22,6 +22,7 @@ import {
   type PlanContext,
   Refusal,
   refuseTooManyFields,
+  requestKeysMax,
   repeatedKeyBytes,
 } from "@quipu/state/redis";
 import { type PlannedReply, plannedReplyOf } from "../base/planned-reply.ts";
@@ -120,12 +121,27 @@ export interface NamedWords {
 const random = new SeededRandom(0);
 
 /** Plans a single operation. Throws a Refusal that says what is wrong. */
-export function planOperation(words: CommandArguments, database: number): Plan {
+export function planOperation(words: CommandArguments, database: number, size?: RequestSize): Plan {
   const entry = entryAt(words, 0);
   if (entry === undefined || !hasArity(entry, words.length)) {
     throw new Refusal("ERR this is not a command on keys, or some of its arguments are missing");
   }
+  if (size !== undefined) {
+    refuseTooManyKeys((size.keys += keyIndexes(entry, words).length));
+    refuseTooManyFields((size.repeatedKeyBytes += repeatedKeyBytes(entry.name, words)));
+  }
   return entry.action.plan(words, { database, random });
+}
+
+/** The totals of the commands of one request that were planned so far. The limits are for all of them together. */
+export interface RequestSize {
+  keys: number;
+  repeatedKeyBytes: number;
+}
+
+export function refuseTooManyKeys(count: number): void {
+  if (count <= requestKeysMax) return;
+  throw new Refusal(`ERR a command or a transaction names at most ${requestKeysMax} keys; send fewer keys at once`);
 }
 
 /** A list of operations, each with its planned reply. */

@@ -5,7 +5,8 @@ import { type CommandArguments, Refusal } from "@quipu/state/redis";
 import { shortPattern } from "../base/command-arguments.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { failureText } from "../base/refusal.ts";
-import { type Subscriptions, subscriptionsMax, subscriptionsOf } from "../base/subscriptions.ts";
+import { subscribedBytesMax, type Subscriptions, subscriptionsMax, subscriptionsOf } from "../base/subscriptions.ts";
+import { bytesOf } from "../base/transaction-state.ts";
 
 function stateOf(connection: RespConnection): Subscriptions {
   const { events } = connection.server;
@@ -21,6 +22,9 @@ const subscribe =
       throw new Refusal(`OVERLOADED a connection has at most ${subscriptionsMax} subscriptions`);
     }
     if (isPattern) for (const pattern of args.slice(1)) shortPattern(pattern);
+    else if (bytesOf([...subscriptions.names(false), ...args.slice(1)]) > subscribedBytesMax) {
+      throw new Refusal(`OVERLOADED the channels of a connection have at most ${subscribedBytesMax} bytes together`);
+    }
     for (const name of args.slice(1)) {
       try {
         if (!subscriptions.add(name, isPattern)) throw new Refusal(noChannel);
