@@ -45,10 +45,6 @@ export const layers: Readonly<Record<string, Layer>> = {
     // Hashes, ciphers and decompression are pure functions. Random bytes come from the port.
     node: ["node:crypto", "node:zlib"],
   },
-  simulator: {
-    packages: ["core", "routing", "state", "consensus", "protocol", "log", "shard", "cluster", "backup"],
-    node: checksumOnly,
-  },
   // The admin client needs the types of the status and of admin requests.
   client: { packages: ["core", "routing", "protocol", "cluster"], onlyTypes: ["cluster"], node: "all" },
   "log-etcd": { packages: ["core", "log"], node: "all" },
@@ -60,6 +56,7 @@ export const layers: Readonly<Record<string, Layer>> = {
   server: { packages: belowServer, node: "all" },
   connectors: { packages: [...belowServer, "processes", "server"], node: "all" },
   cli: { packages: [...belowServer, "processes", "server", "connectors"], node: "all" },
+  simulator: { packages: [...belowServer, "server"], node: checksumOnly },
   testkit: { packages: [...belowServer, "processes", "server", "connectors"], node: "all" },
   examples: { packages: [...belowServer, "processes", "server", "connectors", "testkit"], node: "all" },
 };

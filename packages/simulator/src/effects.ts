@@ -36,7 +36,9 @@ export type Effect =
   | "request repeated after a split"
   | "idempotency key of two users"
   | "user refused at its limit"
-  | "ended session refused";
+  | "ended session refused"
+  | "SDK call acknowledged"
+  | "SDK call in doubt applied";
 
 export class Effects {
   readonly #counts = new Map<Effect, number>();

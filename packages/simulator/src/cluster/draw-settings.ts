@@ -24,11 +24,13 @@ export function drawSettings(seed: number, split: () => Random, fixed: Partial<C
   const later = new SeededRandom((seed ^ laterSeed) >>> 0);
   const archives = later.chance(2, 5) && mayArchive;
   const hasUsers = later.chance(45, 100) && others.workloads.length > 0;
+  const separatesHashes = later.chance(9, 10);
+  const hasSdk = later.chance(45, 100) && others.workloads.length > 0;
   const features: Features = {
     ...others,
     archives,
-    separatesHashes: later.chance(9, 10),
-    workloads: hasUsers ? [...others.workloads, "users"] : others.workloads,
+    separatesHashes,
+    workloads: others.workloads.concat(hasUsers ? ["users"] : [], hasSdk ? ["sdk"] : []),
   };
   const isAlone = fixed.nodes === 1;
   const drawn = { ...drawClusterSwarm(split()), ...(isAlone ? drawLoneSwarm(split()) : {}) };

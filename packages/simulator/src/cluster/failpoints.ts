@@ -519,6 +519,11 @@ const users: Readonly<Record<UserFailpoint, Trap>> = {
   "waiting-command-loses-limits": ["bounds", { ...splits, workloads: ["users"], shards: 3 }],
 };
 
+/** The SDK retries after faults of its sockets, and relies on the nodes to recognize that. */
+const sdk: Readonly<Partial<Record<CounterFailpoint, Trap>>> = {
+  "once-entry-not-stored": ["applied-too-often", { ...splits, workloads: ["sdk"], splits: 0 }],
+};
+
 function casesOf<Name extends string>(
   table: Readonly<Partial<Record<Name, Trap>>>,
   failpoints: (name: Name) => ClusterFailpointSet,
@@ -553,6 +558,7 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(splitting, (name) => ({ counters: name }), "splits: "),
   ...casesOf(scripts, (name) => ({ counters: name }), "scripts: "),
   ...casesOf(users, (name) => ({ counters: name }), "users: "),
+  ...casesOf(sdk, (name) => ({ counters: name }), "sdk: "),
   ...casesOf(events, (name) => ({ events: name }), "events: "),
   ...loneFailpoints.map(([failpoints, check, favours]) => ({
     name: `alone: ${Object.values(failpoints).join()}`,

@@ -6,7 +6,7 @@ import type { Random } from "@quipu/core";
 import type { Effect, Effects } from "../effects.ts";
 import type { ClusterSwarm, Features, WorkloadName } from "./swarm.ts";
 
-/** All workloads except "users", which is drawn later (draw-settings.ts). */
+/** All workloads except "users" and "sdk", which are drawn later (draw-settings.ts). */
 export const workloadNames: readonly WorkloadName[] = [
   "bank",
   "sale",
@@ -93,6 +93,8 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "idempotency key of two users": runs("users"),
   "user refused at its limit": runs("users"),
   "ended session refused": runs("users"),
+  "SDK call acknowledged": runs("sdk"),
+  "SDK call in doubt applied": runs("sdk"),
 };
 
 export interface EffectRow {

@@ -47,6 +47,8 @@ export interface LoadOptions {
   readonly effects: Effects;
   readonly hosts: readonly ClusterHost[];
   readonly guard: (action: () => void) => void;
+  /** Ends the run with this error. */
+  readonly fail: (error: unknown) => void;
   /** Tells which requests clients should send: new ones, only retries of unresolved ones, or none. */
   readonly wanted: () => "new" | "unresolved" | "none";
   /** Called after a client has sent requests to `host`. */

@@ -26,6 +26,8 @@ export interface NodeUnderTest {
   readonly handler: ReplicaHandler | undefined;
   /** The handler of client requests. Undefined until the node serves. */
   readonly clientHandler: RequestHandler | undefined;
+  /** The RESP server, once a client has connected. The node gives it each new handler, and closes it when it stops. */
+  clientPort: { serve(handler: RequestHandler): void; close(): Promise<void> } | undefined;
   /** The events for clients that watch keys. Each incarnation has its own. */
   readonly events: KeyEvents;
   /**

@@ -186,7 +186,8 @@ export type WorkloadName =
   | "quotas"
   | "renames"
   | "repeats"
-  | "users";
+  | "users"
+  | "sdk";
 
 export type Features = Pick<
   ClusterSwarm,

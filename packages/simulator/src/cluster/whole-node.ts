@@ -38,6 +38,7 @@ export class WholeNode implements NodeUnderTest {
   #opened: ClusterHandler | undefined;
   #planner: PlannerDriver | undefined;
   readonly events: KeyEvents;
+  clientPort: NodeUnderTest["clientPort"];
   readonly #groups = new WeakMap<ConsensusGroup, ObservedGroup>();
   #departures: Departures | undefined;
   #moves: ShardMoves | undefined;
@@ -87,7 +88,8 @@ export class WholeNode implements NodeUnderTest {
       onDivergence: (report) => diverged(JSON.stringify(report)),
     });
     await this.#node.start();
-    this.#opened = new ClusterHandler({ node: this.#node, clock, random, protocol: swarm.protocol });
+    const onHandler = (handler: RequestHandler): void => this.clientPort?.serve(handler);
+    this.#opened = new ClusterHandler({ node: this.#node, clock, random, protocol: swarm.protocol, onHandler });
     this.#archiver = archive && this.backup?.archive({ ...archive, failpoint: failpoints.archive });
     this.#operateOn(this.#node);
     if (swarm.plans) this.#planner = planFor(this.#node, this.#options.planner, { clock, random, onFatal });
@@ -148,6 +150,7 @@ export class WholeNode implements NodeUnderTest {
 
   async stop(): Promise<void> {
     this.#isStopping = true;
+    if (this.clientPort !== undefined) await this.clientPort.close();
     this.#opened?.transactions?.close();
     await this.#planner?.close();
     if (this.#archiver !== undefined) await this.#archiver.close();

@@ -4,7 +4,7 @@
  */
 import type { CounterMachine } from "@quipu/state";
 import type { Load, LoadOptions } from "../cluster/load.ts";
-import type { ClusterSwarm, WorkloadName } from "../cluster/swarm.ts";
+import type { WorkloadName } from "../cluster/swarm.ts";
 import { check } from "../failure.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
 import { Asker } from "../workloads/asker.ts";
@@ -17,6 +17,7 @@ import { RenameWorkload } from "../workloads/renames.ts";
 import { RepeatWorkload } from "../workloads/repeats.ts";
 import { SaleWorkload } from "../workloads/sale.ts";
 import { ScriptWorkload } from "../workloads/scripts.ts";
+import { SdkWorkload } from "../workloads/sdk.ts";
 import { SecondCopies } from "../workloads/second-copies.ts";
 import { TallyWorkload } from "../workloads/tallies.ts";
 import { UserWorkload } from "../workloads/users.ts";
@@ -30,18 +31,19 @@ const usMax = 12_000_000;
 const eventsMax = 40_000;
 const eventReaders = 2;
 
-const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, swarm: ClusterSwarm) => MixedWorkload>> = {
-  bank: (options, { accounts }) => new BankWorkload(options, accounts),
+const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load: LoadOptions) => MixedWorkload>> = {
+  bank: (options, { swarm }) => new BankWorkload(options, swarm.accounts),
   sale: (options) => new SaleWorkload(options),
-  registers: (options, { registers }) => new RegisterWorkload(options, registers),
+  registers: (options, { swarm }) => new RegisterWorkload(options, swarm.registers),
   tallies: (options) => new TallyWorkload(options),
   locks: (options) => new LockWorkload(options),
-  scripts: (options, { coldKeys }) => new ScriptWorkload(options, coldKeys),
-  hashes: (options, { separatesHashes }) => new HashWorkload(options, separatesHashes),
+  scripts: (options, { swarm }) => new ScriptWorkload(options, swarm.coldKeys),
+  hashes: (options, { swarm }) => new HashWorkload(options, swarm.separatesHashes),
   quotas: (options) => new QuotaWorkload(options),
   renames: (options) => new RenameWorkload(options),
   repeats: (options) => new RepeatWorkload(options),
   users: (options) => new UserWorkload(options),
+  sdk: (options, load) => new SdkWorkload(options, load),
 };
 
 export class MixedLoad implements Load {
@@ -60,7 +62,7 @@ export class MixedLoad implements Load {
     this.#asker = new Asker(options);
     const isOver = (): boolean => this.#isOver();
     const shared = { asker: this.#asker, effects, nowUs: () => scheduler.nowUs, isOver };
-    this.#workloads = swarm.workloads.map((name) => workloadOf[name]({ ...shared, random: split() }, swarm));
+    this.#workloads = swarm.workloads.map((name) => workloadOf[name]({ ...shared, random: split() }, options));
     this.#goesLeft = swarm.goes;
   }
 
@@ -113,13 +115,7 @@ export class MixedLoad implements Load {
   #run(name: string, action: () => Promise<void>): void {
     const task = { name };
     this.#tasks.add(task);
-    action().then(
-      () => this.#tasks.delete(task),
-      (error: unknown) =>
-        this.#options.guard(() => {
-          throw error;
-        }),
-    );
+    action().then(() => this.#tasks.delete(task), this.#options.fail);
   }
 
   async #client(): Promise<void> {
@@ -139,6 +135,7 @@ export class MixedLoad implements Load {
 
   disconnected(incarnation: ProcessIncarnation): void {
     this.#asker.lost(incarnation);
+    for (const workload of this.#workloads) workload.disconnected?.(incarnation);
   }
 
   /** Checks nothing: a lost acknowledged write shows in the final state. */

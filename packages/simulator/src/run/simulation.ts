@@ -438,6 +438,7 @@ export class ClusterSimulation {
       effects: this.#effects,
       hosts: this.#hosts,
       guard: (action) => this.#guard(action),
+      fail: (error) => this.#fail(error),
       wanted: () => (this.#isFaulty ? "new" : this.#healing.step === "resolving" ? "unresolved" : "none"),
       afterGo: (host) => {
         if (host.isReachable && this.#random.chance(1, 8)) this.#guard(() => this.#checkStates(host));

@@ -3,6 +3,7 @@ import type { Random } from "@quipu/core";
 import type { CounterMachine, Operation, OutcomeValue, ReadOperation, TransactionCommand } from "@quipu/state";
 import { sha1 } from "@quipu/state/testing";
 import type { Effects } from "../effects.ts";
+import type { ProcessIncarnation } from "../scheduler.ts";
 import { bytesOf } from "../text.ts";
 import type { Asker } from "./asker.ts";
 
@@ -24,6 +25,8 @@ export interface MixedWorkload {
   open?(): Promise<void>;
   /** One turn of one client. Several clients take turns at the same time. */
   step(): Promise<void>;
+  /** Called when the process of a node has ended. */
+  disconnected?(incarnation: ProcessIncarnation): void;
   /** Sends last requests, once the cluster has healed and all splits and moves are over. */
   finish?(): Promise<void>;
   /**

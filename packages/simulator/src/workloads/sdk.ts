@@ -1,0 +1,194 @@
+/**
+ * Counts through the real SDK and the real RESP server, over faulty sockets. Each addition raises its own octal digit of
+ * a counter, so every value shows how often each addition was applied: once if it was acknowledged, never after a
+ * definite error, and at most once if its outcome is unknown.
+ */
+import { type Outcome, QuipuError } from "@quipu/core";
+import { type Client, type ClientOptions, connect, isFailureOf } from "quipudb-client";
+import { SimulatedClock, WallClock } from "../clock.ts";
+import type { LoadOptions } from "../cluster/load.ts";
+import { RespNetwork } from "../cluster/resp-network.ts";
+import { check, type CheckName } from "../failure.ts";
+import type { ProcessIncarnation } from "../scheduler.ts";
+import { type MixedWorkload, named, type ReadState, type WorkloadOptions } from "./workload.ts";
+
+/** The number of counters in use at a time: enough that batches and transactions go over shards. */
+const countersInUse = 4;
+/** The octal digits that fit into a counter. A full counter is replaced by a new one. */
+const digitsMax = 20;
+/** The most calls in one turn. The SDK puts them into batches. */
+const callsMax = 4;
+/** The longest time for which a turn waits for its calls, so that a silent socket does not hold up other workloads. */
+const turnUsMax = 100_000;
+
+/** A client that outlasts most failovers. */
+const patient: ClientOptions = { requestTimeoutMs: 10_000, silenceTimeoutMs: 3_000, connectTimeoutMs: 2_000 };
+/** A client whose calls time out, and whose sessions expire while it retries. */
+const impatient: ClientOptions = {
+  ...{ requestTimeoutMs: 400, silenceTimeoutMs: 500, connectTimeoutMs: 1_000 },
+  ...{ sessionTtlMs: 1_000, hedgeMinMs: 20, sessions: 2 },
+};
+
+/** One call of the SDK that adds to one counter or, in a transaction, to two. */
+interface Call {
+  readonly isTransaction: boolean;
+  outcome: Outcome | "acknowledged" | "open";
+  /** True once a value has shown one of its additions. */
+  isSeen: boolean;
+}
+
+/** A counter, and the call that raises each of its digits. */
+class Digits {
+  readonly key: string;
+  readonly calls: Call[] = [];
+
+  constructor(key: string) {
+    this.key = key;
+  }
+
+  get acknowledged(): readonly Call[] {
+    return this.calls.filter(({ outcome }) => outcome === "acknowledged");
+  }
+
+  /** Gives the next digit to `call`, and returns the amount to add. */
+  take(call: Call): bigint {
+    return 8n ** BigInt(this.calls.push(call) - 1);
+  }
+
+  /** Checks that the value has no addition too often. If it lacks one of `expected`, the check `name` fails. */
+  check(value: bigint, expected: readonly Call[], name: CheckName): void {
+    const shown = `${this.key} is 0o${value.toString(8)}`;
+    check(value >> BigInt(3 * this.calls.length) === 0n, "reply-differs", () => `${shown}, which nobody has added`);
+    for (const [digit, call] of this.calls.entries()) {
+      const times = Number((value >> BigInt(3 * digit)) & 7n);
+      const text = (): string => `${shown}: addition ${digit} (${call.outcome}) was applied ${times} times`;
+      check(times <= (call.outcome === "definite" ? 0 : 1), "applied-too-often", text);
+      call.isSeen ||= times > 0;
+      check(times > 0 || !expected.includes(call), name, text);
+    }
+  }
+}
+
+export class SdkWorkload implements MixedWorkload {
+  readonly #options: WorkloadOptions;
+  readonly #load: LoadOptions;
+  readonly #network: RespNetwork;
+  readonly #clients = new Map<ClientOptions, Client>();
+  readonly #counters: Digits[] = [];
+  readonly #inUse: Digits[] = [];
+  /** All connection attempts and calls so far. None of them rejects. */
+  readonly #begun: Promise<void>[] = [];
+
+  constructor(options: WorkloadOptions, load: LoadOptions) {
+    this.#options = options;
+    this.#load = load;
+    this.#network = new RespNetwork({ ...load, random: options.random });
+  }
+
+  open(): Promise<void> {
+    return Promise.race([patient, impatient].map((settings) => this.#track(this.#connect(settings))));
+  }
+
+  async #connect(settings: ClientOptions): Promise<void> {
+    const { random, isOver } = this.#options;
+    const { scheduler } = this.#load;
+    const clock = new SimulatedClock(scheduler, new WallClock(scheduler), { alive: true }, random);
+    const { address, connectSocket } = this.#network;
+    while (!this.#clients.has(settings) && !isOver()) {
+      try {
+        const options = { ...settings, backoffMaxMs: 300, ports: { connectSocket, clock, random } };
+        this.#clients.set(settings, await connect(address, options));
+      } catch (error) {
+        if (!(error instanceof QuipuError) || error.code !== "CONNECTION_LOST") throw error;
+      }
+    }
+  }
+
+  #track(action: Promise<unknown>): Promise<void> {
+    const tracked = action.then(() => undefined, this.#load.fail);
+    this.#begun.push(tracked);
+    return tracked;
+  }
+
+  async step(): Promise<void> {
+    const { random, asker } = this.#options;
+    const client = this.#clients.get(random.chance(1, 2) ? patient : impatient);
+    if (client === undefined) return;
+    const calls = Array.from({ length: 1 + random.below(callsMax) }, () => this.#track(this.#call(client)));
+    await Promise.race([Promise.all(calls), asker.pause(turnUsMax)]);
+  }
+
+  #call(client: Client): Promise<unknown> {
+    const { random } = this.#options;
+    const place = random.below(countersInUse);
+    const counter = this.#counterAt(place);
+    const choice = random.below(8);
+    if (choice < 2) return this.#read(client, counter);
+    return this.#add(client, choice === 2 ? [counter, this.#counterAt((place + 1) % countersInUse)] : [counter]);
+  }
+
+  #counterAt(place: number): Digits {
+    const present = this.#inUse[place];
+    if (present !== undefined && present.calls.length < digitsMax) return present;
+    const counter = new Digits(`digits ${this.#counters.length}`);
+    this.#counters.push(counter);
+    return (this.#inUse[place] = counter);
+  }
+
+  /** Adds to the counters in one call. Resolves to true if it was acknowledged. */
+  async #add(client: Client, counters: readonly [Digits, ...Digits[]]): Promise<boolean> {
+    const { random, effects } = this.#options;
+    const [first] = counters;
+    const call: Call = { isTransaction: counters.length > 1, outcome: "open", isSeen: false };
+    // A transaction is acknowledged before all shards have finished it, and only reads wait for that.
+    const before = counters.flatMap(({ acknowledged }) => acknowledged.filter(({ isTransaction }) => !isTransaction));
+    const options = random.chance(1, 4) ? { idempotencyKey: `${first.key}/${first.calls.length}` } : {};
+    try {
+      const values = call.isTransaction
+        ? await client.transaction((steps) => counters.map((each) => steps.add(each.key, each.take(call))), options)
+        : [await client.counter(first.key).add(first.take(call), options)];
+      call.outcome = "acknowledged";
+      counters.forEach((each, at) => each.check(values[at] ?? 0n, [...before, call], "reply-differs"));
+      effects.count("SDK call acknowledged");
+    } catch (error) {
+      if (!isFailureOf(call.isTransaction ? "transaction" : "add", error)) throw error;
+      call.outcome = error.outcome;
+    }
+    return call.outcome === "acknowledged";
+  }
+
+  async #read(client: Client, counter: Digits): Promise<void> {
+    const { key, acknowledged } = counter;
+    try {
+      counter.check(await client.counter(key).get(), acknowledged, "read-stale");
+    } catch (error) {
+      if (!isFailureOf("get", error)) throw error;
+    }
+  }
+
+  disconnected(incarnation: ProcessIncarnation): void {
+    this.#network.disconnected(incarnation);
+  }
+
+  /** Every call must end, and the client that went through all faults must be able to count again. */
+  async finish(): Promise<void> {
+    await Promise.all(this.#begun);
+    const client = this.#clients.get(patient);
+    if (client !== undefined) while (!(await this.#add(client, [this.#counterAt(0)])));
+    for (const each of this.#clients.values()) await each.close();
+  }
+
+  checkState(read: ReadState): void {
+    const valueOf = ({ key }: Digits): bigint => {
+      const found = read({ type: "get", ...named(key) });
+      return found.type === "integer" ? BigInt(found.value) : 0n;
+    };
+    for (const counter of this.#counters) counter.check(valueOf(counter), counter.acknowledged, "acknowledged-lost");
+    // Whatever a value has shown must be there, also on the other counter of its transaction.
+    for (const counter of this.#counters) {
+      const seen = counter.calls.filter(({ isSeen }) => isSeen);
+      counter.check(valueOf(counter), seen, "transaction-torn");
+      if (seen.some(({ outcome }) => outcome === "unknown")) this.#options.effects.count("SDK call in doubt applied");
+    }
+  }
+}
