@@ -69,6 +69,11 @@ export class Scheduler {
     };
   }
 
+  /** Cancels the events that belong to no process: those of clients, operators and faults. */
+  cancelOutsideEvents(): void {
+    for (const event of this.#heap) if (event.incarnation === undefined) event.action = undefined;
+  }
+
   /** Attributes the current event to this process. */
   enter(incarnation: ProcessIncarnation): void {
     this.#lastIncarnation = incarnation;

@@ -23,6 +23,8 @@ test("every two features meet in some seed, except that a service loses batches 
     "node left the cluster / lost batches refused",
     "log switched / lost batches refused",
     "archive complete / lost batches refused",
+    "whole archive restored / lost batches refused",
+    "earlier moment restored / lost batches refused",
   ]);
 });
 

@@ -12,7 +12,7 @@ import type { BackupSink, BackupSource, Chunks } from "../format/backup.ts";
 import { createBackup } from "../source/create.ts";
 
 /** The delay before a retry. It is long because a backup reads the whole state. */
-const retryMs = 60_000;
+const retryMsDefault = 60_000;
 /** A node that knows of a gap waits this long for the responsible node, and then makes the backup itself. */
 const makerMsMax = 10 * 60_000;
 /**
@@ -42,6 +42,8 @@ export interface BaseBackupOptions {
   /** True if this node is responsible for making the base backup. One node is enough. */
   readonly isMaker: () => boolean;
   readonly log: BackupLog;
+  /** The delay before a retry. Only simulations shorten it. */
+  readonly retryMs?: number | undefined;
   /** Gets the failures to make a backup. */
   readonly monitor?: ControllerMonitor | undefined;
 }
@@ -131,6 +133,7 @@ export class BaseBackup {
 
   async #findOrMake(): Promise<void> {
     const gaps = this.#gaps;
+    const { retryMs = retryMsDefault } = this.#options;
     this.#health?.begin();
     try {
       const found = await this.#find();

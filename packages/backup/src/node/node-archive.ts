@@ -7,7 +7,7 @@ import { type BackupLog, type BackupPlace, errorText } from "../common/context.t
 import { ArchiveFiles } from "../files/archive-files.ts";
 import type { BackupSource } from "../format/backup.ts";
 import type { NodeBackupSource } from "../source/node-source.ts";
-import { BaseBackup } from "./base-backup.ts";
+import { BaseBackup, type BaseBackupOptions } from "./base-backup.ts";
 import { RestorePointWatch } from "./restore-point.ts";
 
 export interface NodeArchiveOptions extends Pick<LogArchiverOptions, "monitor" | "times" | "failpoint"> {
@@ -28,6 +28,7 @@ export interface NodeArchiveOptions extends Pick<LogArchiverOptions, "monitor" |
    */
   readonly endMs: () => number;
   readonly log: BackupLog;
+  readonly retryMs?: BaseBackupOptions["retryMs"];
 }
 
 /** Starts archiving when it is created, and runs until it is closed. */
@@ -39,11 +40,11 @@ export class NodeArchive {
   #problem: string | undefined;
 
   constructor(options: NodeArchiveOptions) {
-    const { place, name, node, source, others, isLeading, endMs, log, monitor, times, failpoint } = options;
+    const { place, name, node, source, others, isLeading, endMs, log, monitor, times, retryMs, failpoint } = options;
     const cluster = source.clusterId;
     const sink = new ArchiveFiles({ ...place, cluster }).sink(node);
     const whole = ownShardsFirst(source, others);
-    const base = new BaseBackup({ place, cluster, log, monitor, source: whole, isMaker: isLeading });
+    const base = new BaseBackup({ place, cluster, log, monitor, retryMs, source: whole, isMaker: isLeading });
     this.#base = base;
     this.#archiver = source.archive({
       ...{ monitor, times, failpoint },

@@ -21,7 +21,13 @@ import { hasState, putLogStart, putStateHash, ShardStores } from "@quipu/shard";
 import type { CounterMachine, KeyName } from "@quipu/state";
 import type { LaterBackup, StoredBackup } from "../format/backup.ts";
 import { divideShard, splitsFor, withSplit } from "./more-shards.ts";
-import { givenOutBy, type LateByClock, restoreMachines, type Skipped } from "./restored-machine.ts";
+import {
+  givenOutBy,
+  type LateByClock,
+  type RestoredMachinesOptions,
+  restoreMachines,
+  type Skipped,
+} from "./restored-machine.ts";
 
 /** The number of entries in one write batch: a few megabytes. */
 const batchEntries = 20_000;
@@ -29,7 +35,7 @@ const batchEntries = 20_000;
 /** The number of the restored node: the first node of any cluster is 1. */
 const node = 1;
 
-export interface RestoreBackupOptions {
+export interface RestoreBackupOptions extends Pick<RestoredMachinesOptions, "keepsLocks" | "failpoint"> {
   readonly backup: StoredBackup;
   /** The disk of an empty data directory, which this process has locked. */
   readonly disk: Disk;
@@ -75,7 +81,7 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
   const stores = new ShardStores(store);
   const generation = newGeneration(random, undefined);
   const initialMember = memberOf(node, generation);
-  const nowMs = clock.wallMs();
+  const nowMs = Math.floor(clock.wallMs());
   const ageMs = Math.max(0, nowMs - cutMs);
   const positions = new Map<number, Lsn>();
   const skipped: Skipped[] = [];
@@ -100,6 +106,8 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
       skip,
       later,
       forgotten: shard.shard === 0 ? forgotten : [],
+      keepsLocks: options.keepsLocks,
+      failpoint: options.failpoint,
     };
     for await (const restored of restoreMachines(ofShard)) {
       const { machine, writer, split } = restored;

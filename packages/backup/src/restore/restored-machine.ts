@@ -67,6 +67,8 @@ export interface RestoredMachinesOptions {
   readonly nowMs?: number;
   /** Keys of the old cluster that the new one must not have. */
   readonly forgotten: readonly KeyName[];
+  /** Simulations only: leaves locks and fencing tokens as they are, which saves a store entry for each slot. */
+  readonly keepsLocks?: boolean | undefined;
   /** Tests only. */
   readonly failpoint?: BackupFailpoint | undefined;
 }
@@ -106,7 +108,7 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     const writer = new RestoreWriter(machine, initialMember, machine.logTimeMs);
     if (options.failpoint !== "restore-forgets-late-finishes") writer.write(late);
     machine.postponeEnds(ageMs);
-    machine.forgetLocks(options.later?.token, options.nowMs);
+    if (options.keepsLocks !== true) machine.forgetLocks(options.later?.token, options.nowMs);
     const own = split === undefined ? forgotten : [];
     if (own.length > 0) writer.write(own.map(({ database, key }) => ({ type: "delete", database, keys: [key] })));
     if (shard === 0) writer.write([addAncestor(machine, backup.description.cluster)]);

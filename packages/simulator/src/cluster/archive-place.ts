@@ -5,16 +5,19 @@
 import {
   type ArchivedPiece,
   type ArchiveReach,
+  chunksOfPart,
   firstMissing,
-  type LogArchiverOptions,
   mergeRanges,
+  type NodeArchiveOptions,
   recordsOf,
 } from "@quipu/backup";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
+import { type Files, placeOn } from "../blobs.ts";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
 import type { RecordHistory } from "../model/record-history.ts";
 import type { Scheduler } from "../scheduler.ts";
+import { ClusterLink, type LinkedHost } from "./cluster-link.ts";
 
 export interface ArchivePlaceOptions {
   readonly random: Random;
@@ -22,6 +25,7 @@ export interface ArchivePlaceOptions {
   /** The history of each shard, indexed by shard. */
   readonly histories: readonly RecordHistory[];
   readonly effects: Effects;
+  readonly hosts: () => readonly LinkedHost[];
   readonly faulty: () => boolean;
   /** True if a node has lost its disk or stays dead. It may have had the last copy of some records. */
   readonly hasLostDisk: () => boolean;
@@ -29,16 +33,19 @@ export interface ArchivePlaceOptions {
 }
 
 /** The options that connect the archiver of one node to the archive. */
-export type ArchiveAccess = Pick<LogArchiverOptions, "sink" | "times" | "onFailure" | "onGap">;
+export type ArchiveAccess = Omit<NodeArchiveOptions, "source" | "isLeading" | "endMs">;
 
 /** The archiver's timing. A leader waits longer than faults last, and a move waits longer than any outage. */
 const times = { intervalMs: 300, gapMs: 25_000, handOverMs: 20_000 };
+/** The delay before a failed base backup is made again. */
+const retryMs = 1_000;
 const latencyMsMax = 30;
 const outageUsMax = 2_000_000;
 /** One request in this many starts an outage. */
 const requestsPerOutage = 100;
 
 export class SimulatedArchive {
+  readonly files: Files = new Map();
   readonly #options: ArchivePlaceOptions;
   readonly #pieces: (ArchivedPiece & { readonly shard: number; readonly positions: readonly number[] })[] = [];
   /** The archive progress that the nodes have reported, keyed by node and shard. */
@@ -50,23 +57,34 @@ export class SimulatedArchive {
   }
 
   /** Connects one incarnation of a node, which runs on `clock`. */
-  connect(node: number, clock: Pick<Clock, "setTimer">): ArchiveAccess {
-    const { guard, hasLostDisk } = this.#options;
-    return {
-      times,
-      sink: {
-        write: (shard, piece, chunks) => this.#request(clock, () => guard(() => this.#store(shard, piece, chunks))),
-        reaches: (reaches) =>
-          this.#request(clock, () => reaches.forEach((reach) => this.#reaches.set(`${node}/${reach.shard}`, reach))),
-        readReaches: () => this.#request(clock, () => [...this.#reaches.values()]),
-      },
-      onFailure: (error) =>
-        guard(() => {
-          if (!(error instanceof QuipuError)) throw error;
-        }),
-      onGap: (shard) =>
-        guard(() => check(hasLostDisk(), "archive", () => `node ${node} reports a gap: ${this.#textOf(shard)}`)),
-    };
+  connect(node: number, clock: Clock): ArchiveAccess {
+    const { guard, hasLostDisk, hosts, random } = this.#options;
+    const place = placeOn(this.files, {
+      ...{ clock, random },
+      request: (action) => this.#request(clock, action),
+      onPut: (name, bytes) => guard(() => this.#observe(node, name, bytes)),
+    });
+    const report = ({ shard, error }: Readonly<Record<string, unknown>>, message: string): void =>
+      guard(() => {
+        // Only unexpected errors are logged with their stack trace.
+        const isBug = typeof error === "string" && error.includes("\n    at ") && !error.startsWith("DiskError");
+        check(!isBug, "threw", () => `node ${node}: ${message}: ${String(error)}`);
+        if (typeof shard !== "number") return;
+        check(hasLostDisk(), "archive", () => `node ${node} reports a gap: ${this.#textOf(shard)}`);
+      });
+    const log = { info: () => undefined, warn: report, error: report };
+    const others = new ClusterLink({ hosts: hosts(), random, clock });
+    return { place, name: "the bucket", node, others, log, times, retryMs };
+  }
+
+  /** Reads a piece or a reach file that a node has stored. */
+  #observe(node: number, name: string, bytes: Uint8Array): void {
+    if (!name.startsWith("log/")) return;
+    const chunks = [...chunksOfPart(name, bytes, undefined)];
+    const [, shard, after, end] = /shard-(\d+)\/(\d+)-(\d+)$/.exec(name) ?? [];
+    if (shard !== undefined) return this.#store(Number(shard), { after: Number(after), end: Number(end) }, chunks);
+    const reaches = JSON.parse(Buffer.concat(chunks).toString()) as readonly ArchiveReach[];
+    for (const reach of reaches) this.#reaches.set(`${node}/${reach.shard}`, reach);
   }
 
   /** Runs `action` as a request with latency and outages. A request that fails may have taken effect. */
@@ -88,8 +106,9 @@ export class SimulatedArchive {
     this.#pieces.push({ shard, ...piece, positions: records.map(([position]) => position) });
   }
 
-  /** True if the nodes report that they have nothing more to store. */
+  /** True if the nodes report that they have nothing more to store, and have made a base backup. */
   get isSettled(): boolean {
+    if (![...this.files.keys()].some((name) => name.startsWith("backups/"))) return false;
     return this.#options.histories.every(({ lastLsn }, shard) => {
       const said = [...this.#reaches.values()].flatMap((reach) => (reach.shard === shard ? (reach.ranges ?? []) : []));
       return firstMissing(mergeRanges(said), 0).after >= lastLsn;

@@ -1,5 +1,6 @@
 /** Draws all settings of a run from its seed: first the features, then the sizes and faults that suit them. */
 import { type Random, SeededRandom } from "@quipu/core";
+import { defaultLimits } from "@quipu/state";
 import { drawFeatures } from "./features.ts";
 import { drawLoneSwarm } from "./lone-swarm.ts";
 import { drawGrowingSwarm, drawPlacedSwarm } from "./placed-swarm.ts";
@@ -40,6 +41,8 @@ export function drawSettings(seed: number, split: () => Random, fixed: Partial<C
     ...(features.placements > 0 ? drawPlacedSwarm(split()) : {}),
     ...(features.grows ? drawGrowingSwarm(split()) : {}),
     ...(features.losesBatches ? losingSwarm : {}),
+    // A restore replays the log with the limits of a real server, so the node must have had the same.
+    ...((fixed.archives ?? archives) ? { refusalRetentionMs: defaultLimits.idempotencyRefusalRetentionMs } : {}),
     ...features,
     ...fixed,
   };

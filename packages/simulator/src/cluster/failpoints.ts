@@ -457,8 +457,8 @@ const turns: Favours = {
 };
 
 /**
- * Two are left to the tests of the state machine: no client here notices a lock-delay ("no-lock-delay"), and no cluster
- * is restored ("restore-repeats-tokens").
+ * Two are left to the tests of the state machine: no client here notices a lock-delay ("no-lock-delay"), and none takes a
+ * lock in a restored cluster ("restore-repeats-tokens").
  */
 const locks: Readonly<Record<Exclude<LockFailpoint, "no-lock-delay" | "restore-repeats-tokens">, Trap>> = {
   "lock-with-two-owners": ["lock", turns],

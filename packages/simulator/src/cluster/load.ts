@@ -2,8 +2,11 @@
 import type { Random } from "@quipu/core";
 import type { CounterMachine } from "@quipu/state";
 import type { Effects } from "../effects.ts";
+import type { Epilogue } from "../epilogue.ts";
+import type { RecordHistory } from "../model/record-history.ts";
 import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
 import type { Trace } from "../trace.ts";
+import type { SimulatedArchive } from "./archive-place.ts";
 import type { ClusterHost } from "./host.ts";
 import type { ClusterFailpointSet } from "./failpoint-set.ts";
 import type { ClusterSwarm } from "./swarm.ts";
@@ -46,6 +49,10 @@ export interface LoadOptions {
   readonly trace: Trace;
   readonly effects: Effects;
   readonly hosts: readonly ClusterHost[];
+  /** The history of each shard, indexed by shard. */
+  readonly histories: readonly RecordHistory[];
+  readonly archive: SimulatedArchive | undefined;
+  readonly epilogue: Epilogue;
   readonly guard: (action: () => void) => void;
   /** Ends the run with this error. */
   readonly fail: (error: unknown) => void;

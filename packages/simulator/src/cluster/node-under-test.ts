@@ -1,5 +1,5 @@
 /** The interface through which the simulation drives a whole node ({@link WholeNode}). */
-import type { FollowedCluster } from "@quipu/backup";
+import type { FollowedCluster, PromotionWatch } from "@quipu/backup";
 import type { MemberId } from "@quipu/consensus";
 import type { Clock, Disk, KeyValueStore, Network, Random } from "@quipu/core";
 import type { LogletEngine, VirtualLog } from "@quipu/log";
@@ -60,6 +60,8 @@ export interface NodeUnderTest {
   readonly isServing: boolean;
   /** The source from which backups read this node. Undefined before the logs are open. */
   readonly backup: FollowedCluster | undefined;
+  /** Takes the notice of a promoted standby. Undefined until the node serves, and in runs without a standby. */
+  readonly promotion: PromotionWatch | undefined;
   readonly groups: readonly GroupUnderTest[];
   checkpoint(): Promise<void>;
   /** Switches the log of a shard to a new segment on `engine`, while it serves. */

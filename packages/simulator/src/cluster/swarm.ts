@@ -64,7 +64,7 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
    * The workloads that clients mix. If empty, they count on one shard, and a model of all operations checks each reply.
    */
   readonly workloads: readonly WorkloadName[];
-  /** True if backups are taken and restored all the time. Needs the bank workload. */
+  /** True if backups are taken all the time, and restored after the run. Needs the bank workload. */
   readonly backsUp: boolean;
   /** True if all nodes archive their logs. At the end the archive must have every record. */
   readonly archives: boolean;

@@ -2,7 +2,7 @@
  * The node under test: `ClusterNode` of @quipu/cluster and its request handler, started as the server starts them, with
  * the sizes that a seed has drawn.
  */
-import { type LogArchiver, NodeBackupSource } from "@quipu/backup";
+import { NodeBackupSource } from "@quipu/backup";
 import {
   AdmittedNodes,
   ClusterHandler,
@@ -20,9 +20,10 @@ import {
 import { invariant, QuipuError } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
 import { keySlot, type SlotSet } from "@quipu/routing";
-import { type RequestHandler, KeyEvents, type ReplicaHandler } from "@quipu/shard";
+import { type RequestHandler, KeyEvents, type ReplicaHandler, WriteGate } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { ObservedGroup } from "./checker.ts";
+import { NodeCopies } from "./node-copies.ts";
 import type { GroupUnderTest, IncarnationOptions, NodeUnderTest } from "./node-under-test.ts";
 import { planFor } from "./planned-cluster.ts";
 import type { ClusterSwarm } from "./swarm.ts";
@@ -42,7 +43,7 @@ export class WholeNode implements NodeUnderTest {
   readonly #groups = new WeakMap<ConsensusGroup, ObservedGroup>();
   #departures: Departures | undefined;
   #moves: ShardMoves | undefined;
-  #archiver: LogArchiver | undefined;
+  #copies: NodeCopies | undefined;
   #isStopping = false;
 
   constructor(options: IncarnationOptions) {
@@ -66,7 +67,10 @@ export class WholeNode implements NodeUnderTest {
       isListed: (other) => registry.admits(other, node),
       readList: () => registry.read(node, this.#untilCurrent()),
     });
+    const gate = new WriteGate();
+    const gated = swarm.isFollowed ? { gate } : {};
     this.#node = new ClusterNode({
+      ...gated,
       disk,
       store,
       ...(isAlone ? {} : { network }),
@@ -89,8 +93,15 @@ export class WholeNode implements NodeUnderTest {
     });
     await this.#node.start();
     const onHandler = (handler: RequestHandler): void => this.clientPort?.serve(handler);
-    this.#opened = new ClusterHandler({ node: this.#node, clock, random, protocol: swarm.protocol, onHandler });
-    this.#archiver = archive && this.backup?.archive({ ...archive, failpoint: failpoints.archive });
+    this.#opened = new ClusterHandler({
+      node: this.#node,
+      clock,
+      random,
+      protocol: swarm.protocol,
+      onHandler,
+      ...gated,
+    });
+    this.#copies = new NodeCopies(this.#options, this, gate, () => this.#node?.leads(0) === true);
     this.#operateOn(this.#node);
     if (swarm.plans) this.#planner = planFor(this.#node, this.#options.planner, { clock, random, onFatal });
   }
@@ -153,7 +164,7 @@ export class WholeNode implements NodeUnderTest {
     if (this.clientPort !== undefined) await this.clientPort.close();
     this.#opened?.transactions?.close();
     await this.#planner?.close();
-    if (this.#archiver !== undefined) await this.#archiver.close();
+    await this.#copies?.close();
     await this.#node?.stop();
   }
 
@@ -182,6 +193,10 @@ export class WholeNode implements NodeUnderTest {
       leads,
       clock,
     });
+  }
+
+  get promotion(): NodeUnderTest["promotion"] {
+    return this.#copies?.promotion;
   }
 
   get machines(): readonly (CounterMachine | undefined)[] {

@@ -5,6 +5,8 @@
 import type { CounterMachine } from "@quipu/state";
 import type { Load, LoadOptions } from "../cluster/load.ts";
 import type { WorkloadName } from "../cluster/swarm.ts";
+import { Restores } from "../copies/restores.ts";
+import { Standbys } from "../copies/standbys.ts";
 import { check } from "../failure.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
 import { Asker } from "../workloads/asker.ts";
@@ -18,7 +20,6 @@ import { RepeatWorkload } from "../workloads/repeats.ts";
 import { SaleWorkload } from "../workloads/sale.ts";
 import { ScriptWorkload } from "../workloads/scripts.ts";
 import { SdkWorkload } from "../workloads/sdk.ts";
-import { SecondCopies } from "../workloads/second-copies.ts";
 import { TallyWorkload } from "../workloads/tallies.ts";
 import { UserWorkload } from "../workloads/users.ts";
 import type { MixedWorkload, ReadState, WorkloadOptions } from "../workloads/workload.ts";
@@ -54,6 +55,9 @@ export class MixedLoad implements Load {
   readonly #open: MixedWorkload[] = [];
   /** The client tasks in progress. */
   readonly #tasks = new Set<{ name: string }>();
+  readonly #restores: Restores;
+  /** The log time at which the clients had finished. */
+  #finishedMs = Infinity;
   #goesLeft: number;
 
   constructor(options: LoadOptions) {
@@ -64,6 +68,7 @@ export class MixedLoad implements Load {
     const shared = { asker: this.#asker, effects, nowUs: () => scheduler.nowUs, isOver };
     this.#workloads = swarm.workloads.map((name) => workloadOf[name]({ ...shared, random: split() }, options));
     this.#goesLeft = swarm.goes;
+    this.#restores = new Restores({ ...options, asker: this.#asker, isOver });
   }
 
   get progress(): number {
@@ -100,16 +105,18 @@ export class MixedLoad implements Load {
   }
 
   finish(): void {
+    this.#finishedMs = this.#restores.logTimeMs;
     for (const workload of this.#open.splice(0)) {
       if (workload.finish !== undefined) this.#run("last requests", async () => await workload.finish?.());
     }
   }
 
   #startCopies(bank: BankWorkload): void {
-    const { backsUp, isFollowed } = this.#options.swarm;
-    const copies = new SecondCopies({ ...this.#options, asker: this.#asker, bank, isOver: () => this.#isOver() });
-    if (backsUp) this.#run("backup", () => copies.backUp());
-    if (isFollowed) this.#run("standby", () => copies.follow());
+    const { swarm, archive } = this.#options;
+    const options = { ...this.#options, asker: this.#asker, isOver: () => this.#isOver() };
+    if (swarm.backsUp) this.#run("backup", () => this.#restores.backUp(bank));
+    if (archive !== undefined) this.#run("archive", () => this.#restores.watchArchive(archive, bank));
+    if (swarm.isFollowed) this.#run("standby", () => new Standbys(options, bank).run());
   }
 
   #run(name: string, action: () => Promise<void>): void {
@@ -146,8 +153,17 @@ export class MixedLoad implements Load {
   }
 
   checkStates(machines: readonly (CounterMachine | undefined)[]): void {
+    const { archive, epilogue } = this.#options;
+    this.#checkStates(machines, (key) => this.#asker.shardOf(key));
+    if (archive === undefined) return;
+    epilogue.add("the restore of the archive", () =>
+      this.#restores.restoreAll(archive, this.#finishedMs, (node) => this.#checkStates(node.machines, node.shardOf)),
+    );
+  }
+
+  #checkStates(machines: readonly (CounterMachine | undefined)[], shardOf: (key: Uint8Array) => number): void {
     const read: ReadState = (operation) => {
-      const shard = this.#asker.shardOf(operation.key);
+      const shard = shardOf(operation.key);
       const machine = machines[shard];
       check(machine !== undefined, "placement", () => `no node has shard ${shard}`);
       return machine.read(operation);

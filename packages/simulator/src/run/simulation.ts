@@ -31,6 +31,7 @@ import { ClusterService } from "../cluster/service.ts";
 import { Standing } from "../cluster/standing.ts";
 import type { ClusterSwarm } from "../cluster/swarm.ts";
 import { Effects } from "../effects.ts";
+import { Epilogue } from "../epilogue.ts";
 import { check, SimulationFailure } from "../failure.ts";
 import { allMicrotasks } from "../microtasks.ts";
 import { History } from "../model/history.ts";
@@ -86,6 +87,7 @@ export class ClusterSimulation {
   /** The history of each shard, indexed by shard. */
   readonly #histories: RecordHistory[];
   readonly #effects = new Effects();
+  readonly #epilogue = new Epilogue();
   readonly #isBlind: boolean;
   readonly #groupCheckers = new Map<number, ConsensusChecker>();
   readonly #chains: ChainCheckers;
@@ -177,6 +179,8 @@ export class ClusterSimulation {
       this.#fail(error);
     }
     for (const host of this.#hosts) host.incarnation.alive = false;
+    const hasFailed = (): boolean => this.#failure !== undefined;
+    if (!hasFailed()) await this.#epilogue.run(this.#scheduler, hasFailed).catch((error: unknown) => this.#fail(error));
     if (this.#failure !== undefined) this.#trace.add(`FAILED ${this.#failure.message}`);
     return {
       seed: this.#seed,
@@ -336,6 +340,7 @@ export class ClusterSimulation {
       histories: this.#histories,
       effects: this.#effects,
       faulty: () => this.#isFaulty,
+      hosts: () => this.#hosts,
       hasLostDisk: () => this.#hosts.some((host) => host.hasLostDisk || (host.isRetired && !this.#swarm.grows)),
       guard: (action) => this.#guard(action),
     });
@@ -438,6 +443,9 @@ export class ClusterSimulation {
       effects: this.#effects,
       hosts: this.#hosts,
       guard: (action) => this.#guard(action),
+      histories: this.#histories,
+      archive: this.#archive,
+      epilogue: this.#epilogue,
       fail: (error) => this.#fail(error),
       wanted: () => (this.#isFaulty ? "new" : this.#healing.step === "resolving" ? "unresolved" : "none"),
       afterGo: (host) => {

@@ -199,7 +199,7 @@ function refusalOf({ code }: QuipuError): OutcomeValue | undefined {
 }
 
 /** True if the reply says that nothing was done and nothing was remembered, so that a retry may succeed. */
-function isRetriable(answer: OutcomeValue): boolean {
+export function isRetriable(answer: OutcomeValue): boolean {
   return (
     answer.type === "error" && (answer.code === "OVERLOADED" || answer.code === "CONFLICT") && !isUserLimit(answer)
   );
@@ -210,7 +210,8 @@ export function isUserLimit(answer: OutcomeValue): boolean {
   return answer.type === "error" && answer.detail?.type === "userLimit";
 }
 
-class OneRequest implements Caller {
+/** The caller of a single request. */
+export class OneRequest implements Caller {
   readonly #settle: (answer: Answer) => void;
   readonly user: string | undefined;
 

@@ -96,23 +96,29 @@ export class BankWorkload implements MixedWorkload {
   }
 
   async #audit(): Promise<void> {
-    const checkSum = this.beginAudit();
+    const { least } = this;
     const command: Command = { type: "getMany", database: 0, keys: this.#accounts };
     const answer = await this.#asker.ask(command);
     if (answer instanceof QuipuError || answer.type !== "array") return;
-    checkSum(integersOf(answer), "an audit");
+    this.checkBalances(integersOf(answer), least, this.most, "an audit");
   }
 
-  /** Returns a function that checks balances, which must all be from one moment between this call and that one. */
-  beginAudit(): (found: readonly number[], who: string) => void {
-    const least = this.#total;
-    return (found, who) => {
-      const most = this.#total + this.#doubtful;
-      const sum = found.reduce((total, balance) => total + balance, 0);
-      const text = (): string => `${who} found ${sum} in ${found.join("+")} instead of ${least} to ${most}`;
-      check(sum >= least && sum <= most, "transaction-torn", text);
-      for (const balance of found) check(balance >= 0, "bounds", () => `${who} found an account at ${balance}`);
-    };
+  /** The lowest total of all accounts from now on. */
+  get least(): number {
+    return this.#total;
+  }
+
+  /** The highest total of all accounts until now. */
+  get most(): number {
+    return this.#total + this.#doubtful;
+  }
+
+  /** Checks that the balances are those of one moment, at which the total was between `least` and `most`. */
+  checkBalances(found: readonly number[], least: number, most: number, who: string): void {
+    const sum = found.reduce((total, balance) => total + balance, 0);
+    const text = (): string => `${who} found ${sum} in ${found.join("+")} instead of ${least} to ${most}`;
+    check(sum >= least && sum <= most, "transaction-torn", text);
+    for (const balance of found) check(balance >= 0, "bounds", () => `${who} found an account at ${balance}`);
   }
 
   /**

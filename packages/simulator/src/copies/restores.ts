@@ -1,0 +1,176 @@
+/**
+ * Makes backups while clients transfer money, and copies the archive as a loss of the cluster would leave it. After the
+ * run it restores them as `quipu restore` does, starts a node on each, and audits the bank there.
+ */
+import { BackupFiles, createBackup, parseTime, RestoreChoice, type RestoreSelector } from "@quipu/backup";
+import { QuipuError, type Random, SeededRandom } from "@quipu/core";
+import { type Files, placeOn } from "../blobs.ts";
+import type { SimulatedArchive } from "../cluster/archive-place.ts";
+import { ClusterLink } from "../cluster/cluster-link.ts";
+import type { LoadOptions } from "../cluster/load.ts";
+import type { Asker } from "../workloads/asker.ts";
+import type { BankWorkload } from "../workloads/bank.ts";
+import { SpareMachine, type SpareNode } from "./spare-machine.ts";
+
+export interface CopyOptions extends LoadOptions {
+  readonly asker: Asker;
+  readonly isOver: () => boolean;
+}
+
+/** The longest pause between two copies. */
+const pauseUs = 100_000;
+/** The most backups that one run restores. Each costs the start of a node. */
+const restoresMax = 8;
+/** An arbitrary constant that derives a separate random stream. */
+const backupSeed = 0xbac1;
+
+type Selector = Pick<RestoreSelector, "at" | "backup">;
+
+/** Pauses before the next copy, at least until the bank is open. Resolves to false once the clients have stopped. */
+export async function mayCopy({ asker, isOver }: CopyOptions, bank: BankWorkload): Promise<boolean> {
+  do await asker.pause(pauseUs);
+  while (!bank.isOpen && !isOver());
+  return !isOver();
+}
+
+export class Restores {
+  readonly #options: CopyOptions;
+  readonly #random: Random;
+  /** The files of the backups that operators have made. */
+  readonly #backups: Files = new Map();
+
+  constructor(options: CopyOptions) {
+    this.#options = options;
+    this.#random = new SeededRandom((options.seed ^ backupSeed) >>> 0);
+  }
+
+  /** The latest log time of any shard. A restore to a later moment has everything that is acknowledged by now. */
+  get logTimeMs(): number {
+    return Math.max(...this.#options.histories.map(({ logTimeMs }) => logTimeMs));
+  }
+
+  /** Makes one backup after another, and has some of them restored. */
+  async backUp(bank: BankWorkload): Promise<void> {
+    const { hosts, effects, epilogue } = this.#options;
+    const random = this.#random;
+    const { clock } = new SpareMachine(this.#options, random);
+    const made: { readonly id: string; readonly files: Files; readonly least: number; readonly most: number }[] = [];
+    epilogue.add("backups", async () => {
+      while (made.length > restoresMax) made.splice(random.below(made.length), 1);
+      for (const { id, files, least, most } of made) {
+        await this.#restore(files, { backup: id }, false, async (machine, node) => {
+          bank.checkBalances(await machine.read(node, bank.accounts), least, most, `the restored backup ${id}`);
+          effects.count("backup restored");
+        });
+        for (const [name, bytes] of files) this.#backups.set(name, bytes);
+      }
+    });
+    while (await mayCopy(this.#options, bank)) {
+      const { least } = bank;
+      const files: Files = new Map();
+      const writer = new BackupFiles(placeOn(files, { clock, random })).create();
+      try {
+        await createBackup(new ClusterLink({ hosts, random, clock }), writer);
+        made.push({ id: writer.id, files, least, most: bank.most });
+      } catch (error) {
+        // A node was unavailable, or a shard was split meanwhile.
+        if (!(error instanceof QuipuError)) throw error;
+      }
+    }
+  }
+
+  /**
+   * Notes what the bank has at each log time. After the run, it restores the archive as it was at a random moment, and
+   * the final archive with a damaged file, up to a random moment. Either may end early, but must be right up to there.
+   */
+  async watchArchive(archive: SimulatedArchive, bank: BankWorkload): Promise<void> {
+    const { effects, epilogue } = this.#options;
+    const random = this.#random;
+    const totals: { readonly timeMs: number; readonly least: number }[] = [];
+    let interrupted: Files = new Map();
+    while (await mayCopy(this.#options, bank)) {
+      totals.push({ timeMs: this.logTimeMs, least: bank.least });
+      // Later moments are more likely, because the archive begins late.
+      if (random.below(totals.length) < 3) interrupted = new Map(archive.files);
+    }
+    const audit = async (machine: SpareMachine, node: SpareNode, cutMs: number): Promise<void> => {
+      const least = totals.findLast(({ timeMs }) => timeMs < cutMs)?.least;
+      if (least === undefined) return;
+      bank.checkBalances(await machine.read(node, bank.accounts), least, bank.most, `the archive up to ${cutMs}`);
+      effects.count("earlier moment restored");
+    };
+    epilogue.add("earlier moments of the archive", async () => {
+      await this.#restore(interrupted, {}, true, audit);
+      const at = Math.ceil(totals[random.below(Math.max(1, totals.length))]?.timeMs ?? 0) + 1;
+      await this.#restore(this.#damaged(new Map([...archive.files, ...this.#backups])), { at }, true, audit);
+    });
+  }
+
+  /**
+   * Restores the archive of a cluster that has healed. `checkAll` gets the node if the restore reaches beyond
+   * `lastChangeMs`; the clock of a leader may be too far behind for that.
+   */
+  async restoreAll(
+    archive: SimulatedArchive,
+    lastChangeMs: number,
+    checkAll: (node: SpareNode) => void,
+  ): Promise<void> {
+    const { effects, swarm } = this.#options;
+    // A shard whose log time is far behind that of others counts as a missing file.
+    const mayRefuse = effects.get("archive complete") === 0 || swarm.wallJumps > 0;
+    await this.#restore(archive.files, {}, mayRefuse, (_, node, cutMs) => {
+      if (cutMs <= lastChangeMs) return;
+      checkAll(node);
+      effects.count("whole archive restored");
+    });
+  }
+
+  /** Removes one file, or flips a bit in it. */
+  #damaged(files: Files): Files {
+    const random = this.#random;
+    const [name, bytes] = [...files][random.below(Math.max(1, files.size))] ?? [];
+    if (name === undefined || bytes === undefined) return files;
+    const at = random.below(bytes.length);
+    const changed = Uint8Array.from(bytes, (byte, index) => (index === at ? byte ^ 1 : byte));
+    if (random.chance(1, 2)) files.delete(name);
+    else files.set(name, changed);
+    return files;
+  }
+
+  /** Restores, starts a node and has it checked. If the restore may refuse and does, it follows the advice in the error. */
+  async #restore(
+    files: Files,
+    selector: Selector,
+    mayRefuse: boolean,
+    checkNode: (machine: SpareMachine, node: SpareNode, cutMs: number) => Promise<void> | void,
+  ): Promise<void> {
+    const { trace } = this.#options;
+    const machine = new SpareMachine(this.#options, this.#random);
+    const choice = new RestoreChoice(placeOn(files, machine), { from: "the bucket", ...selector });
+    let cutMs: number;
+    try {
+      ({ cutMs } = await choice.use(({ backup, later }) => machine.restore({ backup, later, skip: 0 })));
+    } catch (error) {
+      if (!mayRefuse || !(error instanceof QuipuError)) throw error;
+      trace.add(`the restore of ${JSON.stringify(selector)} is refused: ${error.code}`);
+      const advised = adviceOf(error);
+      const isNew = advised !== undefined && JSON.stringify(advised) !== JSON.stringify(selector);
+      return isNew ? await this.#restore(files, advised, true, checkNode) : undefined;
+    }
+    trace.add(`restored ${JSON.stringify(selector)} up to ${cutMs}`);
+    // A restore that has ended must be durable.
+    machine.crash();
+    const node = await machine.startNode();
+    await checkNode(machine, node, cutMs);
+    await machine.checkWrite(node);
+    machine.crash();
+  }
+}
+
+/** Returns the backup or the moment that a refusal tells the operator to name. */
+function adviceOf({ message }: QuipuError): Selector | undefined {
+  const backup = /--backup (\w+-\w+)/.exec(message)?.[1];
+  const moment = /(?:--at|moment before is) (\S+Z)/.exec(message)?.[1];
+  if (backup !== undefined) return { backup };
+  return moment === undefined ? undefined : { at: parseTime(moment) };
+}

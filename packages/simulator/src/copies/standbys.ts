@@ -1,0 +1,155 @@
+/**
+ * Runs one standby after another while clients transfer money. Each follows through all faults, is restarted and cut
+ * off, and is then promoted, with power cuts. Its node must have the accounts of one moment, and keep its own changes.
+ */
+import { QuipuError, type Random, SeededRandom, sleep } from "@quipu/core";
+import { check } from "../failure.ts";
+import type { BankWorkload } from "../workloads/bank.ts";
+import { type CopyOptions, mayCopy } from "./restores.ts";
+import type { SpareNode } from "./spare-machine.ts";
+import { StandbyServer } from "./standby-server.ts";
+
+/** The longest pause between two checks of a standby, and the most checks before its promotion. */
+const lookUsMax = 20_000;
+const looksMax = 200;
+const looksPerRestart = 100;
+const cutOffUsMax = 1_000_000;
+/** About the number of I/O operations from the request for a promotion until the node serves. */
+const promotionOperations = 200;
+const pollMs = 50;
+/** An arbitrary constant that derives a separate random stream. */
+const standbySeed = 0xf011;
+
+export class Standbys {
+  readonly #options: CopyOptions;
+  readonly #bank: BankWorkload;
+  readonly #random: Random;
+  /** A run has at most one switchover: a late request to undo the first would break the promise of the second. */
+  #maySwitchOver = true;
+
+  constructor(options: CopyOptions, bank: BankWorkload) {
+    this.#options = options;
+    this.#bank = bank;
+    this.#random = new SeededRandom((options.seed ^ standbySeed) >>> 0);
+  }
+
+  async run(): Promise<void> {
+    const { epilogue, fail } = this.#options;
+    while (await mayCopy(this.#options, this.#bank)) {
+      const server = new StandbyServer(this.#options, this.#random);
+      let { least } = this.#bank;
+      if (!(await this.#follow(server))) return server.machine.crash();
+      if (this.#maySwitchOver && this.#random.chance(2, 3)) least = (await this.#switchOver(server)) ?? least;
+      else if (this.#random.chance(1, 2)) least = (await this.#catchUp(server)) ?? least;
+      // For this standby, the primary cluster is lost now. The run need not wait for its timeouts.
+      server.isCutOff = true;
+      const tookOver = this.#takeOver(server, least).catch(fail);
+      epilogue.add("the promotion of a standby", () => tookOver);
+    }
+  }
+
+  /** Lets the standby follow for a while. Resolves to false if the clients stop before it has a state. */
+  async #follow(server: StandbyServer): Promise<boolean> {
+    const { asker, isOver } = this.#options;
+    const random = this.#random;
+    let hasFollowed = false;
+    server.restart();
+    for (let looks = random.below(looksMax); (looks > 0 || !hasFollowed) && !isOver(); looks--) {
+      if (random.chance(1, looksPerRestart)) server.restart();
+      await asker.pause(lookUsMax);
+      hasFollowed ||= server.standby?.follower !== undefined;
+      checkMoment(server);
+    }
+    server.isCutOff = random.chance(1, 2) && !isOver();
+    if (server.isCutOff) await asker.pause(cutOffUsMax);
+    server.isCutOff = false;
+    return hasFollowed;
+  }
+
+  /** Has the standby store all changes, as a promotion does first. Resolves to the total that it then must have. */
+  async #catchUp({ standby }: StandbyServer): Promise<number | undefined> {
+    const { least } = this.#bank;
+    return (await this.#succeeds(standby?.follower?.finish())) ? least : undefined;
+  }
+
+  /**
+   * Promotes the standby while the primary cluster serves. If that succeeds, it resolves to the total that the primary
+   * cluster has acknowledged by the time at which the new node serves.
+   */
+  async #switchOver(server: StandbyServer): Promise<number | undefined> {
+    this.#maySwitchOver = false;
+    const text = await server.standby?.promote(true).catch((error: unknown) => this.#refused(error));
+    const isComplete = text?.includes("every change until now") === true;
+    if (isComplete) {
+      await served(server);
+      this.#options.effects.count("standby switched over");
+    }
+    this.#keepPrimaryOpen();
+    return isComplete ? this.#bank.least : undefined;
+  }
+
+  /** Lets the primary cluster accept changes again, so that the run goes on. A notice may still arrive much later. */
+  #keepPrimaryOpen(): void {
+    const { hosts, scheduler } = this.#options;
+    const host = hosts[this.#random.below(hosts.length)];
+    const promotion = host?.process?.promotion;
+    if (promotion?.sinceMs !== undefined) host?.operate("promotion undone", () => promotion.resume(true));
+    scheduler.schedule(2 * pollMs * 1000, undefined, () => this.#keepPrimaryOpen());
+  }
+
+  async #takeOver(server: StandbyServer, least: number): Promise<void> {
+    const [{ machine }, bank, random] = [server, this.#bank, this.#random];
+    if (random.chance(1, 2)) server.restart();
+    let node: SpareNode | undefined;
+    while (node === undefined) {
+      const operations = random.chance(2, 3) ? random.below(promotionOperations) : Infinity;
+      node = await machine.untilPowerCut(operations, this.#promote(server));
+      if (node === undefined) server.restart();
+    }
+    bank.checkBalances(await machine.read(node, bank.accounts), least, bank.most, "a promoted standby");
+    await machine.checkWrite(node);
+    server.restart();
+    await machine.checkWrite(await served(server), 2);
+    machine.crash();
+    this.#options.effects.count("standby took over");
+  }
+
+  /** Repeats the operator's request until the standby has accepted it. */
+  async #promote(server: StandbyServer): Promise<SpareNode> {
+    const { clock } = server.machine;
+    while (!server.isPromoted && !(await this.#succeeds(server.standby?.promote(false)))) await sleep(clock, pollMs);
+    return await served(server);
+  }
+
+  async #succeeds(request: Promise<unknown> | undefined): Promise<boolean> {
+    const done = request?.then(() => true).catch((error: unknown) => this.#refused(error));
+    return (await done) === true;
+  }
+
+  #refused(error: unknown): undefined {
+    const { trace, scheduler } = this.#options;
+    if (!(error instanceof QuipuError)) throw error;
+    trace.add(`${scheduler.nowUs} a standby refuses: ${error.message}`);
+  }
+}
+
+/** Waits until the promoted node serves. */
+async function served(server: StandbyServer): Promise<SpareNode> {
+  const { clock } = server.machine;
+  while (server.node === undefined) await sleep(clock, pollMs);
+  return server.node;
+}
+
+/**
+ * Checks that every shard has reached the moment that the standby considers complete. A shard that has not may still
+ * get a record of that moment, which a promotion would lack. An audit notices this only if the primary cluster is lost
+ * within those milliseconds.
+ */
+function checkMoment({ standby }: StandbyServer): void {
+  const { shards = [], completeMs = 0 } = standby?.follower ?? {};
+  for (const { shard, machine } of shards) {
+    const text = (): string =>
+      `a standby takes ${completeMs} for complete, but shard ${shard} is at ${machine.logTimeMs}`;
+    check(machine.logTimeMs >= completeMs, "transaction-torn", text);
+  }
+}
