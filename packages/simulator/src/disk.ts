@@ -86,6 +86,11 @@ export class SimulatedDisk implements Disk {
     return this.#with(this.#root.clone());
   }
 
+  /** Returns a clone that completes its operations as `other` does. */
+  cloneLike(other: SimulatedDisk): SimulatedDisk {
+    return other.#with(this.#root.clone());
+  }
+
   #with(root: DiskDirectory): SimulatedDisk {
     const { random, complete, onSync } = this.#options;
     const observer = onSync === undefined ? {} : { onSync };

@@ -15,6 +15,8 @@ export type Effect =
   | "earlier moment restored"
   | "standby took over"
   | "standby switched over"
+  | "lost majority recovered"
+  | "healed cluster recovered"
   | "lost batches refused"
   | "rules changed"
   | "addition refused by a rule"

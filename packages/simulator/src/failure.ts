@@ -43,6 +43,7 @@ export type CheckName =
   | "not-converged"
   | "placement"
   | "archive"
+  | "recovery"
   | "linearizability"
   | "lock"
   | "hash"

@@ -69,6 +69,14 @@ export class SimulatedKeyValueStore implements KeyValueStore {
     return new SimulatedKeyValueStore(this.#options, this.#current);
   }
 
+  /** Returns a copy with the same unsynced batches, which completes its operations as `other` does. */
+  cloneLike(other: SimulatedKeyValueStore): SimulatedKeyValueStore {
+    const copy = new SimulatedKeyValueStore(other.#options, this.#durable);
+    copy.#unsynced = [...this.#unsynced];
+    for (const changes of copy.#unsynced) applyChanges(copy.#current, changes);
+    return copy;
+  }
+
   /**
    * Flips a bit of a value or removes an entry, without making any read fail, as LevelDB does with damaged files.
    * Returns a description, or undefined if the store is empty.

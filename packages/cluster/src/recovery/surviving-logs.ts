@@ -25,6 +25,8 @@ export interface SurvivingLogsOptions {
   readonly random: Random;
   readonly wal?: Partial<WriteAheadLogLimits>;
   readonly onFatal: (error: unknown) => void;
+  /** Tests only: the log above the stored state is not replayed. */
+  readonly failpoint?: "recovery-without-log" | undefined;
 }
 
 /** A part of the log that is neither on this node's disk nor included in its state. */
@@ -106,7 +108,7 @@ export async function replaySurvivingLogs(
     // its child has a higher number.
     for (let shard = 0; shard < map.nextShard; shard++) {
       if (!map.shards.includes(shard)) continue;
-      const segments = segmentsOf(shard);
+      const segments = options.failpoint === "recovery-without-log" ? [] : segmentsOf(shard);
       const placement = placementOf(shard);
       if (placement !== undefined && !hasCopy(placement, present.node)) {
         elsewhere.push({ shard, nodes: replicaNodes(placement).filter((node) => node !== present.node) });

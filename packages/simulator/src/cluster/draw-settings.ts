@@ -31,6 +31,7 @@ export function drawSettings(seed: number, split: () => Random, fixed: Partial<C
     ...others,
     archives,
     separatesHashes,
+    recovers: later.chance(1, 3) && fixed.nodes !== 1,
     workloads: others.workloads.concat(hasUsers ? ["users"] : [], hasSdk ? ["sdk"] : []),
   };
   const isAlone = fixed.nodes === 1;

@@ -1,5 +1,5 @@
 /** The failpoints that can be switched on in a simulated cluster, from all packages. */
-import type { ClusterFailpoints } from "@quipu/cluster";
+import type { ClusterFailpoints, RecoverClusterOptions } from "@quipu/cluster";
 import type { ExternalFailpoint } from "@quipu/log";
 import type { ArchiveFailpoint, BackupFailpoint, EventFailpoint } from "@quipu/shard";
 
@@ -8,12 +8,15 @@ export interface ClusterFailpointSet extends ClusterFailpoints {
   readonly external?: ExternalFailpoint;
   readonly backup?: BackupFailpoint;
   readonly archive?: ArchiveFailpoint;
+  readonly recovery?: RecoveryFailpoint;
   readonly events?: EventFailpoint;
   /** A failpoint in the streams between nodes. */
   readonly link?: LinkFailpoint;
   /** Linearizable reads do not wait for prepared transactions. */
   readonly read?: "read-ignores-transactions";
 }
+
+export type RecoveryFailpoint = NonNullable<RecoverClusterOptions["failpoint"]>;
 
 /** A failpoint of links: frame headers carry no check of their length. */
 export type LinkFailpoint = "length-unchecked";

@@ -22,7 +22,7 @@ import type {
 } from "@quipu/state";
 import type { CheckName } from "../failure.ts";
 import { loneFailpoints } from "./lone-failpoints.ts";
-import type { ClusterFailpointSet, LinkFailpoint } from "./failpoint-set.ts";
+import type { ClusterFailpointSet, LinkFailpoint, RecoveryFailpoint } from "./failpoint-set.ts";
 import {
   changes,
   damage,
@@ -438,6 +438,10 @@ const archive: Readonly<Record<ArchiveFailpoint, Trap>> = {
   ],
 };
 
+const recovery: Readonly<Record<RecoveryFailpoint, Trap>> = {
+  "recovery-without-log": ["recovery", { ...noOtherFaults, recovers: true, tickMs: 50, goes: 60 }],
+};
+
 /**
  * Clients that take turns with locks and are paused, on two shards. Few other faults, so that many clients get their
  * turn.
@@ -553,6 +557,7 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(transactions, (name) => ({ counters: name }), "transactions: "),
   ...casesOf(backups, (name) => ({ backup: name })),
   ...casesOf(archive, (name) => ({ archive: name })),
+  ...casesOf(recovery, (name) => ({ recovery: name })),
   ...casesOf(locks, (name) => ({ counters: name }), "locks: "),
   ...casesOf(reads, () => ({ read: "read-ignores-transactions" }), "read-ignores-transactions: "),
   ...casesOf(splitting, (name) => ({ counters: name }), "splits: "),

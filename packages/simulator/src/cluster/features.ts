@@ -24,7 +24,7 @@ export const workloadNames: readonly WorkloadName[] = [
 export function drawFeatures(
   random: Random,
   fixed: Partial<ClusterSwarm>,
-): Omit<Features, "archives" | "separatesHashes"> {
+): Omit<Features, "archives" | "recovers" | "separatesHashes"> {
   const percent = (chance: number): boolean => random.chance(chance, 100);
   const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
   const isAlone = fixed.nodes === 1;
@@ -71,6 +71,8 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "earlier moment restored": (swarm) => swarm.archives && runs("bank")(swarm),
   "standby took over": ({ isFollowed }) => isFollowed,
   "standby switched over": ({ isFollowed }) => isFollowed,
+  "lost majority recovered": ({ recovers }) => recovers,
+  "healed cluster recovered": ({ recovers }) => recovers,
   "lost batches refused": ({ losesBatches }) => losesBatches,
   "rules changed": (swarm) => swarm.changesRules || runs("quotas")(swarm),
   "addition refused by a rule": runs("quotas"),

@@ -39,6 +39,8 @@ export interface HealingOptions {
   readonly histories: readonly RecordHistory[];
   readonly coverage: ClusterCoverage;
   readonly checkStates: (host: ClusterHost) => void;
+  /** Called when the cluster is at rest and checked, before its nodes stop. */
+  readonly healed: () => void;
   readonly guard: (action: () => void) => void;
   readonly note: (text: string) => void;
 }
@@ -233,6 +235,7 @@ export class Healing {
     // No node needs to have all shards, and all replicas of a shard have just shown the same state.
     const replicas = this.#living.map(({ process }) => process?.machines ?? []);
     load.checkStates(histories.map((_, shard) => replicas.find((machines) => machines[shard] !== undefined)?.[shard]));
+    this.#options.healed();
     this.#step = "stopping";
     note("all stop");
     for (const host of this.#living) host.stop();

@@ -48,6 +48,11 @@ export class HostDisks implements DiskImage {
     this.store = store;
   }
 
+  /** Takes the contents of another machine's disk and store, with their unsynced data. */
+  copyFrom({ disk, store }: DiskImage): void {
+    this.return({ disk: disk.cloneLike(this.disk), store: store.cloneLike(this.store) });
+  }
+
   /**
    * Flips a bit or, only if everything was synced (`isWhole`), may lose the end of the log. Returns undefined if there
    * was nothing to damage.

@@ -70,6 +70,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly archives: boolean;
   /** True if standby clusters follow this one and are promoted, one after another. Needs the bank workload. */
   readonly isFollowed: boolean;
+  /** True if copies of some disks are recovered after the run, as if all other nodes were lost. */
+  readonly recovers: boolean;
   /** The number of nodes. 1 means a single node with a log on its own disk ({@link drawLoneSwarm}). */
   readonly nodes: number;
   /** The number of nodes that bootstrap the cluster. The others join. */
@@ -197,6 +199,7 @@ export type Features = Pick<
   | "backsUp"
   | "archives"
   | "isFollowed"
+  | "recovers"
   | "grows"
   | "losesBatches"
   | "changesRules"
@@ -212,6 +215,7 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans"> = {
   backsUp: false,
   archives: false,
   isFollowed: false,
+  recovers: false,
   plans: false,
   grows: false,
   losesBatches: false,

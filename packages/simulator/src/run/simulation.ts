@@ -30,6 +30,7 @@ import { ServiceLoss } from "../cluster/service-loss.ts";
 import { ClusterService } from "../cluster/service.ts";
 import { Standing } from "../cluster/standing.ts";
 import type { ClusterSwarm } from "../cluster/swarm.ts";
+import { Recoveries } from "../copies/recoveries.ts";
 import { Effects } from "../effects.ts";
 import { Epilogue } from "../epilogue.ts";
 import { check, SimulationFailure } from "../failure.ts";
@@ -97,6 +98,7 @@ export class ClusterSimulation {
   readonly #archive: SimulatedArchive | undefined;
   readonly #hosts: readonly ClusterHost[];
   readonly #load: Load;
+  readonly #recoveries: Recoveries | undefined;
   readonly #chaos: Chaos;
   readonly #standing: Standing;
   readonly #growth: Growth;
@@ -138,6 +140,7 @@ export class ClusterSimulation {
     this.#standing = new Standing(this.#hosts, this.#groupCheckers, this.#chains);
     const loadOptions = this.#loadOptions(split, options.failpoints ?? {});
     this.#load = isCounted ? new CounterLoad(loadOptions, history) : new MixedLoad(loadOptions);
+    this.#recoveries = this.#swarm.recovers ? new Recoveries(loadOptions) : undefined;
     this.#chaos = new Chaos({
       random: split(),
       swarm: this.#swarm,
@@ -218,6 +221,7 @@ export class ClusterSimulation {
     this.#load.afterEvent();
     for (const host of this.#hosts) host.afterEvent(this.#scheduler.lastIncarnation);
     if (!this.#isFaulty) return this.#healing.checkTime();
+    this.#recoveries?.afterEvent();
     this.#maybeCrash();
     const isOver = this.#swarm.grows ? this.#growth.isOver : this.#load.progress >= 1;
     if (!isOver && this.#scheduler.nowUs <= this.#swarm.chaosMsMax * 1000) return;
@@ -472,6 +476,7 @@ export class ClusterSimulation {
       histories: this.#histories,
       coverage: this.#coverage,
       checkStates: (host) => this.#checkStates(host),
+      healed: () => this.#recoveries?.copy(true),
       guard: (action) => this.#guard(action),
       note: (text) => this.#note(text),
     });
