@@ -2,6 +2,7 @@
  * Recovery from a lost majority in a cluster with placed shards: no remaining node has all shards, but two together do.
  */
 import { SeededRandom } from "@quipu/core";
+import { isStateRejected } from "@quipu/shard";
 import { PlacedCluster, type TestHost } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
 import { recoverCluster, type RecoveryReport } from "../src/mod.ts";
@@ -67,4 +68,34 @@ test("one node is not enough, and it says who has the rest; with another one, th
   await next.until(() => [1, 2].every((number) => next.host(number).node?.isServing === true));
   for (const key of keys) expect(await next.count(1, key)).toBe("1:6");
   next.allFine();
+});
+
+test("a recovery that fails while it replaces a shard by the newer copy of another node can be repeated", async () => {
+  const cluster = new PlacedCluster(3, { shards: 1 });
+  await cluster.startAll();
+  const key = cluster.keyOf(0);
+  await cluster.count(3, key);
+  cluster.crash(3);
+  await cluster.run(3_000);
+  expect(await cluster.count(1, key)).toBe("1:2");
+  await cluster.run(500);
+  for (const number of [1, 2]) cluster.crash(number);
+  const [behind, ahead] = [cluster.host(3), cluster.host(1)];
+  // The store fails as soon as the old state is given up.
+  const batch = behind.store.batch.bind(behind.store);
+  behind.store.batch = () => {
+    const made = batch();
+    const write: typeof made.write = async (options) => {
+      await made.write(options);
+      if (await isStateRejected(behind.store)) throw new Error("the power fails");
+    };
+    return { ...made, write };
+  };
+  expect(await recover(cluster, behind, true, ahead)).toContain("the power fails");
+  behind.store.batch = batch;
+  expect(await recover(cluster, behind, true)).toContain("lacks shard 0 (on node 1, node 2)");
+  expect(await recover(cluster, behind, true, ahead)).toMatchObject({
+    outcome: "recovered",
+    shards: [{ isOwn: false }],
+  });
 });

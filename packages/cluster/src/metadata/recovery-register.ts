@@ -8,6 +8,7 @@ import { QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import type { ClusterIdentity } from "./identity.ts";
 import { OwnRegister } from "./own-register.ts";
+import { isStoredMap, type StoredMap } from "./stored-map.ts";
 
 export interface Recovery {
   /** The id of the old cluster, which has lost its quorum. */
@@ -17,6 +18,10 @@ export interface Recovery {
   readonly generation: number;
   /** The time at which the recovery began, in ms since the Unix epoch by this machine's clock. */
   readonly atMs: number;
+  /** The shard map of the new cluster. It may have splits that only the first replay of the logs shows. */
+  readonly map: StoredMap;
+  /** The shards whose state is being replaced by that of another directory, so that this one's may be incomplete. */
+  readonly copied: readonly number[];
 }
 
 export class RecoveryRegister extends OwnRegister<Recovery> {
@@ -40,6 +45,7 @@ export async function requireNoRecovery(metadata: MetadataStore, identity: Clust
   throw new QuipuError("INVALID_CONFIGURATION", `${what}. Finish it: quipu cluster recover --data DIR --yes`);
 }
 
-function isRecovery({ from, cluster, generation, atMs }: Partial<Recovery>): boolean {
+function isRecovery({ from, cluster, generation, atMs, map, copied }: Partial<Recovery>): boolean {
+  if (!isStoredMap(map) || !Array.isArray(copied)) return false;
   return [from, cluster, generation].every((number) => Number.isSafeInteger(number)) && typeof atMs === "number";
 }

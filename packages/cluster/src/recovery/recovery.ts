@@ -89,20 +89,21 @@ export async function recoverCluster(options: RecoverClusterOptions): Promise<Re
         `is that of node ${present.node} of cluster ${hex(present.cluster)}, which it has never been a part of`,
       );
     }
-    const own = await replaySurvivingLogs(options, metadata, present);
+    let recovery = register.pendingFor(present);
+    const own = await replaySurvivingLogs(options, metadata, present, recovery);
     const left = await withOthers(options, present, own, options.others ?? []);
     const { shards, elsewhere, voters } = left;
     const report = { node: present.node, fromCluster: present.cluster, shards, elsewhere, oldVoters: voters };
     if (!isConfirmed) return { outcome: "would", toCluster: undefined, ...report };
     if (elsewhere.length > 0) throw incomplete(elsewhere);
-    let recovery = register.pendingFor(present);
     if (recovery === undefined) {
       const generation = newGeneration(random, present.generation);
       const atMs = clock.wallMs();
-      recovery = { from: present.cluster, cluster: otherCluster(random, present.cluster), generation, atMs };
+      const cluster = otherCluster(random, present.cluster);
+      recovery = { from: present.cluster, cluster, generation, atMs, map: toStoredMap(left.map), copied: [] };
       await register.store(recovery);
     }
-    await finish(options, identity, recovery, left);
+    await finish(options, identity, register, recovery, left);
     return { outcome: "recovered", toCluster: recovery.cluster, ...report };
   } finally {
     await metadata.close?.();
@@ -112,17 +113,23 @@ export async function recoverCluster(options: RecoverClusterOptions): Promise<Re
 async function finish(
   options: RecoverClusterOptions,
   identity: IdentityRegister,
-  { cluster, generation }: Recovery,
+  register: RecoveryRegister,
+  recovery: Recovery,
   { map, shards }: SurvivingLogs,
 ): Promise<void> {
   const { present } = identity;
+  const { cluster, generation } = recovery;
+  const copied = new Set(recovery.copied);
   const initialMember = memberOf(present.node, generation);
   const storeOf = storesOf(options.store, map);
   // Store split children first. A child may exist only in the replay of its parent's log, and once the parent is
   // stored, a recovery that is repeated after a crash no longer replays the split.
   for (const { shard, machine, storedPosition: storedUpTo, store: from, isOwn } of shards.toReversed()) {
     const store = storeOf(shard);
-    if (!isOwn) await copyState(from, store);
+    if (!isOwn) {
+      await register.store({ ...recovery, copied: [...copied.add(shard)] });
+      await copyState(from, store);
+    }
     await storeState({ ...options, shard, store, machine, storedUpTo, initialMember });
   }
   const { node, incarnation } = present;

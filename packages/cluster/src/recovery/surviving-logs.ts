@@ -2,7 +2,7 @@
  * Reconstructs the shards of a surviving node for a recovery: loads each shard's state from the store, and replays the
  * write-ahead log above it, committed or not.
  */
-import { type LogIndex, type MemberId, memberOf, membersOf } from "@quipu/consensus";
+import { type LogIndex, type MemberId, memberOf, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, type Disk, type KeyValueStore, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
 import { type MetadataStore, restoreGroup, WriteAheadLog, type WriteAheadLogLimits } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
@@ -12,9 +12,11 @@ import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import { clusterWal, clusterWalDirectory, isUsed } from "../logs/node-wal.ts";
 import { groupOf, metadataGroup, onlyMemberOf } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity } from "../metadata/identity.ts";
+import type { Recovery } from "../metadata/recovery-register.ts";
 import { chainsIn, metadataKey, placementKey } from "../metadata/register-names.ts";
 import { decodeState } from "../metadata/registers.ts";
 import { mapIn } from "../metadata/shard-map-register.ts";
+import { fromStoredMap } from "../metadata/stored-map.ts";
 import { decodePlacement, type Placement, replicaNodes } from "../placement/placement.ts";
 
 export interface SurvivingLogsOptions {
@@ -86,12 +88,14 @@ export function storesOf(store: KeyValueStore, { shards }: ShardMap): (shard: nu
 
 /**
  * Replays all shards of a stopped node in memory. Rejects with INVALID_CONFIGURATION if there is nothing to recover
- * from this node, and with LOG_CORRUPT or STORE_CORRUPT if its data is damaged.
+ * from this node, and with LOG_CORRUPT or STORE_CORRUPT if its data is damaged. `interrupted` is an earlier attempt on
+ * this directory.
  */
 export async function replaySurvivingLogs(
   options: SurvivingLogsOptions,
   metadata: MetadataStore,
   present: ClusterIdentity,
+  interrupted?: Recovery,
 ): Promise<SurvivingLogs> {
   if (!(await isUsed(options.disk, clusterWalDirectory))) throw damaged(`${clusterWalDirectory}/ is gone`);
   const { map: stored, segmentsOf, placementOf, voided } = await chainsOf(metadata, present);
@@ -99,7 +103,7 @@ export async function replaySurvivingLogs(
   try {
     const { voters, isMember, isAlone } = await votersOf(wal, present);
     if (!isMember) throw outsider(voters);
-    let map = stored;
+    let map = interrupted === undefined ? stored : fromStoredMap(interrupted.map);
     const stores = new ShardStores(options.store);
     const splitChildren = new Map<number, CounterMachine>();
     const shards: SurvivingShard[] = [];
@@ -110,8 +114,12 @@ export async function replaySurvivingLogs(
       if (!map.shards.includes(shard)) continue;
       const segments = options.failpoint === "recovery-without-log" ? [] : segmentsOf(shard);
       const placement = placementOf(shard);
-      if (placement !== undefined && !hasCopy(placement, present.node)) {
-        elsewhere.push({ shard, nodes: replicaNodes(placement).filter((node) => node !== present.node) });
+      if (
+        interrupted?.copied.includes(shard) === true ||
+        (placement !== undefined && !hasCopy(placement, present.node))
+      ) {
+        const nodes = placement === undefined ? voters.map(nodeOf) : replicaNodes(placement);
+        elsewhere.push({ shard, nodes: nodes.filter((node) => node !== present.node) });
         continue;
       }
       if (segments === undefined) throw damaged(`${clusterMetadataDirectory}/ has no chain of shard ${shard} yet`);
@@ -145,7 +153,7 @@ export async function replaySurvivingLogs(
     if (isAlone && elsewhere.length === 0 && shards.every(({ missing }) => missing === undefined)) {
       throw nothing("is that of its cluster's only voter, which needs no other node: start it as usual");
     }
-    if (shards.every(({ position }) => position === 0)) {
+    if (interrupted === undefined && shards.every(({ position }) => position === 0)) {
       throw nothing("holds no record: start its node empty instead");
     }
     return { map, shards, elsewhere, voters };
