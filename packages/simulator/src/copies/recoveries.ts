@@ -11,7 +11,7 @@ import { check } from "../failure.ts";
 import { SpareMachine } from "./spare-machine.ts";
 
 /** The most events before each of the copies that are taken during the faults. */
-const eventsBeforeCopies = [4_000, 8_000, 16_000] as const;
+const eventsBeforeCopies = [8_000, 8_000, 16_000] as const;
 /** About the number of I/O operations of a recovery, for each shard. */
 const operationsPerShard = 60;
 const powerCutsMax = 3;
@@ -69,7 +69,7 @@ export class Recoveries {
   }
 
   async #recover(name: string, own: Survivor, others: readonly Survivor[], isHealed: boolean): Promise<void> {
-    const { trace, effects, fail, failpoints } = this.#options;
+    const { trace, effects, fail, failpoints, swarm } = this.#options;
     const { machine } = own;
     const recover = (isConfirmed: boolean): Promise<RecoveryReport> => {
       const { disks, clock, random, wal } = machine;
@@ -85,7 +85,9 @@ export class Recoveries {
     });
     if (planned instanceof QuipuError || planned.elsewhere.length > 0) {
       const text = `${name} is refused: ${planned instanceof QuipuError ? planned.message : "shards are missing"}`;
-      check(!isHealed, "recovery", () => text);
+      // A recovery does not read an external service, which may have the record of a split.
+      const lacksSplit = swarm.engines.includes("external") && text.includes("only a part of a split");
+      check(!isHealed || lacksSplit, "recovery", () => text);
       return trace.add(text);
     }
     const expected = statesOf(planned);

@@ -13,6 +13,8 @@ import { StandbyServer } from "./standby-server.ts";
 const lookUsMax = 20_000;
 const looksMax = 200;
 const looksPerRestart = 100;
+/** The most checks after the clients have stopped, for a standby that has no state yet. */
+const lateLooksMax = 200;
 const cutOffUsMax = 1_000_000;
 /** About the number of I/O operations from the request for a promotion until the node serves. */
 const promotionOperations = 200;
@@ -34,12 +36,14 @@ export class Standbys {
   }
 
   async run(): Promise<void> {
-    const { epilogue, fail } = this.#options;
+    const { epilogue, fail, hosts } = this.#options;
     while (await mayCopy(this.#options, this.#bank)) {
       const server = new StandbyServer(this.#options, this.#random);
       let { least } = this.#bank;
       if (!(await this.#follow(server))) return server.machine.crash();
-      if (this.#maySwitchOver && this.#random.chance(2, 3)) least = (await this.#switchOver(server)) ?? least;
+      // A switchover needs every node. They may still fail during it.
+      const areAllUp = hosts.every((host) => host.isRetired || (host.isReachable && !host.isPaused));
+      if (this.#maySwitchOver && areAllUp) least = (await this.#switchOver(server)) ?? least;
       else if (this.#random.chance(1, 2)) least = (await this.#catchUp(server)) ?? least;
       // For this standby, the primary cluster is lost now. The run need not wait for its timeouts.
       server.isCutOff = true;
@@ -48,14 +52,16 @@ export class Standbys {
     }
   }
 
-  /** Lets the standby follow for a while. Resolves to false if the clients stop before it has a state. */
+  /** Lets the standby follow for a while. Resolves to false if it gets no state in time. */
   async #follow(server: StandbyServer): Promise<boolean> {
     const { asker, isOver } = this.#options;
     const random = this.#random;
     let hasFollowed = false;
+    let lateLooks = lateLooksMax;
     server.restart();
-    for (let looks = random.below(looksMax); (looks > 0 || !hasFollowed) && !isOver(); looks--) {
-      if (random.chance(1, looksPerRestart)) server.restart();
+    for (let looks = random.below(looksMax); looks > 0 || !hasFollowed; looks--) {
+      if (isOver() && (hasFollowed || lateLooks-- === 0)) break;
+      if (!isOver() && random.chance(1, looksPerRestart)) server.restart();
       await asker.pause(lookUsMax);
       hasFollowed ||= server.standby?.follower !== undefined;
       checkMoment(server);
