@@ -1,5 +1,7 @@
 /** The archive of a cluster's logs stays complete even if its store is unreachable or the leader fails. */
+import { requestSplit } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
+import { SlotSet } from "@quipu/routing";
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { recordsOf } from "../src/format/content.ts";
@@ -72,6 +74,24 @@ describe("the archive", () => {
     expect(archiver.lagMs).toBeLessThan(6_000);
     expect(sink.end).toBe(cluster.host(1).up.machine.appliedLsn);
     expect(sink.gaps).toBe(0);
+  });
+
+  test("has the first records of a new shard that a backup has read before the archiver's next round", async () => {
+    const cluster = new TestCluster(1);
+    await cluster.startAll();
+    const sink = new MemoryArchive();
+    const { up } = cluster.host(1);
+    archiveOf(cluster, 1, sink);
+    await during(cluster, requestSplit(up, 0, SlotSet.of([[8_192, 16_383]])));
+    await cluster.until(() => up.openShards?.find(1)?.isServing === true);
+    const { chunks, position } = await during(cluster, sourceOf(cluster, 1, () => true).openState(1));
+    await chunks.return?.();
+    up.openShards?.of(1).parts.replica?.moveTime();
+    await cluster.run(100);
+    await during(cluster, up.checkpoint());
+    expect(sink.pieces).toEqual([]);
+    await cluster.run(6_000);
+    expect(sink.pieces.flatMap(({ positions }) => positions)).toContain(position);
   });
 
   test("does not go back in time after a restart, although the log was idle for long", async () => {

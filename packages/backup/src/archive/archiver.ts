@@ -319,7 +319,7 @@ export class LogArchiver {
   #progressOf(shard: number): Progress {
     const known = this.#progress.get(shard);
     if (known !== undefined) return known;
-    const kept = { position: 0, release: this.#options.shards.keepLog(shard, 0) };
+    const kept = { position: 0, release: this.#options.shards.keepLog(shard, 0, "archiver") };
     const progress = { ranges: [], kept, offeredUpTo: 0, appliedAtCheck: 0, hasLed: false };
     this.#progress.set(shard, progress);
     return progress;
@@ -471,7 +471,7 @@ export class LogArchiver {
     progress.offeredUpTo = Math.max(progress.offeredUpTo, offered.get(shard) ?? 0, position);
     if (position <= progress.kept.position) return;
     progress.kept.release();
-    progress.kept = { position, release: this.#options.shards.keepLog(shard, position) };
+    progress.kept = { position, release: this.#options.shards.keepLog(shard, position, "archiver") };
   }
 }
 

@@ -61,7 +61,7 @@ export class NodeBackupSource implements FollowedCluster {
     const replica = this.#replica(shard);
     const { checkpointer } = shards.of(shard).parts;
     if (checkpointer === undefined) throw notYet();
-    const release = shards.keepLog(shard, checkpointer.statistics.checkpointedUpTo);
+    const release = shards.keepLog(shard, checkpointer.statistics.checkpointedUpTo, "backup");
     // Count the commands of all shards, because they share one event loop.
     const pace = new Pace(clock, () => [...shards.commandsAnswered.values()].reduce((sum, count) => sum + count, 0));
     try {

@@ -388,7 +388,8 @@ export class NodeShards implements ShardSet {
    * Keeps the records above `position` from being trimmed, until the returned function is called or they exceed the
    * size limit.
    */
-  keepLog(shard: number, position: number): () => void {
+  keepLog(shard: number, position: number, reader: "archiver" | "backup"): () => void {
+    if (reader === "archiver") this.#keptLogs.knownToArchiver.add(shard);
     return this.#keptLogs.add(shard, position, this.#recordBytesOf(shard));
   }
 
@@ -466,6 +467,8 @@ const absenceMsMax = 30_000;
  * Limits the trimming of each log to what backups, the archive and standby clusters have read.
  */
 class KeptLogs {
+  /** The shards for which the archiver has named a position. Another reader's position says nothing about its needs. */
+  readonly knownToArchiver = new Set<number>();
   /**
    * The number of positions that are kept for standby clusters. While there are any, the logs of new shards are kept
    * whole too.
@@ -508,8 +511,9 @@ class KeptLogs {
    * will find a gap.
    */
   limitOf(shard: number, recordBytes: number): number {
-    if ((this.#isArchived() || this.#standbyPositionCount > 0) && !this.#kept.has(shard))
-      return recordBytes > defaultSnapshotSettings.heldLogBytesMax ? Infinity : 0;
+    const awaitsArchiver = this.#isArchived() && !this.knownToArchiver.has(shard);
+    const awaitsStandby = this.#standbyPositionCount > 0 && !this.#kept.has(shard);
+    if ((awaitsArchiver || awaitsStandby) && recordBytes <= defaultSnapshotSettings.heldLogBytesMax) return 0;
     let limit = Infinity;
     for (const { position, recordBytesBefore } of this.#kept.get(shard) ?? []) {
       const isShort = recordBytes - recordBytesBefore <= defaultSnapshotSettings.heldLogBytesMax;
