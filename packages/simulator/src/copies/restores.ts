@@ -26,11 +26,13 @@ const backupSeed = 0xbac1;
 
 type Selector = Pick<RestoreSelector, "at" | "backup">;
 
-/** Pauses before the next copy, at least until the bank is open. Resolves to false once the clients have stopped. */
-export async function mayCopy({ asker, isOver }: CopyOptions, bank: BankWorkload): Promise<boolean> {
-  do await asker.pause(pauseUs);
-  while (!bank.isOpen && !isOver());
-  return !isOver();
+/** Yields whenever the next copy is due: when the bank is open, and then after pauses until the clients have stopped. */
+export async function* turnsToCopy({ asker, isOver }: CopyOptions, bank: BankWorkload): AsyncGenerator<void, void> {
+  while (!bank.isOpen) await asker.pause(pauseUs);
+  do {
+    yield;
+    await asker.pause(pauseUs);
+  } while (!isOver());
 }
 
 export class Restores {
@@ -65,7 +67,7 @@ export class Restores {
         for (const [name, bytes] of files) this.#backups.set(name, bytes);
       }
     });
-    while (await mayCopy(this.#options, bank)) {
+    for await (const _ of turnsToCopy(this.#options, bank)) {
       const { least } = bank;
       const files: Files = new Map();
       const writer = new BackupFiles(placeOn(files, { clock, random })).create();
@@ -88,7 +90,7 @@ export class Restores {
     const random = this.#random;
     const totals: { readonly timeMs: number; readonly least: number }[] = [];
     let interrupted: Files = new Map();
-    while (await mayCopy(this.#options, bank)) {
+    for await (const _ of turnsToCopy(this.#options, bank)) {
       totals.push({ timeMs: this.logTimeMs, least: bank.least });
       // Later moments are more likely, because the archive begins late.
       if (random.below(totals.length) < 3) interrupted = new Map(archive.files);
@@ -170,7 +172,7 @@ export class Restores {
 /** Returns the backup or the moment that a refusal tells the operator to name. */
 function adviceOf({ message }: QuipuError): Selector | undefined {
   const backup = /--backup (\w+-\w+)/.exec(message)?.[1];
-  const moment = /(?:--at|moment before is) (\S+Z)/.exec(message)?.[1];
+  const moment = /(?:--at|moment before is|earliest moment is) (\S+Z)/.exec(message)?.[1];
   if (backup !== undefined) return { backup };
   return moment === undefined ? undefined : { at: parseTime(moment) };
 }

@@ -5,7 +5,7 @@
 import { QuipuError, type Random, SeededRandom, sleep } from "@quipu/core";
 import { check } from "../failure.ts";
 import type { BankWorkload } from "../workloads/bank.ts";
-import { type CopyOptions, mayCopy } from "./restores.ts";
+import { type CopyOptions, turnsToCopy } from "./restores.ts";
 import type { SpareNode } from "./spare-machine.ts";
 import { StandbyServer } from "./standby-server.ts";
 
@@ -37,7 +37,7 @@ export class Standbys {
 
   async run(): Promise<void> {
     const { epilogue, fail, hosts } = this.#options;
-    while (await mayCopy(this.#options, this.#bank)) {
+    for await (const _ of turnsToCopy(this.#options, this.#bank)) {
       const server = new StandbyServer(this.#options, this.#random);
       let { least } = this.#bank;
       if (!(await this.#follow(server))) return server.machine.crash();

@@ -21,13 +21,15 @@ const callsMax = 4;
 /** The longest time for which a turn waits for its calls, so that a silent socket does not hold up other workloads. */
 const turnUsMax = 100_000;
 
-/** A client that outlasts most failovers. */
-const patient: ClientOptions = { requestTimeoutMs: 10_000, silenceTimeoutMs: 3_000, connectTimeoutMs: 2_000 };
-/** A client whose calls time out, and whose sessions expire while it retries. */
-const impatient: ClientOptions = {
-  ...{ requestTimeoutMs: 400, silenceTimeoutMs: 500, connectTimeoutMs: 1_000 },
-  ...{ sessionTtlMs: 1_000, hedgeMinMs: 20, sessions: 2 },
+/** A client that outlasts most failovers. It soon tries a second node, and its sessions may expire while it retries. */
+const patient: ClientOptions = {
+  requestTimeoutMs: 10_000,
+  silenceTimeoutMs: 3_000,
+  sessionTtlMs: 4_000,
+  hedgeMinMs: 20,
 };
+/** A client whose calls often time out. */
+const impatient: ClientOptions = { requestTimeoutMs: 120, silenceTimeoutMs: 1_000, sessionTtlMs: 2_000, sessions: 2 };
 
 /** One call of the SDK that adds to one counter or, in a transaction, to two. */
 interface Call {
@@ -96,7 +98,12 @@ export class SdkWorkload implements MixedWorkload {
     const { address, connectSocket } = this.#network;
     while (!this.#clients.has(settings) && !isOver()) {
       try {
-        const options = { ...settings, backoffMaxMs: 300, ports: { connectSocket, clock, random } };
+        const options = {
+          ...settings,
+          connectTimeoutMs: 2_000,
+          backoffMaxMs: 300,
+          ports: { connectSocket, clock, random },
+        };
         this.#clients.set(settings, await connect(address, options));
       } catch (error) {
         if (!(error instanceof QuipuError) || error.code !== "CONNECTION_LOST") throw error;
