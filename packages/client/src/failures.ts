@@ -19,6 +19,7 @@ export const commonFailureCodes = [
   "READ_ONLY",
   "OVERLOADED",
   "NOQUORUM",
+  "NOT_READY",
   "INDOUBT",
   "CONNECTION_LOST",
   "SESSION_EXPIRED",

@@ -5,7 +5,8 @@
 import { errorCatalogue, type ErrorCode } from "@quipu/core";
 import { ReplyError } from "@quipu/protocol";
 import { expect, test } from "vitest";
-import { replyErrorCode } from "../src/reply-errors.ts";
+import { isFailureOf } from "../src/failures.ts";
+import { replyErrorCode, replyQuipuError } from "../src/reply-errors.ts";
 
 /** Several codes share these words, and clients treat them alike. */
 const sharedWords: Readonly<Record<string, ErrorCode>> = {
@@ -24,3 +25,7 @@ test.each(Object.entries(errorCatalogue).filter(([, { resp }]) => resp !== "ERR"
     expect(replyErrorCode(new ReplyError(`${resp} ${summary}`))).toBe(sharedWords[resp] ?? code);
   },
 );
+
+test("any call can fail because the server's log is broken", () => {
+  expect(isFailureOf("add", replyQuipuError(new ReplyError("SERVERERROR the service has lost a batch")))).toBe(true);
+});
