@@ -2,18 +2,23 @@
  * The connection over which a backup or a standby reads the simulated cluster. It takes the place of HTTP: it chooses a
  * node, delays the answers, and gives up on a node that does not answer.
  */
-import type { Chunks, FollowedCluster, NoticeOptions, OpenedState } from "@quipu/backup";
+import type { Chunks, FollowedCluster, NoticeOptions, OpenedState, PromotionWatch } from "@quipu/backup";
 import { type Clock, DiskError, QuipuError, type Random, sleep, withTimeout } from "@quipu/core";
 import type { ProcessIncarnation } from "../scheduler.ts";
-import type { NodeUnderTest } from "./node-under-test.ts";
 
 type PrimaryLink = NoticeOptions["link"];
+
+interface LinkedNode {
+  readonly backup: FollowedCluster | undefined;
+  readonly promotion: PromotionWatch | undefined;
+  serves(shard: number): boolean;
+}
 
 /** The part of a host that a link needs. */
 export interface LinkedHost {
   readonly node: number;
   readonly incarnation: ProcessIncarnation;
-  readonly process: NodeUnderTest | undefined;
+  readonly process: LinkedNode | undefined;
   readonly isReachable: boolean;
   readonly isPaused: boolean;
   readonly isRetired: boolean;
@@ -95,7 +100,7 @@ export class ClusterLink implements PrimaryLink {
 
   async #ask<Result>(
     host: LinkedHost | undefined,
-    request: (node: NodeUnderTest) => Promise<Result> | undefined,
+    request: (node: LinkedNode) => Promise<Result> | undefined,
   ): Promise<Result> {
     const { clock, random, isCut } = this.#options;
     const { process, incarnation } = host ?? {};

@@ -11,7 +11,7 @@ import { check } from "../failure.ts";
 import { SpareMachine } from "./spare-machine.ts";
 
 /** The most events before each of the copies that are taken during the faults. */
-const eventsBeforeCopies = [8_000, 8_000, 16_000] as const;
+const eventsBeforeCopies = [2_000, 8_000, 16_000] as const;
 /** About the number of I/O operations of a recovery, for each shard. */
 const operationsPerShard = 60;
 const powerCutsMax = 3;
@@ -38,6 +38,8 @@ export class Recoveries {
 
   /** Called after each event of the faults. */
   afterEvent(): void {
+    // Before the first record there is nothing to recover.
+    if (this.#options.histories[0]?.length === 0) return;
     if (this.#eventsLeft[0] === undefined || this.#eventsLeft[0]-- > 0) return;
     this.#eventsLeft.shift();
     this.copy(false);

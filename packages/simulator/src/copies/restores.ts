@@ -26,11 +26,15 @@ const backupSeed = 0xbac1;
 
 type Selector = Pick<RestoreSelector, "at" | "backup">;
 
-/** Yields whenever the next copy is due: when the bank is open, and then after pauses until the clients have stopped. */
-export async function* turnsToCopy({ asker, isOver }: CopyOptions, bank: BankWorkload): AsyncGenerator<void, void> {
+/** Calls `copy` when the bank is open, and again after pauses until the clients have stopped. */
+export async function copyRepeatedly(
+  { asker, isOver }: CopyOptions,
+  bank: BankWorkload,
+  copy: () => Promise<void> | void,
+): Promise<void> {
   while (!bank.isOpen) await asker.pause(pauseUs);
   do {
-    yield;
+    await copy();
     await asker.pause(pauseUs);
   } while (!isOver());
 }
@@ -67,7 +71,7 @@ export class Restores {
         for (const [name, bytes] of files) this.#backups.set(name, bytes);
       }
     });
-    for await (const _ of turnsToCopy(this.#options, bank)) {
+    await copyRepeatedly(this.#options, bank, async () => {
       const { least } = bank;
       const files: Files = new Map();
       const writer = new BackupFiles(placeOn(files, { clock, random })).create();
@@ -78,7 +82,7 @@ export class Restores {
         // A node was unavailable, or a shard was split meanwhile.
         if (!(error instanceof QuipuError)) throw error;
       }
-    }
+    });
   }
 
   /**
@@ -90,11 +94,11 @@ export class Restores {
     const random = this.#random;
     const totals: { readonly timeMs: number; readonly least: number }[] = [];
     let interrupted: Files = new Map();
-    for await (const _ of turnsToCopy(this.#options, bank)) {
+    await copyRepeatedly(this.#options, bank, () => {
       totals.push({ timeMs: this.logTimeMs, least: bank.least });
       // Later moments are more likely, because the archive begins late.
       if (random.below(totals.length) < 3) interrupted = new Map(archive.files);
-    }
+    });
     const audit = async (machine: SpareMachine, node: SpareNode, cutMs: number): Promise<void> => {
       const least = totals.findLast(({ timeMs }) => timeMs < cutMs)?.least;
       if (least === undefined) return;

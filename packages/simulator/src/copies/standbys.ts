@@ -5,7 +5,7 @@
 import { QuipuError, type Random, SeededRandom, sleep } from "@quipu/core";
 import { check } from "../failure.ts";
 import type { BankWorkload } from "../workloads/bank.ts";
-import { type CopyOptions, turnsToCopy } from "./restores.ts";
+import { type CopyOptions, copyRepeatedly } from "./restores.ts";
 import type { SpareNode } from "./spare-machine.ts";
 import { StandbyServer } from "./standby-server.ts";
 
@@ -36,20 +36,18 @@ export class Standbys {
   }
 
   async run(): Promise<void> {
-    const { epilogue, fail, hosts } = this.#options;
-    for await (const _ of turnsToCopy(this.#options, this.#bank)) {
+    const { epilogue, fail } = this.#options;
+    await copyRepeatedly(this.#options, this.#bank, async () => {
       const server = new StandbyServer(this.#options, this.#random);
       let { least } = this.#bank;
       if (!(await this.#follow(server))) return server.machine.crash();
-      // A switchover needs every node. They may still fail during it.
-      const areAllUp = hosts.every((host) => host.isRetired || (host.isReachable && !host.isPaused));
-      if (this.#maySwitchOver && areAllUp) least = (await this.#switchOver(server)) ?? least;
+      if (this.#maySwitchOver && (await this.#areAllUpSoon())) least = (await this.#switchOver(server)) ?? least;
       else if (this.#random.chance(1, 2)) least = (await this.#catchUp(server)) ?? least;
       // For this standby, the primary cluster is lost now. The run need not wait for its timeouts.
       server.isCutOff = true;
       const tookOver = this.#takeOver(server, least).catch(fail);
       epilogue.add("the promotion of a standby", () => tookOver);
-    }
+    });
   }
 
   /** Lets the standby follow for a while. Resolves to false if it gets no state in time. */
@@ -72,6 +70,16 @@ export class Standbys {
     return hasFollowed;
   }
 
+  /** Waits a while for every node, as a switchover needs them. They may still fail during it. */
+  async #areAllUpSoon(): Promise<boolean> {
+    const { hosts, asker } = this.#options;
+    for (let looks = looksMax; looks > 0; looks--) {
+      if (hosts.every((host) => host.isRetired || (host.isReachable && !host.isPaused))) return true;
+      await asker.pause(lookUsMax);
+    }
+    return false;
+  }
+
   /** Has the standby store all changes, as a promotion does first. Resolves to the total that it then must have. */
   async #catchUp({ standby }: StandbyServer): Promise<number | undefined> {
     const { least } = this.#bank;
@@ -83,8 +91,9 @@ export class Standbys {
    * cluster has acknowledged by the time at which the new node serves.
    */
   async #switchOver(server: StandbyServer): Promise<number | undefined> {
+    if (server.standby?.follower === undefined) return undefined;
     this.#maySwitchOver = false;
-    const text = await server.standby?.promote(true).catch((error: unknown) => this.#refused(error));
+    const text = await server.standby.promote(true).catch((error: unknown) => this.#refused(error));
     const isComplete = text?.includes("every change until now") === true;
     if (isComplete) {
       await served(server);

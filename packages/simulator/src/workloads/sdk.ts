@@ -16,7 +16,7 @@ import { type MixedWorkload, named, type ReadState, type WorkloadOptions } from 
 const countersInUse = 4;
 /** The octal digits that fit into a counter. A full counter is replaced by a new one. */
 const digitsMax = 20;
-/** The most calls in one turn. The SDK puts them into batches. */
+/** The most calls of each client in one turn. The SDK puts them into batches. */
 const callsMax = 4;
 /** The longest time for which a turn waits for its calls, so that a silent socket does not hold up other workloads. */
 const turnUsMax = 100_000;
@@ -119,9 +119,9 @@ export class SdkWorkload implements MixedWorkload {
 
   async step(): Promise<void> {
     const { random, asker } = this.#options;
-    const client = this.#clients.get(random.chance(1, 2) ? patient : impatient);
-    if (client === undefined) return;
-    const calls = Array.from({ length: 1 + random.below(callsMax) }, () => this.#track(this.#call(client)));
+    const calls = [...this.#clients.values()].flatMap((client) =>
+      Array.from({ length: 1 + random.below(callsMax) }, () => this.#track(this.#call(client))),
+    );
     await Promise.race([Promise.all(calls), asker.pause(turnUsMax)]);
   }
 
