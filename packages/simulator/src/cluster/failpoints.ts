@@ -424,10 +424,15 @@ const backups: Readonly<Record<BackupFailpoint, Trap>> = {
   "replica-finishes-behind": ["transaction-torn", { ...backedUp, backsUp: false, isFollowed: true }],
 };
 
-/** No disk is lost and no node stays dead, so nothing excuses a gap. */
+/**
+ * No disk is lost and no node stays dead, so nothing excuses a gap. With few other faults, moves and changes of the
+ * leader are faster than a round of the archiver.
+ */
 const archived: Favours = {
+  ...noOtherFaults,
   ...moves,
-  ...{ archives: true, wipes: 0, setBacks: 0, bitFlipPercent: 0, misdirectedWrites: 0 },
+  ...{ archives: true, setBacks: 0, kills: 0, partitions: 0, crashAtSend: 0, storeErrors: 0, lateEchoes: 0 },
+  ...{ streamDamaged: 0, orderlyStops: 0, transfers: 5_000, tickMs: 50, plans: false, clients: 3, thinkUs: 60_000 },
 };
 
 const archive: Readonly<Record<ArchiveFailpoint, Trap>> = {
