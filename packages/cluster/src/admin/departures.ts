@@ -80,6 +80,20 @@ export class Departures {
     return true;
   }
 
+  /** Completes the removals that an earlier leader had to give up after it had decommissioned the node. */
+  async completeRemovals(isDecommissioned: (node: number) => boolean, untilMs: number): Promise<void> {
+    const { members, moves, nameOf, node: own } = this.#options;
+    // This read through a quorum brings the draining marks up to date, and shows whether this node still leads.
+    await own.metadata?.get(drainingKey);
+    const present = membersOf(members.requireLeader().view.configuration).map(nodeOf);
+    for (const node of new Set([...present, ...(own.placements?.draining ?? [])].filter(isDecommissioned))) {
+      if (await this.#handOver(node))
+        throw new QuipuError("OVERLOADED", `${nameOf(node)} does not lead any more; retry`);
+      await this.#removeMembers(node, untilMs);
+      await moves.endDrain(node);
+    }
+  }
+
   /** Removes the node's members. Resolves when no log of any shard needs the node any more. */
   async #removeMembers(node: number, untilMs: number): Promise<void> {
     const { members, moves } = this.#options;

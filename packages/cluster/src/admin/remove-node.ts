@@ -2,8 +2,9 @@
  * The operations that drain a node and remove it. If that node leads the cluster, another voter becomes leader and
  * resumes the request.
  */
+import { readNow } from "@quipu/shard";
 import { z } from "zod";
-import { nodeNamed, registryOf } from "../registry/node-registry.ts";
+import { nodeNamed, registryName, registryOf } from "../registry/node-registry.ts";
 import type { AdminContext } from "./admin-context.ts";
 import { type AdminOperation, nameField } from "./operation.ts";
 
@@ -25,7 +26,7 @@ export const drainNode: AdminOperation<DrainRequest> = {
       await admin.moves.endDrain(admin.registered(name).node);
       return { text: `${name} may have replicas and leaders again; what was moved away stays where it is` };
     }
-    const node = leavingNode(name, admin);
+    const node = await leavingNode(name, admin);
     const isDone = await admin.inTurn((untilMs) => admin.departures.drain(node, untilMs));
     if (!isDone) return await admin.askLeader(request);
     const isNeeded = admin.members.votes(node);
@@ -50,7 +51,7 @@ export const removeNode: AdminOperation<RemoveRequest> = {
   isResumable: true,
   async run(request, admin) {
     const { name } = request;
-    const node = leavingNode(name, admin);
+    const node = await leavingNode(name, admin);
     admin.leaving.set(name, node);
     const isDone = await admin.inTurn((untilMs) => admin.departures.remove(node, untilMs));
     if (!isDone) return await admin.askLeader(request);
@@ -62,7 +63,14 @@ export const removeNode: AdminOperation<RemoveRequest> = {
  * Returns the number of a node. A repeated request may name a node that is no longer registered: the name is removed
  * before the last steps, and the answer may have been lost.
  */
-function leavingNode(name: string, admin: AdminContext): number {
-  const isRegistered = nodeNamed(registryOf(admin.node.machine), name) !== undefined;
-  return (isRegistered ? undefined : admin.leaving.get(name)) ?? admin.registered(name).node;
+async function leavingNode(name: string, admin: AdminContext): Promise<number> {
+  const known = nodeNamed(registryOf(admin.node.machine), name)?.node ?? admin.leaving.get(name);
+  if (known !== undefined) return known;
+  // Whoever hears that the name is unknown switches the machine off. So the answer must not come from a stale copy of
+  // the registry, nor while the last steps of a removal are missing.
+  await readNow(admin.node.handler, { type: "get", ...registryName });
+  const { nodes = [], nextNode = 0 } = registryOf(admin.node.machine) ?? {};
+  const isDecommissioned = (node: number): boolean => node < nextNode && nodes.every((each) => each.node !== node);
+  await admin.inTurn((untilMs) => admin.departures.completeRemovals(isDecommissioned, untilMs));
+  return admin.registered(name).node;
 }
