@@ -2,15 +2,16 @@
  * The part of a node that deals with the rest of its cluster: it bootstraps or joins the cluster, exchanges reports with
  * the other nodes, and executes admin requests. The server and the simulator both start a node with it:
  *
- *     startMode.begin → start → startMode.enter → peers.belongTo → new ClusterNode, with peers.network and admits
+ *     startMode.begin → start → enter → new ClusterNode, with admits
  */
 import { membersOf } from "@quipu/consensus";
-import { type PeerAddress, QuipuError } from "@quipu/core";
+import { type Disk, type KeyValueStore, type PeerAddress, QuipuError } from "@quipu/core";
 import { type Controller, readNow, type WriteGate } from "@quipu/shard";
 import { AdminContext, type AdminOptions } from "../admin/admin-context.ts";
 import type { ClusterAnswer } from "../admin/answer.ts";
 import { type ClusterRequest, execute, type LeaderRequest } from "../admin/execute.ts";
 import { notReady } from "../admin/refusal.ts";
+import type { ClusterMember } from "../node/cluster-node-options.ts";
 import { everyReport, type NodeContext } from "../peers/node-context.ts";
 import { type NodeReport, stoppedReplicas } from "../peers/node-report.ts";
 import { ShardLoads } from "../planning/shard-loads.ts";
@@ -111,6 +112,21 @@ export class ControlPlane {
     });
   }
 
+  /**
+   * Bootstraps or joins the cluster, or resumes the membership, and resolves to the options with which the node opens
+   * its log. It may wait for other nodes. Rejects with SHUTTING_DOWN after {@link close}.
+   */
+  async enter(disk: Disk, store: KeyValueStore): Promise<ClusterMember> {
+    const membership = await this.#startMode.enter(disk, store);
+    if (this.#signal.isStopped) throw new QuipuError("SHUTTING_DOWN", "the node is stopping");
+    const { cluster, node, origin, bootstrap } = membership;
+    this.#options.log.info({ cluster: cluster.toString(16), node, origin }, "in the cluster");
+    if (this.peers === undefined) return { disk, cluster, node, bootstrap };
+    this.peers.belongTo(membership);
+    this.#options.onWaiting("a majority of the cluster");
+    return { disk, cluster, node, bootstrap, network: this.peers.network };
+  }
+
   /** Stops the background work, and cancels any wait for other nodes. The links stay open for the node's last messages. */
   close(): void {
     this.#signal.isStopped = true;
@@ -209,7 +225,11 @@ export class ControlPlane {
     const view = this.#options.node()?.view;
     if (view === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
     const removal = this.#removal.text;
-    if (removal !== undefined) throw new QuipuError("INVALID_ARGUMENT", `${removal}. Ask another node of the cluster`);
+    if (removal !== undefined) {
+      // A joining node gives up after INVALID_ARGUMENT. After any other error, it tries its other addresses.
+      const code = request.type === "admit" ? "NOT_READY" : "INVALID_ARGUMENT";
+      throw new QuipuError(code, `${removal}. Ask another node of the cluster`);
+    }
     if (view.clusterLeader === undefined)
       throw new QuipuError("NOQUORUM", "the cluster has no leader at present; retry");
     if (this.peers === undefined || view.clusterLeader === view.member) return this.#operateHere(request);

@@ -11,7 +11,6 @@ import {
   type ClusterAnswer,
   ClusterHandler,
   type ClusterMember,
-  type ClusterMembership,
   clusterMetadataDirectory,
   ClusterNode,
   type ClusterPeers,
@@ -84,7 +83,7 @@ class ClusterRuntime implements NodeRuntime {
   readonly #control: ControlPlane;
   /** Undefined unless this is an external-log node. */
   readonly #externalLog: ExternalLogBackend | undefined;
-  #membership: ClusterMembership | undefined;
+  #membership: ClusterMember | undefined;
   #node: ClusterNode | undefined;
   #services: ServiceEngines | undefined;
   #opened: ClusterHandler | undefined;
@@ -359,23 +358,13 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   async #joinCluster(data: DataDirectory, disk: Disk): Promise<ClusterMember | undefined> {
-    const preparing = this.#control.startMode.enter(disk, data.store);
+    const preparing = this.#control.enter(disk, data.store);
     this.#preparing = preparing;
     const membership = await preparing;
     if (this.#isClosed) return undefined;
     this.#membership = membership;
-    this.#clusterPeers?.belongTo(membership);
-    const { cluster, node, origin, bootstrap } = membership;
-    this.#options.log.info({ cluster: cluster.toString(16), node, origin }, "in the cluster");
-    if (this.#clusterPeers !== undefined) this.#wait("a majority of the cluster");
-    this.#openServices(`cluster ${clusterText(cluster)}`);
-    return {
-      disk,
-      cluster,
-      node,
-      bootstrap,
-      ...(this.#clusterPeers === undefined ? {} : { network: this.#clusterPeers.network }),
-    };
+    this.#openServices(`cluster ${clusterText(membership.cluster)}`);
+    return membership;
   }
 
   #nodeOptions({ store }: DataDirectory): NodeOptions {
