@@ -2,14 +2,10 @@
  * The control plane: the members of a cluster, the logs and placement of its shards, the planner, and the node that
  * wires them together.
  */
-export { Departures, type DeparturesOptions } from "./admin/departures.ts";
 export { type ClusterRequest, clusterRequestSchema } from "./admin/execute.ts";
-export type { FollowedLogsOptions } from "./admin/followed-logs.ts";
-export { MemberChanges, type MemberChangesOptions } from "./admin/member-changes.ts";
 export type { ClusterAnswer } from "./admin/answer.ts";
 export { withOrder } from "./admin/planning.ts";
 export { notReady } from "./admin/refusal.ts";
-export { moveText, ShardMoves, type ShardMovesOptions } from "./admin/shard-moves.ts";
 export { requestSplit } from "./admin/split-shard.ts";
 export { keyTextOf } from "./admin/void-command.ts";
 export { type AutoscaleLimits, type NodeLoad, type Recommendation, recommend } from "./autoscaler/autoscaler.ts";
@@ -31,15 +27,8 @@ export { prepareCluster, type PrepareClusterOptions } from "./bootstrap/prepare.
 export { drawCluster } from "./bootstrap/protocol.ts";
 export { BootstrapResponder, type BootstrapResponderOptions } from "./bootstrap/responder.ts";
 export type { ReachedPeer } from "./peers/control-channel.ts";
-export type { ClusterOptions, MachinePort, SharedSettingsPort } from "./peers/node-context.ts";
+export type { ClusterOptions, ControlPaces, MachinePort, SharedSettingsPort } from "./peers/node-context.ts";
 export { type NodeReport, type ProcessUsage, type StoppedReplica, stoppedReplicas } from "./peers/node-report.ts";
-export { AdmittedNodes, type AdmittedNodesOptions } from "./registry/admitted-nodes.ts";
-export {
-  PlannerDriver,
-  type PlannerDriverOptions,
-  type ObservedCluster,
-  type ObservedShard,
-} from "./controllers/planner-driver.ts";
 export { isLogBeginning } from "./logs/log-beginning.ts";
 export { clusterWalDirectory, isUsed } from "./logs/node-wal.ts";
 export { mayRefetch } from "./logs/only-voter.ts";

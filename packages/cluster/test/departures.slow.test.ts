@@ -3,7 +3,9 @@ import { nodeOf } from "@quipu/consensus";
 import { decodePeerFrame } from "@quipu/protocol";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { Departures, MemberChanges, ShardMoves } from "../src/mod.ts";
+import { Departures } from "../src/admin/departures.ts";
+import { MemberChanges } from "../src/admin/member-changes.ts";
+import { ShardMoves } from "../src/admin/shard-moves.ts";
 import { place } from "../src/placement/placement.ts";
 
 interface Operator {

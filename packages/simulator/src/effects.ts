@@ -4,6 +4,10 @@
  */
 
 export type Effect =
+  | "cluster bootstrapped"
+  | "node joined"
+  | "operator switched the engine"
+  | "operator chose the leader"
   | "shard split"
   | "shard moved"
   | "planner changed a placement"

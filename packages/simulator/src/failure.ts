@@ -41,6 +41,7 @@ export type CheckName =
   | "trimmed-too-far"
   | "queue-too-long"
   | "not-converged"
+  | "bootstrap"
   | "placement"
   | "archive"
   | "linearizability"

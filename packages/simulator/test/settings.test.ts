@@ -18,6 +18,8 @@ test("every two features meet in some seed, except that a service loses batches 
     return others.map(([other]) => `${name} / ${other}`);
   });
   expect(apart).toEqual([
+    "operator switched the engine / lost batches refused",
+    "operator chose the leader / lost batches refused",
     "shard moved / lost batches refused",
     "planner changed a placement / lost batches refused",
     "node left the cluster / lost batches refused",

@@ -5,7 +5,6 @@
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import type { Random } from "@quipu/core";
-import { SlotSet } from "@quipu/routing";
 import { strayMs, strayUsMax } from "../clock.ts";
 import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
 import type { ConsensusChecker } from "./checker.ts";
@@ -13,6 +12,7 @@ import type { ClusterHost } from "./host.ts";
 import type { SimulatedNetwork } from "./network.ts";
 import type { GroupUnderTest } from "./node-under-test.ts";
 import { type DirectedLink, drawPartition, shuffled } from "./partitions.ts";
+import { nameOf } from "./peer-ports.ts";
 import type { ClusterService } from "./service.ts";
 import type { ClusterSwarm } from "./swarm.ts";
 
@@ -31,6 +31,8 @@ export interface ChaosOptions {
   readonly isAhead: (group: number) => boolean;
   readonly service: ClusterService | undefined;
   readonly mayDamage: (host: ClusterHost) => boolean;
+  /** True if the host may lose its disk while the cluster is being bootstrapped. */
+  readonly mayWipeEarly: (host: ClusterHost) => boolean;
   readonly isOn: () => boolean;
   /** Returns the number of shards, including those that a split has begun to create. */
   readonly shards: () => number;
@@ -89,6 +91,8 @@ export class Chaos {
   readonly #options: ChaosOptions;
   #isPartitioned = false;
   #sharedAtUs = 0;
+  /** The earliest time of the next request to switch. They get rarer, since each writes a record every 2 ms. */
+  #nextSwitchRequestUs = 0;
   /** The time until which bad moments cause no faults. */
   #restsUntilUs = 0;
 
@@ -155,6 +159,7 @@ export class Chaos {
     if (happens(swarm.placements)) this.#do("place", this.#target());
     if (happens(swarm.splits)) this.#do("split", this.#target());
     if (happens(swarm.setBacks)) this.#do("setBack", this.#target());
+    if (happens(swarm.adminRequests)) this.#request(this.#anyHost());
     if (happens(swarm.outages)) this.#outage();
     if (happens(swarm.checkpoints)) this.#anyHost().checkpoint();
     if (happens(swarm.orderlyStops)) this.#orderlyStop(this.#anyHost());
@@ -172,7 +177,7 @@ export class Chaos {
         host.met("killed");
         return host.crash("by a kill");
       case "wipe":
-        if (!this.#options.mayDamage(host)) return;
+        if (!this.#options.mayDamage(host) && !this.#options.mayWipeEarly(host)) return;
         host.met("disk lost");
         return host.wipe();
       case "setBack":
@@ -359,11 +364,16 @@ export class Chaos {
     host.wall.jump(byMs);
   }
 
+  get #hasRoomForSwitch(): boolean {
+    const { hosts, isAhead } = this.#options;
+    const groups = new Set(hosts.flatMap(({ process }) => process?.groups.map(({ group }) => group) ?? []));
+    return [...groups].filter(isAhead).length < failedSwitchesMax;
+  }
+
   /** Starts an engine switch, sometimes two at once. Sometimes the node that started it loses power soon after. */
   #switch(host: ClusterHost): void {
-    const { random, swarm, scheduler, isOn, shards, hosts, isAhead } = this.#options;
-    const groups = new Set(hosts.flatMap(({ process }) => process?.groups.map(({ group }) => group) ?? []));
-    if ([...groups].filter(isAhead).length >= failedSwitchesMax) return;
+    const { random, swarm, scheduler, isOn, shards } = this.#options;
+    if (!this.#hasRoomForSwitch) return;
     const draw = (): string => swarm.engines[random.below(swarm.engines.length)] as string;
     const shard = shards() === 1 ? 0 : random.below(shards());
     host.reconfigure(draw(), shard);
@@ -379,18 +389,20 @@ export class Chaos {
 
   /** Moves a shard to other nodes. Sometimes all its nodes change, and sometimes the previous move is not finished. */
   #place(host: ClusterHost): void {
-    const { random, swarm, hosts } = this.#options;
+    const { random, hosts } = this.#options;
     // Shard 0 is on every node.
     const shard = 1 + random.below(Math.max(1, this.#options.shards() - 1));
     const drawn = [1, 2, 3, 3, 3, 5][random.below(6)] as number;
     // A shard with fewer than three replicas cannot survive a lost disk, and a damaged disk may not be detected yet.
     const count = hosts.some(({ isDamaged }) => isDamaged) ? Math.max(3, drawn) : drawn;
-    const present = hosts.filter(({ isRetired }) => !isRetired);
-    const nodes = shuffled(present, random)
+    // The cluster refuses nodes that it knows to be down, so most requests name none.
+    const joined = hosts.filter(({ isRetired, member }) => !isRetired && member !== undefined);
+    const running = joined.filter(({ incarnation }) => incarnation.alive);
+    const present = running.length >= count && random.chance(3, 4) ? running : joined;
+    const to = shuffled(present, random)
       .slice(0, count)
-      .map(({ node }) => node);
-    const asked = swarm.grows ? (hosts.find(({ process }) => process?.isLeading === true) ?? host) : host;
-    asked.place(shard, nodes);
+      .map(({ node }) => nameOf(node));
+    host.operate("move of a shard", { type: "moveShard", shard, to });
   }
 
   /** Splits a random range of slots, or a single slot, off a random shard. */
@@ -398,15 +410,35 @@ export class Chaos {
     const { random, swarm, shards, progress } = this.#options;
     if (progress() < (splitsAfter[shards() - swarm.shards] ?? Infinity)) return;
     const shard = random.below(shards());
-    const choose = (slots: SlotSet): SlotSet => {
-      const numbers = slots.ranges.flatMap(([first, last]) =>
-        Array.from({ length: last - first + 1 }, (_, i) => first + i),
-      );
-      const from = random.below(Math.max(1, numbers.length));
-      const count = random.chance(1, 4) ? 1 : 1 + random.below(Math.max(1, numbers.length - 1));
-      return SlotSet.of(numbers.slice(from, from + count).map((slot) => [slot, slot] as const));
-    };
-    host.operate("split of a shard", (process) => process.split(shard, choose));
+    const ranges = host.process?.slotsOf(shard)?.ranges ?? [];
+    const numbers = ranges.flatMap(([first, last]) => Array.from({ length: last - first + 1 }, (_, i) => first + i));
+    if (numbers.length === 0) return;
+    const from = random.below(numbers.length);
+    const count = random.chance(1, 4) ? 1 : 1 + random.below(Math.max(1, numbers.length - 1));
+    const [lowest, highest] = [numbers[from] as number, numbers[from + count - 1] ?? Infinity];
+    const slots = ranges
+      .map(([first, last]) => ({ first: Math.max(first, lowest), last: Math.min(last, highest) }))
+      .filter(({ first, last }) => first <= last);
+    host.operate("split of a shard", { type: "splitShard", shard, slots });
+  }
+
+  /** Asks the cluster to switch the engine of all its logs, or to change its leader. */
+  #request(host: ClusterHost): void {
+    const { random, swarm, scheduler } = this.#options;
+    if (!host.isReachable) return;
+    // A request can name only the real services, not their model.
+    const [engine] = shuffled(
+      swarm.engines.filter((each) => each !== "external"),
+      random,
+    );
+    const maySwitch = scheduler.nowUs >= this.#nextSwitchRequestUs && this.#hasRoomForSwitch;
+    if (engine !== undefined && maySwitch) {
+      this.#nextSwitchRequestUs = 1.5 * scheduler.nowUs;
+      host.operate("request to switch", { type: "switchEngine", engine }, "operator switched the engine");
+    } else {
+      const to = nameOf(this.#anyHost().node);
+      host.operate("request to transfer", { type: "transferLeadership", to }, "operator chose the leader");
+    }
   }
 
   #outage(): void {

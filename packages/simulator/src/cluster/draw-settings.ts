@@ -28,6 +28,8 @@ export function drawSettings(seed: number, split: () => Random, fixed: Partial<C
     ...others,
     archives,
     separatesHashes: later.chance(9, 10),
+    disturbsBootstrap: later.chance(1, 4),
+    adminRequests: later.chance(1, 3) ? 2_000 : 0,
     workloads: hasUsers ? [...others.workloads, "users"] : others.workloads,
   };
   const isAlone = fixed.nodes === 1;

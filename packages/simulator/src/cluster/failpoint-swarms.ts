@@ -112,6 +112,12 @@ export const noOtherFaults: Favours = {
   memberChanges: 0,
   opportunism: 0,
 };
+/** No fault at all, so that a run spends its time on those that a failpoint adds. */
+export const calm: Favours = {
+  ...noOtherFaults,
+  ...{ kills: 0, crashAtSend: 0, orderlyStops: 0, setBacks: 0, storeErrors: 0, wallJumps: 0, outages: 0 },
+  ...{ partitions: 0, lateEchoes: 0, streamDamaged: 0, frameDamaged: 0, linkStaysCut: "none", tickMs: 50 },
+};
 /**
  * Members change all the time and nothing else goes wrong, so that much is committed in joint configurations. Disk
  * latencies vary by more than the network latency, so a majority of the new members often has an entry before a

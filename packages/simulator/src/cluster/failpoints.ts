@@ -7,6 +7,7 @@ import type { ExternalFailpoint, GroupFailpoint, LogFailpoint, VirtualLogFailpoi
 import type {
   ArchiveFailpoint,
   BackupFailpoint,
+  BootstrapFailpoint,
   ClusterFailpoint,
   CheckpointerFailpoint,
   EventFailpoint,
@@ -24,6 +25,7 @@ import type { CheckName } from "../failure.ts";
 import { loneFailpoints } from "./lone-failpoints.ts";
 import type { ClusterFailpointSet, LinkFailpoint } from "./failpoint-set.ts";
 import {
+  calm,
   changes,
   damage,
   disorder,
@@ -58,6 +60,29 @@ export interface ClusterFailpointCase {
   readonly check: CheckName;
 }
 
+/**
+ * Settings under which a snapshot replaces a longer log: an isolated leader collects many entries, while the others get
+ * a little past the common prefix and trim. Other faults are off, or this would hardly ever happen.
+ */
+const overtaken: Favours = {
+  ...noOtherFaults,
+  clients: 30,
+  readers: 0,
+  pipelineMax: 1,
+  thinkUs: 60_000,
+  goes: 600,
+  timeoutUs: 5_000_000,
+  recordsInFlightMax: 32,
+  checkpoints: 10_000,
+  checkpointIntervalMs: 300,
+  followerPinBytes: 0,
+  chaosEveryUs: 20_000,
+  partitions: 5_000,
+  partitionUsMax: 300_000,
+  kills: 100,
+  restartUsMax: 100_000,
+};
+
 const core: Readonly<Record<RaftFailpoint, Trap>> = {
   "seal-not-final": ["seal", switching],
   "vote-not-persisted": ["promise-not-durable", elections],
@@ -77,7 +102,7 @@ const core: Readonly<Record<RaftFailpoint, Trap>> = {
   // Needs writes that are still in progress when another leader replaces their entries.
   "stale-acknowledgement": [
     "promise-not-durable",
-    { ...disorder, tickMs: 10, electionTicks: 5, ioLatencyUsMax: 30_000, slowIo: 300 },
+    { ...calm, ...overtaken, slowIo: 100, kills: 0, checkpoints: 0, clients: 10, timeoutUs: 300_000 },
   ],
   "restart-forgets-configuration": ["configuration", { ...changes, ...trims }],
   "commit-beyond-match": ["not-live", disorder],
@@ -108,33 +133,18 @@ const link: Readonly<Record<LinkFailpoint, Trap>> = {
   ],
 };
 
-/**
- * Settings under which a snapshot replaces a longer log: an isolated leader collects many entries, while the others get
- * a little past the common prefix and trim. Other faults are off, or this would hardly ever happen.
- */
-const overtaken: Favours = {
-  ...noOtherFaults,
-  clients: 30,
-  readers: 0,
-  pipelineMax: 1,
-  thinkUs: 60_000,
-  goes: 600,
-  timeoutUs: 5_000_000,
-  recordsInFlightMax: 32,
-  checkpoints: 10_000,
-  checkpointIntervalMs: 300,
-  followerPinBytes: 0,
-  chaosEveryUs: 20_000,
-  partitions: 5_000,
-  partitionUsMax: 300_000,
-  kills: 100,
-  restartUsMax: 100_000,
-};
-
 const onPaxos: Favours = { initialEngine: "multi-paxos", engines: ["multi-paxos"], wipes: 0, memberChanges: 0 };
 const paxosElections: Favours = { ...elections, ...onPaxos };
 const paxosDisorder: Favours = { ...disorder, ...onPaxos };
 const paxosReaders: Favours = { ...readers, ...onPaxos };
+
+/** Leaders replace each other all the time, because messages take about as long as the election timeout. */
+const duels: Favours = {
+  ...paxosDisorder,
+  ...calm,
+  ...{ tickMs: 10, frameLost: 1_500, jitterUs: 10_000, transfers: 5_000, chaosEveryUs: 50_000 },
+  ...{ partitions: 5_000, partitionUsMax: 300_000, clients: 5, pipelineMax: 1, thinkUs: 50_000, recordsInFlightMax: 4 },
+};
 
 /** Many undecided slots, reported in small messages. */
 const inChunks: Favours = {
@@ -177,17 +187,28 @@ const multiPaxos: Readonly<Partial<Record<MultiPaxosFailpoint, Trap>>> = {
   "accept-not-durable": ["promise-not-durable", { ...powerCuts, ...onPaxos }],
   "leader-counts-itself-early": ["committed-without-quorum", paxosElections],
   "trimmed-acceptor-says-empty": ["committed-changed", { ...snapshots, ...paxosElections, ...trims, wipes: 0 }],
-  "accepts-below-promise": ["committed-changed", paxosDisorder],
+  "accepts-below-promise": ["committed-changed", duels],
   "ballot-without-node": ["election-safety", paxosElections],
   "barrier-without-quorum": ["read-stale", paxosReaders],
   "barrier-reused": ["read-stale", { ...paxosReaders, ...lateEchoes }],
   "phase-1-quorum-too-small": ["committed-without-quorum", paxosElections],
   "phase-1-takes-half-an-answer": ["committed-changed", inChunks],
-  "reported-lower-ballot-wins": ["committed-changed", inChunks],
+  "reported-lower-ballot-wins": [
+    "committed-changed",
+    { ...duels, frameLost: 3_000, kills: 2_000, restartUsMax: 50_000, transfers: 0, ioLatencyUsMax: 5_000 },
+  ],
   "chosen-in-another-ballot": ["committed-changed", paxosDisorder],
   "install-forgets-accepted": [
-    "committed-changed",
-    { ...snapshots, ...paxosElections, ...trims, wipes: 0, frameLost: 1_500 },
+    "durable-lost",
+    {
+      ...calm,
+      ...overtaken,
+      ...onPaxos,
+      // A follower has accepted slots above a hole. The leader trims past the hole, and its state lags behind its log.
+      ...{ partitions: 0, kills: 0, frameLost: 3_000, tickMs: 50, heartbeatTicks: 2, electionTicks: 10 },
+      ...{ checkpointIntervalMs: 20, deliveryDelayUsMax: 100_000, messagesInFlightMax: 64, forwardWindow: 64 },
+      ...{ snapshotChunkBytes: 16_384, clients: 10, thinkUs: 100_000, goes: 400 },
+    },
   ],
 };
 
@@ -215,11 +236,30 @@ const onService: Favours = {
 const external: Readonly<Record<Exclude<ExternalFailpoint, "hole-passed">, Trap>> = {
   "unknown-taken-for-failure": ["applied-too-often", onService],
   "unknown-taken-for-success": ["fatal-without-fault", onService],
-  "moved-batch-resent-without-check": ["applied-too-often", onService],
+  "moved-batch-resent-without-check": [
+    "applied-too-often",
+    { ...onService, ...calm, goes: 1_500, thinkUs: 100_000, pipelineMax: 1 },
+  ],
   "hint-trusted": ["fatal-without-fault", onService],
   "lost-batches-accepted": ["record-changed", { ...onService, ...losingSwarm, losesBatches: true }],
   "tail-from-cache": ["read-stale", onService],
   "seal-ignored-in-append-condition": ["log-order", { ...onService, switches: 3_000 }],
+};
+
+/** Shards move without faults, so that many moves are completed. */
+const calmMoves: Favours = { ...moves, ...calm, plans: false, clients: 3, thinkUs: 100_000, goes: 200 };
+
+/** Nodes lose power and messages while they bootstrap. */
+const bootstraps: Favours = {
+  ...noOtherFaults,
+  ...{ disturbsBootstrap: true, frameLost: 1_500, kills: 2_000, chaosEveryUs: 50_000, restartUsMax: 50_000 },
+  ...{ partitions: 0, tickMs: 50, chaosMsMax: 3_000 },
+};
+
+const bootstrap: Readonly<Record<BootstrapFailpoint, Trap>> = {
+  "commit-before-all-accepted": ["bootstrap", bootstraps],
+  "accept-not-durable": ["bootstrap", bootstraps],
+  "empty-disk-bootstraps": ["bootstrap", { ...noOtherFaults, wipes: 2_000 }],
 };
 
 const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
@@ -229,13 +269,11 @@ const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
     {
       ...snapshots,
       ...disorder,
-      // Needs chunks of an earlier transfer that arrive during a later one.
-      frameReplayed: 6_000,
-      snapshotChunkBytes: 256,
-      coldKeys: 60,
-      peerTimeoutMs: 300,
-      slowLinks: 1_000,
-      chaosEveryUs: 50_000,
+      ...calm,
+      ...{ partitions: 3_000, partitionUsMax: 1_000_000, wipes: 2_000, chaosEveryUs: 50_000, peerTimeoutMs: 300 },
+      ...{ clients: 2, pipelineMax: 1, thinkUs: 50_000, coldKeys: 60 },
+      // A repeated chunk cuts off the end of the snapshot. The rest can be loaded only if little is missing.
+      ...{ snapshotChunkBytes: 48, frameRepeated: 200, frameReplayed: 0 },
     },
   ],
   "snapshot-position-off-by-one": ["state-hash", snapshots],
@@ -252,7 +290,7 @@ const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
     { ...noOtherFaults, ...moves, plans: false, thinkUs: 100_000, tickMs: 50, kills: 0 },
   ],
   "settles-too-early": ["placement", moves],
-  "moves-before-copied": ["placement", { ...moves, initialEngine: "multi-paxos", engines: ["multi-paxos"] }],
+  "moves-before-copied": ["placement", { ...calmMoves, initialEngine: "multi-paxos", engines: ["multi-paxos"] }],
   // Needs a single node: other nodes would still have the data that this one loses.
   "old-half-stored-first": [
     "trimmed-too-far",
@@ -269,7 +307,7 @@ const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
       },
     },
   ],
-  "leaves-with-its-shards": ["placement", shrinks],
+  "leaves-with-its-shards": ["placement", { ...calm, ...shrinks, placements: 3_000, thinkUs: 200_000 }],
   "leaves-while-a-log-needs-it": ["placement", shrinks],
   "drops-what-is-not-copied": ["trimmed-too-far", { ...moves, switches: 2_000, engines: ["raft"] }],
 };
@@ -307,7 +345,10 @@ const log: Readonly<Record<Exclude<LogFailpoint, "synced-end-ignored" | "found-e
   // Only a start after the replacement shows this, so the node starts often.
   "restart-keeps-old-records": ["disk-rollback", { ...overtaken, kills: 800, chaosEveryUs: 8_000 }],
   "acknowledge-before-sync": ["promise-not-durable", powerCuts],
-  "torn-tail-rule-in-mid-file": ["durable-lost", damage],
+  "torn-tail-rule-in-mid-file": [
+    "durable-lost",
+    { ...calm, ...kills, bitFlipPercent: 100, thinkUs: 60_000, goes: 300 },
+  ],
   "fsync-error-retried": ["disk-rollback", { ...kills, syncErrors: 100 }],
   "directory-not-synced": ["durable-lost", fullSegments],
   "truncation-forgotten-at-recovery": ["durable-lost", elections],
@@ -330,15 +371,10 @@ const checkpointer: Readonly<Record<Exclude<CheckpointerFailpoint, "no-state-has
     "not-live",
     {
       ...trims,
-      kills: 300,
-      setBacks: 0,
-      nodes: 3,
-      initialMembers: 3,
-      goes: 600,
-      checkpoints: 10_000,
-      checkpointIntervalMs: 20,
-      crashAtEffect: 200,
-      crashKeeps: "none",
+      ...calm,
+      // The stores of all nodes must be torn at once.
+      ...{ nodes: 2, initialMembers: 2, kills: 1_000, storeErrors: 3_000, ioLatencyUsMax: 5_000, crashKeeps: "none" },
+      ...{ clients: 3, thinkUs: 50_000, goes: 400, checkpoints: 10_000, checkpointIntervalMs: 20 },
     },
   ],
   "trim-before-store-sync": ["trimmed-too-far", { ...trims, crashAtEffect: 100, crashKeeps: "none" }],
@@ -418,7 +454,10 @@ const backedUp: Favours = {
 };
 
 const backups: Readonly<Record<BackupFailpoint, Trap>> = {
-  "restore-forgets-late-finishes": ["transaction-torn", backedUp],
+  "restore-forgets-late-finishes": [
+    "transaction-torn",
+    { ...backedUp, protocol: "two", accounts: 20, jitterUs: 10_000 },
+  ],
   "restore-without-logs": ["transaction-torn", backedUp],
   "replica-complete-too-early": ["transaction-torn", { ...backedUp, backsUp: false, isFollowed: true }],
   "replica-finishes-behind": ["transaction-torn", { ...backedUp, backsUp: false, isFollowed: true }],
@@ -426,12 +465,12 @@ const backups: Readonly<Record<BackupFailpoint, Trap>> = {
 
 /** No disk is lost and no node stays dead, so nothing excuses a gap. */
 const archived: Favours = {
-  ...moves,
-  ...{ archives: true, wipes: 0, setBacks: 0, bitFlipPercent: 0, misdirectedWrites: 0 },
+  ...calmMoves,
+  archives: true,
 };
 
 const archive: Readonly<Record<ArchiveFailpoint, Trap>> = {
-  "only-leaders-archive": ["archive", archived],
+  "only-leaders-archive": ["archive", { ...archived, ...onPaxos, nodes: 5, initialMembers: 5 }],
   "segment-dropped-before-archived": [
     "archive",
     { ...archived, initialEngine: "multi-paxos", engines: ["multi-paxos"] },
@@ -541,6 +580,7 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(chain, (name) => ({ chain: name })),
   ...casesOf(external, (name) => ({ external: name }), "service: "),
   ...casesOf(cluster, (name) => ({ cluster: name })),
+  ...casesOf(bootstrap, (name) => ({ bootstrap: name }), "bootstrap: "),
   ...casesOf(log, (name) => ({ log: name })),
   ...casesOf(replica, (name) => ({ replica: name })),
   ...casesOf(checkpointer, (name) => ({ checkpointer: name })),

@@ -24,7 +24,7 @@ export const workloadNames: readonly WorkloadName[] = [
 export function drawFeatures(
   random: Random,
   fixed: Partial<ClusterSwarm>,
-): Omit<Features, "archives" | "separatesHashes"> {
+): Omit<Features, "archives" | "separatesHashes" | "disturbsBootstrap" | "adminRequests"> {
   const percent = (chance: number): boolean => random.chance(chance, 100);
   const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
   const isAlone = fixed.nodes === 1;
@@ -56,9 +56,23 @@ export function drawFeatures(
 
 const runs = (name: WorkloadName) => (swarm: ClusterSwarm) => swarm.workloads.includes(name);
 const hasShards = ({ shards, splits }: ClusterSwarm): boolean => shards > 1 || splits > 0;
+/** True if operators send requests, and the cluster serves long enough during the faults to get several. */
+const hasRequests = ({
+  adminRequests,
+  disturbsBootstrap,
+  losesBatches,
+  chaosEveryUs,
+  thinkUs,
+}: ClusterSwarm): boolean =>
+  adminRequests > 0 && !disturbsBootstrap && !losesBatches && chaosEveryUs <= 100_000 && thinkUs >= 20_000;
 
 /** For each effect, the settings under which it can happen. */
 export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolean>> = {
+  "cluster bootstrapped": ({ nodes }) => nodes > 1,
+  "node joined": ({ nodes, initialMembers }) => nodes > initialMembers,
+  // Faults at bad moments and competing switches interrupt most requests to switch.
+  "operator switched the engine": (swarm) => hasRequests(swarm) && swarm.opportunism === 0 && swarm.switches <= 500,
+  "operator chose the leader": (swarm) => hasRequests(swarm) && swarm.nodes > 1,
   "shard split": ({ splits }) => splits > 0,
   "shard moved": ({ placements }) => placements > 0,
   "planner changed a placement": ({ plans }) => plans,

@@ -3,12 +3,15 @@
  * number of nodes (not always the new ones), one at a time, remove them, and switch them off permanently. Failed
  * requests are retried.
  */
+import { unknownNodeText } from "@quipu/cluster";
 import { QuipuError, type Random } from "@quipu/core";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
 import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
 import type { ClusterHost } from "./host.ts";
+import type { NodeUnderTest } from "./node-under-test.ts";
 import { shuffled } from "./partitions.ts";
+import { nameOf } from "./peer-ports.ts";
 import type { Standing } from "./standing.ts";
 import type { ClusterSwarm } from "./swarm.ts";
 
@@ -19,8 +22,6 @@ export interface GrowthOptions {
   readonly hosts: readonly ClusterHost[];
   readonly standing: Standing;
   readonly effects: Effects;
-  /** Returns the reachable host that leads the cluster, if there is one. */
-  readonly leader: () => ClusterHost | undefined;
   readonly guard: (action: () => void) => void;
   readonly note: (text: string) => void;
 }
@@ -78,7 +79,8 @@ export class Growth {
     const isPatient = scheduler.nowUs - sinceUs < swarm.chaosMsMax * 1000 * timeoutShare;
     if (this.#leaving === undefined && (standing.isFull(hosts) || !isPatient)) this.#choose();
     const [next] = this.#leaving ?? [];
-    if (next !== undefined && this.#asked === undefined) guard(() => this.#ask(next));
+    // The cluster does not know a node that has not joined yet.
+    if (next?.member !== undefined && this.#asked === undefined) guard(() => this.#ask(next));
     scheduler.schedule(lookEveryUs, undefined, () => this.#look(sinceUs));
   }
 
@@ -89,8 +91,8 @@ export class Growth {
   }
 
   #ask(leaving: ClusterHost): void {
-    const { leader, guard, scheduler, random, note } = this.#options;
-    const host = leader();
+    const { hosts, guard, scheduler, random, note } = this.#options;
+    const host = shuffled(hosts, random).find(({ isReachable, isPaused }) => isReachable && !isPaused);
     if (host?.process === undefined) return;
     const { incarnation } = host;
     const request = {};
@@ -100,9 +102,10 @@ export class Growth {
       if (isHeard) this.#asked = undefined;
       return isHeard;
     };
-    host.process.letGo(leaving.node).then(
-      (isOut) => {
-        if (!isAnswered() || !isOut) return;
+    leaving.isLeaving = true;
+    remove(host.process, nameOf(leaving.node)).then(
+      () => {
+        if (!isAnswered()) return;
         this.#leaving?.shift();
         this.#options.effects.count("node left the cluster");
         note(`node ${leaving.node} is out of the cluster`);
@@ -135,5 +138,16 @@ export class Growth {
     if (this.#asked !== request) return;
     if (!incarnation.alive) this.#asked = undefined;
     else this.#options.scheduler.schedule(lookEveryUs, undefined, () => this.#watch(request, incarnation));
+  }
+}
+
+/** Drains and removes a node, as the provisioner does. Resolves when the node may be switched off. */
+async function remove(asked: NodeUnderTest, name: string): Promise<void> {
+  try {
+    await asked.operate({ type: "drain", name, isCancelled: false });
+    await asked.operate({ type: "remove", name });
+  } catch (error) {
+    // The answer to an earlier attempt may have been lost.
+    if (!(error instanceof QuipuError && error.message.includes(unknownNodeText(name)))) throw error;
   }
 }

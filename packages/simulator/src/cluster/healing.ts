@@ -17,7 +17,7 @@ import type { Growth } from "./growth.ts";
 import type { ClusterHost } from "./host.ts";
 import type { Load } from "./load.ts";
 import type { SimulatedNetwork } from "./network.ts";
-import { drawLastingCut } from "./partitions.ts";
+import { type DirectedLink, drawLastingCut } from "./partitions.ts";
 import type { ClusterService } from "./service.ts";
 import type { Standing } from "./standing.ts";
 import type { ClusterSwarm } from "./swarm.ts";
@@ -63,6 +63,8 @@ export class Healing {
   readonly #options: HealingOptions;
   #step: Step = "resolving";
   #sinceUs = 0;
+  /** The permanent cut, until it is made. */
+  #cut: readonly DirectedLink[] = [];
 
   constructor(options: HealingOptions) {
     this.#options = options;
@@ -82,13 +84,14 @@ export class Healing {
   }
 
   begin(): void {
-    const { scheduler, network, service, swarm, hosts, note } = this.#options;
+    const { scheduler, network, service, swarm, hosts, random, note } = this.#options;
     note("healing");
     this.#sinceUs = scheduler.nowUs;
     network.heal();
     service?.heal();
     if (swarm.minorityStaysDead) this.#retireMinority();
-    this.#cutOneLink();
+    const nodes = this.#living.map(({ node }) => node);
+    this.#cut = drawLastingCut(nodes, swarm.linkStaysCut, random);
     for (const host of hosts) host.resume();
     this.#look();
   }
@@ -124,10 +127,12 @@ export class Healing {
 
   /** Cuts one link permanently. Two nodes that cannot reach each other must still serve if a third reaches both. */
   #cutOneLink(): void {
-    const { swarm, random, network, note, coverage } = this.#options;
-    const nodes = this.#living.map(({ node }) => node);
-    const cut = drawLastingCut(nodes, swarm.linkStaysCut, random);
-    if (cut.length === 0) return;
+    const { swarm, network, note, coverage } = this.#options;
+    const cut = this.#cut;
+    // Only nodes of a cluster relay. So a bootstrap needs all its links, and a node without an identity is no third one.
+    const needed = this.#living.filter(({ node, isDamaged }) => isDamaged || node <= Math.max(3, swarm.initialMembers));
+    if (cut.length === 0 || !needed.every(({ hasIdentity }) => hasIdentity)) return;
+    this.#cut = [];
     network.setCut(cut, true);
     note(`for ever cut: ${cut.map((ends) => ends.join(" to ")).join(", ")}`);
     coverage.count("link cut for ever", "healing");
@@ -140,6 +145,7 @@ export class Healing {
   #look(): void {
     if (this.#step === "done") return;
     const { guard, scheduler } = this.#options;
+    this.#cutOneLink();
     guard(() => this.#advance());
     scheduler.schedule(lookEveryUs, undefined, () => this.#look());
   }

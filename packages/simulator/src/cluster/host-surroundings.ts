@@ -1,15 +1,16 @@
 /** The parts of the simulation that one host uses. */
 import type { Random } from "@quipu/core";
+import type { Effects } from "../effects.ts";
 import type { RecordHistory } from "../model/record-history.ts";
 import type { Scheduler } from "../scheduler.ts";
 import type { SimulatedArchive } from "./archive-place.ts";
 import type { ConsensusChecker, ObservedGroup } from "./checker.ts";
-import type { ClusterRegistry } from "./cluster-registry.ts";
 import type { ClusterState } from "./cluster-state.ts";
 import type { ChainCheckers } from "./chain-checkers.ts";
+import type { Enrolment } from "./enrolment.ts";
 import type { ClusterFailpointSet } from "./failpoint-set.ts";
 import type { SimulatedNetwork } from "./network.ts";
-import type { PlannerSurroundings } from "./planned-cluster.ts";
+import type { PeerPorts } from "./peer-ports.ts";
 import type { ClusterService } from "./service.ts";
 import type { ClusterSwarm } from "./swarm.ts";
 
@@ -28,8 +29,9 @@ export interface HostSurroundings {
   /** The external log service, if the run has one. */
   readonly service: ClusterService | undefined;
   readonly archive: SimulatedArchive | undefined;
-  readonly planner: PlannerSurroundings;
-  readonly registry: ClusterRegistry;
+  readonly ports: PeerPorts;
+  readonly enrolment: Enrolment;
+  readonly effects: Effects;
   readonly guard: (action: () => void) => void;
   readonly note: (text: string) => void;
   readonly count: (fault: string, states: readonly ClusterState[]) => void;

@@ -2,10 +2,12 @@
  * One simulated machine of the cluster. Its process starts, and is killed, paused and stopped. Its disk, store and
  * clock survive the process, but the disk may be damaged between two incarnations.
  */
+import type { ClusterRequest } from "@quipu/cluster";
 import type { MemberId } from "@quipu/consensus";
 import { DiskError, InvariantViolation, QuipuError, type Random } from "@quipu/core";
 import type { Chain, VirtualLog } from "@quipu/log";
 import { SimulatedClock, WallClock } from "../clock.ts";
+import type { Effect } from "../effects.ts";
 import { check, SimulationFailure } from "../failure.ts";
 import type { RecordHistory } from "../model/record-history.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
@@ -28,6 +30,8 @@ import { WholeNode } from "./whole-node.ts";
 
 /** A snapshot counts as in progress for this long after its last chunk. */
 const snapshotQuietUs = 300_000;
+/** The interval at which a new host checks whether it is its turn to join. */
+const turnCheckUs = 50_000;
 
 export type HostPhase = "down" | "starting" | "serving" | "stopping";
 /** The upper limit on the mean number of events between two power cuts, in phases that are short. */
@@ -45,7 +49,6 @@ export class ClusterHost {
   #process: NodeUnderTest | undefined;
   #incarnation: ProcessIncarnation = { alive: false };
   #phase: HostPhase = "down";
-  #isInitialMember: boolean;
   #incarnations = 0;
   #crashAfterEvent = false;
   #endedInOrder = false;
@@ -65,6 +68,10 @@ export class ClusterHost {
   #isStartFaulty = true;
   /** True if the host stays off: permanently, or until it joins a growing cluster. */
   isRetired: boolean;
+  /** True if the node has opened its log since its disk was new or damaged. Until then it may lack its identity. */
+  hasIdentity = false;
+  /** True once an operator has asked to remove the node. */
+  isLeaving = false;
   /** True if the host was removed from the cluster and is switched off permanently. */
   hasLeft = false;
   /** True if the disk has ever lost or changed data. */
@@ -73,7 +80,6 @@ export class ClusterHost {
   constructor(node: number, isInitialMember: boolean, around: HostSurroundings) {
     this.node = node;
     this.#around = around;
-    this.#isInitialMember = isInitialMember;
     this.isRetired = around.swarm.grows && !isInitialMember;
     const { scheduler, swarm, split } = around;
     this.#random = split();
@@ -205,6 +211,10 @@ export class ClusterHost {
 
   start(): void {
     if (this.#incarnation.alive || this.isRetired) return;
+    if (!this.#around.enrolment.mayStart(this.node)) {
+      this.#around.scheduler.schedule(turnCheckUs, undefined, () => this.start());
+      return;
+    }
     this.#incarnations += 1;
     const incarnation: ProcessIncarnation = { alive: true };
     this.#incarnation = incarnation;
@@ -231,21 +241,22 @@ export class ClusterHost {
   }
 
   #makeNode(incarnation: ProcessIncarnation): NodeUnderTest {
-    const { scheduler, network, swarm, failpoints, split, guard } = this.#around;
-    const initialMembers = Array.from({ length: swarm.initialMembers }, (_, i) => i + 1);
+    const { scheduler, ports, enrolment, swarm, failpoints, split, guard, note } = this.#around;
     const clock = new SimulatedClock(scheduler, this.wall, incarnation, split(), this.#rate);
     this.#service = this.#around.service?.connect(this.node, clock, split());
+    const owner = { node: this.node, incarnation, beforeSend: (): void => this.#beforeSend() };
     return new WholeNode({
       disk: this.disks.disk,
       store: watched(this.disks.store, (isWriting) => (this.#checkpointing = isWriting)),
-      network: network.port(this.node, incarnation, () => this.#beforeSend()),
+      openLinks: (options) => Promise.resolve(ports.open(owner, options)),
       clock,
       random: split(),
       engines: this.#service === undefined ? {} : { external: this.#service.engine },
       archive: this.#around.archive?.connect(this.node, clock),
-      node: this.node,
-      bootstrap: this.#isInitialMember ? { type: "create", initialMembers } : { type: "join" },
-      ...{ swarm, failpoints, planner: this.#around.planner, registry: this.#around.registry },
+      cluster: enrolment.settingsOf(this),
+      ...{ swarm, failpoints },
+      note: (text) => note(`node ${this.node}: ${text}`),
+      entered: (member) => incarnation.alive && guard(() => enrolment.entered(this, member)),
       onFatal: (error) => incarnation.alive && guard(() => this.#ended(error, "fatal")),
       observeLog: (inner, shard) => this.#observeLog(incarnation, inner, shard),
       observeGroup: (group, raft) => {
@@ -294,6 +305,7 @@ export class ClusterHost {
   }
 
   #observe(group: number, raft: ObservedGroup): void {
+    this.hasIdentity = true;
     // A rolled-back member has less than it once had, which the checkers would report as a bug.
     if (this.past.isOf(raft.inspect().member)) return;
     const checker = this.#around.checkerOf(group) ?? this.#around.makeChecker(group, raft.engine);
@@ -396,25 +408,27 @@ export class ClusterHost {
     process.checkpoint().then(() => over(), over);
   }
 
-  /** Switches the log of a shard to another engine, as an operator. The result shows in the chain. */
+  /** Begins a switch of one log on this node, whether it leads or not. The result shows in the chain. */
   reconfigure(engine: string, shard: number): void {
-    this.operate(`switch to ${engine}`, (process) => process.reconfigure(engine, shard));
+    this.#act(`switch to ${engine}`, (process) => process.reconfigure(engine, shard));
   }
 
-  /** Moves the replicas of a shard to `nodes`, as an operator. The result shows in the metadata. */
-  place(shard: number, nodes: readonly number[]): void {
-    this.operate("move of a shard", (process) => process.place(shard, nodes));
+  /** Sends an operator's request to the node, and counts `effect` if the cluster answers that it is done. */
+  operate(name: string, request: ClusterRequest, effect?: Effect): void {
+    this.#act(name, (process) => process.operate(request).then(() => effect && this.#around.effects.count(effect)));
   }
 
-  /** Runs an operator's request on the node, if it is reachable and not paused. */
-  operate(name: string, action: (process: NodeUnderTest) => Promise<unknown>): void {
+  /** Runs `action` on the node, if it is reachable and not paused. */
+  #act(name: string, action: (process: NodeUnderTest) => Promise<unknown>): void {
     const { process, incarnation } = this;
     if (process === undefined || !this.isReachable || this.isPaused) return;
     this.met(name);
     action(process).then(
       () => incarnation.alive && this.met(`${name}: done`),
-      (error: unknown) =>
-        error instanceof QuipuError || this.#around.guard(() => incarnation.alive && this.#ended(error, "fatal")),
+      (error: unknown) => {
+        if (error instanceof QuipuError) this.#around.note(`node ${this.node}: ${name}: ${error.message}`);
+        else this.#around.guard(() => incarnation.alive && this.#ended(error, "fatal"));
+      },
     );
   }
 
@@ -430,6 +444,7 @@ export class ClusterHost {
     this.#process = undefined;
     this.#phase = "down";
     this.#around.network.disconnect(this.#incarnation);
+    this.#around.ports.changed();
     const { groupsSeen, checkerOf } = this.#around;
     if (this.member !== undefined) for (const group of groupsSeen()) checkerOf(group)?.died(this.member as never);
     this.#around.note(`node ${this.node} is down: ${why}`);
@@ -447,6 +462,11 @@ export class ClusterHost {
     if (when === "start" && cause instanceof QuipuError && ["OVERLOADED", "NOQUORUM"].includes(cause.code)) {
       this.met("started without a quorum");
       this.crash("because there is no quorum");
+      return;
+    }
+    if (when === "start" && this.isLeaving && describe(cause).includes("has no node named")) {
+      this.met("started without a disk after its removal");
+      this.crash("because it was removed");
       return;
     }
     const isCorrupt = isDamage(cause) || isDamage(error);
@@ -478,7 +498,7 @@ export class ClusterHost {
   wipe(): void {
     this.crash("for a new disk");
     this.#damaged();
-    this.#isInitialMember = false;
+    this.#around.enrolment.wiped(this.node);
     this.disks.wipe();
   }
 
@@ -491,6 +511,7 @@ export class ClusterHost {
 
   #damaged(): void {
     this.hasLostDisk = true;
+    this.hasIdentity = false;
     if (this.member !== undefined) this.#stores.metadataUpTo(this.member as MemberId);
     this.#damagedMember = this.member ?? 0;
   }

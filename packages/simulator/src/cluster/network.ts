@@ -68,7 +68,7 @@ const reorderUsMax = 30_000;
 export class SimulatedNetwork {
   readonly #options: SimulatedNetworkOptions;
   readonly #listeners = new Map<number, Listener>();
-  readonly #links = new Map<string, Link>();
+  readonly #links = new Map<number, Link>();
   /** The node of each past or present member. */
   readonly #nodes = new Map<number, number>();
   readonly #kept: KeptFrame[] = [];
@@ -88,8 +88,11 @@ export class SimulatedNetwork {
     return Math.max(0, ...[...this.#links.values()].map((link) => link.bytesInProgress));
   }
 
-  /** Returns the `Network` port for one incarnation of `node`. `beforeSend` may end that incarnation. */
-  port(node: number, incarnation: ProcessIncarnation, beforeSend: () => void): Network {
+  /**
+   * Returns the `Network` port for one incarnation of `node`. It reaches only the nodes in `linked`.
+   * `beforeSend` may end that incarnation.
+   */
+  port(node: number, incarnation: ProcessIncarnation, beforeSend: () => void, linked: ReadonlySet<number>): Network {
     let own = 0;
     return {
       listen: (member, onFrame) => {
@@ -100,11 +103,11 @@ export class SimulatedNetwork {
       send: (to, frame) => {
         if (!incarnation.alive) return;
         beforeSend();
-        if (incarnation.alive) this.#send(node, own, to, frame);
+        if (incarnation.alive) this.#send(node, own, to, frame, linked);
       },
       peers: () =>
         [...this.#listeners]
-          .filter(([member, listener]) => listener.incarnation.alive && member !== own)
+          .filter(([member, listener]) => listener.incarnation.alive && member !== own && linked.has(listener.node))
           .map(([member]) => member)
           .sort((left, right) => left - right),
     };
@@ -119,6 +122,21 @@ export class SimulatedNetwork {
         if (link.ends.includes(listener.node)) link.stream = link.stream.renewed();
       }
     }
+  }
+
+  /** Draws the delay of each copy of a control message that arrives: none if it is lost, two if it is repeated. */
+  controlDelaysUs(from: number, to: number): readonly number[] {
+    const { random, rates, faulty, scheduler } = this.#options;
+    const hit = (chance: number): boolean => chance > 0 && faulty() && random.below(perTenThousand) < chance;
+    const link = this.#link(from, to);
+    if (link.isCut || scheduler.nowUs < link.brokenUntilUs || hit(rates.frameLost + rates.frameDamaged)) return [];
+    const delayUs = this.#delayUs(link, hit(rates.frameReordered));
+    return hit(rates.frameRepeated) ? [delayUs, this.#delayUs(link, true)] : [delayUs];
+  }
+
+  /** True if the link is cut in at least one direction. */
+  isCutBetween(one: number, other: number): boolean {
+    return this.#link(one, other).isCut || this.#link(other, one).isCut;
   }
 
   setCut(links: readonly DirectedLink[], isCut: boolean): void {
@@ -138,12 +156,12 @@ export class SimulatedNetwork {
     this.#kept.length = 0;
   }
 
-  #send(node: number, from: number, to: number, frame: Uint8Array): void {
+  #send(node: number, from: number, to: number, frame: Uint8Array, linked: ReadonlySet<number>): void {
     const { random, rates, faulty, met, onSend } = this.#options;
     this.#frames += 1;
     onSend(node, from, to, frame);
     const target = this.#nodes.get(to);
-    if (target === undefined) return;
+    if (target === undefined || !linked.has(target)) return;
     const link = this.#link(node, target);
     if (!faulty()) {
       if (!link.isCut) this.#carry(link, from, to, frame, this.#delayUs(link, false));
@@ -253,7 +271,7 @@ export class SimulatedNetwork {
   }
 
   #link(from: number, to: number): Link {
-    const key = `${from}>${to}`;
+    const key = (from << 16) | to;
     const known = this.#links.get(key);
     if (known !== undefined) return known;
     const stream = new DamagedStream(this.#isChecked);

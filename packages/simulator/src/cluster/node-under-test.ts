@@ -1,16 +1,15 @@
 /** The interface through which the simulation drives a whole node ({@link WholeNode}). */
 import type { FollowedCluster } from "@quipu/backup";
+import type { ClusterAnswer, ClusterMember, ClusterOptions, ClusterRequest, MachinePort } from "@quipu/cluster";
 import type { MemberId } from "@quipu/consensus";
-import type { Clock, Disk, KeyValueStore, Network, Random } from "@quipu/core";
+import type { Clock, Disk, KeyValueStore, Random } from "@quipu/core";
 import type { LogletEngine, VirtualLog } from "@quipu/log";
 import type { SlotSet } from "@quipu/routing";
 import type { RequestHandler, KeyEvents, ReplicaHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { ArchiveAccess } from "./archive-place.ts";
 import type { ObservedGroup } from "./checker.ts";
-import type { ClusterRegistry } from "./cluster-registry.ts";
 import type { ClusterFailpointSet } from "./failpoint-set.ts";
-import type { PlannerSurroundings } from "./planned-cluster.ts";
 import type { ClusterSwarm } from "./swarm.ts";
 
 export interface GroupUnderTest extends ObservedGroup {
@@ -33,26 +32,12 @@ export interface NodeUnderTest {
    */
   readonly machines: readonly (CounterMachine | undefined)[];
   shardOf(key: Uint8Array): number;
-  /** True if this node leads the log of the shard. */
-  leads(shard: number): boolean;
   /** True if this node serves the shard from its own replica. */
   serves(shard: number): boolean;
-  /** Moves the replicas of a shard to `nodes`, as an operator. */
-  place(shard: number, nodes: readonly number[]): Promise<unknown>;
-  /** Splits the slots that `choose` returns off into a new shard, as an operator. */
-  split(shard: number, choose: (slots: SlotSet) => SlotSet): Promise<unknown>;
-  /**
-   * Drains `node` and removes it from the cluster, as an operator. Resolves to false if this node no longer leads the
-   * cluster.
-   */
-  letGo(node: number): Promise<boolean>;
-  /**
-   * A sum of chain versions that tells whether this node still needs earlier segments of a log, which is checked before
-   * others may leave ({@link ClusterNode.chainVersionsReached}).
-   */
-  readonly chainVersionsReached: number | undefined;
-  /** True if this node leads the cluster. */
-  readonly isLeading: boolean;
+  /** Returns the slots of a shard in this node's map. Undefined before the logs are open. */
+  slotsOf(shard: number): SlotSet | undefined;
+  /** Executes an operator's request, or passes it to the leader of the cluster. */
+  operate(request: ClusterRequest): Promise<ClusterAnswer>;
   /** The number of cross-shard transactions that this node coordinates at the moment. */
   readonly transactionsInFlight: number;
   readonly isServing: boolean;
@@ -72,22 +57,22 @@ export interface NodeUnderTest {
 export interface IncarnationOptions {
   readonly disk: Disk;
   readonly store: KeyValueStore;
-  readonly network: Network;
+  readonly openLinks: MachinePort["openLinks"];
   readonly clock: Clock;
   readonly random: Random;
-  readonly node: number;
-  readonly bootstrap:
-    | { readonly type: "create"; readonly initialMembers: readonly number[] }
-    | { readonly type: "join" };
+  /** Undefined for a single node. */
+  readonly cluster: ClusterOptions | undefined;
   readonly swarm: ClusterSwarm;
   readonly failpoints: ClusterFailpointSet;
-  readonly planner: PlannerSurroundings;
-  readonly registry: ClusterRegistry;
   /** Undefined if the cluster has no archive. */
   readonly archive: ArchiveAccess | undefined;
   /** Engines in addition to those that every cluster has. */
   readonly engines: Readonly<Record<string, LogletEngine>>;
   readonly onFatal: (error: unknown) => void;
+  /** Adds a line to the trace. */
+  readonly note: (text: string) => void;
+  /** Called when the node knows its cluster, before it opens its log. */
+  readonly entered: (member: ClusterMember) => void;
   readonly observeLog: (log: VirtualLog, shard: number) => VirtualLog;
   readonly observeGroup: (group: number, raft: ObservedGroup) => void;
   /** Called when a shard has recovered its state, once in each incarnation of its replica. */

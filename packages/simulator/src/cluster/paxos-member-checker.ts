@@ -94,6 +94,8 @@ export class PaxosMemberChecker implements TrackedMember {
     const isNewIncarnation = this.#isNewIncarnation;
     if (isNewIncarnation) this.#checkRestored(group, view, registry);
     else if (before !== undefined) this.#checkForward(view, before);
+    if (!isNewIncarnation && before?.term === view.term && view.start.index > before.committed)
+      this.#checkKept(group, view);
     if (before === undefined || isNewIncarnation || view.term !== before.term) {
       this.#hardStateSeenAt = isNewIncarnation ? sinceEver : this.#time.now;
     }
@@ -172,6 +174,17 @@ export class PaxosMemberChecker implements TrackedMember {
         found !== undefined && (found >= ballot || index <= registry.committedUpTo),
         "durable-lost",
         () => `${this.name} starts with ballot ${found} at ${index}, it had accepted ${ballot} there`,
+      );
+    }
+  }
+
+  /** Checks that a snapshot has not removed the later slots that the member has accepted. */
+  #checkKept(group: ObservedGroup, { start }: CoreView): void {
+    for (const index of this.#slots.keys()) {
+      check(
+        index <= start.index || group.entry(index) !== undefined,
+        "durable-lost",
+        () => `${this.name} has lost slot ${index} by a snapshot at ${start.index}`,
       );
     }
   }

@@ -12,8 +12,12 @@ export interface TrackedPlacement {
   readonly leaving?: readonly number[];
   readonly drained?: readonly number[];
   readonly isCopied?: boolean;
+  readonly reason: string;
   readonly settled?: readonly [group: number, index: number];
 }
+
+/** Matches the reasons of the placements that the planner has not chosen. */
+const otherReasons = /^an operator|^it was split|is drained$/;
 
 export class PlacementChecker {
   readonly #effects: Effects;
@@ -74,6 +78,8 @@ export class PlacementChecker {
     const placement = JSON.parse(new TextDecoder().decode(value)) as TrackedPlacement;
     const before = this.of(shard);
     this.#placements.set(shard, placement);
+    const isPlanned = placement.nodes.join() !== before?.nodes.join() && !otherReasons.test(placement.reason);
+    if (isPlanned) this.#effects.count("planner changed a placement");
     const { settled } = placement;
     if (settled === undefined || JSON.stringify(settled) === JSON.stringify(before?.settled)) return;
     const [group, index] = settled;

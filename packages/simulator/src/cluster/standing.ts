@@ -50,6 +50,15 @@ export class Standing {
     );
   }
 
+  /** True if a cluster that is being bootstrapped would have a majority without the disk of `host`. */
+  mayWipeEarly(host: ClusterHost, initialMembers: number): boolean {
+    return (
+      initialMembers >= 3 &&
+      host.node <= initialMembers &&
+      this.#hosts.every((other) => other === host || !other.isDamaged)
+    );
+  }
+
   /**
    * True if a configuration change may be uncommitted. It may already be in force on some node, and need the very host
    * that would be lost (Raft §6).

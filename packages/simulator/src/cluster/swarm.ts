@@ -74,6 +74,13 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly nodes: number;
   /** The number of nodes that bootstrap the cluster. The others join. */
   readonly initialMembers: number;
+  /**
+   * True if faults begin before the bootstrap, otherwise right after it. A bootstrap needs all its nodes at once, so
+   * under heavy faults it takes most of a run.
+   */
+  readonly disturbsBootstrap: boolean;
+  /** The rate of requests to switch the engine or to transfer leadership, per 10,000 steps of the chaos. */
+  readonly adminRequests: number;
   readonly clients: number;
   /** The number of clients that only read. */
   readonly readers: number;
@@ -201,6 +208,8 @@ export type Features = Pick<
   | "changesRules"
   | "usesHashes"
   | "separatesHashes"
+  | "disturbsBootstrap"
+  | "adminRequests"
 >;
 
 /** Settings with all features off: clients only count, on one shard. */
@@ -217,6 +226,8 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans"> = {
   changesRules: false,
   usesHashes: false,
   separatesHashes: false,
+  disturbsBootstrap: false,
+  adminRequests: 0,
 };
 
 /** Draws the sizes and faults of a run. {@link drawSettings} adds the features. */

@@ -1,20 +1,17 @@
 /**
- * The node under test: `ClusterNode` of @quipu/cluster and its request handler, started as the server starts them, with
- * the sizes that a seed has drawn.
+ * The node under test: `ControlPlane` and `ClusterNode` of @quipu/cluster and the request handler, started as the server
+ * starts them, with the sizes that a seed has drawn.
  */
 import { type LogArchiver, NodeBackupSource } from "@quipu/backup";
 import {
-  AdmittedNodes,
+  type ClusterAnswer,
   ClusterHandler,
   ClusterNode,
   type ClusterNodeSettings,
-  Departures,
-  MemberChanges,
-  place,
-  type PlannerDriver,
-  prepareAlone,
-  requestSplit,
-  ShardMoves,
+  type ClusterRequest,
+  type ControlPaces,
+  ControlPlane,
+  defaultPlannerSettings,
   watchedShards,
 } from "@quipu/cluster";
 import { invariant, QuipuError } from "@quipu/core";
@@ -24,28 +21,40 @@ import { type RequestHandler, KeyEvents, type ReplicaHandler } from "@quipu/shar
 import type { CounterMachine } from "@quipu/state";
 import type { ObservedGroup } from "./checker.ts";
 import type { GroupUnderTest, IncarnationOptions, NodeUnderTest } from "./node-under-test.ts";
-import { planFor } from "./planned-cluster.ts";
 import type { ClusterSwarm } from "./swarm.ts";
 
-/** The timeout of an operator's request. The error then says why it takes so long. */
-const operationMsMax = 5_000;
-/** An arbitrary cluster id, shared by all nodes. */
-const clusterId = 0x5eed;
+/** Simulated clients call the request handler, so they need no addresses. */
+const nowhere = { host: "0.0.0.0", port: 0 };
+const endpoints = { resp: nowhere, http: nowhere, cluster: nowhere };
+const usage = { busyPercent: 0, memoryMebibytes: 100, memoryMebibytesMax: 1_024 };
 
 export class WholeNode implements NodeUnderTest {
   readonly #options: IncarnationOptions;
+  readonly #control: ControlPlane;
   #node: ClusterNode | undefined;
   #opened: ClusterHandler | undefined;
-  #planner: PlannerDriver | undefined;
   readonly events: KeyEvents;
   readonly #groups = new WeakMap<ConsensusGroup, ObservedGroup>();
-  #departures: Departures | undefined;
-  #moves: ShardMoves | undefined;
   #archiver: LogArchiver | undefined;
   #isStopping = false;
 
   constructor(options: IncarnationOptions) {
     this.#options = options;
+    const { cluster, clock, random, swarm, failpoints, onFatal, openLinks, note } = options;
+    const write = (fields: object, message: string): void => note(`${message} ${JSON.stringify(fields)}`);
+    this.#control = new ControlPlane({
+      ...{ cluster, clock, random, failpoints, onFatal },
+      // The control plane logs an error only for a bug.
+      log: { info: write, warn: write, error: ({ error }, text) => onFatal(new Error(`${text}: ${String(error)}`)) },
+      machine: { openLinks, ownHosts: () => [], measure: () => usage },
+      node: () => this.#node,
+      shards: swarm.shards,
+      paces: pacesOf(swarm),
+      version: "simulated",
+      isExternalLog: false,
+      hasLostFiles: () => false,
+      onWaiting: (text) => note(`waits for ${text}`),
+    });
     this.events = new KeyEvents({
       shards: () => this.#node?.openShards && watchedShards(this.#node.openShards),
       clock: options.clock,
@@ -54,27 +63,20 @@ export class WholeNode implements NodeUnderTest {
   }
 
   async start(): Promise<void> {
-    const { disk, store, network, clock, random, node, bootstrap, swarm, failpoints, engines } = this.#options;
-    const { onFatal, observeLog, observeGroup, recovered, diverged, registry, archive } = this.#options;
-    const isAlone = swarm.nodes === 1;
-    const membership = isAlone
-      ? await prepareAlone({ disk, store, random, onFatal })
-      : { cluster: clusterId, node, bootstrap };
-    const admitted = new AdmittedNodes({
-      group: () => this.#node?.metadataGroup,
-      isListed: (other) => registry.admits(other, node),
-      readList: () => registry.read(node, this.#untilCurrent()),
-    });
+    const { disk, store, clock, random, swarm, failpoints, engines } = this.#options;
+    const { onFatal, observeLog, observeGroup, recovered, diverged, entered, archive } = this.#options;
+    const control = this.#control;
+    await control.startMode.begin(disk);
+    control.start();
+    control.announce(endpoints, false);
+    const member = await control.enter(disk, store);
+    entered(member);
     this.#node = new ClusterNode({
-      disk,
+      ...member,
       store,
-      ...(isAlone ? {} : { network }),
       clock,
       random,
-      cluster: membership.cluster,
-      node: membership.node,
-      bootstrap: membership.bootstrap,
-      settings: settingsOf(swarm, (other) => admitted.admits(other)),
+      settings: settingsOf(swarm, (other) => control.admits(other)),
       initialEngine: swarm.initialEngine,
       shards: swarm.shards,
       isArchived: () => archive !== undefined,
@@ -89,48 +91,11 @@ export class WholeNode implements NodeUnderTest {
     await this.#node.start();
     this.#opened = new ClusterHandler({ node: this.#node, clock, random, protocol: swarm.protocol });
     this.#archiver = archive && this.backup?.archive({ ...archive, failpoint: failpoints.archive });
-    this.#operateOn(this.#node);
-    if (swarm.plans) this.#planner = planFor(this.#node, this.#options.planner, { clock, random, onFatal });
+    control.announce(endpoints, true);
   }
 
-  /** Waits until this node has applied the first shard's log up to its tail, as a linearizable read would. */
-  async #untilCurrent(): Promise<void> {
-    const node = this.#node;
-    if (node?.openShard === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
-    const { tail } = await node.log.tail();
-    while (node.machine.appliedLsn + 1 < tail) {
-      await new Promise<void>((resolve) => void this.#options.clock.setTimer(1, resolve));
-    }
-  }
-
-  /** Creates the objects that execute operators' requests while this node leads the cluster. */
-  #operateOn(node: ClusterNode): void {
-    const { clock, registry, node: own, failpoints } = this.#options;
-    const failpoint = failpoints.cluster;
-    const nameOf = (number: number): string => `n${number}`;
-    const members = new MemberChanges({
-      ...{ node, clock, nameOf, failpoint },
-      reachedBy: (member) => registry.reachedBy(member),
-    });
-    this.#moves = new ShardMoves({ node, clock, nameOf, failpoint, behind: (number) => members.behind(number) });
-    const decommission = (number: number): Promise<void> => Promise.resolve(registry.decommission(number, own));
-    this.#departures = new Departures({ node, clock, nameOf, members, moves: this.#moves, decommission });
-  }
-
-  async letGo(node: number): Promise<boolean> {
-    const departures = this.#departures;
-    invariant(departures !== undefined, "a node that does not serve is asked to let another one go");
-    const { clock } = this.#options;
-    const isEmpty = await departures.drain(node, clock.monotonicMs() + operationMsMax);
-    return isEmpty && (await departures.remove(node, clock.monotonicMs() + operationMsMax));
-  }
-
-  get chainVersionsReached(): number | undefined {
-    return this.#node?.openShards === undefined ? undefined : this.#node.chainVersionsReached;
-  }
-
-  get isLeading(): boolean {
-    return this.#node?.metadataGroup?.inspect().role === "leader";
+  operate(request: ClusterRequest): Promise<ClusterAnswer> {
+    return this.#control.operate(request);
   }
 
   /** Returns the same object for the same group, so that a different object means that the node has reopened it. */
@@ -148,10 +113,12 @@ export class WholeNode implements NodeUnderTest {
 
   async stop(): Promise<void> {
     this.#isStopping = true;
+    this.#control.announce(endpoints, false);
+    this.#control.close();
     this.#opened?.transactions?.close();
-    await this.#planner?.close();
     if (this.#archiver !== undefined) await this.#archiver.close();
     await this.#node?.stop();
+    await this.#control.closeLinks();
   }
 
   get handler(): ReplicaHandler | undefined {
@@ -193,22 +160,8 @@ export class WholeNode implements NodeUnderTest {
     return shards?.hasReplica(shard) === true && shards.find(shard)?.isServing === true;
   }
 
-  leads(shard: number): boolean {
-    return this.#node?.openShards !== undefined && this.#node.leadershipOf(shard).role === "leader";
-  }
-
   shardOf(key: Uint8Array): number {
     return this.#node?.openShards?.map.shardOf(keySlot(key)) ?? 0;
-  }
-
-  async place(shard: number, nodes: readonly number[]): Promise<unknown> {
-    const { clock, registry, swarm } = this.#options;
-    this.#requireShard(shard);
-    // In a growing cluster, operators ask the leader, which checks that the nodes exist.
-    if (swarm.grows) return await this.#moves?.move(shard, nodes, clock.monotonicMs() + operationMsMax);
-    const clusterNodes = registry.nodes;
-    const request = { nodes, clusterNodes, reason: "chaos", nowMs: 0 };
-    return await this.#node?.placements?.change(shard, (present) => place(present, request));
   }
 
   /** Refuses an unknown shard as a server does, for example one that a split is still creating. */
@@ -217,9 +170,8 @@ export class WholeNode implements NodeUnderTest {
     throw new QuipuError("INVALID_ARGUMENT", `there is no shard ${shard}`);
   }
 
-  async split(shard: number, choose: (slots: SlotSet) => SlotSet): Promise<unknown> {
-    if (this.#node?.openShards === undefined) return undefined;
-    return await requestSplit(this.#node, shard, choose(this.#node.openShards.map.slotsOf(shard)));
+  slotsOf(shard: number): SlotSet | undefined {
+    return this.#node?.openShards?.map.slotsOf(shard);
   }
 
   get transactionsInFlight(): number {
@@ -253,6 +205,17 @@ export class WholeNode implements NodeUnderTest {
     });
     return shards === undefined ? "its log is not open" : JSON.stringify({ damage: this.#node?.status.damage, shards });
   }
+}
+
+/** Returns waits that are short enough for nodes to join, and for the planner to act, during the faults. */
+function pacesOf({ plans, placements, nodes, initialMembers }: ClusterSwarm): ControlPaces {
+  const waits = { lostMs: 2_000, healthyMs: 200, moveCooldownMs: 500, leaderCooldownMs: 300 };
+  // Only operators split shards: a simulated node has room for few groups.
+  const settings = { ...defaultPlannerSettings, ...waits, shardsPerNodeMax: 0 };
+  return {
+    reportMs: placements > 0 || nodes > initialMembers ? 250 : 500,
+    planner: plans ? { settings, listenMs: 100, checkIntervalMs: 100 } : { listenMs: Infinity },
+  };
 }
 
 function settingsOf(swarm: ClusterSwarm, admits: (node: number) => boolean): ClusterNodeSettings {

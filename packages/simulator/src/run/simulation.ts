@@ -7,12 +7,12 @@ import { type Random, SeededRandom } from "@quipu/core";
 import type { ExternalFailpoint } from "@quipu/log";
 import { SimulatedArchive } from "../cluster/archive-place.ts";
 import type { CheckerOptions, ConsensusChecker, ObservedGroup } from "../cluster/checker.ts";
-import { ClusterRegistry } from "../cluster/cluster-registry.ts";
 import { ClusterCoverage } from "../cluster/cluster-state.ts";
 import { ChainCheckers } from "../cluster/chain-checkers.ts";
 import { Chaos } from "../cluster/chaos.ts";
 import { CounterLoad } from "../cluster/counter-load.ts";
 import { drawSettings } from "../cluster/draw-settings.ts";
+import { Enrolment } from "../cluster/enrolment.ts";
 import { describe } from "../cluster/error-text.ts";
 import { isSnapshotChunk } from "../cluster/frames.ts";
 import { GroupChecker } from "../cluster/group-checker.ts";
@@ -24,7 +24,7 @@ import { metadataGroup } from "../cluster/metadata-checker.ts";
 import type { ClusterFailpointSet, LinkFailpoint } from "../cluster/failpoint-set.ts";
 import { SimulatedNetwork } from "../cluster/network.ts";
 import { PaxosChecker } from "../cluster/paxos-checker.ts";
-import { PlannerView, type PlannerSurroundings } from "../cluster/planned-cluster.ts";
+import { PeerPorts } from "../cluster/peer-ports.ts";
 import { Promises } from "../cluster/promises.ts";
 import { ServiceLoss } from "../cluster/service-loss.ts";
 import { ClusterService } from "../cluster/service.ts";
@@ -70,7 +70,6 @@ export interface ClusterResult {
 const eventsMax = 3_000_000;
 /** Arbitrary constants that derive separate random streams from a run's seed. */
 const serviceSeed = 0x5e41;
-const registrySeed = 0x7057;
 const growthSeed = 0x6207;
 const lossSeed = 0x1055;
 const placeSeed = 0x91ace;
@@ -93,6 +92,7 @@ export class ClusterSimulation {
   readonly #network: SimulatedNetwork;
   readonly #service: ClusterService | undefined;
   readonly #archive: SimulatedArchive | undefined;
+  readonly #enrolment: Enrolment;
   readonly #hosts: readonly ClusterHost[];
   readonly #load: Load;
   readonly #chaos: Chaos;
@@ -101,6 +101,8 @@ export class ClusterSimulation {
   readonly #healing: Healing;
   /** True during the fault phase, false during healing. */
   #isFaulty = true;
+  /** The time at which the faults began. Undefined while they wait for the bootstrap. */
+  #faultsSinceUs: number | undefined;
   #failure: SimulationFailure | undefined;
 
   constructor(options: ClusterSimulationOptions) {
@@ -132,6 +134,7 @@ export class ClusterSimulation {
     this.#network = this.#makeNetwork(split(), options.failpoints?.link);
     this.#service = this.#makeService(options.failpoints?.external);
     this.#archive = this.#makeArchive();
+    this.#enrolment = new Enrolment(this.#swarm, this.#effects);
     this.#hosts = this.#makeHosts(options, split);
     this.#standing = new Standing(this.#hosts, this.#groupCheckers, this.#chains);
     const loadOptions = this.#loadOptions(split, options.failpoints ?? {});
@@ -148,7 +151,9 @@ export class ClusterSimulation {
       service: this.#service,
       isAhead: (group) => this.#chains.isAhead(group),
       mayDamage: (host) => this.#standing.mayDamage(host),
-      isOn: () => this.#isFaulty,
+      mayWipeEarly: (host) =>
+        !this.#enrolment.hasCluster && this.#standing.mayWipeEarly(host, this.#swarm.initialMembers),
+      isOn: () => this.#hasFaults,
       shards: () => this.#histories.length,
       progress: () => this.#load.progress,
       logTimeMs: () => Math.min(...this.#histories.map(({ logTimeMs }) => logTimeMs)),
@@ -160,7 +165,6 @@ export class ClusterSimulation {
       hosts: this.#hosts,
       standing: this.#standing,
       effects: this.#effects,
-      leader: () => this.#hosts.find((host) => host.isReachable && !host.isPaused && host.process?.isLeading),
       guard: (action) => this.#guard(action),
       note: (text) => this.#note(text),
     });
@@ -195,8 +199,7 @@ export class ClusterSimulation {
   async #run(): Promise<void> {
     for (const host of this.#hosts) this.#scheduleStart(host, this.#random.below(this.#hosts.length > 1 ? 300_000 : 1));
     this.#load.start();
-    this.#chaos.start();
-    this.#growth.start();
+    if (this.#swarm.disturbsBootstrap || this.#swarm.nodes === 1) this.#beginFaults();
     this.#startLoss();
     while (this.#healing.step !== "done" && this.#failure === undefined) {
       check(this.#scheduler.events < eventsMax, "not-live", () => `${eventsMax} events and no end`);
@@ -210,13 +213,24 @@ export class ClusterSimulation {
     }
   }
 
+  #beginFaults(): void {
+    this.#faultsSinceUs = this.#scheduler.nowUs;
+    this.#chaos.start();
+    this.#growth.start();
+  }
+
+  get #hasFaults(): boolean {
+    return this.#isFaulty && this.#faultsSinceUs !== undefined;
+  }
+
   #afterEvent(): void {
     this.#load.afterEvent();
     for (const host of this.#hosts) host.afterEvent(this.#scheduler.lastIncarnation);
     if (!this.#isFaulty) return this.#healing.checkTime();
+    if (this.#faultsSinceUs === undefined) return this.#enrolment.isBootstrapped ? this.#beginFaults() : undefined;
     this.#maybeCrash();
     const isOver = this.#swarm.grows ? this.#growth.isOver : this.#load.progress >= 1;
-    if (!isOver && this.#scheduler.nowUs <= this.#swarm.chaosMsMax * 1000) return;
+    if (!isOver && this.#scheduler.nowUs - this.#faultsSinceUs <= this.#swarm.chaosMsMax * 1000) return;
     this.#isFaulty = false;
     this.#healing.begin();
   }
@@ -280,7 +294,7 @@ export class ClusterSimulation {
       scheduler: this.#scheduler,
       random,
       rates: this.#swarm,
-      faulty: () => this.#isFaulty,
+      faulty: () => this.#hasFaults,
       met: (fault, node) => this.#hosts[node - 1]?.metOften(fault),
       onSend: (node, from, to, frame) => {
         this.#trace.addNumbers(
@@ -359,23 +373,16 @@ export class ClusterSimulation {
   }
 
   #makeHosts(options: ClusterSimulationOptions, split: () => Random): readonly ClusterHost[] {
-    const ear = new PlannerView(() => this.#hosts);
-    const planner: PlannerSurroundings = {
-      look: (nowMs, shards, draining) => ear.look(nowMs, shards, draining),
-      onChange: () => this.#effects.count("planner changed a placement"),
-    };
-    const registry = new ClusterRegistry({
-      scheduler: this.#scheduler,
-      random: new SeededRandom((this.#seed ^ registrySeed) >>> 0),
-      hosts: () => this.#hosts,
-    });
+    const ports = new PeerPorts(this.#scheduler, this.#network);
     return Array.from({ length: this.#swarm.nodes }, (_, i) => {
       const host: ClusterHost = new ClusterHost(i + 1, i < this.#swarm.initialMembers, {
         scheduler: this.#scheduler,
         network: this.#network,
         histories: this.#histories,
         swarm: this.#swarm,
-        ...{ planner, registry },
+        ports,
+        enrolment: this.#enrolment,
+        effects: this.#effects,
         failpoints: options.failpoints ?? {},
         checkerOf: (group) => this.#groupCheckers.get(group),
         makeChecker: (group, engine) => this.#makeChecker(group, engine),
@@ -389,7 +396,7 @@ export class ClusterSimulation {
         count: (fault, states) => {
           for (const state of states) this.#coverage.count(fault, state);
         },
-        faulty: () => this.#isFaulty,
+        faulty: () => this.#hasFaults,
         mayDamage: () => this.#standing.mayDamage(host),
         stepped: (group) => this.#stepped(host, group),
         recovered: (shard) => this.#recovered(host, shard),
