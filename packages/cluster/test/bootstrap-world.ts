@@ -1,13 +1,10 @@
-/**
- * Nodes that bootstrap or join a cluster: simulated disks, a clock that the test controls, and a control channel that
- * loses, repeats and delays messages.
- */
+/** A fixture of nodes that bootstrap or join a cluster, with simulated disks and a clock that the test controls. */
 import { type Clock, type Random, SeededRandom } from "@quipu/core";
-import type { BootstrapFailpoint } from "@quipu/shard";
 import { ManualClock } from "@quipu/shard/testing";
 import { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
 import { type ClusterMembership, type BootstrapLink, BootstrapResponder, prepareCluster } from "../src/mod.ts";
 
+const delayMsMax = 50;
 const complete = (action: () => void): void => queueMicrotask(action);
 
 interface Incarnation {
@@ -19,8 +16,6 @@ export class BootstrapHost {
   readonly name: string;
   disk: SimulatedDisk;
   store: SimulatedKeyValueStore;
-  /** Number of disks that this host lost before. */
-  wipes = 0;
   incarnation: Incarnation | undefined;
   membership: ClusterMembership | undefined;
   error: unknown;
@@ -36,10 +31,6 @@ export class BootstrapHost {
 export interface BootstrapWorldOptions {
   readonly seed: number;
   readonly names: readonly string[];
-  /** The percentage of messages that are lost. */
-  readonly lost?: number;
-  readonly delayMsMax?: number;
-  readonly failpoint?: BootstrapFailpoint | undefined;
 }
 
 export class BootstrapWorld {
@@ -48,16 +39,11 @@ export class BootstrapWorld {
   readonly hosts: readonly BootstrapHost[];
   readonly #options: BootstrapWorldOptions;
   #seed: number;
-  /** The percentage of messages that are lost. */
-  lost: number;
-  /** Called for each message; returns false to lose it. */
-  passes: (from: string, to: string) => boolean = () => true;
 
   constructor(options: BootstrapWorldOptions) {
     this.#options = options;
     this.random = new SeededRandom(options.seed);
     this.#seed = options.seed * 1_000;
-    this.lost = options.lost ?? 0;
     this.hosts = options.names.map((name, place) => new BootstrapHost(name, options.seed * 10 + place));
   }
 
@@ -71,7 +57,6 @@ export class BootstrapWorld {
     host.membership = undefined;
     host.error = undefined;
     const link = this.#link(host, incarnation, names);
-    const { failpoint } = this.#options;
     void prepareCluster({
       disk: host.disk,
       store: host.store,
@@ -80,7 +65,6 @@ export class BootstrapWorld {
       link,
       onFatal: (error) => (host.error = error),
       onWaiting: (text) => (host.waiting = text),
-      ...(failpoint === undefined ? {} : { failpoint }),
     }).then(
       (membership) => {
         if (!incarnation.isAlive) return;
@@ -106,21 +90,11 @@ export class BootstrapWorld {
     host.store = host.store.crash("random");
   }
 
-  /** Cuts the power of the host after this many disk operations. */
-  crashAfter(host: BootstrapHost, operations: number): void {
-    let left = operations;
-    host.disk.fault = () => {
-      if (left-- === 0) this.crash(host);
-      return undefined;
-    };
-  }
-
   wipe(host: BootstrapHost): void {
     this.crash(host);
     const fresh = new BootstrapHost(host.name, this.#seed++);
     host.disk = fresh.disk;
     host.store = fresh.store;
-    host.wipes += 1;
   }
 
   async run(ms: number): Promise<void> {
@@ -139,21 +113,16 @@ export class BootstrapWorld {
   }
 
   #link(host: BootstrapHost, incarnation: Incarnation, names: readonly string[]): BootstrapLink {
-    const { delayMsMax = 50 } = this.#options;
-    const deliver = (to: string, text: string): void => {
-      const delayMs = this.random.below(delayMsMax);
-      this.clock.setTimer(delayMs, () => {
-        if (this.passes(host.name, to)) this.host(to)?.incarnation?.handler?.(host.name, JSON.parse(text));
-      });
-    };
     return {
       name: host.name,
       names,
       onMessage: (handler) => void (incarnation.handler = handler),
       send: (to, message) => {
         if (!incarnation.isAlive) return;
-        if (!this.random.chance(this.lost, 100)) deliver(to, JSON.stringify(message));
-        if (this.random.chance(this.lost, 200)) deliver(to, JSON.stringify(message));
+        const text = JSON.stringify(message);
+        this.clock.setTimer(this.random.below(delayMsMax), () => {
+          this.host(to)?.incarnation?.handler?.(host.name, JSON.parse(text));
+        });
       },
     };
   }

@@ -1,93 +1,9 @@
-/**
- * Bootstrap and joining: seeded combinations of crashes, lost disks and a bad network; and the messages for operators.
- */
-import type { BootstrapFailpoint } from "@quipu/shard";
-import { describe, expect, test } from "vitest";
+/** Cases of a bootstrap, and their messages for operators. The simulator runs bootstraps under faults. */
+import { expect, test } from "vitest";
 import { parseBootstrapMessage } from "../src/metadata/bootstrap-messages.ts";
 import { BootstrapWorld } from "./bootstrap-world.ts";
 
 const three = ["n1", "n2", "n3"];
-
-interface Chaos {
-  readonly seed: number;
-  readonly wipes: boolean;
-  readonly failpoint?: BootstrapFailpoint;
-}
-
-/**
- * Tracks which disks have become initial members of which cluster. Throws if two disks have the same vote, or one disk
- * has two.
- */
-class Votes {
-  readonly #diskOf: Map<string, string> = new Map();
-  readonly #clusterOf: Map<string, number> = new Map();
-
-  look(world: BootstrapWorld): void {
-    for (const { membership, name, wipes } of world.hosts) {
-      if (membership?.bootstrap.type !== "create") continue;
-      const disk = `${name}/${wipes}`;
-      const vote = `node ${membership.node} of ${membership.cluster}`;
-      const [voter, cluster] = [this.#diskOf.get(vote) ?? disk, this.#clusterOf.get(disk) ?? membership.cluster];
-      if (voter !== disk) throw new Error(`${vote} is ${voter} and ${disk}`);
-      if (cluster !== membership.cluster) throw new Error(`${disk} bootstrapped ${cluster} and ${membership.cluster}`);
-      this.#diskOf.set(vote, disk);
-      this.#clusterOf.set(disk, membership.cluster);
-    }
-  }
-}
-
-async function chaos({ seed, wipes, failpoint }: Chaos): Promise<BootstrapWorld> {
-  const world = new BootstrapWorld({ seed, names: three, lost: 25, delayMsMax: 600, failpoint });
-  const { random } = world;
-  const votes = new Votes();
-  for (let step = 0; step < 60; step++) {
-    const host = world.hosts[random.below(3)] as BootstrapWorld["hosts"][number];
-    if (host.incarnation === undefined) world.start(host);
-    else if (random.chance(1, 4)) world.crashAfter(host, random.below(24));
-    else if (random.chance(1, 8)) world.crash(host);
-    else if (wipes && random.chance(1, 16)) world.wipe(host);
-    await world.run(100);
-    votes.look(world);
-  }
-  world.lost = 0;
-  for (const host of world.hosts) {
-    host.disk.fault = undefined;
-    if (host.incarnation === undefined) world.start(host);
-  }
-  await world.until(() => {
-    votes.look(world);
-    return world.hosts.every(({ membership }) => membership !== undefined);
-  });
-  for (const { error } of world.hosts) expect(error).toBeUndefined();
-  expect(new Set(world.hosts.map(({ membership }) => membership?.cluster)).size).toBe(1);
-  expect(world.hosts.map(({ membership }) => membership?.node)).toEqual([1, 2, 3]);
-  // Every node that kept its disk must be an initial member, otherwise the cluster would start without a majority.
-  for (const host of world.hosts)
-    if (host.wipes === 0 && !wipes) expect(host.membership?.bootstrap.type).toBe("create");
-  return world;
-}
-
-describe("three nodes create one cluster", () => {
-  test("despite crashes at any moment and a network that loses, repeats and delays messages", async () => {
-    for (let seed = 1; seed <= 40; seed++) await chaos({ seed, wipes: false });
-  });
-
-  test("despite lost disks, and no vote is given twice", async () => {
-    for (let seed = 101; seed <= 140; seed++) await chaos({ seed, wipes: true });
-  });
-
-  for (const failpoint of ["commit-before-all-accepted", "accept-not-durable", "empty-disk-bootstraps"] as const) {
-    test(`these checks see the bug ${failpoint}`, async () => {
-      const wipes = failpoint === "empty-disk-bootstraps";
-      const found: string[] = [];
-      for (let seed = 101; seed <= 140 && found.length === 0; seed++) {
-        await chaos({ seed, wipes, failpoint }).catch((error: unknown) => found.push(`${seed}: ${String(error)}`));
-      }
-      expect(found).toHaveLength(1);
-      expect(found[0]).toMatch(wipes ? /is n\d\/\d and n\d/ : /create/);
-    });
-  }
-});
 
 test("no cluster is bootstrapped while a listed node is down, and that node is named", async () => {
   const world = new BootstrapWorld({ seed: 1, names: three });
