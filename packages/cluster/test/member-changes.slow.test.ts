@@ -4,7 +4,7 @@ import { decodePeerFrame } from "@quipu/protocol";
 import { shardsMax } from "@quipu/routing";
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { MemberChanges } from "../src/mod.ts";
+import { MemberChanges } from "../src/admin/member-changes.ts";
 
 /** Runs the change on the leader of the cluster. */
 function changesOf(cluster: TestCluster): MemberChanges {

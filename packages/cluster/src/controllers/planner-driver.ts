@@ -35,8 +35,8 @@ export interface PlannerDriverOptions extends ControllerContext {
   readonly isMember: (node: number) => boolean;
   /** Returns the reported state of nodes and shards, or undefined until all nodes have reported. */
   readonly observe: () => ObservedCluster | undefined;
-  /** Requests a split that moves `slots` to a new shard. Absent if shards cannot be split. */
-  readonly split?: (shard: number, slots: readonly SlotSpan[]) => Promise<void>;
+  /** Requests a split that moves `slots` to a new shard. */
+  readonly split: (shard: number, slots: readonly SlotSpan[]) => Promise<void>;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs" | "wallMs">;
   readonly settings?: PlannerSettings;
   /** The time for which a new leader collects reports from the other nodes before it plans. */
@@ -91,7 +91,7 @@ export class PlannerDriver {
   }
 
   async #reconcile(): Promise<void> {
-    const { clock, isInCharge, listenMs = listenMsDefault } = this.#options;
+    const { clock, isInCharge, listenMs = listenMsDefault, settings = defaultPlannerSettings } = this.#options;
     if (!isInCharge()) {
       this.#inChargeSinceMs = undefined;
       this.#remarks = [];
@@ -101,18 +101,12 @@ export class PlannerDriver {
     if (clock.monotonicMs() - this.#inChargeSinceMs < listenMs) return;
     const input = this.#input();
     if (input === undefined) return;
-    const { steps, remarks } = planCluster(input, this.#settings);
+    const { steps, remarks } = planCluster(input, settings);
     this.#remarks = remarks;
     for (const step of steps) {
       if (this.#loop.isClosed || !isInCharge()) return;
       await this.#carryOut(step, input);
     }
-  }
-
-  get #settings(): PlannerSettings {
-    const { settings = defaultPlannerSettings, split } = this.#options;
-    // If splits are unavailable, plan none: a shard that waits for a split would never be moved.
-    return split === undefined ? { ...settings, shardsPerNodeMax: 0 } : settings;
   }
 
   #input(): PlannerInput | undefined {
@@ -153,7 +147,7 @@ export class PlannerDriver {
     onStep?.(step);
     const memory = this.#memoryOf(step.shard);
     try {
-      if (step.type === "split") await split?.(step.shard, step.slots);
+      if (step.type === "split") await split(step.shard, step.slots);
       else await this.#place(step, nodes);
       memory.pauseMs = 0;
       if (step.type === "lead") memory.ledMs = clock.monotonicMs();
