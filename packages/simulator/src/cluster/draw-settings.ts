@@ -25,14 +25,17 @@ export function drawSettings(seed: number, split: () => Random, fixed: Partial<C
   const later = new SeededRandom((seed ^ laterSeed) >>> 0);
   const archives = later.chance(2, 5) && mayArchive;
   const hasUsers = later.chance(45, 100) && others.workloads.length > 0;
-  const separatesHashes = later.chance(9, 10);
-  const hasSdk = later.chance(45, 100) && others.workloads.length > 0;
   const features: Features = {
     ...others,
     archives,
-    separatesHashes,
+    separatesHashes: later.chance(9, 10),
+    disturbsBootstrap: later.chance(1, 4),
+    adminRequests: later.chance(1, 3) ? 2_000 : 0,
     recovers: later.chance(1, 3) && fixed.nodes !== 1,
-    workloads: others.workloads.concat(hasUsers ? ["users"] : [], hasSdk ? ["sdk"] : []),
+    workloads: others.workloads.concat(
+      hasUsers ? ["users"] : [],
+      later.chance(45, 100) && others.workloads.length > 0 ? ["sdk"] : [],
+    ),
   };
   const isAlone = fixed.nodes === 1;
   const drawn = { ...drawClusterSwarm(split()), ...(isAlone ? drawLoneSwarm(split()) : {}) };

@@ -105,10 +105,13 @@ export class Standbys {
 
   /** Lets the primary cluster accept changes again, so that the run goes on. A notice may still arrive much later. */
   #keepPrimaryOpen(): void {
-    const { hosts, scheduler } = this.#options;
+    const { hosts, scheduler, fail } = this.#options;
     const host = hosts[this.#random.below(hosts.length)];
     const promotion = host?.process?.promotion;
-    if (promotion?.sinceMs !== undefined) host?.operate("promotion undone", () => promotion.resume(true));
+    if (promotion?.sinceMs !== undefined && host?.isReachable === true && !host.isPaused) {
+      host.met("promotion undone");
+      this.#succeeds(promotion.resume(true)).catch(fail);
+    }
     scheduler.schedule(2 * pollMs * 1000, undefined, () => this.#keepPrimaryOpen());
   }
 
@@ -144,7 +147,7 @@ export class Standbys {
   #refused(error: unknown): undefined {
     const { trace, scheduler } = this.#options;
     if (!(error instanceof QuipuError)) throw error;
-    trace.add(`${scheduler.nowUs} a standby refuses: ${error.message}`);
+    trace.add(`${scheduler.nowUs} an operator is refused: ${error.message}`);
   }
 }
 
