@@ -2,8 +2,17 @@
  * Makes backups while clients transfer money, and copies the archive as a loss of the cluster would leave it. After the
  * run it restores them as `quipu restore` does, starts a node on each, and audits the bank there.
  */
-import { BackupFiles, createBackup, parseTime, RestoreChoice, type RestoreSelector } from "@quipu/backup";
+import {
+  BackupFiles,
+  chunksOfPart,
+  createBackup,
+  parseTime,
+  recordsOf,
+  RestoreChoice,
+  type RestoreSelector,
+} from "@quipu/backup";
 import { QuipuError, type Random, SeededRandom } from "@quipu/core";
+import { readBehindCut, readRecordId } from "@quipu/state";
 import { type Files, placeOn } from "../blobs.ts";
 import type { SimulatedArchive } from "../cluster/archive-place.ts";
 import { ClusterLink } from "../cluster/cluster-link.ts";
@@ -23,6 +32,15 @@ const pauseUs = 100_000;
 const restoresMax = 8;
 /** An arbitrary constant that derives a separate random stream. */
 const backupSeed = 0xbac1;
+
+interface MadeBackup {
+  readonly id: string;
+  readonly files: Files;
+  /** The bounds of the bank's total while the backup was made. */
+  readonly least: number;
+  readonly most: number;
+  readonly lateFinishes: number;
+}
 
 type Selector = Pick<RestoreSelector, "at" | "backup">;
 
@@ -60,10 +78,10 @@ export class Restores {
     const { hosts, effects, epilogue } = this.#options;
     const random = this.#random;
     const { clock } = new SpareMachine(this.#options, random);
-    const made: { readonly id: string; readonly files: Files; readonly least: number; readonly most: number }[] = [];
+    const made: MadeBackup[] = [];
     epilogue.add("backups", async () => {
-      while (made.length > restoresMax) made.splice(random.below(made.length), 1);
-      for (const { id, files, least, most } of made) {
+      const hardestFirst = made.toSorted((left, right) => right.lateFinishes - left.lateFinishes);
+      for (const { id, files, least, most } of hardestFirst.slice(0, restoresMax)) {
         await this.#restore(files, { backup: id }, false, async (machine, node) => {
           bank.checkBalances(await machine.read(node, bank.accounts), least, most, `the restored backup ${id}`);
           effects.count("backup restored");
@@ -76,8 +94,8 @@ export class Restores {
       const files: Files = new Map();
       const writer = new BackupFiles(placeOn(files, { clock, random })).create();
       try {
-        await createBackup(new ClusterLink({ hosts, random, clock }), writer);
-        made.push({ id: writer.id, files, least, most: bank.most });
+        const { cutMs } = await createBackup(new ClusterLink({ hosts, random, clock }), writer);
+        made.push({ id: writer.id, files, least, most: bank.most, lateFinishes: lateFinishesIn(files, cutMs) });
       } catch (error) {
         // A node was unavailable, or a shard was split meanwhile.
         if (!(error instanceof QuipuError)) throw error;
@@ -171,6 +189,24 @@ export class Restores {
     await machine.checkWrite(node);
     machine.crash();
   }
+}
+
+/**
+ * Counts the finishes of transactions that are behind the cut in their log, but before it by their coordinator's clock.
+ * They are the hardest to restore, because another shard may have forgotten their decision by the cut.
+ */
+function lateFinishesIn(files: Files, cutMs: number): number {
+  const shardsBehindCut = new Set<string>();
+  let count = 0;
+  for (const [name, bytes] of files) {
+    const [shard = "", piece] = name.split("/log-");
+    if (piece === undefined) continue;
+    for (const [, record] of [...chunksOfPart(name, bytes, undefined)].flatMap((chunk) => [...recordsOf(chunk)])) {
+      if ((readRecordId(record)?.stampMs ?? 0) > cutMs) shardsBehindCut.add(shard);
+      else if (shardsBehindCut.has(shard)) count += readBehindCut(record, cutMs).finishes.length;
+    }
+  }
+  return count;
 }
 
 /** Returns the backup or the moment that a refusal tells the operator to name. */
