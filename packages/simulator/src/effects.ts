@@ -4,6 +4,10 @@
  */
 
 export type Effect =
+  | "cluster bootstrapped"
+  | "node joined"
+  | "operator switched the engine"
+  | "operator chose the leader"
   | "shard split"
   | "shard moved"
   | "planner changed a placement"
@@ -11,7 +15,12 @@ export type Effect =
   | "log switched"
   | "backup restored"
   | "archive complete"
+  | "whole archive restored"
+  | "earlier moment restored"
   | "standby took over"
+  | "standby switched over"
+  | "lost majority recovered"
+  | "healed cluster recovered"
   | "lost batches refused"
   | "rules changed"
   | "addition refused by a rule"
@@ -36,7 +45,9 @@ export type Effect =
   | "request repeated after a split"
   | "idempotency key of two users"
   | "user refused at its limit"
-  | "ended session refused";
+  | "ended session refused"
+  | "SDK call acknowledged"
+  | "SDK call in doubt applied";
 
 export class Effects {
   readonly #counts = new Map<Effect, number>();

@@ -1,5 +1,6 @@
 /** Draws all settings of a run from its seed: first the features, then the sizes and faults that suit them. */
 import { type Random, SeededRandom } from "@quipu/core";
+import { defaultLimits } from "@quipu/state";
 import { drawFeatures } from "./features.ts";
 import { drawLoneSwarm } from "./lone-swarm.ts";
 import { drawGrowingSwarm, drawPlacedSwarm } from "./placed-swarm.ts";
@@ -28,7 +29,13 @@ export function drawSettings(seed: number, split: () => Random, fixed: Partial<C
     ...others,
     archives,
     separatesHashes: later.chance(9, 10),
-    workloads: hasUsers ? [...others.workloads, "users"] : others.workloads,
+    disturbsBootstrap: later.chance(1, 4),
+    adminRequests: later.chance(1, 3) ? 2_000 : 0,
+    recovers: later.chance(1, 3) && fixed.nodes !== 1,
+    workloads: others.workloads.concat(
+      hasUsers ? ["users"] : [],
+      later.chance(45, 100) && others.workloads.length > 0 ? ["sdk"] : [],
+    ),
   };
   const isAlone = fixed.nodes === 1;
   const drawn = { ...drawClusterSwarm(split()), ...(isAlone ? drawLoneSwarm(split()) : {}) };
@@ -38,6 +45,8 @@ export function drawSettings(seed: number, split: () => Random, fixed: Partial<C
     ...(features.placements > 0 ? drawPlacedSwarm(split()) : {}),
     ...(features.grows ? drawGrowingSwarm(split()) : {}),
     ...(features.losesBatches ? losingSwarm : {}),
+    // A restore replays the log with the limits of a real server, so the node must have had the same.
+    ...((fixed.archives ?? archives) ? { refusalRetentionMs: defaultLimits.idempotencyRefusalRetentionMs } : {}),
     ...features,
     ...fixed,
   };

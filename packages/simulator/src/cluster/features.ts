@@ -6,7 +6,7 @@ import type { Random } from "@quipu/core";
 import type { Effect, Effects } from "../effects.ts";
 import type { ClusterSwarm, Features, WorkloadName } from "./swarm.ts";
 
-/** All workloads except "users", which is drawn later (draw-settings.ts). */
+/** All workloads except "users" and "sdk", which are drawn later (draw-settings.ts). */
 export const workloadNames: readonly WorkloadName[] = [
   "bank",
   "sale",
@@ -24,7 +24,7 @@ export const workloadNames: readonly WorkloadName[] = [
 export function drawFeatures(
   random: Random,
   fixed: Partial<ClusterSwarm>,
-): Omit<Features, "archives" | "separatesHashes"> {
+): Omit<Features, "archives" | "recovers" | "separatesHashes" | "disturbsBootstrap" | "adminRequests"> {
   const percent = (chance: number): boolean => random.chance(chance, 100);
   const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
   const isAlone = fixed.nodes === 1;
@@ -56,9 +56,23 @@ export function drawFeatures(
 
 const runs = (name: WorkloadName) => (swarm: ClusterSwarm) => swarm.workloads.includes(name);
 const hasShards = ({ shards, splits }: ClusterSwarm): boolean => shards > 1 || splits > 0;
+/** True if operators send requests, and the cluster serves long enough during the faults to get several. */
+const hasRequests = ({
+  adminRequests,
+  disturbsBootstrap,
+  losesBatches,
+  chaosEveryUs,
+  thinkUs,
+}: ClusterSwarm): boolean =>
+  adminRequests > 0 && !disturbsBootstrap && !losesBatches && chaosEveryUs <= 100_000 && thinkUs >= 20_000;
 
 /** For each effect, the settings under which it can happen. */
 export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolean>> = {
+  "cluster bootstrapped": ({ nodes }) => nodes > 1,
+  "node joined": ({ nodes, initialMembers }) => nodes > initialMembers,
+  // Faults at bad moments and competing switches interrupt most requests to switch.
+  "operator switched the engine": (swarm) => hasRequests(swarm) && swarm.opportunism === 0 && swarm.switches <= 500,
+  "operator chose the leader": (swarm) => hasRequests(swarm) && swarm.nodes > 1,
   "shard split": ({ splits }) => splits > 0,
   "shard moved": ({ placements }) => placements > 0,
   "planner changed a placement": ({ plans }) => plans,
@@ -67,7 +81,12 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "log switched": ({ switches }) => switches >= 500,
   "backup restored": ({ backsUp }) => backsUp,
   "archive complete": ({ archives }) => archives,
+  "whole archive restored": ({ archives }) => archives,
+  "earlier moment restored": (swarm) => swarm.archives && runs("bank")(swarm),
   "standby took over": ({ isFollowed }) => isFollowed,
+  "standby switched over": ({ isFollowed }) => isFollowed,
+  "lost majority recovered": ({ recovers }) => recovers,
+  "healed cluster recovered": ({ recovers }) => recovers,
   "lost batches refused": ({ losesBatches }) => losesBatches,
   "rules changed": (swarm) => swarm.changesRules || runs("quotas")(swarm),
   "addition refused by a rule": runs("quotas"),
@@ -93,6 +112,8 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "idempotency key of two users": runs("users"),
   "user refused at its limit": runs("users"),
   "ended session refused": runs("users"),
+  "SDK call acknowledged": runs("sdk"),
+  "SDK call in doubt applied": runs("sdk"),
 };
 
 export interface EffectRow {

@@ -64,16 +64,25 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
    * The workloads that clients mix. If empty, they count on one shard, and a model of all operations checks each reply.
    */
   readonly workloads: readonly WorkloadName[];
-  /** True if backups are taken and restored all the time. Needs the bank workload. */
+  /** True if backups are taken all the time, and restored after the run. Needs the bank workload. */
   readonly backsUp: boolean;
   /** True if all nodes archive their logs. At the end the archive must have every record. */
   readonly archives: boolean;
   /** True if standby clusters follow this one and are promoted, one after another. Needs the bank workload. */
   readonly isFollowed: boolean;
+  /** True if copies of some disks are recovered after the run, as if all other nodes were lost. */
+  readonly recovers: boolean;
   /** The number of nodes. 1 means a single node with a log on its own disk ({@link drawLoneSwarm}). */
   readonly nodes: number;
   /** The number of nodes that bootstrap the cluster. The others join. */
   readonly initialMembers: number;
+  /**
+   * True if faults begin before the bootstrap, otherwise right after it. A bootstrap needs all its nodes at once, so
+   * under heavy faults it takes most of a run.
+   */
+  readonly disturbsBootstrap: boolean;
+  /** The rate of requests to switch the engine or to transfer leadership, per 10,000 steps of the chaos. */
+  readonly adminRequests: number;
   readonly clients: number;
   /** The number of clients that only read. */
   readonly readers: number;
@@ -186,7 +195,8 @@ export type WorkloadName =
   | "quotas"
   | "renames"
   | "repeats"
-  | "users";
+  | "users"
+  | "sdk";
 
 export type Features = Pick<
   ClusterSwarm,
@@ -196,11 +206,14 @@ export type Features = Pick<
   | "backsUp"
   | "archives"
   | "isFollowed"
+  | "recovers"
   | "grows"
   | "losesBatches"
   | "changesRules"
   | "usesHashes"
   | "separatesHashes"
+  | "disturbsBootstrap"
+  | "adminRequests"
 >;
 
 /** Settings with all features off: clients only count, on one shard. */
@@ -211,12 +224,15 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans"> = {
   backsUp: false,
   archives: false,
   isFollowed: false,
+  recovers: false,
   plans: false,
   grows: false,
   losesBatches: false,
   changesRules: false,
   usesHashes: false,
   separatesHashes: false,
+  disturbsBootstrap: false,
+  adminRequests: 0,
 };
 
 /** Draws the sizes and faults of a run. {@link drawSettings} adds the features. */

@@ -4,7 +4,9 @@
  */
 import type { CounterMachine } from "@quipu/state";
 import type { Load, LoadOptions } from "../cluster/load.ts";
-import type { ClusterSwarm, WorkloadName } from "../cluster/swarm.ts";
+import type { WorkloadName } from "../cluster/swarm.ts";
+import { Restores } from "../copies/restores.ts";
+import { Standbys } from "../copies/standbys.ts";
 import { check } from "../failure.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
 import { Asker } from "../workloads/asker.ts";
@@ -17,7 +19,7 @@ import { RenameWorkload } from "../workloads/renames.ts";
 import { RepeatWorkload } from "../workloads/repeats.ts";
 import { SaleWorkload } from "../workloads/sale.ts";
 import { ScriptWorkload } from "../workloads/scripts.ts";
-import { SecondCopies } from "../workloads/second-copies.ts";
+import { SdkWorkload } from "../workloads/sdk.ts";
 import { TallyWorkload } from "../workloads/tallies.ts";
 import { UserWorkload } from "../workloads/users.ts";
 import type { MixedWorkload, ReadState, WorkloadOptions } from "../workloads/workload.ts";
@@ -30,18 +32,19 @@ const usMax = 12_000_000;
 const eventsMax = 40_000;
 const eventReaders = 2;
 
-const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, swarm: ClusterSwarm) => MixedWorkload>> = {
-  bank: (options, { accounts }) => new BankWorkload(options, accounts),
+const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load: LoadOptions) => MixedWorkload>> = {
+  bank: (options, { swarm }) => new BankWorkload(options, swarm.accounts),
   sale: (options) => new SaleWorkload(options),
-  registers: (options, { registers }) => new RegisterWorkload(options, registers),
+  registers: (options, { swarm }) => new RegisterWorkload(options, swarm.registers),
   tallies: (options) => new TallyWorkload(options),
   locks: (options) => new LockWorkload(options),
-  scripts: (options, { coldKeys }) => new ScriptWorkload(options, coldKeys),
-  hashes: (options, { separatesHashes }) => new HashWorkload(options, separatesHashes),
+  scripts: (options, { swarm }) => new ScriptWorkload(options, swarm.coldKeys),
+  hashes: (options, { swarm }) => new HashWorkload(options, swarm.separatesHashes),
   quotas: (options) => new QuotaWorkload(options),
   renames: (options) => new RenameWorkload(options),
   repeats: (options) => new RepeatWorkload(options),
   users: (options) => new UserWorkload(options),
+  sdk: (options, load) => new SdkWorkload(options, load),
 };
 
 export class MixedLoad implements Load {
@@ -52,6 +55,9 @@ export class MixedLoad implements Load {
   readonly #open: MixedWorkload[] = [];
   /** The client tasks in progress. */
   readonly #tasks = new Set<{ name: string }>();
+  readonly #restores: Restores;
+  /** The log time at which the clients had finished. */
+  #finishedMs = Infinity;
   #goesLeft: number;
 
   constructor(options: LoadOptions) {
@@ -60,8 +66,9 @@ export class MixedLoad implements Load {
     this.#asker = new Asker(options);
     const isOver = (): boolean => this.#isOver();
     const shared = { asker: this.#asker, effects, nowUs: () => scheduler.nowUs, isOver };
-    this.#workloads = swarm.workloads.map((name) => workloadOf[name]({ ...shared, random: split() }, swarm));
+    this.#workloads = swarm.workloads.map((name) => workloadOf[name]({ ...shared, random: split() }, options));
     this.#goesLeft = swarm.goes;
+    this.#restores = new Restores({ ...options, asker: this.#asker, isOver });
   }
 
   get progress(): number {
@@ -98,28 +105,24 @@ export class MixedLoad implements Load {
   }
 
   finish(): void {
+    this.#finishedMs = this.#restores.logTimeMs;
     for (const workload of this.#open.splice(0)) {
       if (workload.finish !== undefined) this.#run("last requests", async () => await workload.finish?.());
     }
   }
 
   #startCopies(bank: BankWorkload): void {
-    const { backsUp, isFollowed } = this.#options.swarm;
-    const copies = new SecondCopies({ ...this.#options, asker: this.#asker, bank, isOver: () => this.#isOver() });
-    if (backsUp) this.#run("backup", () => copies.backUp());
-    if (isFollowed) this.#run("standby", () => copies.follow());
+    const { swarm, archive } = this.#options;
+    const options = { ...this.#options, asker: this.#asker, isOver: () => this.#isOver() };
+    if (swarm.backsUp) this.#run("backup", () => this.#restores.backUp(bank));
+    if (archive !== undefined) this.#run("archive", () => this.#restores.watchArchive(archive, bank));
+    if (swarm.isFollowed) this.#run("standby", () => new Standbys(options, bank).run());
   }
 
   #run(name: string, action: () => Promise<void>): void {
     const task = { name };
     this.#tasks.add(task);
-    action().then(
-      () => this.#tasks.delete(task),
-      (error: unknown) =>
-        this.#options.guard(() => {
-          throw error;
-        }),
-    );
+    action().then(() => this.#tasks.delete(task), this.#options.fail);
   }
 
   async #client(): Promise<void> {
@@ -139,6 +142,7 @@ export class MixedLoad implements Load {
 
   disconnected(incarnation: ProcessIncarnation): void {
     this.#asker.lost(incarnation);
+    for (const workload of this.#workloads) workload.disconnected?.(incarnation);
   }
 
   /** Checks nothing: a lost acknowledged write shows in the final state. */
@@ -149,8 +153,17 @@ export class MixedLoad implements Load {
   }
 
   checkStates(machines: readonly (CounterMachine | undefined)[]): void {
+    const { archive, epilogue } = this.#options;
+    this.#checkStates(machines, (key) => this.#asker.shardOf(key));
+    if (archive === undefined) return;
+    epilogue.add("the restore of the archive", () =>
+      this.#restores.restoreAll(archive, this.#finishedMs, (node) => this.#checkStates(node.machines, node.shardOf)),
+    );
+  }
+
+  #checkStates(machines: readonly (CounterMachine | undefined)[], shardOf: (key: Uint8Array) => number): void {
     const read: ReadState = (operation) => {
-      const shard = this.#asker.shardOf(operation.key);
+      const shard = shardOf(operation.key);
       const machine = machines[shard];
       check(machine !== undefined, "placement", () => `no node has shard ${shard}`);
       return machine.read(operation);
