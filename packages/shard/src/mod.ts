@@ -94,5 +94,5 @@ export { SnapshotRepository } from "./snapshot/repository.ts";
 export { defaultSnapshotSettings, type SnapshotLink, type SnapshotSettings } from "./snapshot/settings.ts";
 export { type OfferedSnapshot, SnapshotSource } from "./snapshot/source.ts";
 export { ViewedSnapshot } from "./snapshot/viewed-snapshot.ts";
-export { Coordinator, type TransactionRunner } from "./transactions/coordinator.ts";
+export { Coordinator, type CoordinatorOptions, type TransactionRunner } from "./transactions/coordinator.ts";
 export type { ListedTransaction } from "./transactions/listing.ts";

@@ -7,6 +7,7 @@ import type { Clock, Random } from "@quipu/core";
 import {
   type Admitted,
   Coordinator,
+  type CoordinatorOptions,
   type RequestHandler,
   Router,
   type TransactionRunner,
@@ -21,6 +22,8 @@ export interface ClusterHandlerOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly protocol: CommitProtocol;
+  /** Replaces default limits of the coordinator. */
+  readonly limits?: CoordinatorOptions["limits"];
   /** The node's write gate, which can refuse writes. */
   readonly gate?: WriteGate;
   /** Called after the first split, with the request handler that clients must use from then on. */
@@ -47,7 +50,7 @@ export class ClusterHandler {
   }
 
   #route(): Router {
-    const { node, clock, random, protocol } = this.#options;
+    const { node, clock, random, protocol, limits = {} } = this.#options;
     const { shards } = node;
     const { identity, member } = node.status;
     const transactions = new Coordinator({
@@ -57,6 +60,7 @@ export class ClusterHandler {
       // Each start raises the incarnation, so that transaction numbers are never reused after a restart.
       identity: { node: member, incarnation: identity.incarnation },
       protocol,
+      limits,
       monitor: node.monitor,
       rankOf: (shard) => rankOf(node, shard),
     });

@@ -36,6 +36,7 @@ export function drawSettings(seed: number, split: () => Random, fixed: Partial<C
       hasUsers ? ["users"] : [],
       later.chance(45, 100) && others.workloads.length > 0 ? ["sdk"] : [],
     ),
+    tidyMs: later.chance(1, 2) && others.backsUp ? 1 : 250,
   };
   const isAlone = fixed.nodes === 1;
   const drawn = { ...drawClusterSwarm(split()), ...(isAlone ? drawLoneSwarm(split()) : {}) };

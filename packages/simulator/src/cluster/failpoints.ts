@@ -456,7 +456,7 @@ const backedUp: Favours = {
 const backups: Readonly<Record<BackupFailpoint, Trap>> = {
   "restore-forgets-late-finishes": [
     "transaction-torn",
-    { ...backedUp, protocol: "two", accounts: 20, goes: 300, frameDamaged: 0 },
+    { ...backedUp, protocol: "two", accounts: 20, goes: 150, frameDamaged: 0, tidyMs: 1 },
   ],
   "restore-without-logs": ["transaction-torn", backedUp],
   "replica-complete-too-early": ["transaction-torn", { ...backedUp, backsUp: false, isFollowed: true }],

@@ -175,6 +175,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
    * different shards.
    */
   readonly separatesHashes: boolean;
+  /** The time after which a coordinator lets the shards forget a finished transaction. A backup is hardest if it is short. */
+  readonly tidyMs: number;
 }
 
 /**
@@ -212,6 +214,7 @@ export type Features = Pick<
   | "changesRules"
   | "usesHashes"
   | "separatesHashes"
+  | "tidyMs"
   | "disturbsBootstrap"
   | "adminRequests"
 >;
@@ -231,6 +234,7 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans"> = {
   changesRules: false,
   usesHashes: false,
   separatesHashes: false,
+  tidyMs: 250,
   disturbsBootstrap: false,
   adminRequests: 0,
 };

@@ -100,6 +100,7 @@ export class WholeNode implements NodeUnderTest {
       clock,
       random,
       protocol: swarm.protocol,
+      limits: { tidyMs: swarm.tidyMs },
       onHandler,
       ...gated,
     });
