@@ -195,6 +195,15 @@ test.each([
     steps: [sendRequests(refusedOnce, refusedOnce), sleep(70_000), sendRequests(refusedOnce)],
   },
   {
+    name: "a refused MULTI under Q.ONCE is forgotten early, also if its node dies right after the reply",
+    steps: [
+      sendRequests(refusedOnce),
+      { type: "restart", hasCheckpoint: true } as const,
+      sleep(70_000),
+      sendRequests(refusedOnce),
+    ],
+  },
+  {
     name: "a user at its limits gets the same errors for a hold over shards",
     steps: [
       send("SET {t}b text"),

@@ -28,6 +28,8 @@ export type AttemptFailure =
    */
   | { readonly type: "again"; readonly because: "conflict" | "late" | "loss" | "assumption" }
   | { readonly type: "changed" }
+  /** Each command of a MULTI has failed, so there is nothing to commit. */
+  | { readonly type: "allFailed"; readonly reply: OutcomeValue }
   | Extract<StepAnswer, { readonly type: "refused" }>
   | Extract<StepAnswer, { readonly type: "replied" | "pending" }>
   /** A shard accepts no commands at the moment. */

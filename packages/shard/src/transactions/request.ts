@@ -50,6 +50,13 @@ export interface RequestOptions extends Pick<AbandonedOptions, "steps" | "clock"
 
 const changed: OutcomeValue = { type: "nil" };
 
+/** True if both are the same error, or lists of the same errors, apart from their details. */
+function haveSameErrors(left: OutcomeValue, right: OutcomeValue | undefined): boolean {
+  if (left.type === "error") return right?.type === "error" && left.code === right.code;
+  if (left.type !== "array" || right?.type !== "array" || left.items.length !== right.items.length) return false;
+  return left.items.every((item, at) => haveSameErrors(item, right.items[at]));
+}
+
 /**
  * Converts the error of an attempt into a result. An attempt throws before it has sent anything, if the command is
  * impossible on the present shards.
@@ -249,7 +256,20 @@ export class Request {
     // A RENAMENX whose new name is taken has nothing but its probes. That is a refusal, like an unmet condition.
     const isTaken =
       this.#command.type === "rename" && this.#flat.replies.every(({ count, probes }) => count === probes);
-    return attemptFailure ?? (isTaken ? { type: "refused", place: -1, code: "PRECONDITION_FAILED" } : undefined);
+    return (
+      attemptFailure ??
+      (isTaken ? { type: "refused", place: -1, code: "PRECONDITION_FAILED" } : this.#allFailed(outcomes))
+    );
+  }
+
+  /**
+   * Ends a MULTI with an idempotency key as a refusal if all its commands have failed. If it were committed and this node
+   * died, recovery could not tell that from the outcomes of its probes, and would keep the reply for the whole retention.
+   */
+  #allFailed(outcomes: readonly (OutcomeValue | undefined)[]): AttemptFailure | undefined {
+    if (this.#options.once === null) return undefined;
+    const reply = this.#toStore(outcomes.filter((outcome) => outcome !== undefined));
+    return storedOutcomes(reply) === undefined ? { type: "allFailed", reply } : undefined;
   }
 
   /**
@@ -285,6 +305,8 @@ export class Request {
         return true;
       case "changed":
         return await this.#refuse(changed);
+      case "allFailed":
+        return await this.#refuse(attemptFailure.reply);
       case "refused": {
         // The hold was created, or a transaction has put intents on its counters, after the coordinator read it.
         if (attemptFailure.code === "CONFLICT") return false;
@@ -340,11 +362,7 @@ export class Request {
       this.untilMs,
     );
     // The step carries only the code of an error. As on one shard, the first request gets the details too.
-    const isOwn =
-      result.type === "replied" &&
-      result.reply.type === "error" &&
-      reply.type === "error" &&
-      result.reply.code === reply.code;
+    const isOwn = result.type === "replied" && haveSameErrors(reply, result.reply);
     if (isOwn) return await this.#isRefused({ ...result, reply });
     if (result.type === "replied" || result.type === "pending") return await this.#isRefused(result);
     this.#fail(
