@@ -203,11 +203,13 @@ export class ShardChain {
 
   /**
    * True if the prepared segment `next` is still usable: it was not abandoned, and none of its initial members has been
-   * dropped from the placement since.
+   * dropped from the cluster or the placement since. The other nodes refuse a removed one, so it could not vote.
    */
   #mayKeep(next: LogletName): boolean {
     const { metadata, shard } = this.#options;
     if ((groupOf(next) ?? Infinity) <= groupIn(metadata.known?.(abandonedKey(shard)))) return false;
+    const nodes = membersOf(this.#options.configuration()).map(nodeOf);
+    if (!initialMembersOf(next).every((member) => nodes.includes(nodeOf(member)))) return false;
     const placement = this.#options.placement();
     const placed = placement === undefined ? undefined : replicaNodes(placement);
     return placed === undefined || initialMembersOf(next).every((member) => placed.includes(nodeOf(member)));
