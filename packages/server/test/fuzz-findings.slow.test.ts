@@ -28,6 +28,12 @@ const refusedOnce: Request = {
   inner: { type: "multi", parts: [plain("Q.RELEASE", "cart2")] },
 };
 
+const fencedOnce: Request = {
+  type: "wrapper",
+  words: ["Q.ONCE", "3"],
+  inner: { type: "wrapper", words: ["Q.FENCE", "f", "1"], inner: plain("INCR", "b") },
+};
+
 // Of four shards, `b` and `f` are on the first, `c` on the second, `d` on the third, and `a` and `e` on the last.
 test.each([
   {
@@ -201,6 +207,15 @@ test.each([
       { type: "restart", hasCheckpoint: true } as const,
       sleep(70_000),
       sendRequests(refusedOnce),
+    ],
+  },
+  {
+    name: "a fenced request that a dead coordinator has executed gets its reply",
+    steps: [
+      send("Q.LOCK f 80000000"),
+      sendRequests({ type: "multi", parts: [plain("INCR", "c"), plain("INCR", "a")] }, fencedOnce),
+      { type: "restart", hasCheckpoint: true } as const,
+      sendRequests(fencedOnce),
     ],
   },
   {

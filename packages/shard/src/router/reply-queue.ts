@@ -249,7 +249,10 @@ export class ReplyQueue implements Caller {
   deliver(place: number, outcome: OutcomeValue): void {
     const fenced = this.#fenced?.get(place);
     this.#fenced?.delete(place);
-    if (fenced !== undefined && hasStoredOutcomes(outcome)) return this.#owner.coordinate(this, place, fenced);
+    // A shard also answers OVERLOADED while a transaction with this idempotency key is incomplete. The coordinator completes it.
+    const mayBePending = outcome.type === "error" && outcome.code === "OVERLOADED" && outcome.detail === undefined;
+    if (fenced !== undefined && (mayBePending || hasStoredOutcomes(outcome)))
+      return this.#owner.coordinate(this, place, fenced);
     this.#answer(place, this.#openReads?.end(place) ?? outcome);
   }
 
