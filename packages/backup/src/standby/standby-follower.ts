@@ -46,6 +46,8 @@ const fetchedBytesMax = 8 * 1024 * 1024;
 const awayCodes: ReadonlySet<ErrorCode> = new Set([
   "CONFLICT",
   "CONNECTION_LOST",
+  // The log of the primary cluster is damaged. The standby must stay up, so that it can be promoted.
+  "LOG_CORRUPT",
   "NOQUORUM",
   "NOT_READY",
   "OVERLOADED",

@@ -400,9 +400,11 @@ export class ClusterNode {
    * placed shard whose log is not in a consensus group.
    */
   leads(shard: number): boolean {
+    // A disk error closes the groups before the background tasks have stopped.
+    if (this.metadataGroup === undefined) return false;
     const placement = this.placements?.of(shard);
-    const [cluster, view] = [this.metadataGroup?.inspect().configuration, this.#logs.get(shard)];
-    if (placement === undefined || cluster === undefined || view === undefined) {
+    const [cluster, view] = [this.metadataGroup.inspect().configuration, this.#logs.get(shard)];
+    if (placement === undefined || view === undefined) {
       return this.leadershipOf(shard).role === "leader";
     }
     const chain = this.#opened.opening.chainOf(shard);
