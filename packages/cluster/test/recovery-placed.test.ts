@@ -3,9 +3,10 @@
  */
 import { SeededRandom } from "@quipu/core";
 import { isStateRejected } from "@quipu/shard";
-import { PlacedCluster, type TestHost } from "@quipu/simulator/testing";
+import { RecordingCaller } from "@quipu/shard/testing";
+import { PlacedCluster, TestCluster, type TestHost } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
-import { recoverCluster, type RecoveryReport } from "../src/mod.ts";
+import { recoverCluster, type RecoveryReport, type SurvivingShard } from "../src/mod.ts";
 
 const wal = { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 };
 
@@ -26,7 +27,7 @@ async function lostMajority(): Promise<{ readonly cluster: PlacedCluster; readon
 }
 
 async function recover(
-  cluster: PlacedCluster,
+  cluster: TestCluster,
   { disk, store }: TestHost,
   isConfirmed: boolean,
   ...others: readonly TestHost[]
@@ -99,3 +100,32 @@ test("a recovery that fails while it replaces a shard by the newer copy of anoth
     shards: [{ isOwn: false }],
   });
 });
+
+test.each(["raft", "multi-paxos"])(
+  "on %s, an acknowledged change beats the longer log of a deposed leader",
+  async (initialEngine) => {
+    const cluster = new TestCluster(3, { initialEngine, settings: { replica: { recordsInFlightMax: 8 } } });
+    await cluster.startAll();
+    await cluster.until(() => cluster.leader > 0);
+    const deposed = cluster.host(cluster.leader);
+    const other = cluster.host((deposed.number % 3) + 1);
+    await cluster.add(deposed.number, "k");
+    deposed.isCut = true;
+    for (let i = 0; i < 8; i++) {
+      const add = { type: "add", database: 0, bytes: Uint8Array.of(120), start: 0, end: 1, delta: 1 } as const;
+      deposed.up.handler.submit(new RecordingCaller(), 1, add);
+      await cluster.run(10);
+    }
+    cluster.crash(deposed.number);
+    await cluster.run(3_000);
+    await cluster.add(other.number, "k");
+    await cluster.run(100);
+    const acknowledged = other.up.machine.stateHash();
+    for (const host of cluster.hosts) if (host !== deposed) cluster.crash(host.number);
+    const shardOf = async (own: TestHost, ...others: TestHost[]): Promise<SurvivingShard> =>
+      ((await recover(cluster, own, false, ...others)) as RecoveryReport).shards[0] as SurvivingShard;
+    expect((await shardOf(deposed)).position).toBeGreaterThan((await shardOf(other)).position);
+    expect((await shardOf(deposed, other)).machine.stateHash()).toBe(acknowledged);
+    expect((await shardOf(other, deposed)).machine.stateHash()).toBe(acknowledged);
+  },
+);

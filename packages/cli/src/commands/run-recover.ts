@@ -164,7 +164,7 @@ function kept(answer: ShardAnswer, isOnly: boolean): string {
 
 const maybeMissing: readonly string[] = [
   "May be missing: what the other voters had acknowledged without this node, after its last record. Nobody can tell from",
-  "here whether there is such a thing: recover the node whose position is the highest, on the machine that ran last.",
+  "here whether there is such a thing. If other nodes remain, add their data directories with --also.",
 ];
 
 const halfThere: readonly string[] = [

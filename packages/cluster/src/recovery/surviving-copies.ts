@@ -11,7 +11,7 @@ import { toStoredMap } from "../metadata/stored-map.ts";
 import {
   type SurvivingLogs,
   type SurvivingLogsOptions,
-  type SurvivingShard,
+  type ShardCopy,
   nothing,
   replaySurvivingLogs,
 } from "./surviving-logs.ts";
@@ -31,7 +31,7 @@ export async function withOthers(
 ): Promise<SurvivingLogs> {
   let all = own;
   for (const other of others) all = joined(all, await leftOf({ ...options, ...other }, present));
-  return all;
+  return { ...all, shards: all.shards.filter(({ shard }) => !all.elsewhere.some((each) => each.shard === shard)) };
 }
 
 async function leftOf(options: SurvivingLogsOptions, { cluster, node }: ClusterIdentity): Promise<SurvivingLogs> {
@@ -56,14 +56,31 @@ function joined(own: SurvivingLogs, other: SurvivingLogs): SurvivingLogs {
     const what = "the data directories do not agree on which keys each shard has, because one of them is older";
     throw new QuipuError("INVALID_CONFIGURATION", `${what}. Leave out the node that was lost or stopped first`);
   }
-  const best = new Map<number, SurvivingShard>();
+  const best = new Map<number, ShardCopy>();
   const copies = other.shards.map((left) => ({ ...left, isOwn: false }));
   for (const left of [...own.shards, ...copies]) {
-    if (left.position > (best.get(left.shard)?.position ?? -1)) best.set(left.shard, left);
+    const present = best.get(left.shard);
+    if (present === undefined || isAhead(left, present)) best.set(left.shard, left);
   }
   return {
     ...own,
     shards: [...best.values()].toSorted((left, right) => left.shard - right.shard),
-    elsewhere: own.elsewhere.filter(({ shard }) => !best.has(shard)),
+    elsewhere: own.elsewhere.filter(({ shard }) => other.elsewhere.some((each) => each.shard === shard)),
   };
+}
+
+/**
+ * True if `copy` is the better one. Usually one log continues the other. If they differ, one ends with records of a
+ * deposed leader, which were never acknowledged: then the later leader wins, as in an election (Raft paper, §5.4.1).
+ */
+function isAhead(copy: ShardCopy, other: ShardCopy): boolean {
+  if (continues(other, copy)) return false;
+  if (continues(copy, other)) return true;
+  const later = copy.leader.base - other.leader.base || copy.leader.term - other.leader.term;
+  return (later || copy.position - other.position) > 0;
+}
+
+/** True if `copy` has every record of `other` that can be committed. */
+function continues(copy: ShardCopy, other: ShardCopy): boolean {
+  return other.position <= copy.storedPosition || copy.hashes.get(other.position) === other.machine.stateHash();
 }

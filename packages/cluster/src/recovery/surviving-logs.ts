@@ -61,6 +61,14 @@ export interface SurvivingShard {
   readonly isOwn: boolean;
 }
 
+/** One node's copy of a shard, with what is needed to compare it to those of other nodes. */
+export interface ShardCopy extends SurvivingShard {
+  /** The state hash after each record above `storedPosition`. */
+  readonly hashes: ReadonlyMap<Lsn, string>;
+  /** The latest leader whose entries this copy has: the base of its segment, and its term or ballot there. */
+  readonly leader: { readonly base: number; readonly term: number };
+}
+
 /** A shard whose replicas are all on other nodes. */
 export interface ShardElsewhere {
   readonly shard: number;
@@ -72,8 +80,8 @@ export interface ShardElsewhere {
 export interface SurvivingLogs {
   readonly map: ShardMap;
   /** The shards of which there is a copy, sorted by number. */
-  readonly shards: readonly SurvivingShard[];
-  /** The shards of which this node has no copy. */
+  readonly shards: readonly ShardCopy[];
+  /** The shards of which no copy is known to be complete. One that was still moving here may be in both lists. */
   readonly elsewhere: readonly ShardElsewhere[];
   /** The voters of the old cluster. */
   readonly voters: readonly MemberId[];
@@ -106,22 +114,10 @@ export async function replaySurvivingLogs(
     let map = interrupted === undefined ? stored : fromStoredMap(interrupted.map);
     const stores = new ShardStores(options.store);
     const splitChildren = new Map<number, CounterMachine>();
-    const shards: SurvivingShard[] = [];
+    const shards: ShardCopy[] = [];
     const elsewhere: ShardElsewhere[] = [];
-    // Go in ascending order and update the map on the way: the replay may reveal a split that the stored map lacks, and
-    // its child has a higher number.
-    for (let shard = 0; shard < map.nextShard; shard++) {
-      if (!map.shards.includes(shard)) continue;
+    const replay = async (shard: number): Promise<ShardCopy> => {
       const segments = options.failpoint === "recovery-without-log" ? [] : segmentsOf(shard);
-      const placement = placementOf(shard);
-      if (
-        interrupted?.copied.includes(shard) === true ||
-        (placement !== undefined && !hasCopy(placement, present.node))
-      ) {
-        const nodes = placement === undefined ? voters.map(nodeOf) : replicaNodes(placement);
-        elsewhere.push({ shard, nodes: nodes.filter((node) => node !== present.node) });
-        continue;
-      }
       if (segments === undefined) throw damaged(`${clusterMetadataDirectory}/ has no chain of shard ${shard} yet`);
       const store = stores.of(shard);
       let machine = new CounterMachine({ seed: options.random.uint32() });
@@ -129,9 +125,11 @@ export async function replaySurvivingLogs(
       const storedPosition = machine.appliedLsn;
       if (storedPosition === 0) machine = splitChildren.get(shard) ?? machine;
       const stateSplits: StateSplit[] = [];
-      const replayed = await replayShard(wal, segments, machine, (position, record) =>
-        apply(machine, position, voided.mark(shard, position, record), stateSplits),
-      );
+      const hashes = new Map<Lsn, string>();
+      const replayed = await replayShard(wal, segments, machine, (position, record) => {
+        apply(machine, position, voided.mark(shard, position, record), stateSplits);
+        hashes.set(position, machine.stateHash());
+      });
       for (const { split, child } of stateSplits) splitChildren.set(split.child, child);
       map = map.learn({
         past: [],
@@ -147,7 +145,28 @@ export async function replaySurvivingLogs(
       // The state and the map reach a node separately. If only one has a split, the keys of the new shard would be
       // lost.
       if (machine.epoch !== map.epochOf(shard)) throw damaged(`this node has only a part of a split of shard ${shard}`);
-      shards.push({ shard, storedPosition, ...replayed, position: machine.appliedLsn, machine, store, isOwn: true });
+      const kept = { keptRecords: hashes.size, position: machine.appliedLsn, hashes };
+      return { shard, storedPosition, ...replayed, ...kept, machine, store, isOwn: true };
+    };
+    // Go in ascending order and update the map on the way: the replay may reveal a split that the stored map lacks, and
+    // its child has a higher number.
+    for (let shard = 0; shard < map.nextShard; shard++) {
+      if (!map.shards.includes(shard)) continue;
+      const placement = placementOf(shard);
+      const isOverwritten = interrupted?.copied.includes(shard) === true;
+      if (!isOverwritten && (placement === undefined || hasCopy(placement, present.node))) {
+        shards.push(await replay(shard));
+        continue;
+      }
+      const nodes = placement === undefined ? voters.map(nodeOf) : replicaNodes(placement);
+      elsewhere.push({ shard, nodes: nodes.filter((node) => node !== present.node) });
+      if (isOverwritten || !nodes.includes(present.node)) continue;
+      // The shard was moving here. If its data has arrived, this node has served it and may be ahead of all others.
+      try {
+        shards.push(await replay(shard));
+      } catch (error) {
+        if (!(error instanceof QuipuError && ["LOG_CORRUPT", "STORE_CORRUPT"].includes(error.code))) throw error;
+      }
     }
     // If this node is the only voter, the cluster can have lost only a log in an external service.
     if (isAlone && elsewhere.length === 0 && shards.every(({ missing }) => missing === undefined)) {
@@ -173,19 +192,21 @@ async function replayShard(
   segments: readonly RecoverableSegment[],
   machine: CounterMachine,
   applyRecord: ApplyRecord,
-): Promise<Pick<SurvivingShard, "keptRecords" | "missing">> {
-  let keptRecords = 0;
+): Promise<Pick<ShardCopy, "leader" | "missing">> {
+  let leader = { base: 0, term: 0 };
   for (const { base, end, engine, group } of segments) {
     // The state already includes this whole segment.
     if (end !== undefined && end - 1 <= machine.appliedLsn) continue;
     if (group === undefined) {
       // Later segments cannot be applied without this one.
-      return { keptRecords, missing: { engine, end: end === undefined ? undefined : lsn(end) } };
+      return { leader, missing: { engine, end: end === undefined ? undefined : lsn(end) } };
     }
     const replay = engine === "local" ? replayLocal : replaySegment;
-    keptRecords += await replay(wal, { base, group }, machine, applyRecord);
+    const { term, isWhole } = await replay(wal, { base, end: end ?? Infinity, group }, machine, applyRecord);
+    leader = { base, term };
+    if (!isWhole) break;
   }
-  return { keptRecords, missing: undefined };
+  return { leader, missing: undefined };
 }
 
 /** Returns the cluster's voters according to the last configuration in the metadata group's log, committed or not. */
@@ -203,50 +224,50 @@ async function votersOf(
   return { voters, isMember: membersOf(configuration).includes(self), isAlone };
 }
 
-/** Applies this node's records of a group's segment, up to its seal or the first gap. Returns the number of records. */
+/** Applies this node's records of a group's segment, up to its end or the first gap. */
 async function replaySegment(
   wal: WriteAheadLog,
-  { base, group }: KeptSegment,
+  { base, end, group }: KeptSegment,
   machine: CounterMachine,
   applyRecord: ApplyRecord,
-): Promise<number> {
+): Promise<ReplayedSegment> {
   if (wal.hardState(group) === undefined) {
     throw damaged(`${clusterWalDirectory}/ lacks group ${group}, which the chain names`);
   }
   const { start, entries } = await restoreGroup(wal, group);
   const positionOf = (index: LogIndex): Lsn => lsn(base - 1 + index);
   if (machine.appliedLsn < positionOf(start.index)) throw storeLacks(machine.appliedLsn, positionOf(start.index));
-  let kept = 0;
+  let term: number = start.term;
   let next = start.index + 1;
   for (const entry of entries) {
     // Stop at a gap: an entry that was accepted out of order has predecessors that this node lacks.
-    if (entry.index !== next++ || entry.kind === "seal") break;
+    if (entry.index !== next) break;
     const position = positionOf(entry.index);
-    if (entry.kind !== "record" || position <= machine.appliedLsn) continue;
-    applyRecord(position, entry.data);
-    kept += 1;
+    term = Math.max(term, entry.term);
+    if (entry.kind === "seal") return { term, isWhole: true };
+    if (position >= end) break;
+    if (entry.kind === "record" && position > machine.appliedLsn) applyRecord(position, entry.data);
+    next += 1;
   }
-  return kept;
+  return { term, isWhole: base - 1 + next >= end };
 }
 
-/** Applies the records of a segment of the engine `local`. Returns the number of records. */
+/** Applies the records of a segment of the engine `local`. */
 async function replayLocal(
   wal: WriteAheadLog,
   { base, group }: KeptSegment,
   machine: CounterMachine,
   applyRecord: ApplyRecord,
-): Promise<number> {
+): Promise<ReplayedSegment> {
   const before = base - 1 + wal.firstIndex(group) - 1;
   if (machine.appliedLsn < before) throw storeLacks(machine.appliedLsn, lsn(before));
-  let kept = 0;
   let next = machine.appliedLsn + 1 - (base - 1);
   while (next < wal.nextIndex(group)) {
     const records = await wal.read(group, next);
     if (records === undefined) throw damaged(`${clusterWalDirectory}/ lacks record ${next} of group ${group}`);
     for (const record of records) applyRecord(lsn(base - 1 + next++), record);
-    kept += records.length;
   }
-  return kept;
+  return { term: 0, isWhole: true };
 }
 
 type ApplyRecord = (position: Lsn, record: Uint8Array) => void;
@@ -268,7 +289,16 @@ function apply(machine: CounterMachine, position: Lsn, record: Uint8Array, state
 /** A segment that is stored in a group of this node's write-ahead log. */
 interface KeptSegment {
   readonly base: number;
+  /** The first position of the next segment, or Infinity. */
+  readonly end: number;
   readonly group: number;
+}
+
+interface ReplayedSegment {
+  /** The highest term or ballot of its entries. */
+  readonly term: number;
+  /** False if this node lacks its last entries, so that the next segment must not be applied. */
+  readonly isWhole: boolean;
 }
 
 interface RecoverableSegment {
