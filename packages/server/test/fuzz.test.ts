@@ -14,7 +14,9 @@ test("generated commands pass all checks, and reach every command and nesting", 
   const redis = await startRedisPeer();
   onTestFinished(() => redis?.stop());
   const coverage = new Coverage();
-  const first = freshSeed("fuzz");
+  const fresh = freshSeed("fuzz");
+  // The quick tests have no time for a large scenario.
+  const first = generate(fresh).isLarge ? fresh + 1 : fresh;
   const goesOn = (count: number): boolean =>
     isFullEffort() ? count < effort(30) || (count < scenariosMax && coverage.missing.length > 0) : count < 1;
   for (let seed = first; goesOn(seed - first); seed++) {

@@ -1,5 +1,6 @@
 /** Generates scenarios from the command table. A new row of the table is generated without a change here. */
 import { type Random, SeededRandom } from "@quipu/core";
+import { defaultLimits } from "@quipu/state";
 import { type CommandArgument, readSyntax } from "@quipu/state/redis";
 import type { CommandEntry } from "../../src/resp/base/connection-interface.ts";
 import { commandTable } from "../../src/resp/commands/command-table.ts";
@@ -10,6 +11,7 @@ import {
   isFlagged,
   keyPlaces,
   keysOf,
+  linesOf,
   plain,
   type PlainCommand,
   type Request,
@@ -329,6 +331,43 @@ class Generator {
     return [this.#send(dice < 52 ? this.#several(5, () => this.#any()) : [this.#any()])];
   }
 
+  /** A small request with much work or a long reply: the same few commands many times, in some nesting. */
+  #repetition(): Request {
+    const isShort = (request: Request): boolean => linesOf(request).flat().join().length < 500;
+    const short = (): Request => {
+      const request = this.#part();
+      return isShort(request) ? request : short();
+    };
+    const few = this.#several(3, short);
+    const parts = Array.from({ length: this.#pick([2, 5, 20, 400]) }, () => few).flat();
+    const list = this.#pick(this.#all.filter(isList));
+    const inner: Request = this.#random.chance(2, 3)
+      ? { type: "multi", parts }
+      : { type: "list", words: this.#words(list), parts };
+    if (this.#random.chance(1, 2)) return inner;
+    return { type: "wrapper", words: this.#words(this.#pick(this.#all.filter(isWrapper))), inner };
+  }
+
+  /** A short scenario in which keys have the longest values, and requests repeat their commands. */
+  largeScenario(): Scenario {
+    const { counters, hashes, locks } = this.#values;
+    const value = "v".repeat(defaultLimits.valueBytesMax);
+    const filling = [
+      ...counters.map((key) => plain("SET", key, value)),
+      ...hashes.map((key) => plain("HSET", key, "f", value)),
+    ];
+    const first = [...locks.map((lock) => plain("Q.LOCK", lock, "80000000")), ...filling];
+    const steps: Step[] = first.map((command) => this.#send([command]));
+    for (let round = 0; round < 10; round++) {
+      const step = this.#send([this.#repetition()]);
+      steps.push(step);
+      if (this.#random.chance(1, 10)) steps.push({ type: "split", key: this.#pick(this.#values.keys) });
+      if (this.#random.chance(1, 4)) steps.push(step);
+      if (this.#random.chance(1, 3)) steps.push(this.#send([this.#pick(filling)]));
+    }
+    return { shards: this.#pick([2, 4]), isForRedis: false, isLarge: true, steps };
+  }
+
   scenario(length: number): Scenario {
     const steps: Step[] = this.#random.chance(1, 5)
       ? [{ type: "send", client: "admin", requests: [plain("HELLO", "3")] }]
@@ -351,7 +390,8 @@ class Generator {
   }
 }
 
-/** Every fourth seed gives a scenario for Redis. */
+/** Every fourth seed gives a scenario for Redis, and one in 32 a large one. */
 export function generate(seed: number): Scenario {
-  return new Generator(seed).scenario(120);
+  const generator = new Generator(seed);
+  return seed % 32 === 31 ? generator.largeScenario() : generator.scenario(120);
 }

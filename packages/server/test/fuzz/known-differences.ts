@@ -21,6 +21,8 @@ import { session } from "./values.ts";
 
 /** The information that a row can use besides the request and the replies. */
 export interface Context {
+  /** See `Scenario.isLarge`. */
+  readonly isLarge: boolean;
   /** On the node with several shards. */
   shardOf(this: void, key: string): number;
   /** The key was a hash before the step, or the step has a command that can make it one. */
@@ -48,6 +50,12 @@ export interface KnownDifference {
 
 /** Redis has a real clock, and a busy machine takes its time. */
 export const redisToleranceMs = 200_000;
+
+/** True if a repeated request gets INDOUBT, and its first reply was too long to be stored over shards. */
+export function isTooLongToRepeat(reply: Reply, first: Reply): boolean {
+  const sizeOf = ({ text, items }: Reply): number => items.reduce((sum, item) => sum + sizeOf(item), text.length);
+  return fails(reply, /^INDOUBT/) && sizeOf(first) >= 3 * 2 ** 20;
+}
 
 const command = (line: string): PlainCommand => plain(...line.split(" "));
 const commands = (...lines: readonly string[]): PlainCommand[] => lines.map(command);
@@ -125,11 +133,14 @@ const fromShards: readonly KnownDifference[] = [
     from: "shards",
     subject: "Refused",
     text: "A transaction over several shards may be refused as a whole if its reply has more than 16 MiB, if the values that it changes on one shard have more than 16 MiB, or if it renames more than 3 MiB to one shard.",
+    changesState: true,
+    matches: ({ reply }, { isLarge }) => isLarge && fails(reply, /is longer than the limit/),
   },
   {
     from: "shards",
     subject: "Other replies",
     text: "If the reply to a transaction over several shards has more than 3 MiB, it is not stored. A repetition with its idempotency key changes nothing, and gets `INDOUBT`. A `Q.BATCH` whose replies from all shards have more than 64 MiB is executed, and gets `INDOUBT`.",
+    matches: ({ reply, expected }) => isTooLongToRepeat(reply, expected),
   },
   {
     from: "shards",
@@ -157,9 +168,11 @@ const fromShards: readonly KnownDifference[] = [
     subject: "Other replies",
     text: "Each shard counts the [steps](resp.md#steps) of its own part of a request. So a `MULTI` or `KEYS` that has too few steps on one shard may succeed on several. Commands on large holds take somewhat more steps there. If the steps or the size of the reply run out in the middle of a command whose keys are on several shards, the whole `MULTI` is refused.",
     changesState: true,
-    matches: ({ request, expected, around }) =>
-      fails(expected, /takes more than \d+ steps/) &&
-      treeOf(around[0] ?? request).some((part) => part.type === "script" && part.ending.includes("while true")),
+    matches: ({ request, reply, expected, around }, { isLarge }) =>
+      isLarge
+        ? [reply, expected].some((each) => fails(each, /takes more than \d+ steps|is longer than the limit/))
+        : fails(expected, /takes more than \d+ steps/) &&
+          treeOf(around[0] ?? request).some((part) => part.type === "script" && part.ending.includes("while true")),
   },
   {
     from: "shards",

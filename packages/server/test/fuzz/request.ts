@@ -67,6 +67,8 @@ export interface Scenario {
   readonly shards: number;
   /** It has only commands of Redis, and no short lifetimes, so a real Redis can run it too. */
   readonly isForRedis: boolean;
+  /** Its replies and records may reach their limits in bytes, however small the requests are. */
+  readonly isLarge?: true;
   readonly steps: readonly Step[];
 }
 

@@ -5,7 +5,13 @@ import { heldUnderNames, type StoredEntry, type StoredKey } from "@quipu/state/t
 import { type Answered, type Difference, differences, differingKey, innermost, isFailedScript } from "./comparison.ts";
 import type { Coverage } from "./coverage.ts";
 import { Failure } from "./failure.ts";
-import { type Context, type KnownDifference, knownDifferences, redisToleranceMs } from "./known-differences.ts";
+import {
+  type Context,
+  isTooLongToRepeat,
+  type KnownDifference,
+  knownDifferences,
+  redisToleranceMs,
+} from "./known-differences.ts";
 import { MemoryNode } from "./memory-node.ts";
 import type { RedisPeer } from "./redis-peer.ts";
 import { areEqual, isError, type Reply, shown } from "./reply.ts";
@@ -174,7 +180,7 @@ class CheckedNode {
         node.machines.length > 1 && headOf(request) === "q.batch" && /^INDOUBT.*IDEMPOTENCY_MISMATCH/.test(reply.text);
       mustBeUnchanged &&= isRepeated || (!isHalfRefused && parts.every(hasChangedNothing));
       hasUndone ||= parts.some((part) => part.request.type !== "plain" && isError(part.reply));
-      for (const part of parts) this.#note(client, part);
+      if (!(isRepeated && isError(reply))) for (const part of parts) this.#note(client, part);
       this.#coverage?.countReply(request, reply, client, node);
     }
     // While time passes, keys expire.
@@ -233,6 +239,7 @@ class CheckedNode {
     }
     // A request that waits for a lock asks whether its token still holds it.
     if (reply.type === "_" && lines.some((words) => words.includes("Q.LOCK") && words.includes("WAIT"))) return false;
+    if (this.node.machines.length > 1 && isTooLongToRepeat(reply, first.reply)) return true;
     const results = (each: Reply): Reply => withoutDetails(head === "q.batch" ? (each.items[2] ?? each) : each);
     if (!areEqual(results(first.reply), results(reply))) {
       const details = [`first: ${shown(first.reply)}`, `then:  ${shown(reply)}`];
@@ -302,14 +309,16 @@ class Run {
   #areNodesAlike = true;
   #client = "admin";
   #hashes: ReadonlySet<string> = new Set();
-  readonly #context: Context = {
-    shardOf: (key) => this.#sharded.node.shardOf(key),
-    mayBeHash: (key) => this.#hashes.has(key),
-    mayHaveEndedHold: () => this.transcript.some((line) => /Q\.(SETTLE|RELEASE)/.test(line)),
-  };
+  readonly #context: Context;
 
   constructor(scenario: Scenario, options: RunOptions, thrown: unknown[]) {
     this.#options = options;
+    this.#context = {
+      isLarge: scenario.isLarge === true,
+      shardOf: (key) => this.#sharded.node.shardOf(key),
+      mayBeHash: (key) => this.#hashes.has(key),
+      mayHaveEndedHold: () => this.transcript.some((line) => /Q\.(SETTLE|RELEASE)/.test(line)),
+    };
     this.#redis = scenario.isForRedis ? options.redis : undefined;
     const sizeOf = (step: Step): number =>
       step.type === "send"
@@ -318,7 +327,7 @@ class Run {
             .flat()
             .reduce((sum, word) => sum + word.length, 0)
         : 0;
-    const requestBytesMax = Math.max(0, ...scenario.steps.map(sizeOf));
+    const requestBytesMax = Math.max(scenario.isLarge ? 3 * 2 ** 20 : 0, ...scenario.steps.map(sizeOf));
     const common = {
       nowMs: this.#redis === undefined ? startMs : Date.now(),
       requestBytesMax,

@@ -258,6 +258,7 @@ const expectationCodec = codec.union<Expectation>("type", {
 export const compareAndSet: WriteKind<CompareAndSet> = {
   opcode: 26,
   level: 1,
+  returnsValues: () => true,
   mode: "write",
   keys: oneKey,
   encoding: { ...keyFields, expected: expectationCodec, value: codec.int64 },
@@ -565,6 +566,7 @@ export interface Describe extends KeyName {
 export const describe: ReadKind<Describe> = {
   opcode: 73,
   level: 1,
+  returnsValues: () => true,
   mode: "read",
   keys: oneKey,
   encoding: keyFields,

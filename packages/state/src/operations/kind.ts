@@ -34,6 +34,8 @@ interface Kind<Operation extends { readonly type: string }> {
    * such operations.
    */
   readonly stepsMax?: number;
+  /** True if the outcome may contain the values of its keys, which can be far longer than the request. Default: false. */
+  returnsValues?(operation: Operation): boolean;
   /** Calls `take` with each key of the operation. Null if it covers a whole database. */
   readonly keys: ((operation: Operation, take: TakeKey) => void) | null;
   /** The bytes after the opcode: a codec for each field, in the order of the bytes. Byte strings are read as views. */

@@ -104,6 +104,11 @@ export function stepsMaxOf(operation: Operation): number {
   return kinds[operation.type].stepsMax ?? 0;
 }
 
+/** True if the outcome may contain the values of the operation's keys. */
+export function returnsValues(operation: Operation): boolean {
+  return kinds[operation.type].returnsValues?.(operation) === true;
+}
+
 /** The feature level that a reader of the operation needs. */
 export function levelOf(operation: Operation): number {
   return kinds[operation.type].level;

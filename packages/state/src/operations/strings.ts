@@ -34,6 +34,7 @@ export interface Get extends KeyName {
 export const get: ReadKind<Get> = {
   opcode: 64,
   level: 1,
+  returnsValues: () => true,
   mode: "read",
   keys: oneKey,
   encoding: keyFields,
@@ -72,6 +73,7 @@ export interface GetMany extends KeyNames {
 export const getMany: ReadKind<GetMany> = {
   opcode: 65,
   level: 1,
+  returnsValues: () => true,
   mode: "read",
   on: "anything",
   keys: allKeys,
@@ -100,6 +102,7 @@ export interface GetAndDelete extends KeyName {
 export const getAndDelete: WriteKind<GetAndDelete> = {
   opcode: 20,
   level: 1,
+  returnsValues: () => true,
   mode: "write",
   keys: oneKey,
   encoding: keyFields,
@@ -124,6 +127,7 @@ export interface GetAndExpire extends KeyName {
 export const getAndExpire: WriteKind<GetAndExpire> = {
   opcode: 21,
   level: 1,
+  returnsValues: () => true,
   mode: "write",
   keys: oneKey,
   encoding: { ...keyFields, expiry: expiryCodec },
@@ -159,6 +163,7 @@ export interface SetValue extends KeyName {
 export const set: WriteKind<SetValue> = {
   opcode: 18,
   level: 1,
+  returnsValues: ({ returnPrevious }) => returnPrevious,
   mode: "write",
   keys: oneKey,
   encoding: {

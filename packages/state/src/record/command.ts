@@ -5,7 +5,7 @@
 import { defaultLimits } from "@quipu/tables/common/limits";
 import type { SplitCommand } from "@quipu/tables/common/split-command";
 import type { CommitProtocol } from "@quipu/tables/common/transaction-id";
-import { type Operation, stepsMaxOf } from "../operations/operations.ts";
+import { type Operation, returnsValues, stepsMaxOf } from "../operations/operations.ts";
 import { isStep } from "./opcodes.ts";
 import type { Condition, TransactionStep, Watch } from "./step-commands.ts";
 
@@ -87,21 +87,6 @@ export function costOf(command: Command): number {
 /** Returns the time that it takes to copy and hash a reply of this size, in steps. */
 export function stepsToStore(replyBytes: number): number {
   return replyBytes >> 4;
-}
-
-const valueTypes: ReadonlySet<Operation["type"]> = new Set([
-  "get",
-  "getMany",
-  "getAndDelete",
-  "getAndExpire",
-  "describe",
-  "compareAndSet",
-]);
-
-/** True if the outcome may contain the values of the operation's keys, which can be far longer than the request. */
-function returnsValues(operation: Operation): boolean {
-  if (operation.type === "add") return false;
-  return operation.type === "set" ? operation.returnPrevious : valueTypes.has(operation.type);
 }
 
 /** The part of {@link costOf} that is certain, because it depends on the number of keys. May be more than 1. */
