@@ -83,6 +83,7 @@ class Stored implements ArchiveSink, StoredBackup {
 class Link implements FollowedCluster {
   readonly #cluster: PlacedCluster;
   readonly #source: FollowedCluster;
+  /** The primary cluster is down, and a proxy in front of it answers. */
   isAway = false;
   /** The node that is asked has no contact with its cluster: it has no new records, and no quorum. */
   isNodeCutOff = false;
@@ -120,7 +121,7 @@ class Link implements FollowedCluster {
   }
 
   #check(): void {
-    if (this.isAway) throw new QuipuError("CONNECTION_LOST", "the other cluster is away", { outcome: "definite" });
+    if (this.isAway) throw new QuipuError("INVALID_ARGUMENT", "the server answered 502");
   }
 }
 

@@ -6,7 +6,7 @@
  * and repeats its splits.
  */
 import { fromStoredMap } from "@quipu/cluster";
-import { type Clock, type ErrorCode, invariant, QuipuError, type Random } from "@quipu/core";
+import { type Clock, invariant, QuipuError, type Random } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import {
   type BackupFailpoint,
@@ -38,23 +38,6 @@ const awayPauseMs = 1_000;
 const storeMs = 1_000;
 /** Fetched records beyond this size are stored immediately. This happens when the standby is far behind. */
 const fetchedBytesMax = 8 * 1024 * 1024;
-
-/**
- * The errors after which the standby retries. CONFLICT means that another cluster has taken the address, or that a
- * shard was split while its state was copied.
- */
-const awayCodes: ReadonlySet<ErrorCode> = new Set([
-  "CONFLICT",
-  "CONNECTION_LOST",
-  // The log of the primary cluster is damaged. The standby must stay up, so that it can be promoted.
-  "LOG_CORRUPT",
-  "NOQUORUM",
-  "NOT_READY",
-  "OVERLOADED",
-  "SHUTTING_DOWN",
-  "NOT_PERMITTED",
-  "UNAUTHENTICATED",
-]);
 
 export interface StandbyFollowerOptions {
   readonly source: FollowedCluster;
@@ -312,11 +295,18 @@ export class StandbyFollower implements ShardSet {
   async #applyUpToSplit(shard: StandbyShard, chunks: Chunks): Promise<boolean> {
     for await (const chunk of chunks) {
       if (this.#isStopped) throw stopped();
-      this.#fetched.add(shard.shard, shard.machine.appliedLsn, chunk);
-      shard.apply(chunk);
-      if (shard.machine.stateSplit !== undefined) {
-        await this.#divide(shard);
-        return true;
+      try {
+        const after = shard.machine.appliedLsn;
+        shard.apply(chunk);
+        this.#fetched.add(shard.shard, after, chunk);
+        if (shard.machine.stateSplit !== undefined) {
+          await this.#divide(shard);
+          return true;
+        }
+      } catch (error) {
+        // Unlike an error of the source, this one would come again at each attempt.
+        this.#fail(error);
+        throw error;
       }
       if (this.#fetched.bytes > fetchedBytesMax) await this.#store();
     }
@@ -419,9 +409,12 @@ function stopped(): QuipuError {
   return new QuipuError("NOT_READY", "the other cluster is not followed at present; retry");
 }
 
-/** True if the error is temporary, so that the primary cluster may answer later. */
-export function mayAnswerLater(error: unknown): error is QuipuError {
-  return error instanceof QuipuError && awayCodes.has(error.code);
+/**
+ * True if the primary cluster may answer later. Whatever it or a proxy in front of it reports, the standby must stay up,
+ * so that it can be promoted. NOT_FOUND means that the log was trimmed, so that the standby needs a new copy.
+ */
+function mayAnswerLater(error: unknown): error is QuipuError {
+  return error instanceof QuipuError && error.code !== "NOT_FOUND";
 }
 
 interface Fetched extends ArchivedPiece {

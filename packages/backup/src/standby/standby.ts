@@ -2,13 +2,13 @@
  * A standby, which follows a primary cluster until it is promoted (docs/design/backup.md#standby). On promotion it
  * restores the stored copy, has an ordinary node opened on it, and tells the former primary cluster.
  */
-import { QuipuError, sleep } from "@quipu/core";
+import { type ErrorCode, QuipuError, sleep } from "@quipu/core";
 import { Controller, type ControllerMonitor, type RequestHandler } from "@quipu/shard";
 import { type BackupLog, timeText } from "../common/context.ts";
 import { type FollowedCluster, serviceIdPrefix, type StoredBackup } from "../format/backup.ts";
 import { PrimaryCluster, type PrimaryLink, reasonOf } from "./primary-cluster.ts";
 import { type StandbyDirectory, StandbyFiles } from "./standby-files.ts";
-import { mayAnswerLater, StandbyFollower, type StandbyFollowerOptions } from "./standby-follower.ts";
+import { StandbyFollower, type StandbyFollowerOptions } from "./standby-follower.ts";
 
 /** The delay after a failed attempt to copy the state. */
 const retryMs = 1_000;
@@ -23,6 +23,22 @@ const skip = 1_000;
 
 /** The pause between two notices to the former primary cluster. It is shorter than a node needs to start. */
 const noticePauseMs = 500;
+
+/**
+ * The errors after which the first copy is tried again. CONFLICT means that a shard was split while its state was copied.
+ * Others, such as a wrong address or certificate, end the start.
+ */
+const temporaryCodes: ReadonlySet<ErrorCode> = new Set([
+  "CONFLICT",
+  "CONNECTION_LOST",
+  "LOG_CORRUPT",
+  "NOQUORUM",
+  "NOT_READY",
+  "OVERLOADED",
+  "SHUTTING_DOWN",
+  "NOT_PERMITTED",
+  "UNAUTHENTICATED",
+]);
 
 export interface NoticeOptions {
   readonly directory: StandbyDirectory;
@@ -205,7 +221,9 @@ export class Standby {
         this.#reportUnreachable(undefined);
         return await this.#files.stored();
       } catch (error) {
-        if (!mayAnswerLater(error)) throw error;
+        if (!(error instanceof QuipuError)) throw error;
+        // A standby that has an older copy stays up, so that it can be promoted.
+        if (this.#follower === undefined && !temporaryCodes.has(error.code)) throw error;
         this.#reportUnreachable(error);
         this.#options.onWaiting(`the state of ${this.#primary.name}: ${error.message}`);
         await sleep(this.#options.directory.place.clock, retryMs);
