@@ -513,6 +513,8 @@ function localInCluster(
         const what = `the engine local keeps the log on one node; this cluster has ${members.length} that vote`;
         throw new QuipuError("INVALID_ARGUMENT", `${what}: choose raft or multi-paxos, or remove nodes first`);
       }
+      // The group is created when it is in the chain, and cannot be refused then. Leave room for concurrent switches.
+      wal.requireFewerGroups(3 / 4);
       return encodeGroupParameters({ group, members });
     },
     async open(parameters: string) {

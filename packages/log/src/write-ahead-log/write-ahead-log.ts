@@ -129,8 +129,11 @@ export class WriteAheadLog {
     return this.#limits.frameBytesMax;
   }
 
-  get groupsMax(): number {
-    return this.#limits.groupsMax;
+  /** Throws OVERLOADED if the log has this share of its maximum number of groups. Call it before planning a new one. */
+  requireFewerGroups(shareMax: number): void {
+    const { length } = this.groups();
+    if (length < this.#limits.groupsMax * shareMax) return;
+    throw new QuipuError("OVERLOADED", `the write-ahead log of this node has ${length} groups; retry later`);
   }
 
   /** Numbers of all groups, ascending. */

@@ -123,12 +123,7 @@ export class NodeGroups {
       const { wal } = this.#options;
       // Failed switches leave their groups behind for some time. The remaining capacity is reserved for
       // groups that are in chains.
-      if (wal.hardState(group) === undefined && wal.groups().length >= wal.groupsMax * madeShareMax) {
-        throw new QuipuError(
-          "OVERLOADED",
-          `the write-ahead log of this node has ${wal.groups().length} groups; retry later`,
-        );
-      }
+      if (wal.hardState(group) === undefined) wal.requireFewerGroups(madeShareMax);
       const driven = this.get(group) ?? (await this.#drive(engine, parameters, false));
       invariant(driven !== undefined, `member ${this.#options.hub.member} is not an initial member of group ${group}`);
       return driven;
