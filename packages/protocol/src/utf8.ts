@@ -58,8 +58,7 @@ export function encodeUtf8(text: string): Uint8Array {
 
 /** Decodes [start, end). Malformed sequences become U+FFFD; never throws. */
 export function decodeUtf8(bytes: Uint8Array, start: number = 0, end: number = bytes.length): string {
-  if (end - start > shortBytesMax)
-    return new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes.subarray(start, end));
+  if (end - start > shortBytesMax) return decoder.decode(bytes.subarray(start, end));
   let text = "";
   let at = start;
   while (at < end) {
@@ -77,8 +76,9 @@ export function decodeUtf8(bytes: Uint8Array, start: number = 0, end: number = b
   return text;
 }
 
-/** Up to this length a loop is quick. For a megabyte it would take a third of a second. */
-const shortBytesMax = 128;
+/** Up to this length a loop is quick. V8 keeps a longer string that it builds as a chain of its characters. */
+const shortBytesMax = 12;
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /** Smallest code point that needs this many bytes; longer encodings of smaller ones are malformed. */
 const smallestOfLength = [0, 0, 0x80, 0x800, 0x10000] as const;

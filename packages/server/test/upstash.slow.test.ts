@@ -192,3 +192,15 @@ test("users have their own rights", async () => {
   await expect(new Redis({ url, token: "wrong", ...quiet }).incr("stock:a")).rejects.toThrow("the token is not known");
   expect(await new Redis({ url, token: adminSecret, ...quiet }).mget("stock:a", "other")).toEqual([5, null]);
 });
+
+test("the replies of a pipeline are limited by their items, and count as memory of clients", async () => {
+  const { ask, redis, listener } = await open();
+  await redis.hset("h", Object.fromEntries(Array.from({ length: 1_000 }, (_, at) => [at, 1])));
+  const list = async (length: number): Promise<string> =>
+    (await ask("/pipeline", JSON.stringify(Array.from({ length }, () => ["HKEYS", "h"])))).text.slice(0, 500);
+  expect.soft(await list(400)).toContain("too long as JSON");
+  expect(await list(200)).toContain('[{"result":[');
+  listener.memory.limitTo(8 * 2 ** 20);
+  expect(await list(200)).toContain("the server ended the request");
+  expect(listener.memory.usedBytes).toBe(0);
+});

@@ -61,6 +61,8 @@ export function admitClients(server: Server, { memory, slots }: HttpClients, tls
     if (holder === undefined) return;
     holder.requests += 1;
     response.once("close", () => (holder.requests -= 1));
+    // The whole response is with the socket then, and stays there if the client does not read it.
+    response.once("prefinish", () => memory.grew(socket.writableLength));
     memory.grew(requestBytes);
   });
 }

@@ -29,7 +29,7 @@ export interface HttpServerOptions extends RouteServices {
   /** Returns the shards that the web page and event readers can watch. Only tests omit it. */
   readonly watched?: () => WatchedShards | undefined;
   /** The RESP server, for clients that send Redis commands over HTTP. If undefined, they are refused. */
-  readonly resp?: Pick<RespServer, "accept"> | undefined;
+  readonly resp?: Pick<RespServer, "accept" | "memory"> | undefined;
   /** The time that close() waits for requests that are in progress or incomplete. */
   readonly closeWaitMs?: number;
 }

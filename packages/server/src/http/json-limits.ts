@@ -2,7 +2,7 @@
 import { QuipuError } from "@quipu/core";
 import { defaultLimits } from "@quipu/state";
 
-/** The items of all arrays in a body: enough for ten thousand commands of five words. Each may cause an error to report. */
+/** The items of all arrays and objects in a body: enough for ten thousand commands of five words. Each may cause an error to report. */
 const itemsMax = 65_536;
 
 /** Returns the error for a parsed body with too many items, or undefined if it may be validated. */
@@ -12,34 +12,50 @@ export function refusalOfBody(body: unknown): QuipuError | undefined {
   for (let items = 0; open.length > 0;) {
     const value = open.pop();
     if (typeof value !== "object" || value === null) continue;
-    if (Array.isArray(value) && (items += value.length) > itemsMax) {
-      return new QuipuError("INVALID_ARGUMENT", `the arrays of a body have at most ${itemsMax} items together`);
+    const parts = Object.values(value);
+    if ((items += parts.length) > itemsMax) {
+      return new QuipuError(
+        "INVALID_ARGUMENT",
+        `the arrays and objects of a body have at most ${itemsMax} items together`,
+      );
     }
-    for (const part of Object.values(value)) open.push(part);
+    for (const part of parts) open.push(part);
   }
   return undefined;
 }
 
-/** The control characters in a reply. JSON needs six bytes for each, so more would exceed the size of a reply. */
-const controlsMax = defaultLimits.readBytesMax / 8;
+/** The cost of converting one item of a reply, in bytes of text that would take as long. */
+const itemBytes = 48;
 
-/** Throws INDOUBT if the reply would be too long as JSON. Its request has been executed. */
-export function refuseLongReply(reply: unknown): void {
-  if (controlsIn(reply) <= controlsMax) return;
+/** By character or byte, its most bytes in JSON. One that is not valid UTF-8 becomes U+FFFD, which has three. */
+const escapedBytes = Uint8Array.from(
+  { length: 128 },
+  (_, code) => JSON.stringify(String.fromCharCode(code)).length - 2,
+);
+
+/**
+ * Returns the size of a reply as JSON, added to `before`, the size of the request's earlier replies. Throws INDOUBT if that
+ * is too long. `isEscaped` is false if strings are sent in Base64.
+ */
+export function measureReply(reply: unknown, before: number = 0, isEscaped: boolean = true): number {
+  let size = before;
+  if (typeof reply === "string" || reply instanceof Uint8Array) size += isEscaped ? escapedSize(reply) : reply.length;
+  else if (Array.isArray(reply)) for (const item of reply) size = measureReply(item, size + itemBytes, isEscaped);
+  else if (typeof reply === "object" && reply !== null) {
+    for (const part of Object.values(reply)) size = measureReply(part, size, isEscaped);
+  }
+  if (size <= defaultLimits.readBytesMax) return size;
   throw new QuipuError(
     "INDOUBT",
     "the reply is too long as JSON; ask for less at a time. The request may have been done",
   );
 }
 
-function controlsIn(value: unknown): number {
-  let count = 0;
-  if (typeof value === "string") {
-    for (let at = 0; at < value.length; at++) if (value.charCodeAt(at) < 0x20) count++;
-  } else if (value instanceof Uint8Array) {
-    for (let at = 0; at < value.length; at++) if ((value[at] as number) < 0x20) count++;
-  } else if (typeof value === "object" && value !== null) {
-    for (const part of Object.values(value)) if (count <= controlsMax) count += controlsIn(part);
+function escapedSize(text: string | Uint8Array): number {
+  let size = 0;
+  for (let at = 0; at < text.length; at++) {
+    const code = typeof text === "string" ? text.charCodeAt(at) : (text[at] as number);
+    size += code < 128 ? (escapedBytes[code] as number) : 3;
   }
-  return count;
+  return size;
 }

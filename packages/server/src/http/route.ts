@@ -14,7 +14,7 @@ import type { OpenTransactions } from "../common/open-transactions.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
 import type { Metrics } from "../metrics/metrics.ts";
 import type { ApplicationOptions, HttpApplication } from "./application.ts";
-import { refuseLongReply } from "./json-limits.ts";
+import { measureReply } from "./json-limits.ts";
 import { handlerOf } from "./request-user.ts";
 
 /** The parts of a node that routes use. */
@@ -109,7 +109,7 @@ export function addRoutes(
         const { params, query, body } = request;
         const [headers, handler] = [request.headers as ChangeHeaders, handlerOf(request, node.replica)];
         const result = await handle({ params, query, body, headers, handler, node, clock, request, reply });
-        refuseLongReply(result);
+        measureReply(result);
         return reply.send(result);
       },
     });

@@ -10,11 +10,10 @@ import type { FastifyReply, FastifyRequest } from "fastify";
 import { type Problem, withError } from "../clients/http-problem.ts";
 import { parseIdempotencyKey } from "../common/idempotency-key.ts";
 import { findCommand } from "../resp/commands/command-table.ts";
-import type { RespServer } from "../resp/resp-server.ts";
 import { type Conversation, runCommands } from "../resp/run-commands.ts";
 import type { HttpApplication } from "./application.ts";
 import { fenceOf } from "./counter-commands.ts";
-import { refusalOfBody, refuseLongReply } from "./json-limits.ts";
+import { measureReply, refusalOfBody } from "./json-limits.ts";
 import { commandPath, userOf } from "./request-user.ts";
 
 /** The limit of a request body, which equals that of transactions. */
@@ -22,7 +21,7 @@ const bodyBytesMax = 1024 * 1024;
 
 type Handler = (request: FastifyRequest, reply: FastifyReply) => Promise<unknown>;
 
-export async function registerUpstash(application: HttpApplication, server: Pick<RespServer, "accept">): Promise<void> {
+export async function registerUpstash(application: HttpApplication, server: Conversation["server"]): Promise<void> {
   // Use a separate scope, because the body of a path command is a value of any content type.
   await application.register((scope, _options, done) => {
     scope.removeAllContentTypeParsers();
@@ -45,7 +44,7 @@ export async function registerUpstash(application: HttpApplication, server: Pick
 
 function addRoutes(
   route: (method: "GET" | "POST", url: string, handler: Handler) => void,
-  server: Pick<RespServer, "accept">,
+  server: Conversation["server"],
 ): void {
   route("POST", "/", (request, reply) => answerOne(request, reply, server, wordsOf(parseBody(bodyOf(request)))));
   route("POST", "/pipeline", async (request, reply) => {
@@ -77,7 +76,7 @@ function addRoutes(
 async function answerOne(
   request: FastifyRequest,
   reply: FastifyReply,
-  server: Pick<RespServer, "accept">,
+  server: Conversation["server"],
   words: CommandArguments,
 ): Promise<unknown> {
   refuseWithoutConnection(words);
@@ -117,14 +116,19 @@ function refuseForSeveral({ headers }: FastifyRequest): void {
  * Prepares the connection for a request's commands. It requires a token even if the server has no users: a web page can
  * make a browser send a GET, for example for an image, but not with a token.
  */
-function conversation(request: FastifyRequest, reply: FastifyReply, server: Pick<RespServer, "accept">): Conversation {
+function conversation(request: FastifyRequest, reply: FastifyReply, server: Conversation["server"]): Conversation {
   if (!/^Bearer +\S/i.test(request.headers.authorization ?? "")) {
     throw new QuipuError(
       "UNAUTHENTICATED",
       "send Authorization: Bearer <token>; a server without users accepts any token",
     );
   }
-  return { server, user: userOf(request), onLeave: (left) => void reply.raw.once("close", left) };
+  return {
+    server,
+    user: userOf(request),
+    measure: (value, before) => measureReply(value, before, !isBase64(request)),
+    onLeave: (left) => void reply.raw.once("close", left),
+  };
 }
 
 function bodyOf({ body }: FastifyRequest): Uint8Array {
@@ -163,7 +167,6 @@ const isBase64 = ({ headers }: FastifyRequest): boolean => headers["upstash-enco
 
 function send(request: FastifyRequest, reply: FastifyReply, result: ReplyValue): FastifyReply {
   const status = result instanceof ReplyError ? statusOf(result) : 200;
-  if (!isBase64(request)) refuseLongReply(result);
   return reply
     .status(status)
     .type("application/json")
@@ -171,7 +174,6 @@ function send(request: FastifyRequest, reply: FastifyReply, result: ReplyValue):
 }
 
 function sendAll(request: FastifyRequest, reply: FastifyReply, results: readonly ReplyValue[]): FastifyReply {
-  if (!isBase64(request)) refuseLongReply(results);
   const texts = results.map((result) => answerText(result, isBase64(request)));
   return reply.type("application/json").send(`[${texts.join(",")}]`);
 }

@@ -74,6 +74,7 @@ export interface RespServer {
   accept(socket: ClientStream, user?: User): void;
   readonly port: number;
   readonly connectionCount: number;
+  readonly memory: ClientMemory;
   readonly statistics: ServerStatistics;
   isFlushAllowed: boolean;
   /** Ends loading, and sends all further commands to `replica`. */

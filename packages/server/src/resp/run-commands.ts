@@ -6,56 +6,65 @@ import { InProcessSocket } from "../clients/in-process-socket.ts";
 import type { User } from "../users/rights.ts";
 import type { RespServer } from "./resp-server.ts";
 
-/** The maximum total size of one request's replies. They are all in memory before the client gets them. */
-const repliesBytesMax = 16 * 1024 * 1024;
+/** Parsed replies take up to this many times their measured size in memory. */
+const memoryFactor = 4;
 /** A script's reply nests up to 100 levels, and EXEC's reply wraps it. */
 const limits: ReplyLimits = { ...replyLimits, depthMax: 128 };
 
 export interface Conversation {
-  readonly server: Pick<RespServer, "accept">;
+  readonly server: Pick<RespServer, "accept" | "memory">;
   readonly user: User;
+  /** Adds the size of a reply, in bytes, to that of the earlier ones. If it throws, the request ends with that error. */
+  readonly measure: (reply: ReplyValue, before: number) => number;
   /** Registers a callback for when the client stops waiting. */
   readonly onLeave: (left: () => void) => void;
 }
 
 /**
  * Runs the commands and resolves to their replies, in order. Each command must have exactly one. Rejects with INDOUBT
- * if there are fewer replies, or they are too long; the commands may then have been executed.
+ * if there are fewer replies; the commands may then have been executed.
  */
 export function runCommands(
-  { server, user, onLeave }: Conversation,
+  { server, user, measure, onLeave }: Conversation,
   commands: readonly CommandArguments[],
 ): Promise<readonly ReplyValue[]> {
   return new Promise((resolve, reject) => {
     const replies: ReplyValue[] = [];
     const parser = new RespReplyParser(limits);
-    let replyBytes = 0;
+    let size = 0;
+    // All replies are in memory before the client gets them.
+    const holder = { heldBytes: 0, evict: (): void => void socket.destroy() };
     const socket = new InProcessSocket({
       opened: () => undefined,
       received(bytes) {
-        replyBytes += bytes.length;
-        if (replyBytes > repliesBytesMax) return void socket.destroy();
         parser.feed(bytes);
-        while (parser.next() === "reply") replies.push(parser.value);
+        const before = size;
+        try {
+          for (; parser.next() === "reply"; replies.push(parser.value)) size = measure(parser.value, size);
+        } catch (error) {
+          reject(error as Error);
+          return void socket.destroy();
+        }
+        holder.heldBytes = size * memoryFactor;
+        server.memory.grew((size - before) * memoryFactor);
         // The parser cannot continue, so no more replies would come.
         if (parser.errorText !== undefined) return void socket.destroy();
         if (replies.length < commands.length) return;
         resolve(replies);
         socket.destroy();
       },
-      // This has no effect if all replies have arrived.
-      closed: () => reject(new QuipuError("INDOUBT", lossText(replyBytes))),
+      closed() {
+        server.memory.remove(holder);
+        // This has no effect if all replies have arrived.
+        const text = "the server ended the request before all commands had a reply; they may have been done";
+        reject(new QuipuError("INDOUBT", text));
+      },
     });
+    server.memory.add(holder);
     onLeave(() => socket.destroy());
     server.accept(socket, user);
     socket.client.write(written(commands));
   });
-}
-
-function lossText(replyBytes: number): string {
-  return replyBytes > repliesBytesMax
-    ? `the replies have more than ${repliesBytesMax} bytes; ask for less at a time. The commands may have been done`
-    : "the server ended the request before all commands had a reply; they may have been done";
 }
 
 function written(commands: readonly CommandArguments[]): Uint8Array {
