@@ -219,6 +219,18 @@ test.each([
     ],
   },
   {
+    name: "a large transaction that is refused does not wait for its own abort",
+    steps: [
+      sendRequests({
+        ...refusedOnce,
+        inner: {
+          type: "multi",
+          parts: Array.from({ length: 1_200 }, (_, at) => plain("Q.RELEASE", "abc"[at % 3] ?? "")),
+        },
+      }),
+    ],
+  },
+  {
     name: "a user at its limits gets the same errors for a hold over shards",
     steps: [
       send("SET {t}b text"),

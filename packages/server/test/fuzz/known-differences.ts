@@ -132,9 +132,9 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Refused",
-    text: "A transaction over several shards may be refused as a whole if its reply has more than 16 MiB, if the values that it changes on one shard have more than 16 MiB, or if it renames more than 3 MiB to one shard.",
+    text: "A transaction over several shards may be refused as a whole if its reply has more than 16 MiB, if the values that it changes on one shard have more than 16 MiB, or if its `RENAME`s to one shard name more than 3 MiB of values.",
     changesState: true,
-    matches: ({ reply }, { isLarge }) => isLarge && fails(reply, /is longer than the limit/),
+    matches: ({ reply }, { isLarge }) => isLarge && fails(reply, /is longer than the limit|bytes in the log/),
   },
   {
     from: "shards",

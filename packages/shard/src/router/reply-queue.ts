@@ -249,10 +249,11 @@ export class ReplyQueue implements Caller {
   deliver(place: number, outcome: OutcomeValue): void {
     const fenced = this.#fenced?.get(place);
     this.#fenced?.delete(place);
-    // A shard also answers OVERLOADED while a transaction with this idempotency key is incomplete. The coordinator completes it.
+    // A shard also answers OVERLOADED while a transaction with this idempotency key is incomplete. The coordinator
+    // completes it. It must not execute the request, because later ones of this caller may have been executed by now.
     const mayBePending = outcome.type === "error" && outcome.code === "OVERLOADED" && outcome.detail === undefined;
     if (fenced !== undefined && (mayBePending || hasStoredOutcomes(outcome)))
-      return this.#owner.coordinate(this, place, fenced);
+      return this.#owner.coordinate(this, place, { ...fenced, isLookup: true });
     this.#answer(place, this.#openReads?.end(place) ?? outcome);
   }
 

@@ -17,7 +17,7 @@ import {
   type TransactionOnce,
 } from "@quipu/state";
 import type { Branch } from "./branches.ts";
-import { isSentBack, keysPerTurn, type StepResult, type Steps } from "./steps.ts";
+import { isSentBack, type StepResult, type Steps } from "./steps.ts";
 import type { Tidying } from "./tidying.ts";
 
 /** The reason why an attempt failed. No shard has changed anything, and none will. */
@@ -108,7 +108,7 @@ export class Attempt {
     this.participants = [...ofPrimary, ...others.flatMap(({ slots }) => slots)];
     this.isReadOnly = options.once === null && options.branches.every((branch) => branch.isReadOnly);
     this.#outcomes = Array.from({ length: options.operationCount });
-    this.#isLarge = options.branches.reduce((sum, branch) => sum + keysOf(branch), 0) > keysPerTurn;
+    this.#isLarge = options.branches.reduce((sum, branch) => sum + keysOf(branch), 0) > options.steps.keysPerTurn;
   }
 
   /**

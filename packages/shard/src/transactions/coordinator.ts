@@ -100,7 +100,7 @@ export class Coordinator implements TransactionRunner {
   constructor(options: CoordinatorOptions) {
     this.#options = options;
     this.#limits = { ...defaultCoordinatorLimits, ...options.limits };
-    this.#steps = new Steps(options.shards, options.clock, this.#limits.repeatMs);
+    this.#steps = new Steps(options.shards, options.clock, this.#limits);
     this.#tidying = new Tidying(this.#steps, options.clock, this.#limits);
     const { clock, random, rankOf = () => 0 } = options;
     this.#recovery = new Recovery({ steps: this.#steps, clock, random, rankOf, monitor: options.monitor });
@@ -164,6 +164,7 @@ export class Coordinator implements TransactionRunner {
       limits: this.#limits,
       protocol: (inner.type === "transaction" ? inner.protocol : undefined) ?? protocol,
       once: command.type === "once" ? onceOf(command) : null,
+      isLookup: command.type === "once" && command.isLookup === true,
       command: command.type === "once" && command.describes === true ? withDescription(inner) : inner,
       user,
       nextId: (primarySlot) => ({ primarySlot, ...identity, number: ++this.#lastNumber }),

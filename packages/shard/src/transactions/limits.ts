@@ -39,6 +39,11 @@ export interface CoordinatorLimits {
   /** Steps after the reply are collected for this time, or until there are `tidyMax` outcomes. */
   readonly tidyMs: number;
   readonly tidyMax: number;
+  /**
+   * The number of keys whose steps large transactions send together: some ten milliseconds of work. A smaller transaction
+   * never waits.
+   */
+  readonly keysPerTurn: number;
 }
 
 export const defaultCoordinatorLimits: CoordinatorLimits = {
@@ -56,4 +61,5 @@ export const defaultCoordinatorLimits: CoordinatorLimits = {
   repeatMs: 50,
   tidyMs: 250, // At some hundred transactions per second, each shard still gets several at once.
   tidyMax: 1_024,
+  keysPerTurn: 2_048,
 };

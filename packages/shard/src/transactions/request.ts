@@ -40,6 +40,8 @@ export interface RequestOptions extends Pick<AbandonedOptions, "steps" | "clock"
   readonly limits: CoordinatorLimits;
   readonly protocol: CommitProtocol;
   readonly once: TransactionOnce | null;
+  /** See {@link OnceCommand.isLookup}. */
+  readonly isLookup: boolean;
   /** The command to run. The request makes its own copy. */
   readonly command: Operation | TransactionCommand;
   readonly user: string | undefined;
@@ -146,7 +148,7 @@ export class Request {
   /** Fails the request because its time is up: with INDOUBT if it may be committed, otherwise with a definite error. */
   giveUp(): void {
     const { requestMs } = this.#options.limits;
-    if (this.#attempt?.isDeciding === true || this.#isPending) {
+    if (this.#attempt?.isDeciding === true || this.#isPending || this.#options.isLookup) {
       this.#fail("INDOUBT", `the shards did not answer within ${requestMs} ms, so the transaction may be committed`);
       return;
     }
@@ -168,6 +170,12 @@ export class Request {
 
   async #try(): Promise<AttemptResult> {
     const { limits, steps, tidying, once, clock, random, nextId } = this.#options;
+    if (this.#options.isLookup && once !== null) {
+      const refusal = new QuipuError("OVERLOADED", "the shard cannot take this request now");
+      const known = await replyToImpossible(steps, once, nextId(keySlot(once.first.key)), refusal, this.untilMs);
+      if (known === refusal) return { type: "refused", place: -1, code: refusal.code };
+      return known instanceof QuipuError ? { type: "failed", error: known } : known;
+    }
     if (this.#command.type !== "transaction" && isHoldCommand(this.#command)) {
       const head = await this.#headOf(this.#command);
       if (head === undefined || head.type === "error" || this.#isAnswered) return { type: "again", because: "loss" };
@@ -349,17 +357,17 @@ export class Request {
    */
   async #refuse(reply: OutcomeValue): Promise<boolean> {
     const { once, steps } = this.#options;
-    const transaction = this.#attempt?.options.transaction;
-    // If OVERLOADED were stored, every retry would get it.
+    const attempt = this.#attempt;
+    // OVERLOADED is never stored.
     const isForLater = reply.type === "error" && reply.code === "OVERLOADED";
-    if (once === null || transaction === undefined || isForLater) {
+    if (once === null || attempt === undefined || isForLater) {
       this.#answer(reply);
       return true;
     }
-    const result = await steps.insist(
-      transaction.primarySlot,
-      { type: "refuse", transaction, once, reply },
-      this.untilMs,
+    const { transaction, branches } = attempt.options;
+    // The step must not overtake the abort, or it would find its own transaction pending.
+    const result = await attempt.inTurn(branches[0] as Branch, () =>
+      steps.insist(transaction.primarySlot, { type: "refuse", transaction, once, reply }, this.untilMs),
     );
     // The step carries only the code of an error. As on one shard, the first request gets the details too.
     const isOwn = result.type === "replied" && haveSameErrors(reply, result.reply);

@@ -11,6 +11,7 @@ import {
 } from "@quipu/state";
 import { type Caller, SentBack, type ShardHandler, summaryOf } from "../requests/caller.ts";
 import type { ShardSet } from "../requests/shard-set.ts";
+import type { CoordinatorLimits } from "./limits.ts";
 
 export type StepResult =
   | StepAnswer
@@ -75,11 +76,6 @@ function resultOf(outcome: OutcomeValue): StepResult {
 }
 
 /**
- * The number of keys whose steps large transactions send together: some ten milliseconds of work. A smaller transaction
- * never waits.
- */
-export const keysPerTurn = 2_048;
-/**
  * The longest wait for the steps of one turn before the next ones are sent. A slower step is waiting for something
  * else, such as the network or another transaction.
  */
@@ -88,6 +84,7 @@ const turnMsMax = 40;
 export class Steps {
   readonly #shards: ShardSet;
   readonly #clock: Clock;
+  readonly keysPerTurn: number;
   readonly #repeatMs: number;
   /** Steps of large transactions, in the order of arrival. Each calls `end` when it has its answer. */
   readonly #waiting: { readonly keys: number; readonly start: (end: () => void) => void }[] = [];
@@ -96,7 +93,8 @@ export class Steps {
   /** Number of steps sent, for documentation and statistics. */
   sent = 0;
 
-  constructor(shards: ShardSet, clock: Clock, repeatMs: number) {
+  constructor(shards: ShardSet, clock: Clock, { repeatMs, keysPerTurn }: CoordinatorLimits) {
+    this.keysPerTurn = keysPerTurn;
     this.#shards = shards;
     this.#clock = clock;
     this.#repeatMs = repeatMs;
@@ -170,7 +168,7 @@ export class Steps {
       await this.pause(1);
       await this.pause(1);
       let keys = 0;
-      const beyond = this.#waiting.findIndex((step, at) => (keys += step.keys) > keysPerTurn && at > 0);
+      const beyond = this.#waiting.findIndex((step, at) => (keys += step.keys) > this.keysPerTurn && at > 0);
       const steps = this.#waiting.splice(0, beyond < 0 ? this.#waiting.length : beyond);
       const answered = Promise.all(steps.map(({ start }) => new Promise<void>((end) => start(end))));
       await Promise.race([answered, this.pause(turnMsMax)]);

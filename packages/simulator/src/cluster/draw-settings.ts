@@ -37,6 +37,7 @@ export function drawSettings(seed: number, split: () => Random, fixed: Partial<C
       later.chance(45, 100) && others.workloads.length > 0 ? ["sdk"] : [],
     ),
     tidyMs: later.chance(1, 2) && others.backsUp ? 1 : 250,
+    keysPerTurn: later.chance(1, 4) ? 2 : 2_048,
   };
   const isAlone = fixed.nodes === 1;
   const drawn = { ...drawClusterSwarm(split()), ...(isAlone ? drawLoneSwarm(split()) : {}) };

@@ -24,7 +24,10 @@ export const workloadNames: readonly WorkloadName[] = [
 export function drawFeatures(
   random: Random,
   fixed: Partial<ClusterSwarm>,
-): Omit<Features, "archives" | "recovers" | "separatesHashes" | "tidyMs" | "disturbsBootstrap" | "adminRequests"> {
+): Omit<
+  Features,
+  "archives" | "recovers" | "separatesHashes" | "tidyMs" | "keysPerTurn" | "disturbsBootstrap" | "adminRequests"
+> {
   const percent = (chance: number): boolean => random.chance(chance, 100);
   const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
   const isAlone = fixed.nodes === 1;

@@ -177,6 +177,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly separatesHashes: boolean;
   /** The time after which a coordinator lets the shards forget a finished transaction. A backup is hardest if it is short. */
   readonly tidyMs: number;
+  /** A transaction with more keys counts as large, so that its steps wait for their turns. */
+  readonly keysPerTurn: number;
 }
 
 /**
@@ -215,6 +217,7 @@ export type Features = Pick<
   | "usesHashes"
   | "separatesHashes"
   | "tidyMs"
+  | "keysPerTurn"
   | "disturbsBootstrap"
   | "adminRequests"
 >;
@@ -235,6 +238,7 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans"> = {
   usesHashes: false,
   separatesHashes: false,
   tidyMs: 250,
+  keysPerTurn: 2_048,
   disturbsBootstrap: false,
   adminRequests: 0,
 };

@@ -100,7 +100,7 @@ export class WholeNode implements NodeUnderTest {
       clock,
       random,
       protocol: swarm.protocol,
-      limits: { tidyMs: swarm.tidyMs },
+      limits: { tidyMs: swarm.tidyMs, keysPerTurn: swarm.keysPerTurn },
       onHandler,
       ...gated,
     });

@@ -105,7 +105,7 @@ export interface DecideCommand extends Timed {
 export interface RefuseCommand extends OfTransaction {
   readonly type: "refuse";
   readonly once: TransactionOnce;
-  /** Never an array, so it cannot be mistaken for outcomes by place. */
+  /** The refusal. OVERLOADED is not stored, so with it the step only looks for an earlier reply. */
   readonly reply: OutcomeValue;
 }
 

@@ -35,6 +35,8 @@ export function storeReply(
 export function applyRefuse(state: State, { transaction, once, reply }: RefuseCommand): StepAnswer {
   const known = replyKnown(state, transaction, once);
   if (known !== null) return known;
-  storeOnce(state, transaction.primarySlot, once, reply, true);
+  // If OVERLOADED were stored, every retry would get it.
+  if (reply.type !== "error" || reply.code !== "OVERLOADED")
+    storeOnce(state, transaction.primarySlot, once, reply, true);
   return { type: "replied", reply };
 }
