@@ -13,14 +13,14 @@ import {
   openSync,
   readdirSync,
   readFileSync,
+  readSync,
   renameSync,
   writeFileSync,
 } from "node:fs";
-import { readFile } from "node:fs/promises";
-import { ByteReader, DecodeError, QuipuError } from "@quipu/core";
-import { findTableDamage } from "./level-table.ts";
-
+import { open } from "node:fs/promises";
 import path from "node:path";
+import { ByteReader, DecodeError, QuipuError } from "@quipu/core";
+import { findTableDamage, type TableDamage } from "./level-table.ts";
 
 const currentName = "CURRENT";
 
@@ -34,9 +34,23 @@ export async function checkLevelFiles(directory: string): Promise<void> {
     // A compaction that was interrupted leaves incomplete tables, which LevelDB deletes.
     if (used?.has(Number.parseInt(name, 10)) === false) continue;
     const file = path.join(directory, name);
-    const damage = findTableDamage(await readFile(file));
+    const damage = await findDamageIn(file);
     if (damage !== undefined)
       throw new QuipuError("STORE_CORRUPT", `${file} at offset ${damage.offset}: ${damage.what}`);
+  }
+}
+
+/** Reads the table block by block, because one checkpoint becomes one table, of any size. */
+async function findDamageIn(file: string): Promise<TableDamage | undefined> {
+  const handle = await open(file);
+  const subarray = (start: number, end: number): Uint8Array => {
+    const bytes = Buffer.allocUnsafe(end - start);
+    return bytes.subarray(0, readSync(handle.fd, bytes, 0, bytes.length, start));
+  };
+  try {
+    return findTableDamage({ length: (await handle.stat()).size, subarray });
+  } finally {
+    await handle.close();
   }
 }
 

@@ -12,6 +12,12 @@ export interface TableDamage {
   readonly what: string;
 }
 
+/** The bytes of a table, which may be larger than a buffer. */
+export interface TableBytes {
+  readonly length: number;
+  subarray(start: number, end: number): Uint8Array;
+}
+
 /** Position of a block, without its compression byte and checksum. */
 interface BlockHandle {
   readonly offset: number;
@@ -25,25 +31,23 @@ const magicHigh = 0xdb477524;
 const snappy = 1;
 
 /** Returns the first damage, or undefined if every byte that LevelDB reads is intact. */
-export function findTableDamage(table: Uint8Array): TableDamage | undefined {
+export function findTableDamage(table: TableBytes): TableDamage | undefined {
   const footerAt = table.length - footerBytes;
-  const view = new DataView(table.buffer, table.byteOffset, table.length);
+  const end = table.subarray(Math.max(0, footerAt), table.length);
   const hasFooter =
-    footerAt >= 0 &&
-    view.getUint32(table.length - 8, true) === magicLow &&
-    view.getUint32(table.length - 4, true) === magicHigh;
+    footerAt >= 0 && wordAt(end, footerBytes - 8) === magicLow && wordAt(end, footerBytes - 4) === magicHigh;
   if (!hasFooter)
     return { offset: Math.max(0, footerAt), what: "the table has no footer: it was truncated or overwritten" };
   try {
-    const footer = new Reader(table, footerAt);
+    const footer = new Reader(end, 0);
     const ofMetaIndex = footer.handle();
     const ofIndex = footer.handle();
-    const damage = damageOf(table, view, ofMetaIndex) ?? damageOf(table, view, ofIndex);
+    const damage = damageOf(table, ofMetaIndex) ?? damageOf(table, ofIndex);
     if (damage !== undefined) return damage;
     // The meta index points to the filters, the index to the entries.
     for (const index of [ofMetaIndex, ofIndex]) {
       for (const handle of handlesIn(contentOf(table, index))) {
-        const found = damageOf(table, view, handle);
+        const found = damageOf(table, handle);
         if (found !== undefined) return found;
       }
     }
@@ -54,18 +58,19 @@ export function findTableDamage(table: Uint8Array): TableDamage | undefined {
   }
 }
 
-function damageOf(table: Uint8Array, view: DataView, { offset, size }: BlockHandle): TableDamage | undefined {
+function damageOf(table: TableBytes, { offset, size }: BlockHandle): TableDamage | undefined {
   const end = offset + size + 1;
   if (end + 4 > table.length - footerBytes) return { offset, what: "a block extends beyond the table" };
-  const crc = crc32c(table, offset, end);
+  const block = table.subarray(offset, end + 4);
+  const crc = crc32c(block, 0, size + 1);
   // LevelDB masks checksums, because they are stored next to the data that they cover.
   const masked = (((crc >>> 15) | (crc << 17)) + 0xa282ead8) >>> 0;
-  return masked === view.getUint32(end, true) ? undefined : { offset, what: "the checksum of a block does not match" };
+  return masked === wordAt(block, size + 1) ? undefined : { offset, what: "the checksum of a block does not match" };
 }
 
-function contentOf(table: Uint8Array, { offset, size }: BlockHandle): Uint8Array {
+function contentOf(table: TableBytes, { offset, size }: BlockHandle): Uint8Array {
   const block = table.subarray(offset, offset + size);
-  return table[offset + size] === snappy ? snappyDecompress(block) : block;
+  return table.subarray(offset + size, offset + size + 1)[0] === snappy ? snappyDecompress(block) : block;
 }
 
 /**
@@ -73,7 +78,7 @@ function contentOf(table: Uint8Array, { offset, size }: BlockHandle): Uint8Array
  * these.
  */
 function* handlesIn(index: Uint8Array): Generator<BlockHandle, void> {
-  const restarts = new DataView(index.buffer, index.byteOffset, index.length).getUint32(index.length - 4, true);
+  const restarts = wordAt(index, index.length - 4);
   const end = index.length - 4 - restarts * 4;
   const reader = new Reader(index, 0);
   while (reader.position < end) {
@@ -84,6 +89,10 @@ function* handlesIn(index: Uint8Array): Generator<BlockHandle, void> {
     yield new Reader(index, valueAt).handle();
     reader.position = valueAt + valueBytes;
   }
+}
+
+function wordAt(bytes: Uint8Array, at: number): number {
+  return new DataView(bytes.buffer, bytes.byteOffset, bytes.length).getUint32(at, true);
 }
 
 class Reader {

@@ -3,8 +3,8 @@
  * compressed.
  */
 
-/** Larger than any index of a LevelDB table. */
-const contentBytesMax = 64 * 1024 * 1024;
+/** The most that Snappy can expand: three bytes copy 64. An index has no other limit, because it may contain whole keys. */
+const expansionMax = 22;
 
 /** Throws RangeError if the bytes are not valid Snappy data. */
 export function snappyDecompress(bytes: Uint8Array): Uint8Array {
@@ -24,7 +24,7 @@ export function snappyDecompress(bytes: Uint8Array): Uint8Array {
   for (let factor = 1, byte = 128; byte >= 128; factor *= 128) {
     byte = next();
     length += (byte & 127) * factor;
-    if (length > contentBytesMax) throw new RangeError(`${length} bytes is too large for a block`);
+    if (length > bytes.length * expansionMax) throw new RangeError(`${length} bytes is too large for a block`);
   }
   const content = new Uint8Array(length);
   let filled = 0;
