@@ -56,7 +56,7 @@ export class EtcdLog implements ExternalLog {
   }
 
   async append(at: LogHead, batch: Uint8Array, tail: Lsn): Promise<LogHead | undefined> {
-    this.#quota.check();
+    await this.#quota.take(batch.length, "batch");
     const key = this.#batchKey(at.nextBatch);
     const head = headNote(this.#name, at.nextBatch + 1, tail);
     const reply = await this.#client.call<TxnReply>("write", "/v3/kv/txn", {

@@ -11,6 +11,10 @@ const warnRatio = 0.5;
 /** A warning ends below this ratio: the size in use varies by some pages with every write. */
 const calmRatio = 0.4;
 const fullRatio = 0.8;
+/** Snapshots may go further than the log, because they let it be trimmed. */
+const blobRatio = 0.9;
+/** A node checks again after it has written this share of the quota, because a burst could pass the rest between two timers. */
+const pollRatio = 1 / 256;
 /** etcd's alarm depends on the file size, regardless of free space inside the file. */
 const fileFullRatio = 0.95;
 
@@ -21,6 +25,8 @@ export class Quota {
   /** Revisions, and when each was the newest; oldest first. */
   readonly #revisions: { readonly atMs: number; readonly revision: number }[] = [];
   #compacted = 0;
+  /** The bytes that this node has written since it last read the status. */
+  #writtenBytes = 0;
   #endTimer: (() => void) | undefined;
   #isClosed = false;
 
@@ -34,10 +40,12 @@ export class Quota {
     return this.#pressure;
   }
 
-  /** Throws LOG_FULL if nothing more should be appended. */
-  check(): void {
+  /** Counts a write of this size. Rejects with LOG_FULL if there is no room for it. */
+  async take(bytes: number, kind: "batch" | "blob"): Promise<void> {
+    if (this.#writtenBytes >= this.#pressure.quotaBytes * pollRatio) await this.poll();
     const { level, fileBytes, usedBytes, quotaBytes } = this.#pressure;
-    if (level !== "full") return;
+    const fitsBlob = usedBytes < blobRatio * quotaBytes && fileBytes < fileFullRatio * quotaBytes;
+    if (kind === "blob" ? fitsBlob : level !== "full") return void (this.#writtenBytes += bytes);
     throw new QuipuError(
       "LOG_FULL",
       `etcd: its database has ${fileBytes} bytes, ${usedBytes} in use, of a quota of ${quotaBytes}; ` +
@@ -48,6 +56,7 @@ export class Quota {
   /** Checks now, and then periodically. A failed check has no effect. */
   async poll(): Promise<void> {
     this.#endTimer?.();
+    this.#writtenBytes = 0;
     try {
       const status = await this.#client.call<StatusReply>("read", "/v3/maintenance/status", {});
       this.#see(status);
@@ -55,6 +64,8 @@ export class Quota {
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
     }
+    // Another check may have run meanwhile.
+    this.#endTimer?.();
     if (!this.#isClosed) this.#endTimer = this.#client.later(this.#settings.checkIntervalMs, () => void this.poll());
   }
 

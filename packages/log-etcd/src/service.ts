@@ -45,7 +45,14 @@ class Service implements EtcdService {
     this.#quota = new Quota(this.#client, settings);
     const values = new EtcdValues(this.#client, prefix, this.valueBytesMax, () => this.#isOurs());
     this.registers = values.registers;
-    this.blobs = values.blobs;
+    this.blobs = {
+      ...values.blobs,
+      put: async (name, bytes) => {
+        await this.#isOurs();
+        await this.#quota.take(bytes.length, "blob");
+        await values.blobs.put(name, bytes);
+      },
+    };
   }
 
   get pressure(): Pressure {

@@ -60,6 +60,11 @@ describe.skipIf(etcdMissing() !== undefined)("limits of etcd", () => {
       });
       expect(seen.map(({ level }) => level)).toEqual(["warn", "full"]);
       expect(service.pressure).toMatchObject({ level: "full", quotaBytes: 12 * mebibyte });
+      const publish = async (): Promise<void> => {
+        for (let i = 0; i < 100; i++) await service.blobs.put(`chunk-${i}`, new Uint8Array(256 * 1024));
+      };
+      await expect(publish()).rejects.toThrow("of a quota of");
+      for (const name of await service.blobs.list("")) await service.blobs.remove(name);
       const { tail } = await log.tail();
       await log.trim(lsn(tail - 1));
       const [endpoint = ""] = members.endpoints;
