@@ -68,3 +68,15 @@ test("a record that is too large for the log, before one that is in it, does not
   await clock.settle();
   expect(caller.replies).toEqual(["1:!VALUE_TOO_LARGE/definite", "2:1"]);
 });
+
+test("a command that may be too large for the log shares its record with no other", async () => {
+  const { clock, add, log, replica } = await world();
+  const caller = new RecordingCaller();
+  const pairs = [{ key: Uint8Array.of(1), value: new Uint8Array(2 ** 20) }];
+  add(caller, 1, "a");
+  replica.submit(caller, 2, { type: "write", command: { type: "setMany", database: 0, pairs, ifNoneExists: false } });
+  add(caller, 3, "a");
+  await clock.settle();
+  expect(caller.replies).toEqual(["1:1", "2:ok", "3:2"]);
+  expect(log.records.slice(1).map(({ length }) => length > 1_000)).toEqual([false, true, false]);
+});

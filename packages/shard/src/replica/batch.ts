@@ -152,11 +152,17 @@ export class Batch {
    * replies.
    */
   pushCommand(caller: Caller, tag: number, command: Command, bytesMax: number): void {
+    if (!this.pushIfShort(caller, tag, command, bytesMax)) this.pushFailure(caller, tag, tooLarge(bytesMax));
+  }
+
+  /** Like {@link Batch.pushCommand}, but returns false instead of refusing the command. */
+  pushIfShort(caller: Caller, tag: number, command: Command, bytesMax: number): boolean {
     const place = this.builder.command(command, bytesMax, caller.user);
-    if (place < 0) return this.pushFailure(caller, tag, tooLarge(bytesMax));
+    if (place < 0) return false;
     this.cost += costOf(command);
     if (isStep(command)) this.#steps.add(place);
     this.push(caller, tag, place);
+    return true;
   }
 
   isStep(place: number): boolean {

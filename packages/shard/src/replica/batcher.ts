@@ -28,6 +28,12 @@ import { requestsOf, type TakenBack } from "./taken-back.ts";
 
 type OrderedRequest = AddRequest | OnceAddRequest | WriteRequest | ReadRequest;
 
+/**
+ * A longer command begins a new record. The log may be in a service that refuses records of about 1 MiB, and the commands
+ * of other clients must not fail with it.
+ */
+const sharingBytesMax = 384 * 1024;
+
 export interface BatcherOptions {
   readonly log: ProposerLog;
   readonly clock: Clock;
@@ -137,7 +143,11 @@ export class Batcher implements Admitted {
       case "write":
         if (request.command.type === "split") return this.#takeAlone(caller, tag, request);
         if (!this.#options.knownLevel.knows(request.command)) batch.pushFailure(caller, tag, unknownToMembers());
-        else batch.pushCommand(caller, tag, request.command, this.#limits.commandBytesMax);
+        else if (batch.isEmpty) batch.pushCommand(caller, tag, request.command, this.#limits.commandBytesMax);
+        else if (
+          !batch.pushIfShort(caller, tag, request.command, Math.min(sharingBytesMax, this.#limits.commandBytesMax))
+        )
+          this.#takeAlone(caller, tag, request);
         return;
       default:
         if (this.#options.logsReads !== true) batch.pushRead(caller, tag, request);
@@ -145,7 +155,7 @@ export class Batcher implements Admitted {
     }
   }
 
-  /** Puts a command into a record of its own, as a split requires. */
+  /** Puts a command into a record of its own: a split, or a long command. */
   #takeAlone(caller: Caller, tag: number, { command }: WriteRequest): void {
     this.#batches.closeOpen();
     this.#batches.open.pushCommand(caller, tag, command, this.#limits.commandBytesMax);

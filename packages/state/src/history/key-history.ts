@@ -401,7 +401,7 @@ function joinedTo(open: KeyChange | undefined, next: KeyChange): KeyChange | und
 
 function isSame(left: Int64 | Uint8Array | null, right: Int64 | Uint8Array | null): boolean {
   if (left === null || right === null || typeof left !== "object" || typeof right !== "object") return left === right;
-  return left.length === right.length && left.every((byte, at) => byte === right[at]);
+  return left === right || Buffer.compare(left, right) === 0;
 }
 
 function textOf(id: Uint8Array): string {

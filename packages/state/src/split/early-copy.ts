@@ -105,8 +105,10 @@ export class EarlyCopy {
       this.#list(this.late, id);
       return checkCost;
     }
-    put(entries.storeKey(id), entries.storeValue(id));
+    const [key, value] = [entries.storeKey(id), entries.storeValue(id)];
+    put(key, value);
     this.copied.add(id);
-    return 1;
+    // Each 4 KiB take about as long as a short entry.
+    return 1 + ((key.length + value.length) >> 12);
   }
 }
