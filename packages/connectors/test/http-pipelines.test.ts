@@ -77,6 +77,17 @@ describe.each([
     expect(await answers(await open(), pipeline.join("") + last, "value")).toEqual(expected);
   });
 
+  test("stops reading a long pipeline, and answers the requests that it has executed", async () => {
+    const port = await open();
+    const said = await answers(
+      port,
+      request("POST", "/v1/counters/a:add", '{"delta":"1"}').repeat(300) + last,
+      "value",
+    );
+    expect(said.slice(128)).toEqual(['200 "129', "503 "]);
+    expect(await answers(port, request("GET", "/v1/counters/a") + last, "value")).toEqual(['200 "129', "200 "]);
+  });
+
   test("ignores requests after the end of a connection", async () => {
     const port = await open();
     const change = request("POST", "/v1/counters/a:add", '{"delta":"5"}');

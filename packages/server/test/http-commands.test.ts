@@ -59,3 +59,15 @@ test("the limits of a request and of its reply are for all its commands together
   expect.soft(await run(90, ["GET", "a"])).toContain("too long as JSON");
   await application.close();
 });
+
+test("the list of counters leaves out hashes", async () => {
+  const { replica } = await openTestServer();
+  const { application, send } = await testApplication(replica);
+  const operations = [
+    ["HSET", "h", "f", "1"],
+    ["INCR", "a"],
+  ].map((words) => ({ type: "command", words }));
+  await send("POST", "/v1/transactions", { operations });
+  expect((await send("GET", "/v1/counters")).body).toMatchObject({ counters: [{ key: "a" }] });
+  await application.close();
+});

@@ -20,7 +20,7 @@ import { UnauthenticatedConnections } from "@quipu/platform/connections/unauthen
 import type { Log } from "@quipu/platform/process/log";
 import { type ClientTls, guardTlsServer, tlsOptions } from "@quipu/platform/tls/tls-listener";
 import { problemMediaType, problemOf, withError } from "quipudb/clients/http-problem";
-import { inTurn, refuseMalformed, wholeResponse } from "quipudb/clients/http-turns";
+import { CountedResponse, inTurn, refuseMalformed, wholeResponse } from "quipudb/clients/http-turns";
 import { bearerToken } from "quipudb/http/bearer-token";
 import { plainTextRefusal } from "quipudb/http/client-connections";
 import type { GatewayNode, GatewayNodes } from "./gateway-nodes.ts";
@@ -100,9 +100,12 @@ export class HttpProxy {
       inTurn(request, response, () => new Forwarding(options, shared, request, response).begin());
     };
     if (options.tls === undefined) {
-      this.server = createServer(answer).prependListener("connection", (socket: Socket) => this.#admit(socket));
+      this.server = createServer({ ServerResponse: CountedResponse }, answer).prependListener(
+        "connection",
+        (socket: Socket) => this.#admit(socket),
+      );
     } else {
-      const server = createTlsServer(tlsOptions(options.tls), answer);
+      const server = createTlsServer({ ...tlsOptions(options.tls), ServerResponse: CountedResponse }, answer);
       guardTlsServer(server, options.tls, plainTextRefusal, (socket) => this.#admit(socket));
       this.server = server;
     }

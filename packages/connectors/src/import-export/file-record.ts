@@ -45,11 +45,11 @@ function bytesOf(text: string, bytesMax: number, what: string): Uint8Array {
   return encodeUtf8(text);
 }
 
-/** Parses a Unix time in milliseconds. Quipu accepts up to 2^52. */
+/** Parses a Unix time in milliseconds. Quipu accepts up to 2^52, but a key with the longest lifetime ends later. */
 function timeFrom(text: string): number {
   const time = /^\d{1,16}$/.test(text) ? Number(text) : Number.NaN;
-  if (!(time <= 2 ** 52)) throw new LineProblem(`expiresAtMs is not a Unix time in milliseconds: ${text}`);
-  return time;
+  if (!Number.isSafeInteger(time)) throw new LineProblem(`expiresAtMs is not a Unix time in milliseconds: ${text}`);
+  return Math.min(time, 2 ** 52);
 }
 
 function boundFrom(name: string, text: string | undefined): string | null {

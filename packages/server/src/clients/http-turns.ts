@@ -3,7 +3,7 @@
  * change could be applied before an earlier one. So each request waits for the reply to the one before it (RFC 9112
  * §9.3.2 allows only reads to run in parallel).
  */
-import { type IncomingMessage, type ServerResponse, STATUS_CODES } from "node:http";
+import { type IncomingMessage, ServerResponse, STATUS_CODES } from "node:http";
 import type { Socket } from "node:net";
 import { QuipuError } from "@quipu/core";
 import { type Problem, problemMediaType, problemOf } from "./http-problem.ts";
@@ -35,6 +35,34 @@ export function inTurn(request: IncomingMessage, response: ServerResponse, begin
   };
   if (before === undefined || before.closed) go();
   else before.once("close", go);
+}
+
+/** The most requests of one connection that wait for their replies. Each takes about 8 KiB. */
+const pipelinedMax = 128;
+const unanswered = new WeakMap<Socket, number>();
+
+/**
+ * The value of a server's option `ServerResponse`. It limits pipelines, which Node.js does not: it parses all that a client
+ * sends, as long as no reply is waiting to be read.
+ */
+export class CountedResponse<Request extends IncomingMessage = IncomingMessage> extends ServerResponse<Request> {
+  constructor(...parameters: [request: Request]) {
+    super(...parameters);
+    const [{ socket }] = parameters;
+    const count = (unanswered.get(socket) ?? 0) + 1;
+    unanswered.set(socket, count);
+    if (count > pipelinedMax) refuseLaterRequests(socket);
+    this.once("close", () => unanswered.set(socket, (unanswered.get(socket) ?? 1) - 1));
+  }
+}
+
+/**
+ * Makes the parser fail at the head of the next request, which leads to {@link refuseMalformed}. Node.js has no public way
+ * to do this: even on a destroyed socket it parses the thousands of requests that it has read.
+ */
+export function refuseLaterRequests(socket: Socket): void {
+  const { parser } = socket as { parser?: { onIncoming: () => number } | null };
+  if (parser !== undefined && parser !== null) parser.onIncoming = (): number => -1;
 }
 
 /** Error codes of Node.js that have their own HTTP status. */
@@ -73,6 +101,10 @@ const redisCommand = /^\*\d+\r\n\$/;
 function refusalOf({ code = "", message, rawPacket }: MalformedRequest): string {
   if (rawPacket instanceof Buffer && redisCommand.test(rawPacket.toString("latin1", 0, 16))) {
     return "-ERR this port speaks HTTP; the Redis protocol is on port 7379, or --resp-port\r\n";
+  }
+  if (code === "HPE_CB_HEADERS_COMPLETE") {
+    const text = `more than ${pipelinedMax} requests were pipelined, so this one and later ones were not executed`;
+    return wholeResponse(problemOf(new QuipuError("OVERLOADED", text)));
   }
   return wholeResponse(problemOf(new QuipuError("INVALID_ARGUMENT", message), statuses[code] ?? 400));
 }

@@ -19,7 +19,7 @@ import {
 } from "fastify-type-provider-zod";
 import { z } from "zod";
 import { problemOf, problemOfFailure, sendProblem } from "../clients/http-problem.ts";
-import { inTurn, refuseMalformed } from "../clients/http-turns.ts";
+import { CountedResponse, inTurn, refuseLaterRequests, refuseMalformed } from "../clients/http-turns.ts";
 import { logInternalError } from "../common/internal-error.ts";
 import { refusalOfBody } from "./json-limits.ts";
 import { failedLoginWarning, type Users } from "../users/users.ts";
@@ -68,9 +68,15 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
     forceCloseConnections: "idle",
     return503OnClosing: true,
     ...(options.tls === undefined
-      ? { http: { maxHeaderSize: headerBytesMax } }
+      ? { http: { ServerResponse: CountedResponse, maxHeaderSize: headerBytesMax } }
       : // The application is the same; only the type of its server differs.
-        { https: { maxHeaderSize: headerBytesMax, ...tlsOptions(options.tls) } as unknown as null }),
+        {
+          https: {
+            ServerResponse: CountedResponse,
+            maxHeaderSize: headerBytesMax,
+            ...tlsOptions(options.tls),
+          } as unknown as null,
+        }),
     clientErrorHandler: refuseMalformed,
     // These errors occur before the token is checked.
     frameworkErrors: (error, _request, reply) =>
@@ -113,7 +119,10 @@ function authenticate(application: HttpApplication, options: ApplicationOptions,
       refusalOfHeaders(request);
     const { socket, headers } = request.raw;
     if (hasUser(request) || !users.areRequired) slots.unauthenticated.loggedIn(socket);
-    else void reply.header("connection", "close");
+    else {
+      void reply.header("connection", "close");
+      refuseLaterRequests(socket);
+    }
     if (refusal?.code === "UNAUTHENTICATED" && headers.authorization !== undefined) {
       failedLogins.warn({ protocol: "http", address: `${socket.remoteAddress}:${socket.remotePort}` });
     }
@@ -199,7 +208,9 @@ async function registerOpenApi(application: HttpApplication, users: Users): Prom
     // The type does not know the OpenAPI version and the forms of schemas, which the routes decide.
     const document = application.swagger() as unknown as OpenApiDocument;
     void reply.header("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'");
-    return reply.type("text/html; charset=utf-8").send(docsPage(document, `${protocol}://${host}`));
+    // The page repeats the address in every example.
+    const shown = /^[\w.:[\]-]{1,260}$/.test(host) ? host : "localhost";
+    return reply.type("text/html; charset=utf-8").send(docsPage(document, `${protocol}://${shown}`));
   });
 }
 

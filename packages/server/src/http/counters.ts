@@ -684,6 +684,6 @@ async function readListed(
   if (text === undefined) return undefined;
   const answer = await readNow(handler, { type: "describe", database, key });
   const { outcome } = answer;
-  const isCounter = outcome.type === "error" || describedInteger(outcome) !== undefined;
+  const isCounter = outcome.type === "error" ? outcome.code !== "WRONG_TYPE" : describedInteger(outcome) !== undefined;
   return isCounter ? counterOf(placeOf(text, answer), outcome) : undefined;
 }
