@@ -131,20 +131,7 @@ export async function replaySurvivingLogs(
         hashes.set(position, machine.stateHash());
       });
       for (const { split, child } of stateSplits) splitChildren.set(split.child, child);
-      map = map.learn({
-        past: [],
-        splits: stateSplits.map(({ split: { child, epoch, leaving } }) => ({ shard, child, epoch, leaving })),
-      });
-      for (
-        let next = map.splitOf(shard);
-        next !== undefined && next.epoch <= machine.epoch;
-        next = map.splitOf(shard)
-      ) {
-        map = map.divide(next.child);
-      }
-      // The state and the map reach a node separately. If only one has a split, the keys of the new shard would be
-      // lost.
-      if (machine.epoch !== map.epochOf(shard)) throw damaged(`this node has only a part of a split of shard ${shard}`);
+      map = mapAfter(map, shard, machine, stateSplits);
       const kept = { keptRecords: hashes.size, position: machine.appliedLsn, hashes };
       return { shard, storedPosition, ...replayed, ...kept, machine, store, isOwn: true };
     };
@@ -179,6 +166,26 @@ export async function replaySurvivingLogs(
   } finally {
     await wal.close();
   }
+}
+
+/** Returns the map with the splits of a replayed shard. Throws LOG_CORRUPT if its state lacks one that the map has. */
+function mapAfter(
+  before: ShardMap,
+  shard: number,
+  machine: CounterMachine,
+  stateSplits: readonly StateSplit[],
+): ShardMap {
+  let map = before.learn({
+    past: [],
+    splits: stateSplits.map(({ split: { child, epoch, leaving } }) => ({ shard, child, epoch, leaving })),
+  });
+  for (let next = map.splitOf(shard); next !== undefined && next.epoch <= machine.epoch; next = map.splitOf(shard)) {
+    map = map.divide(next.child);
+  }
+  // The state and the map reach a node separately. If only one has a split, the keys of the new shard would be
+  // lost.
+  if (machine.epoch !== map.epochOf(shard)) throw damaged(`this node has only a part of a split of shard ${shard}`);
+  return map;
 }
 
 /** True if the node has a complete copy of the shard. One that was still copying may have only a part. */

@@ -374,9 +374,16 @@ export class NodeShards implements ShardSet {
     return this.#archiver?.mayDrop(shard, upTo) ?? !this.#awaitsArchiver;
   }
 
-  /** True if the archive no longer needs the replica on this node. If false, ask again within a second. */
+  /**
+   * Announces that the replica is about to be removed. Returns true if the archive no longer needs it. If false, ask again
+   * within a second.
+   */
   mayLeave(shard: number): boolean {
-    return this.#archiver?.mayLeave(shard) ?? !this.#awaitsArchiver;
+    if (this.#archiver !== undefined) return this.#archiver.mayLeave(shard);
+    if (!this.#awaitsArchiver) return true;
+    // The archiver comes when the node has started. The start must not wait for a split that this replica may never get.
+    this.#splits.releaseChildren(shard);
+    return false;
   }
 
   get #awaitsArchiver(): boolean {

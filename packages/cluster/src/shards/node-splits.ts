@@ -104,6 +104,11 @@ export class NodeSplits {
     this.#release(shard);
   }
 
+  /** See {@link SplitChildren.releaseChildren}. */
+  releaseChildren(shard: number): void {
+    this.#states.releaseChildren(shard);
+  }
+
   // The map
 
   /** The shard map by which this node's clients are routed. */

@@ -86,6 +86,11 @@ export class SplitChildren {
     this.#epochs.delete(shard);
     this.#splitChildren.delete(shard);
     this.#hand(shard, () => undefined);
+    this.releaseChildren(shard);
+  }
+
+  /** Lets the children that wait for this replica fetch their states from other nodes. */
+  releaseChildren(shard: number): void {
     for (const child of [...this.#waiting.keys()]) {
       if (this.#options.originOf(child)?.shard === shard) this.#hand(child, () => undefined);
     }

@@ -11,6 +11,7 @@ import type { KeyName } from "@quipu/tables/common/keys";
 import { allTerms, termBorn } from "@quipu/tables/common/once-terms";
 import { RecordHeader } from "@quipu/tables/common/record-header";
 import { opcodeRun, readRun, runCountOffset } from "@quipu/tables/common/run-layout";
+import { compareBytes } from "@quipu/tables/common/store-key";
 import { idOf } from "../holds/known-hold.ts";
 import { commandWaits, type CounterMachine } from "../machine/machine.ts";
 import { eachKey, isRead, type Operation } from "../operations/operations.ts";
@@ -401,7 +402,7 @@ function joinedTo(open: KeyChange | undefined, next: KeyChange): KeyChange | und
 
 function isSame(left: Int64 | Uint8Array | null, right: Int64 | Uint8Array | null): boolean {
   if (left === null || right === null || typeof left !== "object" || typeof right !== "object") return left === right;
-  return left === right || Buffer.compare(left, right) === 0;
+  return left === right || compareBytes(left, right) === 0;
 }
 
 function textOf(id: Uint8Array): string {
