@@ -7,7 +7,7 @@
  * are done, because its caller has to see them. A read of several keys waits for the last of those commands. Any read
  * may also wait for prepared transactions (`held-reads.ts`).
  */
-import { type Int64, InternalError, invariant, type QuipuError } from "@quipu/core";
+import { type Int64, InternalError, invariant, QuipuError } from "@quipu/core";
 import {
   commandOf,
   type CommandPlace,
@@ -180,7 +180,7 @@ export class OwedReplies {
     this.#commands.delete(text);
     const run = resumed.type === "run" ? runResult(resumed.run, 0) : undefined;
     for (const [ordinal, owed] of callers.entries()) {
-      if (resumed.type === "outcome") owed.reply = { type: "outcome", outcome: resumed.outcome };
+      if (resumed.type === "outcome") owed.reply = replyOfResumed(resumed.outcome);
       else if (run !== undefined) owed.reply = replyOfRun(run, ordinal);
     }
     const reads = this.#reads.get(text) ?? [];
@@ -254,4 +254,13 @@ function append<Key, Item>(lists: Map<Key, Item[]>, key: Key, item: Item): void 
   const list = lists.get(key);
   if (list === undefined) lists.set(key, [item]);
   else list.push(item);
+}
+
+/**
+ * A remote shard reports INDOUBT if no replica remembers the outcome of a command that has waited. That is a failure, like
+ * a lost connection: a repeated request gets the real outcome.
+ */
+function replyOfResumed(outcome: OutcomeValue): Reply {
+  if (outcome.type !== "error" || outcome.code !== "INDOUBT") return { type: "outcome", outcome };
+  return { type: "failure", error: new QuipuError("INDOUBT", "the reply was lost; the change may have been made") };
 }
