@@ -76,8 +76,9 @@ test(
     await operate(cluster, "cluster", "drain", "n5");
     const shards = JSON.parse(await operate(cluster, "shards", "--output", "json")) as readonly ClusterShardStatus[];
     for (const { shard, replicas, move } of shards.slice(1)) {
-      expect({ shard, move, count: replicas.length }).toEqual({ shard, move: null, count: 3 });
-      expect(replicas).not.toContain("n5");
+      expect({ shard, count: replicas.length }).toEqual({ shard, count: 3 });
+      // The planner may have begun its next move already.
+      expect([...replicas, ...(move?.from ?? [])]).not.toContain("n5");
     }
     isOver = true;
     await Promise.all(clients);
