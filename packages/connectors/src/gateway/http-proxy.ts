@@ -213,9 +213,16 @@ class Forwarding {
     const { method, url: path, rawHeaders } = request;
     const options = { ...http, method, path, headers: passedOn(rawHeaders) };
     const { agents } = this.#shared;
-    const upstream = isTls
-      ? sendTlsRequest({ ...options, agent: agents.tls })
-      : sendRequest({ ...options, agent: agents.plain });
+    let upstream: ClientRequest;
+    try {
+      upstream = isTls
+        ? sendTlsRequest({ ...options, agent: agents.tls })
+        : sendRequest({ ...options, agent: agents.plain });
+    } catch (error) {
+      // Node.js accepts some headers that it refuses to send.
+      tell("left", "");
+      return this.#refuse(new QuipuError("INVALID_ARGUMENT", `the request cannot be forwarded: ${String(error)}`));
+    }
     const inProgress: InProgress = { node, upstream };
     this.#shared.inProgress.add(inProgress);
     upstream.on("close", () => this.#shared.inProgress.delete(inProgress));
