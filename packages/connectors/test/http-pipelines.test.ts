@@ -88,6 +88,21 @@ describe.each([
     expect(await answers(port, request("GET", "/v1/counters/a") + last, "value")).toEqual(['200 "129', "200 "]);
   });
 
+  test("takes fewer pipelined requests if they have many headers", async () => {
+    const heavy = `GET /healthz HTTP/1.1\r\nHost: quipu\r\n${"a:b\r\n".repeat(900)}\r\n`;
+    const change = request("POST", "/v1/counters/a:add", '{"delta":"1"}');
+    const said = await answers(await open(), change + heavy.repeat(8) + last, "code");
+    expect(said.at(-1)).toBe('503 "OVERLOADED');
+  });
+
+  test.each(["Trailer: x", "Content-Length: 1\r\nContent-Disposition: \xff\xe9"])(
+    "answers a request with %j",
+    async (header) => {
+      const text = `GET /healthz HTTP/1.1\r\nHost: quipu\r\nConnection: close\r\n${header}\r\n\r\nx`;
+      expect(await answers(await open(), text, "code")).toHaveLength(1);
+    },
+  );
+
   test("ignores requests after the end of a connection", async () => {
     const port = await open();
     const change = request("POST", "/v1/counters/a:add", '{"delta":"5"}');
@@ -113,4 +128,11 @@ test("keys that are not valid Unicode are refused instead of being mixed up", as
     const [answer] = await answers(port, request("POST", "/v1/transactions", body) + last, "code");
     expect(answer).toBe('400 "INVALID_ARGUMENT');
   }
+});
+
+test("a body of very many chunks ends its connection", async () => {
+  const head =
+    "POST /v1/transactions HTTP/1.1\r\nHost: quipu\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked";
+  const body = `${"1\r\n \r\n".repeat(20_000)}0\r\n\r\n`;
+  expect(await answers(await openServer(), `${head}\r\n\r\n${body}${last}`, "code")).toEqual([]);
 });

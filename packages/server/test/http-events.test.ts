@@ -56,6 +56,8 @@ test("a counter and a prefix are watched, with the rights of the user, until the
   expect(again.events.every(({ event }) => event === "change")).toBe(true);
 
   elsewhere = again.lastId ?? "";
+  const invented = Array.from({ length: 100 }, (_, shard) => `${shard}:1`).join();
+  await expect(watch(`prefix=page:&after=${invented}`)).rejects.toThrow("does not know");
 
   // Who may not read a key does not see it change.
   const token = await server.add("reader", { read: ["page:"] });

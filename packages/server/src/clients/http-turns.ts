@@ -37,9 +37,30 @@ export function inTurn(request: IncomingMessage, response: ServerResponse, begin
   else before.once("close", go);
 }
 
-/** The most requests of one connection that wait for their replies. Each takes about 8 KiB. */
-const pipelinedMax = 128;
+/** The memory of a usual request: objects of Node.js and Fastify. */
+const requestBytesMin = 8 * 1024;
+/** The most memory for the unanswered requests of one connection. */
+const pipelineBytesMax = 128 * requestBytesMin;
+/** While the unanswered requests of the whole process take this much, no pipeline may grow. */
+const allBytesMax = 128 * pipelineBytesMax;
 const unanswered = new WeakMap<Socket, number>();
+let allBytes = 0;
+
+/** Returns about the memory that a request takes without its body. */
+export function headBytesOf({ rawHeaders, url = "" }: IncomingMessage): number {
+  return Math.max(
+    requestBytesMin,
+    rawHeaders.reduce((sum, { length }) => sum + length + 100, url.length),
+  );
+}
+
+function addUnanswered(socket: Socket, bytes: number): void {
+  if (socket.destroyed) return;
+  // Responses that still wait get no event when their socket closes.
+  if (!unanswered.has(socket)) socket.once("close", () => (allBytes -= unanswered.get(socket) ?? 0));
+  unanswered.set(socket, (unanswered.get(socket) ?? 0) + bytes);
+  allBytes += bytes;
+}
 
 /**
  * The value of a server's option `ServerResponse`. It limits pipelines, which Node.js does not: it parses all that a client
@@ -48,11 +69,12 @@ const unanswered = new WeakMap<Socket, number>();
 export class CountedResponse<Request extends IncomingMessage = IncomingMessage> extends ServerResponse<Request> {
   constructor(...parameters: [request: Request]) {
     super(...parameters);
-    const [{ socket }] = parameters;
-    const count = (unanswered.get(socket) ?? 0) + 1;
-    unanswered.set(socket, count);
-    if (count > pipelinedMax) refuseLaterRequests(socket);
-    this.once("close", () => unanswered.set(socket, (unanswered.get(socket) ?? 1) - 1));
+    const { socket } = this.req;
+    const [before, bytes] = [unanswered.get(socket) ?? 0, headBytesOf(this.req)];
+    const isFull = before + bytes > pipelineBytesMax || (before > 0 && allBytes > allBytesMax);
+    if (isFull || socket.destroyed) refuseLaterRequests(socket);
+    addUnanswered(socket, bytes);
+    this.once("close", () => addUnanswered(socket, -bytes));
   }
 }
 
@@ -103,7 +125,7 @@ function refusalOf({ code = "", message, rawPacket }: MalformedRequest): string 
     return "-ERR this port speaks HTTP; the Redis protocol is on port 7379, or --resp-port\r\n";
   }
   if (code === "HPE_CB_HEADERS_COMPLETE") {
-    const text = `more than ${pipelinedMax} requests were pipelined, so this one and later ones were not executed`;
+    const text = "too many requests were pipelined, so this one and later ones were not executed";
     return wholeResponse(problemOf(new QuipuError("OVERLOADED", text)));
   }
   return wholeResponse(problemOf(new QuipuError("INVALID_ARGUMENT", message), statuses[code] ?? 400));

@@ -8,7 +8,7 @@ import type { ClientSlots } from "@quipu/platform/connections/client-slots";
 import { refuseConnection } from "@quipu/platform/connections/client-stream";
 import { type ClientTls, guardTlsServer } from "@quipu/platform/tls/tls-listener";
 import { problemOf } from "../clients/http-problem.ts";
-import { wholeResponse } from "../clients/http-turns.ts";
+import { headBytesOf, wholeResponse } from "../clients/http-turns.ts";
 
 export interface HttpClients {
   readonly memory: ClientMemory;
@@ -17,11 +17,12 @@ export interface HttpClients {
 
 /** The memory of an idle connection: its objects and the parser of Node.js. */
 const connectionBytes = 16 * 1024;
-/**
- * The memory assumed for the head and body of an arriving request. The real size is unknown until it is complete;
- * application.ts limits it.
- */
-const requestBytes = 32 * 1024;
+/** The memory assumed for the head of an arriving request. Its size is unknown until it is complete. */
+const arrivingBytes = 32 * 1024;
+/** The memory of one chunk of a body, besides its bytes. */
+const chunkBytes = 256;
+/** The most chunks of a body: enough for the longest one in pieces of 64 bytes. */
+const chunksMax = 16_384;
 
 /** The answer to `http://` on a port that uses TLS. */
 export const plainTextRefusal: string = wholeResponse(
@@ -56,23 +57,44 @@ export function admitClients(server: Server, { memory, slots }: HttpClients, tls
     guardTlsServer(server as unknown as TlsServer, tls, plainTextRefusal, admit);
     server.prependListener("secureConnection", hold);
   }
-  server.on("request", ({ socket }: IncomingMessage, response: ServerResponse) => {
-    const holder = holders.get(socket);
-    if (holder === undefined) return;
-    holder.requests += 1;
-    response.once("close", () => (holder.requests -= 1));
-    // The whole response is with the socket then, and stays there if the client does not read it.
-    response.once("prefinish", () => memory.grew(socket.writableLength));
-    memory.grew(requestBytes);
+  server.on("request", (request: IncomingMessage, response: ServerResponse) => {
+    const holder = holders.get(request.socket);
+    if (holder !== undefined) countRequest(request, response, holder, memory);
   });
 }
 
-/** The memory of a request that waits for earlier ones on its connection: objects of Node.js and Fastify. */
-const waitingRequestBytes = 8 * 1024;
+/** Counts the head, the body and the response of a request as memory of its connection. */
+function countRequest(
+  request: IncomingMessage,
+  response: ServerResponse,
+  holder: HttpConnection,
+  memory: ClientMemory,
+): void {
+  const { socket } = request;
+  let [counted, chunks] = [0, 0];
+  const count = (bytes: number): void => {
+    if (response.closed) return;
+    counted += bytes;
+    holder.requestBytes += bytes;
+    memory.grew(bytes);
+  };
+  count(headBytesOf(request));
+  // A listener for "data" would make the body flow before its route reads it.
+  const push = request.push.bind(request);
+  request.push = (chunk: Uint8Array | null): boolean => {
+    count(chunkBytes + (chunk?.length ?? 0));
+    if (++chunks <= chunksMax) return push(chunk);
+    socket.destroy();
+    return false;
+  };
+  response.once("close", () => (holder.requestBytes -= counted));
+  // The whole response is with the socket then, and stays there if the client does not read it.
+  response.once("prefinish", () => memory.grew(socket.writableLength));
+}
 
 class HttpConnection implements MemoryHolder {
-  /** The number of requests without a reply. */
-  requests = 0;
+  /** The memory of the requests without a reply. */
+  requestBytes = 0;
   readonly #socket: Socket;
 
   constructor(socket: Socket) {
@@ -80,7 +102,7 @@ class HttpConnection implements MemoryHolder {
   }
 
   get heldBytes(): number {
-    return connectionBytes + requestBytes + this.requests * waitingRequestBytes + this.#socket.writableLength;
+    return connectionBytes + arrivingBytes + this.requestBytes + this.#socket.writableLength;
   }
 
   evict(): void {

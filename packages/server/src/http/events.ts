@@ -41,6 +41,9 @@ const headers = z.object({
   "last-event-id": position.optional().describe("The same as after; browsers send it when they connect again"),
 });
 
+/** Events become text in pieces of about this length: those of one record can be megabytes, and the client may not read. */
+const pieceLength = 16 * 1024;
+
 const stream = streamSchema("Server-sent events: change, warning, gap and end");
 
 export interface EventsOptions {
@@ -53,6 +56,8 @@ export function registerEvents(application: HttpApplication, { events, users, cl
   application.route({
     method: "GET",
     url: "/v1/events",
+    // A HEAD request would never close its reader.
+    exposeHeadRoute: false,
     schema: {
       summary: "Watch a counter, or all with a prefix: each change as a server-sent event",
       operationId: "watchCounters",
@@ -72,13 +77,17 @@ export function registerEvents(application: HttpApplication, { events, users, cl
         { database, key: name, isPrefix: key === undefined, only, user: userOf(request) },
         positions,
       );
+      let taken: readonly ReadEvent[] = [];
+      let sent = 0;
       reader.onEvents = sendEvents(reply, clock, {
         // Tell the client at once that it is connected, and at which position.
         first: () => `retry: ${retryMs}\n${reader.hasGap ? "" : idOf(reader.position)}\n`,
         take() {
           check();
-          const taken = reader.take(eventsAtOnce);
-          if (taken.length > 0) return taken.map(eventText).join("");
+          if (sent === taken.length) [taken, sent] = [reader.take(eventsAtOnce), 0];
+          let text = "";
+          while (sent < taken.length && text.length < pieceLength) text += eventText(taken[sent++] as ReadEvent);
+          if (taken.length > 0) return text;
           if (reader.endedBecause !== undefined) throw reader.endedBecause;
           return undefined;
         },

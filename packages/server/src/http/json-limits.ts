@@ -1,4 +1,5 @@
 /** Limits the JSON of requests and replies, which is validated and written without a pause. */
+import { isUtf8 } from "node:buffer";
 import { QuipuError } from "@quipu/core";
 import { defaultLimits } from "@quipu/state";
 
@@ -27,7 +28,7 @@ export function refusalOfBody(body: unknown): QuipuError | undefined {
 /** The cost of converting one item of a reply, in bytes of text that would take as long. */
 const itemBytes = 48;
 
-/** By character or byte, its most bytes in JSON. One that is not valid UTF-8 becomes U+FFFD, which has three. */
+/** By ASCII character, its bytes in JSON. */
 const escapedBytes = Uint8Array.from(
   { length: 128 },
   (_, code) => JSON.stringify(String.fromCharCode(code)).length - 2,
@@ -39,7 +40,8 @@ const escapedBytes = Uint8Array.from(
  */
 export function measureReply(reply: unknown, before: number = 0, isEscaped: boolean = true): number {
   let size = before;
-  if (typeof reply === "string" || reply instanceof Uint8Array) size += isEscaped ? escapedSize(reply) : reply.length;
+  if (typeof reply === "string" || reply instanceof Uint8Array)
+    size += isEscaped ? escapedSize(reply) : (reply.length * 4) / 3;
   else if (Array.isArray(reply)) for (const item of reply) size = measureReply(item, size + itemBytes, isEscaped);
   else if (typeof reply === "object" && reply !== null) {
     for (const part of Object.values(reply)) size = measureReply(part, size, isEscaped);
@@ -52,10 +54,13 @@ export function measureReply(reply: unknown, before: number = 0, isEscaped: bool
 }
 
 function escapedSize(text: string | Uint8Array): number {
-  let size = 0;
-  for (let at = 0; at < text.length; at++) {
-    const code = typeof text === "string" ? text.charCodeAt(at) : (text[at] as number);
-    size += code < 128 ? (escapedBytes[code] as number) : 3;
+  const bytes = typeof text === "string" ? Buffer.from(text) : text;
+  let [size, beyondAscii] = [0, 0];
+  for (let at = 0; at < bytes.length; at++) {
+    const byte = bytes[at] as number;
+    if (byte < 128) size += escapedBytes[byte] as number;
+    else beyondAscii += 1;
   }
-  return size;
+  // An invalid byte becomes U+FFFD, which has three.
+  return size + beyondAscii * (beyondAscii === 0 || isUtf8(bytes) ? 1 : 3);
 }

@@ -48,6 +48,8 @@ export function registerOverview(application: HttpApplication, { overviews, user
   application.route({
     method: "GET",
     url: "/v1/overview",
+    // A HEAD request would never close its reader.
+    exposeHeadRoute: false,
     schema: {
       summary: "Watch the node as its page shows it: health, nodes, busy and scarce counters, open holds",
       operationId: "watchOverview",

@@ -19,6 +19,8 @@ import { Interest } from "./interest.ts";
 import { SendingTurns } from "./sending-turns.ts";
 import { ShardEvents } from "./shard-events.ts";
 
+/** A node that is behind may lack a split of each shard, and this many more. */
+const unknownShardsMax = 16;
 /** The maximum number of readers on one node. Each has a connection. */
 const readersMax = 1_000;
 /**
@@ -105,6 +107,13 @@ export class KeyEvents implements ReaderHost {
     this.#endOfOtherCluster(shards);
     this.#refresh(shards);
     const isForeign = after?.cluster !== undefined && shards.cluster !== undefined && after.cluster !== shards.cluster;
+    // Each event carries the positions of all shards, so a client must not be able to invent thousands.
+    if (!isForeign && (after?.shards.size ?? 0) > 2 * shards.map.shards.length + unknownShardsMax) {
+      throw new QuipuError(
+        "NOT_READY",
+        "the position names many shards that this node does not know; ask another node",
+      );
+    }
     const reader = new EventReader(this, query, isForeign ? undefined : after?.shards);
     if (isForeign && query.isPrefix) reader.lose("changes");
     this.#readers.add(reader);

@@ -12,9 +12,13 @@ const wrongPassText = "WRONGPASS invalid username-password pair or user is disab
 
 const nameText = "ERR Client names cannot contain spaces, newlines or special characters.";
 
+/** Each connection keeps its names, and they do not count as its memory. */
+const nameBytesMax = 1_024;
+
 /** Parses the name of a client or library. It appears in CLIENT LIST, where fields are separated by spaces. */
 export function nameAt(args: CommandArguments, index: number, refusal: string = nameText): string {
   const name = textAt(args, index);
+  if (name.length > nameBytesMax) throw new Refusal(`ERR A name has at most ${nameBytesMax} bytes.`);
   if (/[^!-~]/.test(name)) throw new Refusal(refusal);
   return name;
 }
