@@ -106,6 +106,8 @@ export class ReplicaController {
       return isWanted;
     }
     if (!isWanted) {
+      // The move may have ended while this node was down. Its start must not wait for a replica that gets no more records.
+      if (shards.find(shard) !== undefined) shards.serveElsewhere(shard);
       if (!this.#isRemoved(chain, placement) || !shards.mayLeave(shard)) return false;
       return await this.#removeUnlessNeeded(shard, chain, placement);
     }
