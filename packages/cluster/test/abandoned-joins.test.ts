@@ -2,7 +2,7 @@
 import { QuipuError } from "@quipu/core";
 import { expect, test } from "vitest";
 import type { LeaderRequest } from "../src/admin/execute.ts";
-import type { NodeRegistry } from "../src/registry/node-registry.ts";
+import type { NodeRegistry } from "../src/topology/node-registry.ts";
 import { AbandonedJoins, abandonedMs } from "../src/runtime/abandoned-joins.ts";
 
 const address = { host: "10.0.0.1", port: 7381 };

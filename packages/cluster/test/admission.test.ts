@@ -3,7 +3,7 @@ import fc from "fast-check";
 import { ShardMap } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
 import { admit, type AdmitRequest, requireSameShards } from "../src/admin/admit-node.ts";
-import type { NodeRegistry } from "../src/registry/node-registry.ts";
+import type { NodeRegistry } from "../src/topology/node-registry.ts";
 
 const at = (host: string, port = 7381): { readonly host: string; readonly port: number } => ({ host, port });
 const request = (name: string | null, host: string, port?: number): AdmitRequest => ({

@@ -2,7 +2,7 @@
 import type { ConsensusGroup } from "@quipu/log";
 import { term } from "@quipu/consensus";
 import { expect, test } from "vitest";
-import { AdmittedNodes } from "../src/registry/admitted-nodes.ts";
+import { AdmittedNodes } from "../src/runtime/admitted-nodes.ts";
 
 class Cluster {
   leadership: ConsensusGroup["leadership"] = { role: "leader", term: term(1), leader: undefined };

@@ -6,7 +6,7 @@ import { describe, expect, test } from "vitest";
 import { Departures } from "../src/admin/departures.ts";
 import { MemberChanges } from "../src/admin/member-changes.ts";
 import { ShardMoves } from "../src/admin/shard-moves.ts";
-import { place } from "../src/placement/placement.ts";
+import { place } from "../src/topology/placement.ts";
 
 interface Operator {
   readonly departures: Departures;

@@ -5,7 +5,7 @@
 import { decodePeerFrame } from "@quipu/protocol";
 import { TestCluster } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
-import { place } from "../src/placement/placement.ts";
+import { place } from "../src/topology/placement.ts";
 
 /** Groups of shard 1 have the numbers from here on. */
 const firstGroup = 2 ** 21;

@@ -1,7 +1,7 @@
 /** Tests the addresses that a node uses for its peers when the node registry and its own list differ. */
 import { beforeEach, describe, expect, test } from "vitest";
 import { PeerAddresses } from "../src/peers/peer-addresses.ts";
-import type { NodeRegistry } from "../src/registry/node-registry.ts";
+import type { NodeRegistry } from "../src/topology/node-registry.ts";
 
 const at = (port: number): { readonly host: string; readonly port: number } => ({ host: "10.0.0.1", port });
 const registry = (...nodes: readonly (readonly [name: string, port: number])[]): NodeRegistry => ({

@@ -12,7 +12,7 @@ import {
   isMoving,
   place,
   type Placement,
-} from "../src/placement/placement.ts";
+} from "../src/topology/placement.ts";
 
 const request = { clusterNodes: [1, 2, 3], reason: "a test", nowMs: 7 };
 const nodes = fc.uniqueArray(fc.integer({ min: 1, max: 1_023 }), { minLength: 1, maxLength: 7 });

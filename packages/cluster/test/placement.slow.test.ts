@@ -1,7 +1,7 @@
 /** Replicas on some nodes of a cluster, which move while clients write. */
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { isMoving } from "../src/placement/placement.ts";
+import { isMoving } from "../src/topology/placement.ts";
 
 describe.each(["raft", "multi-paxos"])("on %s", (initialEngine) => {
   test("a shard moves to other nodes and back, and nothing of it stays behind", async () => {

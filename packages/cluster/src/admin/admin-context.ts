@@ -10,7 +10,7 @@ import {
   type RegisteredNode,
   registryOf,
   unknownNodeText,
-} from "../registry/node-registry.ts";
+} from "../topology/node-registry.ts";
 import type { ClusterAnswer } from "./answer.ts";
 import { Departures } from "./departures.ts";
 import { MemberChanges } from "./member-changes.ts";

@@ -7,7 +7,7 @@ import { clusterNodesMax, formatAddress, isLoopback, isSameAddress, labelsMax, t
 import type { ShardMap } from "@quipu/routing";
 import { z } from "zod";
 import { joinReplyNodesMax } from "../metadata/bootstrap-messages.ts";
-import { changeRegistry, nodeNamed, type NodeRegistry, type RegisteredNode } from "../registry/node-registry.ts";
+import { changeRegistry, nodeNamed, type NodeRegistry, type RegisteredNode } from "../topology/node-registry.ts";
 import { addressField, type AdminOperation, nameField } from "./operation.ts";
 import { refuse } from "./refusal.ts";
 

@@ -8,7 +8,7 @@ import {
   type NodeRegistry,
   registryOf,
   unknownNodeText,
-} from "../registry/node-registry.ts";
+} from "../topology/node-registry.ts";
 import { addressField, type AdminOperation, nameField } from "./operation.ts";
 import { refuse } from "./refusal.ts";
 

@@ -1,6 +1,6 @@
 /** Implements `quipu shards move`. */
 import { z } from "zod";
-import { replicasMax } from "../placement/placement.ts";
+import { replicasMax } from "../topology/placement.ts";
 import { type AdminOperation, nameField, shardField } from "./operation.ts";
 
 /** Places the shard's replicas on exactly these nodes. The first one should lead. */

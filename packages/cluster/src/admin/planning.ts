@@ -2,15 +2,15 @@
 import { nodeNumberMax } from "@quipu/consensus";
 import { clusterNodesMax, QuipuError } from "@quipu/core";
 import { z } from "zod";
-import { replicasMax } from "../placement/placement.ts";
-import { registryOf } from "../registry/node-registry.ts";
+import { registryOf } from "../topology/node-registry.ts";
+import { replicasMax } from "../topology/placement.ts";
 import {
   changePlanning,
   type LeftMachine,
   leftMachineSchema,
   type Planning,
   planningOf,
-} from "../registry/planning-entry.ts";
+} from "../topology/planning.ts";
 import type { AdminOperation } from "./operation.ts";
 import { refuse } from "./refusal.ts";
 

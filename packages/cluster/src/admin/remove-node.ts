@@ -4,7 +4,7 @@
  */
 import { readNow } from "@quipu/shard";
 import { z } from "zod";
-import { nodeNamed, registryName, registryOf } from "../registry/node-registry.ts";
+import { nodeNamed, registryName, registryOf } from "../topology/node-registry.ts";
 import type { AdminContext } from "./admin-context.ts";
 import { type AdminOperation, nameField } from "./operation.ts";
 

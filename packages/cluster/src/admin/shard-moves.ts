@@ -6,8 +6,8 @@ import { type CoreView, type MemberId, membersOf, nodeOf } from "@quipu/consensu
 import { type Clock, QuipuError } from "@quipu/core";
 import type { ClusterFailpoint } from "@quipu/shard";
 import type { ClusterNode } from "../node/cluster-node.ts";
-import { drainPlan, isMoving, place, type Placement, replicaNodes } from "../placement/placement.ts";
-import { onEveryNode, type Placements } from "../placement/placements.ts";
+import { drainPlan, isMoving, place, type Placement, replicaNodes } from "../topology/placement.ts";
+import { onEveryNode, type Placements } from "../topology/topology.ts";
 import { splitText } from "./followed-logs.ts";
 
 export interface ShardMovesOptions {

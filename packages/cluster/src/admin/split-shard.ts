@@ -4,9 +4,9 @@ import { type ShardSplit, slotCount, SlotSet } from "@quipu/routing";
 import { z } from "zod";
 import { changeMap } from "../metadata/shard-map-register.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
-import { isMoving } from "../placement/placement.ts";
 import type { SlotSpan } from "../planner/planner-input.ts";
 import { upperHalf } from "../planner/splits.ts";
+import { isMoving } from "../topology/placement.ts";
 import { type AdminOperation, shardField } from "./operation.ts";
 
 const slot = z

@@ -15,7 +15,7 @@ import type { Clock } from "@quipu/core";
 import type { PeerHub } from "@quipu/log";
 import { Controller, type ControllerContext } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
-import type { Placement } from "../placement/placement.ts";
+import type { Placement } from "../topology/placement.ts";
 
 export interface LeaderSpreadOptions extends ControllerContext {
   /** The logs, by shard. */

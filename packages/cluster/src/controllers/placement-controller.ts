@@ -9,12 +9,12 @@
 import { type Configuration, emptyConfiguration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
 import { type ClusterFailpoint, Controller, type ControllerContext } from "@quipu/shard";
-import type { SegmentMembers, LogView } from "../logs/log-view.ts";
+import type { LogView, SegmentMembers } from "../logs/log-view.ts";
 import { nextInitialMembers } from "../logs/placed-members.ts";
 import { leadsLog, type ShardChain } from "../logs/shard-chain.ts";
 import { groupOf, isClusterEngine } from "../metadata/group-numbers.ts";
-import { ascending, drain, type Placement, replicaNodes, type SettledAt } from "../placement/placement.ts";
-import type { Placements } from "../placement/placements.ts";
+import { ascending, drain, type Placement, replicaNodes, type SettledAt } from "../topology/placement.ts";
+import type { Placements } from "../topology/topology.ts";
 
 export interface PlacementControllerOptions extends ControllerContext {
   readonly member: MemberId;

@@ -5,12 +5,12 @@
 import { type Clock, QuipuError } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import { Controller, type ControllerContext } from "@quipu/shard";
-import { place, type Placement, replicaNodes } from "../placement/placement.ts";
-import type { Placements } from "../placement/placements.ts";
-import type { PlannerInput, PlannedNode, PlannedShard, SlotSpan } from "../planner/planner-input.ts";
 import type { PlannerStep } from "../planner/draft.ts";
-import { planCluster } from "../planner/planner.ts";
+import type { PlannedNode, PlannedShard, PlannerInput, SlotSpan } from "../planner/planner-input.ts";
 import { defaultPlannerSettings, type PlannerSettings } from "../planner/planner-settings.ts";
+import { planCluster } from "../planner/planner.ts";
+import { place, type Placement, replicaNodes } from "../topology/placement.ts";
+import type { Placements } from "../topology/topology.ts";
 
 /** The facts about a shard that come from the nodes' reports rather than from the metadata. */
 export interface ObservedShard extends Pick<

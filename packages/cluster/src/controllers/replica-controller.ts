@@ -14,9 +14,9 @@ import type { LogView } from "../logs/log-view.ts";
 import type { ShardChain } from "../logs/shard-chain.ts";
 import { storedUpTo } from "../logs/stored-positions.ts";
 import { staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
-import { drain, isMoving, type Placement, replicaNodes } from "../placement/placement.ts";
-import type { Placements } from "../placement/placements.ts";
 import type { NodeShards } from "../shards/node-shards.ts";
+import { drain, isMoving, type Placement, replicaNodes } from "../topology/placement.ts";
+import type { Placements } from "../topology/topology.ts";
 
 export interface ReplicaControllerOptions extends ControllerContext {
   readonly member: MemberId;

@@ -22,9 +22,9 @@ import { firstPositionAbove } from "../logs/log-beginning.ts";
 import type { LogView } from "../logs/log-view.ts";
 import { leadsLog, type ShardChain } from "../logs/shard-chain.ts";
 import { changeMap, knownMap } from "../metadata/shard-map-register.ts";
-import { isMoving, type Placement } from "../placement/placement.ts";
-import type { Placements } from "../placement/placements.ts";
 import type { NodeShards } from "../shards/node-shards.ts";
+import { isMoving, type Placement } from "../topology/placement.ts";
+import type { Placements } from "../topology/topology.ts";
 
 export interface SplitControllerOptions extends ControllerContext {
   readonly member: MemberId;

@@ -49,8 +49,8 @@ import type { ClusterIdentity, IdentityRegister } from "../metadata/identity.ts"
 import { chainKey, metadataKey } from "../metadata/register-names.ts";
 import { knownMap, openShardMap } from "../metadata/shard-map-register.ts";
 import { fromStoredMap } from "../metadata/stored-map.ts";
-import { replicaNodes } from "../placement/placement.ts";
-import { Placements } from "../placement/placements.ts";
+import { replicaNodes } from "../topology/placement.ts";
+import { Placements } from "../topology/topology.ts";
 import type { OpenWal } from "./node-wal.ts";
 import { OneWriter } from "./one-writer.ts";
 import type { OnlyVoterRegister } from "./only-voter.ts";

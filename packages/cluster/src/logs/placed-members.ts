@@ -1,6 +1,6 @@
 /** Computes the members on which a shard is placed, and the initial members of the next group of its log. */
-import { type Configuration, bootstrapConfiguration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import { ascending, type Placement, replicaNodes } from "../placement/placement.ts";
+import { bootstrapConfiguration, type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { ascending, type Placement, replicaNodes } from "../topology/placement.ts";
 import type { SegmentMembers } from "./log-view.ts";
 
 /**

@@ -34,7 +34,7 @@ import {
 } from "../metadata/group-numbers.ts";
 import { type IdentityRegister, startOf } from "../metadata/identity.ts";
 import { abandonedKey, chainKey, placementKey } from "../metadata/register-names.ts";
-import { isMoving, type Placement, replicaNodes } from "../placement/placement.ts";
+import { isMoving, type Placement, replicaNodes } from "../topology/placement.ts";
 import { LogView } from "./log-view.ts";
 import type { OnlyVoterRegister } from "./only-voter.ts";
 import { placedMembers } from "./placed-members.ts";

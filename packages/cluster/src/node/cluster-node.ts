@@ -37,10 +37,10 @@ import { leadsLog } from "../logs/shard-chain.ts";
 import { metadataGroup } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity } from "../metadata/identity.ts";
 import type { KnownCluster } from "../metadata/known-cluster.ts";
-import { type Placement, replicaNodes, servesFromStart } from "../placement/placement.ts";
-import type { Placements } from "../placement/placements.ts";
 import { NodeShards } from "../shards/node-shards.ts";
 import { RemoteShards } from "../shards/remote-shards.ts";
+import { type Placement, replicaNodes, servesFromStart } from "../topology/placement.ts";
+import type { Placements } from "../topology/topology.ts";
 import { type ClusterMember, type ClusterNodeOptions, shardExtras } from "./cluster-node-options.ts";
 
 export interface ClusterNodeStatus {

@@ -6,9 +6,9 @@
 import type { Clock, Logger } from "@quipu/core";
 import { Controller, type ControllerContext, type RequestHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
-import { defaultAutoscaleSettings, type Recommendation, recommend } from "../autoscaler/autoscaler.ts";
+import { defaultAutoscaleSettings, recommend, type Recommendation } from "../autoscaler/autoscaler.ts";
 import type { NodeReport } from "../peers/node-report.ts";
-import { type AutoscalePolicy, changePlanning, planningOf } from "../registry/planning-entry.ts";
+import { type AutoscalePolicy, changePlanning, planningOf } from "../topology/planning.ts";
 
 export interface AutoscaleControllerOptions extends ControllerContext {
   readonly handler: () => RequestHandler;

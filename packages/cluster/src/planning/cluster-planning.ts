@@ -14,8 +14,8 @@ import { PlannerDriver } from "../controllers/planner-driver.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { NodeContext } from "../peers/node-context.ts";
 import { cutRemarks, type NodeReport, type ProcessUsage, type WorkReport } from "../peers/node-report.ts";
-import { registryOf } from "../registry/node-registry.ts";
-import { planningOf } from "../registry/planning-entry.ts";
+import { registryOf } from "../topology/node-registry.ts";
+import { planningOf } from "../topology/planning.ts";
 import { AutoscaleController } from "./autoscale-controller.ts";
 import { type ClusterObservation, ClusterWatch } from "./cluster-watch.ts";
 

@@ -5,7 +5,7 @@
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import type { ObservedCluster, ObservedShard } from "../controllers/planner-driver.ts";
 import type { NodeReport } from "../peers/node-report.ts";
-import type { RegisteredNode } from "../registry/node-registry.ts";
+import type { RegisteredNode } from "../topology/node-registry.ts";
 
 export interface ClusterObservation {
   readonly nodeRegistry: readonly RegisteredNode[];

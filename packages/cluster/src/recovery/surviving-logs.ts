@@ -17,7 +17,7 @@ import { chainsIn, metadataKey, placementKey } from "../metadata/register-names.
 import { decodeState } from "../metadata/registers.ts";
 import { mapIn } from "../metadata/shard-map-register.ts";
 import { fromStoredMap } from "../metadata/stored-map.ts";
-import { decodePlacement, type Placement, replicaNodes } from "../placement/placement.ts";
+import { decodePlacement, type Placement, replicaNodes } from "../topology/placement.ts";
 
 export interface SurvivingLogsOptions {
   /** The disk, rooted in the data directory. This process has locked it, so no node runs on it. */

@@ -5,7 +5,7 @@
 import type { Clock, Logger } from "@quipu/core";
 import type { ClusterAnswer } from "../admin/answer.ts";
 import type { LeaderRequest } from "../admin/execute.ts";
-import type { NodeRegistry } from "../registry/node-registry.ts";
+import type { NodeRegistry } from "../topology/node-registry.ts";
 
 export interface AbandonedJoinsOptions {
   readonly clock: Pick<Clock, "monotonicMs">;

@@ -8,7 +8,7 @@ import type { AdmitRequest } from "../admin/admit-node.ts";
 import type { ClusterAnswer } from "../admin/answer.ts";
 import type { JoinReply, JoinRequest } from "../metadata/bootstrap-messages.ts";
 import type { SharedSettingsPort } from "../peers/node-context.ts";
-import type { NodeRegistryController } from "../registry/node-registry-controller.ts";
+import type { NodeRegistryController } from "./node-registry-controller.ts";
 
 export interface AdmissionsOptions {
   readonly cluster: number;

@@ -14,9 +14,9 @@ import { ControlChannel, type ReachedPeer } from "../peers/control-channel.ts";
 import { everyReport, type NodeContext, type OwnClusterSettings } from "../peers/node-context.ts";
 import { type NodeReport, reportAudience, type WorkReport } from "../peers/node-report.ts";
 import { ClusterPlanning } from "../planning/cluster-planning.ts";
-import { NodeRegistryController } from "../registry/node-registry-controller.ts";
 import { AbandonedJoins } from "./abandoned-joins.ts";
 import { Admissions } from "./admissions.ts";
+import { NodeRegistryController } from "./node-registry-controller.ts";
 
 export interface ClusterPeersOptions extends NodeContext {
   /** Returns this node's report, or undefined if there is nothing to report yet. */

@@ -15,10 +15,10 @@ import type { ClusterMember } from "../node/cluster-node-options.ts";
 import { everyReport, type NodeContext } from "../peers/node-context.ts";
 import { type NodeReport, stoppedReplicas } from "../peers/node-report.ts";
 import { ShardLoads } from "../planning/shard-loads.ts";
-import { AdmittedNodes } from "../registry/admitted-nodes.ts";
-import { registryName, registryOf } from "../registry/node-registry.ts";
-import { RemovalWatch } from "../registry/removal-watch.ts";
+import { registryName, registryOf } from "../topology/node-registry.ts";
+import { AdmittedNodes } from "./admitted-nodes.ts";
 import type { ClusterPeers } from "./cluster-peers.ts";
+import { RemovalWatch } from "./removal-watch.ts";
 import { StartMode, type StartModeOptions } from "./start-mode.ts";
 
 export interface ControlPlaneOptions

@@ -9,9 +9,9 @@ import { moveText } from "../admin/shard-moves.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { ReachedPeer } from "../peers/control-channel.ts";
 import type { NodeReport } from "../peers/node-report.ts";
-import { isMoving, type Placement, replicaNodes } from "../placement/placement.ts";
-import { type RegisteredNode, registryOf } from "../registry/node-registry.ts";
-import { noPlanning, planningOf } from "../registry/planning-entry.ts";
+import { type RegisteredNode, registryOf } from "../topology/node-registry.ts";
+import { isMoving, type Placement, replicaNodes } from "../topology/placement.ts";
+import { noPlanning, planningOf } from "../topology/planning.ts";
 import type {
   ClusterPeerStatus,
   ClusterShardStatus,

@@ -11,7 +11,7 @@ import type { PeerAddress } from "@quipu/core";
 import type { ReplicaHandler } from "@quipu/shard";
 import type { CounterMachine, KeyName } from "@quipu/state";
 import { z } from "zod";
-import { SystemEntry } from "./system-entry.ts";
+import { SystemEntry } from "../metadata/system-entry.ts";
 
 export interface RegisteredNode {
   readonly name: string;

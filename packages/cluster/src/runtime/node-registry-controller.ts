@@ -32,7 +32,7 @@ import {
   type NodeRegistry,
   type RegisteredNode,
   registryOf,
-} from "./node-registry.ts";
+} from "../topology/node-registry.ts";
 
 export class NodeRegistryController {
   readonly #context: NodeContext;

@@ -9,7 +9,7 @@ import type { CounterMachine } from "@quipu/state";
 import { z } from "zod";
 import type { Recommendation } from "../autoscaler/autoscaler.ts";
 import { slotsPerDay } from "../autoscaler/day-shape.ts";
-import { SystemEntry } from "./system-entry.ts";
+import { SystemEntry } from "../metadata/system-entry.ts";
 
 export interface AutoscalePolicy {
   readonly min: number;
