@@ -114,7 +114,7 @@ export async function restoreInto(
   const { disk, store } = host;
   const { clock } = cluster;
   const random = new SeededRandom(99);
-  const restoring = restoreBackup({ backup, disk, store, clock, random, skip: 1_000, forgotten: [], ...options });
+  const restoring = restoreBackup({ backup, disk, store, clock, random, skip: 1_000, ...options });
   const report = await during(cluster, restoring);
   await startRestored(cluster);
   return report;

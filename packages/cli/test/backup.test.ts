@@ -22,7 +22,7 @@ async function restore(id: string, data: string): Promise<RestoreReport> {
   try {
     restoreBegun(directory);
     const disk = openDisk(directory.path);
-    const common = { disk, store: directory.store, clock, random: new CryptoRandom(), forgotten: [] };
+    const common = { disk, store: directory.store, clock, random: new CryptoRandom() };
     const report = await restoreBackup({ backup: await files.open(id), ...common, skip: 500, shardCount: 3 });
     restoreEnded(directory);
     return report;

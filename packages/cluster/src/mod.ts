@@ -56,7 +56,6 @@ export type {
 } from "./node/cluster-node-options.ts";
 export { ClusterNode, type ClusterNodeStatus, type ClusterView } from "./node/cluster-node.ts";
 export { isMoving, place, type Placement, replicaNodes } from "./topology/placement.ts";
-export { Placements } from "./topology/topology.ts";
 export { type PlannerInput, systemShard } from "./planner/planner-input.ts";
 export { defaultPlannerSettings } from "./planner/planner-settings.ts";
 export { planCluster } from "./planner/planner.ts";
@@ -64,8 +63,8 @@ export { upperHalf } from "./planner/splits.ts";
 export type { PlannerStep } from "./planner/draft.ts";
 export type { SurvivingShard } from "./recovery/surviving-logs.ts";
 export { recoverCluster, type RecoverClusterOptions, type RecoveryReport } from "./recovery/recovery.ts";
-export { type RegisteredNode, registryName, registryOf, unknownNodeText } from "./topology/node-registry.ts";
-export { type LeftMachine, noPlanning, type Planning, planningOf } from "./topology/planning.ts";
+export { type RegisteredNode, unknownNodeText } from "./topology/node-registry.ts";
+export { type LeftMachine, noPlanning, type Planning } from "./topology/planning.ts";
 export { SystemEntry } from "./metadata/system-entry.ts";
 export { ClusterPeers } from "./runtime/cluster-peers.ts";
 export { ControlPlane } from "./runtime/control-plane.ts";

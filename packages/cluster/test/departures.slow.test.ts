@@ -88,7 +88,7 @@ describe("a node that leaves", () => {
     cluster.crash(4);
     expect(cluster.members).toEqual([1, 2, 3]);
     expect([cluster.placement(1)?.nodes, cluster.placement(2)?.nodes].flat()).not.toContain(4);
-    expect(cluster.host(cluster.leader).up.placements?.draining).toEqual([]);
+    expect(cluster.host(cluster.leader).up.topology?.draining).toEqual([]);
     expect(await cluster.count(1, key)).toBe("1:2");
     cluster.allFine();
   });
@@ -223,8 +223,8 @@ test("no shard moves to a node that is marked to leave, whoever has placed it th
   expect(await cluster.ended(marked)).toBe("undefined");
   const clusterNodes = [1, 2, 3, 4];
   const request = { nodes: [1], clusterNodes, reason: "a planner that has not heard of it", nowMs: 1 };
-  const placements = cluster.host(2).up.placements;
-  await cluster.ended(placements?.change(1, (present) => place(present, request)) ?? Promise.resolve());
+  const topology = cluster.host(2).up.topology;
+  await cluster.ended(topology?.changePlacement(1, (present) => place(present, request)) ?? Promise.resolve());
   await cluster.run(20_000);
   expect(cluster.placement(1)).toMatchObject({ nodes: [1], isCopied: false, leaving: [2, 3, 4] });
   cluster.crash(1);

@@ -27,7 +27,7 @@ test.each([
   void cluster.start(4, true);
   await cluster.until(() => cluster.host(4).node?.openShards !== undefined);
   const request = { nodes, clusterNodes: [1, 2, 3, 4], reason: "a test", nowMs: 1 };
-  void cluster.host(1).up.placements?.change(1, (present) => place(present, request));
+  void cluster.host(1).up.topology?.changePlacement(1, (present) => place(present, request));
   await cluster.run(3_000);
   cluster.passes = () => true;
   await cluster.until(() => cluster.host(4).node?.isServing === true);

@@ -73,7 +73,7 @@ test("a drained leader hands over to a node that runs, also if no other one reac
   // Only node 5 hears all others.
   cluster.passes = (from, to) => from === 5 || to === 5;
   await cluster.until(() => leads(cluster)[4] === 5, 60_000);
-  void cluster.host(5).up.placements?.setDraining([5]);
+  void cluster.host(5).up.topology?.changeDraining(() => [5]);
   await cluster.until(() => leads(cluster)[4] === 0, 60_000);
 });
 
@@ -86,9 +86,9 @@ test("if two nodes cannot reach each other, the node that reaches both leads unt
   await cluster.run(10_000);
   expect(leads(cluster)).toEqual([0, 0, 3]);
   // But not if it is being drained.
-  void cluster.host(3).up.placements?.setDraining([3]);
+  void cluster.host(3).up.topology?.changeDraining(() => [3]);
   await cluster.until(() => leads(cluster)[2] === 0);
-  void cluster.host(3).up.placements?.setDraining([]);
+  void cluster.host(3).up.topology?.changeDraining(() => []);
   await cluster.until(() => leads(cluster).join() === "0,0,3");
   cluster.passes = () => true;
   await cluster.until(() => leads(cluster).join() === "1,1,1");

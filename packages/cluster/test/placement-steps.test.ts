@@ -1,18 +1,12 @@
 /** The steps of a shard's move, as pure functions on placements. */
 import fc from "fast-check";
 import type { MemberId } from "@quipu/consensus";
+import type { MetadataStore } from "@quipu/log";
 import { describe, expect, test } from "vitest";
 import { nextPlacement } from "../src/controllers/placement-controller.ts";
 import { nextInitialMembers } from "../src/logs/placed-members.ts";
-import {
-  decodePlacement,
-  drain,
-  drainPlan,
-  encodePlacement,
-  isMoving,
-  place,
-  type Placement,
-} from "../src/topology/placement.ts";
+import { drain, drainPlan, isMoving, place, type Placement, placementFormat } from "../src/topology/placement.ts";
+import { Topology } from "../src/topology/topology.ts";
 
 const request = { clusterNodes: [1, 2, 3], reason: "a test", nowMs: 7 };
 const nodes = fc.uniqueArray(fc.integer({ min: 1, max: 1_023 }), { minLength: 1, maxLength: 7 });
@@ -33,7 +27,7 @@ describe("a placement", () => {
   test("is what it was after it was stored", () => {
     fc.assert(
       fc.property(placements, (placement) => {
-        expect(decodePlacement("replicas/1", encodePlacement(placement))).toEqual(placement);
+        expect(placementFormat.parse(placementFormat.toJson(placement))).toEqual(placement);
       }),
       { seed: 1 },
     );
@@ -42,7 +36,8 @@ describe("a placement", () => {
   test("that does not decode is refused, with the name of its register", () => {
     for (const text of ["", "{}", "null", '{"nodes":[0],"reason":"","sinceMs":1}', '{"nodes":"all"}']) {
       const bytes = new TextEncoder().encode(text);
-      expect(() => decodePlacement("replicas/1", bytes)).toThrow("replicas/1");
+      const metadata = { known: () => ({ version: 1, value: bytes }) } as unknown as MetadataStore;
+      expect(() => new Topology(metadata).placementOf(1)).toThrow("replicas/1");
     }
   });
 

@@ -66,9 +66,9 @@ test("a node that was down while its replica moved away gets it again", async ()
 test("a cluster knows from its bootstrap how many replicas a shard is to have", async () => {
   const cluster = new PlacedCluster(3, { replicas: 5 });
   await cluster.startAll();
-  await cluster.until(() => cluster.hosts.every(({ node }) => node?.placements?.replicas === 5));
+  await cluster.until(() => cluster.hosts.every(({ node }) => node?.topology?.replicas === 5));
   for (const { number } of cluster.hosts) cluster.crash(number);
   for (const { number } of cluster.hosts) void cluster.start(number, false, { replicas: 1 });
   await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true));
-  expect(cluster.host(1).up.placements?.replicas).toBe(5);
+  expect(cluster.host(1).up.topology?.replicas).toBe(5);
 });

@@ -41,10 +41,10 @@ class PlannedCluster extends PlacedCluster {
 
   #drive(number: number): PlannerDriver {
     const host = this.host(number);
-    const { placements } = host.up;
-    if (placements === undefined) throw new Error("no placements");
+    const { topology } = host.up;
+    if (topology === undefined) throw new Error("no topology");
     return new PlannerDriver({
-      placements,
+      topology,
       map: () => host.up.shards.map,
       isInCharge: () => !this.isPaused && host.node?.metadataGroup?.inspect().role === "leader",
       isMember: () => true,
@@ -111,10 +111,10 @@ describe("the planner in a cluster of five", () => {
     cluster = new PlannedCluster(5);
     await cluster.begin();
     await cluster.until(areOnThree);
-    const { placements } = cluster.host(cluster.clusterLeader).up;
-    await expect(placements?.setReplicas(4)).rejects.toThrow("a shard has 1, 3, 5, 7 replicas, not 4");
+    const { topology } = cluster.host(cluster.clusterLeader).up;
+    await expect(topology?.setReplicas(4)).rejects.toThrow("a shard has 1, 3, 5, 7 replicas, not 4");
     for (const replicas of [5, 3]) {
-      void placements?.setReplicas(replicas);
+      void topology?.setReplicas(replicas);
       await cluster.until(() => [1, 2].every((shard) => cluster.remains(shard).length === replicas));
     }
     cluster.allFine();

@@ -123,7 +123,7 @@ test("each report is read once, however many shards there are", () => {
 
 test("limits that the cluster cannot keep are refused", async () => {
   const admin = {
-    node: { placements: { replicas: 3 } },
+    topology: { replicas: 3 },
     members: { requireLeader: () => undefined },
   } as unknown as AdminContext;
   const ask = async (min: number, max: number): Promise<unknown> =>

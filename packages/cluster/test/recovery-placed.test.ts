@@ -71,6 +71,22 @@ test("one node is not enough, and it says who has the rest; with another one, th
   next.allFine();
 });
 
+test("the new cluster has the newest node registry of the survivors, and the planner's settings", async () => {
+  const cluster = new PlacedCluster(3, { shards: 1 });
+  await cluster.startAll();
+  await cluster.add(1, "key");
+  await cluster.run(1_000);
+  cluster.crash(2);
+  await cluster.run(5_000);
+  const nodes = [1, 2, 3].map((node) => ({ name: `n${node}`, node, address: { host: "h", port: node } }));
+  const inherited = { registry: { nodes, nextNode: 9 }, planning: { isPaused: true, autoscale: null }, replicas: 5 };
+  await cluster.result(cluster.host(1).up.topology?.initialize(inherited));
+  for (const number of [1, 3]) cluster.crash(number);
+  const { toCluster } = (await recover(cluster, cluster.host(2), true, cluster.host(1))) as RecoveryReport;
+  await cluster.result(cluster.start(2, false, { cluster: toCluster as number }));
+  expect(cluster.host(2).up.topology?.inherited).toEqual(inherited);
+});
+
 test("a recovery that fails while it replaces a shard by the newer copy of another node can be repeated", async () => {
   const cluster = new PlacedCluster(3, { shards: 1 });
   await cluster.startAll();

@@ -18,7 +18,7 @@ import { type MemberId, memberOf } from "@quipu/consensus";
 import { type Clock, type Disk, type KeyValueStore, type Lsn, QuipuError, type Random } from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";
 import { hasState, putLogStart, putStateHash, ShardStores } from "@quipu/shard";
-import type { CounterMachine, KeyName } from "@quipu/state";
+import type { CounterMachine } from "@quipu/state";
 import type { LaterBackup, StoredBackup } from "../format/backup.ts";
 import { divideShard, splitsFor, withSplit } from "./more-shards.ts";
 import {
@@ -49,8 +49,6 @@ export interface RestoreBackupOptions extends Pick<RestoredMachinesOptions, "kee
    * issued again.
    */
   readonly later?: readonly LaterBackup[];
-  /** Keys of the old cluster that the new one must not have. */
-  readonly forgotten: readonly KeyName[];
   /** Receives the restored state of the first shard, which has the system database. */
   readonly onSystemState?: ((machine: CounterMachine) => void) | undefined;
   /** The number of shards of the new cluster. The old cluster's number is both the default and the minimum. */
@@ -72,7 +70,7 @@ export interface RestoreReport {
  * with BACKUP_CORRUPT if the backup is damaged.
  */
 export async function restoreBackup(options: RestoreBackupOptions): Promise<RestoreReport> {
-  const { backup, disk, store, clock, random, skip, forgotten, shardCount } = options;
+  const { backup, disk, store, clock, random, skip, shardCount } = options;
   const { cutMs, map: storedMap, shards } = backup.description;
   await requireEmpty(disk, store);
   const before = fromStoredMap(storedMap);
@@ -105,7 +103,6 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
       nowMs,
       skip,
       later,
-      forgotten: shard.shard === 0 ? forgotten : [],
       keepsLocks: options.keepsLocks,
       failpoint: options.failpoint,
     };

@@ -65,8 +65,6 @@ export interface RestoredMachinesOptions {
   readonly later?: GivenOut;
   /** The current time in ms since the Unix epoch. Later restores skip more fencing tokens. */
   readonly nowMs?: number;
-  /** Keys of the old cluster that the new one must not have. */
-  readonly forgotten: readonly KeyName[];
   /** Simulations only: leaves locks and fencing tokens as they are, which saves a store entry for each slot. */
   readonly keepsLocks?: boolean | undefined;
   /** Tests only. */
@@ -99,7 +97,7 @@ export interface RestoredMachine {
  * BACKUP_CORRUPT if the parts of the backup do not belong together.
  */
 export async function* restoreMachines(options: RestoredMachinesOptions): AsyncGenerator<RestoredMachine, void> {
-  const { backup, initialMember, ageMs, skip, forgotten } = options;
+  const { backup, initialMember, ageMs, skip } = options;
   const { cutMs } = backup.description;
   const upToMs = options.failpoint === "restore-without-logs" ? 0 : cutMs;
   let withOwnLog: Numbers | undefined;
@@ -109,8 +107,6 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     if (options.failpoint !== "restore-forgets-late-finishes") writer.write(late);
     machine.postponeEnds(ageMs);
     if (options.keepsLocks !== true) machine.forgetLocks(options.later?.token, options.nowMs);
-    const own = split === undefined ? forgotten : [];
-    if (own.length > 0) writer.write(own.map(({ database, key }) => ({ type: "delete", database, keys: [key] })));
     if (shard === 0) writer.write([addAncestor(machine, backup.description.cluster)]);
     if (machine.logTimeMs > cutMs) throw damaged(`shard ${shard} is at ${machine.logTimeMs}, after the cut`);
     if (skip > 0 && mayHaveLateNumbers) withOwnLog ??= await numbersGiven(options);

@@ -247,7 +247,7 @@ async function loaded(files: BackupFiles, id: string, backup: StoredBackup, prog
   let keys = 0;
   try {
     for (const shard of shards) {
-      const options = { backup, shard, clock, initialMember: 1, ageMs: 0, skip: 0, forgotten: [] };
+      const options = { backup, shard, clock, initialMember: 1, ageMs: 0, skip: 0 };
       for await (const { machine } of restoreMachines(options)) {
         for (const database of machine.databases) keys += database.keys;
       }

@@ -3,13 +3,13 @@
  * the result to the operator.
  */
 import { existsSync } from "node:fs";
-import path from "node:path";
-import { clusterMetadataDirectory, recoverCluster, type RecoveryReport, registryOf } from "@quipu/cluster";
+import { clusterMetadataDirectory, recoverCluster, type RecoveryReport } from "@quipu/cluster";
 import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { holdDataDirectory } from "@quipu/platform/data-directory/data-directory";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
+import path from "node:path";
 
 export interface ShardAnswer {
   readonly shard: number;
@@ -84,8 +84,7 @@ function requireDataDirectory(directory: string): void {
 
 function answerOf(report: RecoveryReport, directory: string): RecoveryAnswer {
   const { outcome, node, shards } = report;
-  const [first] = shards;
-  const nodeRegistry = (first === undefined ? undefined : registryOf(first.machine))?.nodes ?? [];
+  const nodeRegistry = report.inherited.registry?.nodes ?? [];
   const nameOf = (number: number): string =>
     nodeRegistry.find((each) => each.node === number)?.name ?? `node ${number}`;
   const answer = {

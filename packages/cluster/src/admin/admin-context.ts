@@ -1,16 +1,11 @@
 /** The services and the state that the admin operations on one node share. */
 import type { MemberId } from "@quipu/consensus";
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, invariant, QuipuError } from "@quipu/core";
 import type { ClusterFailpoint } from "@quipu/shard";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { NodeReport } from "../peers/node-report.ts";
-import {
-  changeRegistry,
-  nodeNamed,
-  type RegisteredNode,
-  registryOf,
-  unknownNodeText,
-} from "../topology/node-registry.ts";
+import { nodeNamed, noRegistry, type RegisteredNode, unknownNodeText } from "../topology/node-registry.ts";
+import type { Topology } from "../topology/topology.ts";
 import type { ClusterAnswer } from "./answer.ts";
 import { Departures } from "./departures.ts";
 import { MemberChanges } from "./member-changes.ts";
@@ -77,7 +72,7 @@ export class AdminContext {
     this.waitingFor = waitingFor;
     this.peers = peers;
     const nameOf = (number: number): string =>
-      registryOf(node.machine)?.nodes.find((each) => each.node === number)?.name ?? `node ${number}`;
+      node.topology?.registry?.nodes.find((each) => each.node === number)?.name ?? `node ${number}`;
     const common = { node, clock, nameOf, failpoint };
     this.members = new MemberChanges({
       ...common,
@@ -85,12 +80,18 @@ export class AdminContext {
     });
     this.moves = new ShardMoves({ ...common, behind: (number) => this.members.behind(number) });
     const decommission = async (number: number): Promise<void> => {
-      await changeRegistry(node.handler, (present) => ({
+      await this.topology.changeRegistry((present) => ({
         ...present,
         nodes: present.nodes.filter((each) => each.node !== number),
       }));
     };
     this.departures = new Departures({ ...common, members: this.members, moves: this.moves, decommission });
+  }
+
+  /** The topology of the cluster. Operations that run on external-log nodes must not read it. */
+  get topology(): Topology {
+    invariant(this.node.topology !== undefined, "an external-log node has no topology");
+    return this.node.topology;
   }
 
   /** Returns the monotonic time until which a request that begins now may wait for the cluster. */
@@ -128,11 +129,10 @@ export class AdminContext {
 
   /** Returns the entry of a node. Throws INVALID_ARGUMENT if there is none, and OVERLOADED if there is no registry yet. */
   registered(name: string): RegisteredNode {
-    const nodeRegistry = registryOf(this.node.machine);
+    const nodeRegistry = this.topology.registry;
     const found = nodeNamed(nodeRegistry, name);
     if (found !== undefined) return found;
-    if (nodeRegistry === undefined)
-      throw new QuipuError("OVERLOADED", "the cluster is new, and has not listed its nodes; retry");
+    if (nodeRegistry === undefined) throw noRegistry();
     throw refuse(`${unknownNodeText(name)}; there are: ${nodeRegistry.nodes.map((each) => each.name).join(", ")}`);
   }
 }

@@ -7,9 +7,9 @@ import { clusterNodesMax, formatAddress, isLoopback, isSameAddress, labelsMax, t
 import type { ShardMap } from "@quipu/routing";
 import { z } from "zod";
 import { joinReplyNodesMax } from "../metadata/bootstrap-messages.ts";
-import { changeRegistry, nodeNamed, type NodeRegistry, type RegisteredNode } from "../topology/node-registry.ts";
+import { nodeNamed, type NodeRegistry, type RegisteredNode } from "../topology/node-registry.ts";
 import { addressField, type AdminOperation, nameField } from "./operation.ts";
-import { refuse } from "./refusal.ts";
+import { notReady, refuse } from "./refusal.ts";
 
 /**
  * Asks the leader to admit a new node. It is sent by the node that received the join request. The new node has the
@@ -41,6 +41,8 @@ export const admitNode: AdminOperation<AdmitRequest> = {
   runsOn: ["cluster"],
   async run(request, admin) {
     const { view } = admin.members.requireLeader();
+    // The feature level is part of the state.
+    if (!admin.node.isServing) throw notReady(admin.waitingFor?.());
     const { featureLevel } = admin.node.machine;
     if (request.featureLevelMax < featureLevel) {
       throw refuse(
@@ -54,7 +56,7 @@ export const admitNode: AdminOperation<AdmitRequest> = {
     const isRunning = ({ node }: RegisteredNode): boolean =>
       isActive(node) || nowMs - (admin.admittedMs.get(node) ?? Number.NEGATIVE_INFINITY) < startMsMax;
     let admission: Admission | undefined;
-    const nodeRegistry = await changeRegistry(admin.node.handler, (present) => {
+    const nodeRegistry = await admin.topology.changeRegistry((present) => {
       admission = admit(present, request, isRunning);
       return admission.nodeRegistry;
     });

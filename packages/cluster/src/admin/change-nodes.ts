@@ -2,13 +2,7 @@
 import { nodeNumberMax, nodeOf } from "@quipu/consensus";
 import { clusterNodesMax, formatAddress, isSameAddress, type PeerAddress } from "@quipu/core";
 import { z } from "zod";
-import {
-  changeRegistry,
-  nodeNamed,
-  type NodeRegistry,
-  registryOf,
-  unknownNodeText,
-} from "../topology/node-registry.ts";
+import { nodeNamed, type NodeRegistry, unknownNodeText } from "../topology/node-registry.ts";
 import { addressField, type AdminOperation, nameField } from "./operation.ts";
 import { refuse } from "./refusal.ts";
 
@@ -25,7 +19,7 @@ export const addNode: AdminOperation<AddRequest> = {
   runsOn: ["cluster"],
   async run({ name, address }, admin) {
     admin.members.requireLeader();
-    const nodeRegistry = await changeRegistry(admin.node.handler, (present) => {
+    const nodeRegistry = await admin.topology.changeRegistry((present) => {
       const known = nodeNamed(present, name);
       if (known !== undefined && !isSameAddress(known.address, address)) {
         throw refuse(
@@ -63,7 +57,7 @@ export const moveNode: AdminOperation<MoveRequest> = {
   runsOn: ["cluster"],
   async run({ name, address }, admin) {
     admin.members.requireLeader();
-    await changeRegistry(admin.node.handler, (present) => {
+    await admin.topology.changeRegistry((present) => {
       if (nodeNamed(present, name) === undefined) throw refuse(unknownNodeText(name));
       return moved(present, name, address);
     });
@@ -124,11 +118,11 @@ export const replaceNode: AdminOperation<ReplaceRequest> = {
       const isAlive = view.progress.some(({ member, active }) => active && nodeOf(member) === node);
       if (isAlive && !force) throw refuse(`${name} is alive; stop it first, or add --force`);
       admin.departures.requireOthers(node);
-      const nodeRegistry = registryOf(admin.node.machine);
+      const nodeRegistry = admin.topology.registry;
       if (address !== undefined && nodeRegistry !== undefined) requireFree(nodeRegistry, name, address);
       await admin.members.removeMembers(node, untilMs);
       // Change the node registry only after the old member is out, as `remove` does.
-      if (address !== undefined) await changeRegistry(admin.node.handler, (present) => moved(present, name, address));
+      if (address !== undefined) await admin.topology.changeRegistry((present) => moved(present, name, address));
       const where = address === undefined ? "" : ` at ${formatAddress(address)}`;
       return {
         text: `start ${name}${where} with an empty data directory; it takes the place of the old one by itself`,

@@ -7,7 +7,6 @@
 import { type CoreView, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
-import { drainingKey } from "../metadata/register-names.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { MemberChanges } from "./member-changes.ts";
 import { refuse } from "./refusal.ts";
@@ -71,9 +70,6 @@ export class Departures {
     // Decommission only after that: nodes do not connect to an unlisted node, and the logs may have needed this one
     // until here.
     await decommission(node);
-    // A new leader may not know of the decommissioning yet. If there is one, this read through a quorum makes us learn
-    // of it.
-    await this.#options.node.metadata?.get(drainingKey);
     // The node may have asked to rejoin before it was decommissioned.
     await this.#removeMembers(node, untilMs);
     await moves.endDrain(node);
@@ -84,9 +80,9 @@ export class Departures {
   async completeRemovals(isDecommissioned: (node: number) => boolean, untilMs: number): Promise<void> {
     const { members, moves, nameOf, node: own } = this.#options;
     // This read through a quorum brings the draining marks up to date, and shows whether this node still leads.
-    await own.metadata?.get(drainingKey);
+    await own.topology?.sync();
     const present = membersOf(members.requireLeader().view.configuration).map(nodeOf);
-    for (const node of new Set([...present, ...(own.placements?.draining ?? [])].filter(isDecommissioned))) {
+    for (const node of new Set([...present, ...(own.topology?.draining ?? [])].filter(isDecommissioned))) {
       if (await this.#handOver(node))
         throw new QuipuError("OVERLOADED", `${nameOf(node)} does not lead any more; retry`);
       await this.#removeMembers(node, untilMs);

@@ -10,7 +10,7 @@ import { groupSettings, learnersToPromote } from "@quipu/log";
 import type { ClusterNode } from "../node/cluster-node.ts";
 
 export interface FollowedLogsOptions {
-  readonly node: Pick<ClusterNode, "shards" | "logOf" | "chainVersions" | "chainVersionsReached" | "placements">;
+  readonly node: Pick<ClusterNode, "shards" | "logOf" | "chainVersions" | "chainVersionsReached" | "topology">;
   /**
    * Returns the last {@link ClusterNode.chainVersionsReached} that a member has reported, or undefined if it has
    * reported none.
@@ -81,7 +81,7 @@ export class FollowedLogs {
    * none.
    */
   votesOf(view: CoreView, node: number): string | undefined {
-    const draining = this.#options.node.placements?.draining ?? [];
+    const draining = this.#options.node.topology?.draining ?? [];
     const running = [view.member, ...view.progress.filter(({ active }) => active).map(({ member }) => member)];
     const targets = running.filter((member) => !draining.includes(nodeOf(member)));
     const name = this.#options.nameOf(node);
@@ -110,9 +110,9 @@ export class FollowedLogs {
   }
 
   #first(check: (shard: number) => string | undefined): string | undefined {
-    const { shards, placements } = this.#options.node;
+    const { shards, topology } = this.#options.node;
     // The log of a placed shard follows its placement, not the members of the cluster.
-    for (const shard of shards.map.shards.filter((each) => placements?.of(each) === undefined)) {
+    for (const shard of shards.map.shards.filter((each) => topology?.placementOf(each) === undefined)) {
       const reason = check(shard);
       if (reason !== undefined) return reason;
     }
@@ -137,7 +137,7 @@ export class FollowedLogs {
     const remaining = segmentMembers.voters.filter(stays);
     // A node that is down cannot be added, and a draining node gets no vote. Neither may block the replacement of other
     // nodes.
-    const draining = this.#options.node.placements?.draining ?? [];
+    const draining = this.#options.node.topology?.draining ?? [];
     const mayVote = (member: MemberId): boolean => isAlive(member) && !draining.includes(nodeOf(member));
     const missing = voters.filter((member) => mayVote(member) && !segmentMembers.voters.includes(member));
     const [first] = missing.filter(stays);

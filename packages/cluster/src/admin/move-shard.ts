@@ -18,7 +18,7 @@ export const moveShard: AdminOperation<MoveShardRequest> = {
   async run({ shard, to }, admin) {
     const nodes = to.map((name) => admin.registered(name).node);
     await admin.moves.move(shard, nodes, admin.deadlineMs());
-    const wanted = admin.node.placements?.replicas ?? to.length;
+    const wanted = admin.topology.replicas;
     const fewer = `. Shards of this cluster are to have ${wanted}, so the planner adds the others, unless it is off`;
     return { text: `shard ${shard} has its replicas on ${to.join(", ")}${to.length < wanted ? fewer : ""}` };
   },

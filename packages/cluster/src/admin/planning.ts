@@ -2,15 +2,8 @@
 import { nodeNumberMax } from "@quipu/consensus";
 import { clusterNodesMax, QuipuError } from "@quipu/core";
 import { z } from "zod";
-import { registryOf } from "../topology/node-registry.ts";
 import { replicasMax } from "../topology/placement.ts";
-import {
-  changePlanning,
-  type LeftMachine,
-  leftMachineSchema,
-  type Planning,
-  planningOf,
-} from "../topology/planning.ts";
+import { type LeftMachine, leftMachineSchema, type Planning } from "../topology/planning.ts";
 import type { AdminOperation } from "./operation.ts";
 import { refuse } from "./refusal.ts";
 
@@ -27,9 +20,9 @@ export const pausePlanner: AdminOperation<PlannerRequest> = {
   type: "planner",
   fields: { isPaused: z.boolean() },
   runsOn: ["cluster"],
-  async run({ isPaused }, { node, members }) {
+  async run({ isPaused }, { topology, members }) {
     members.requireLeader();
-    await changePlanning(node.handler, (present) => ({ ...present, isPaused }));
+    await topology.changePlanning((present) => ({ ...present, isPaused }));
     return { text: isPaused ? "the planner moves and splits nothing from now on" : "the planner is at work" };
   },
 };
@@ -44,15 +37,14 @@ export const setReplicas: AdminOperation<ReplicasRequest> = {
   type: "replicas",
   fields: { count: z.number().int().min(1).max(replicasMax) },
   runsOn: ["cluster"],
-  async run({ count }, { node: { placements, machine }, members }) {
+  async run({ count }, { topology, members }) {
     members.requireLeader();
-    if (placements === undefined) throw refuse("these are external-log nodes, and each has all data");
-    const { autoscale, isPaused } = planningOf(machine);
+    const { autoscale, isPaused } = topology.planning;
     if (autoscale !== null && autoscale.min < count) {
       const advice = `quipu cluster autoscale --min ${count} --max ${Math.max(count, autoscale.max)}`;
       throw refuse(`the cluster may shrink to ${autoscale.min} nodes, too few for ${count} replicas. First: ${advice}`);
     }
-    await placements.setReplicas(count);
+    await topology.setReplicas(count);
     const what = `each shard gets ${count} ${count === 1 ? "replica" : "replicas"}, or as many as there are nodes`;
     return {
       text: `${what}; ${isPaused ? "first: quipu cluster planner on" : "quipu shards shows what is in progress"}`,
@@ -77,17 +69,17 @@ export const autoscale: AdminOperation<AutoscaleRequest> = {
   type: "autoscale",
   fields: { limits: z.object({ min: nodeCount, max: nodeCount, calmSeconds: seconds }).nullable() },
   runsOn: ["cluster"],
-  async run({ limits }, { node, members }) {
+  async run({ limits }, { topology, members }) {
     members.requireLeader();
     if (limits === null) {
-      await changePlanning(node.handler, (present) => ({ ...present, autoscale: null }));
+      await topology.changePlanning((present) => ({ ...present, autoscale: null }));
       return { text: "the autoscaler is off" };
     }
     const { min, max, calmSeconds } = limits;
     if (min > max) throw refuse(`--min ${min} is above --max ${max}`);
-    const replicas = node.placements?.replicas ?? 1;
+    const { replicas } = topology;
     if (min < replicas) throw refuse(`a shard has ${replicas} replicas, so --min has to be ${replicas} at least`);
-    await changePlanning(node.handler, (present) => withLimits(present, { min, max, calmMs: calmSeconds * 1_000 }));
+    await topology.changePlanning((present) => withLimits(present, { min, max, calmMs: calmSeconds * 1_000 }));
     return {
       text: `the cluster says how many nodes it wants, from ${min} to ${max}: quipu cluster autoscale, quipu_nodes_wanted`,
     };
@@ -105,9 +97,9 @@ export const recordMachine: AdminOperation<MachineRequest> = {
   type: "machine",
   fields: { machine: leftMachineSchema, isOwed: z.boolean() },
   runsOn: ["cluster"],
-  async run({ machine, isOwed }, { node, members }) {
+  async run({ machine, isOwed }, { topology, members }) {
     members.requireLeader();
-    await changePlanning(node.handler, (present) => withMachine(present, machine, isOwed));
+    await topology.changePlanning((present) => withMachine(present, machine, isOwed));
     return { text: `the machine of ${machine.name} ${isOwed ? "is to be given back" : "was given back"}` };
   },
 };
@@ -140,16 +132,16 @@ export const orderMachine: AdminOperation<MachineOrder> = {
     isOver: z.boolean(),
   },
   runsOn: ["cluster"],
-  async run(request, { node, members, clock }) {
+  async run(request, { topology, members, clock }) {
     members.requireLeader();
-    const nodeRegistry = registryOf(node.machine) ?? { nodes: [], nextNode: 0 };
-    await changePlanning(node.handler, (present) => withOrder(present, request, nodeRegistry, clock.wallMs()));
+    const nodeRegistry = topology.registry ?? { nodes: [], nextNode: 0 };
+    await topology.changePlanning((present) => withOrder(present, request, nodeRegistry, clock.wallMs()));
     return { text: request.isOver ? "no machine is expected" : "a machine may be asked for" };
   },
 };
 
-function withLimits(present: Planning, order: Omit<NonNullable<Planning["autoscale"]>, "wish">): Planning {
-  return { ...present, autoscale: { ...order, wish: present.autoscale?.wish ?? null } };
+function withLimits(present: Planning, order: Omit<NonNullable<Planning["autoscale"]>, "recommendation">): Planning {
+  return { ...present, autoscale: { ...order, recommendation: present.autoscale?.recommendation ?? null } };
 }
 
 function withMachine(present: Planning, machine: LeftMachine, isOwed: boolean): Planning {

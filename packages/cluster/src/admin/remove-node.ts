@@ -2,9 +2,8 @@
  * The operations that drain a node and remove it. If that node leads the cluster, another voter becomes leader and
  * resumes the request.
  */
-import { readNow } from "@quipu/shard";
 import { z } from "zod";
-import { nodeNamed, registryName, registryOf } from "../topology/node-registry.ts";
+import { nodeNamed } from "../topology/node-registry.ts";
 import type { AdminContext } from "./admin-context.ts";
 import { type AdminOperation, nameField } from "./operation.ts";
 
@@ -64,12 +63,12 @@ export const removeNode: AdminOperation<RemoveRequest> = {
  * before the last steps, and the answer may have been lost.
  */
 async function leavingNode(name: string, admin: AdminContext): Promise<number> {
-  const known = nodeNamed(registryOf(admin.node.machine), name)?.node ?? admin.leaving.get(name);
+  const known = nodeNamed(admin.topology.registry, name)?.node ?? admin.leaving.get(name);
   if (known !== undefined) return known;
   // Whoever hears that the name is unknown switches the machine off. So the answer must not come from a stale copy of
   // the registry, nor while the last steps of a removal are missing.
-  await readNow(admin.node.handler, { type: "get", ...registryName });
-  const { nodes = [], nextNode = 0 } = registryOf(admin.node.machine) ?? {};
+  await admin.topology.sync();
+  const { nodes = [], nextNode = 0 } = admin.topology.registry ?? {};
   const isDecommissioned = (node: number): boolean => node < nextNode && nodes.every((each) => each.node !== node);
   await admin.inTurn((untilMs) => admin.departures.completeRemovals(isDecommissioned, untilMs));
   return admin.registered(name).node;

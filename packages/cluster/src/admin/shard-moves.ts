@@ -7,7 +7,7 @@ import { type Clock, QuipuError } from "@quipu/core";
 import type { ClusterFailpoint } from "@quipu/shard";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import { drainPlan, isMoving, place, type Placement, replicaNodes } from "../topology/placement.ts";
-import { onEveryNode, type Placements } from "../topology/topology.ts";
+import { onEveryNode, type Topology } from "../topology/topology.ts";
 import { splitText } from "./followed-logs.ts";
 
 export interface ShardMovesOptions {
@@ -47,16 +47,16 @@ export class ShardMoves {
     }
     this.#requireStaying(nodes);
     const request = { nodes, clusterNodes: all, reason: "an operator moved it", nowMs: clock.wallMs() };
-    await this.#placements.change(shard, (present) => place(present, request));
+    await this.#topology.changePlacement(shard, (present) => place(present, request));
     // A drain of one of these nodes may have begun concurrently.
-    for (const each of nodes) if (this.#placements.draining.includes(each)) await this.moveAway(each);
+    for (const each of nodes) if (this.#topology.draining.includes(each)) await this.moveAway(each);
     this.#requireStaying(nodes);
     const isInProgress = { code: "INDOUBT", state: `shard ${shard} is being moved` } as const;
     await this.#until(untilMs, isInProgress, () => this.#unmoved(shard));
   }
 
   #requireStaying(nodes: readonly number[]): void {
-    const draining = nodes.filter((each) => this.#placements.draining.includes(each));
+    const draining = nodes.filter((each) => this.#topology.draining.includes(each));
     if (draining.length === 0) return;
     const what = `${draining.map(this.#options.nameOf).join(" and ")} ${draining.length === 1 ? "is" : "are"} being drained`;
     throw new QuipuError(
@@ -89,7 +89,7 @@ export class ShardMoves {
   #requireTargets(node: number): void {
     const { nameOf } = this.#options;
     const others = this.#nodes().running.filter((each) => each !== node);
-    if (others.length === 0 || others.some((each) => !this.#placements.draining.includes(each))) return;
+    if (others.length === 0 || others.some((each) => !this.#topology.draining.includes(each))) return;
     const what = `${others.map(nameOf).join(" and ")} ${others.length === 1 ? "is" : "are"} drained, so no node is left to lead`;
     throw new QuipuError(
       "INVALID_ARGUMENT",
@@ -98,7 +98,7 @@ export class ShardMoves {
   }
 
   #drainPlan(node: number): ReadonlyMap<number, readonly number[]> {
-    const { draining, replicas } = this.#placements;
+    const { draining, replicas } = this.#topology;
     const targets = this.#nodes().running.filter((each) => each !== node && !draining.includes(each));
     return drainPlan({ node, placements: this.#placed, targets, replicas, nameOf: this.#options.nameOf });
   }
@@ -123,7 +123,7 @@ export class ShardMoves {
     const { all } = this.#nodes();
     for (const [shard, nodes] of this.#drainPlan(node)) {
       const request = { nodes, clusterNodes: all, reason: `${nameOf(node)} is drained`, nowMs: clock.wallMs() };
-      await this.#placements.change(shard, (present) => {
+      await this.#topology.changePlacement(shard, (present) => {
         return present?.nodes.includes(node) === true ? place(present, request) : present;
       });
     }
@@ -131,16 +131,15 @@ export class ShardMoves {
 
   /** Marks the node as draining, so that it gets no new leaders or replicas. */
   async beginDrain(node: number): Promise<void> {
-    const { draining } = this.#placements;
     const { all } = this.#nodes();
-    const present = draining.filter((each) => all.includes(each));
-    await this.#placements.setDraining([...new Set([...present, node])]);
+    await this.#topology.changeDraining((present) => [
+      ...new Set([...present.filter((each) => all.includes(each)), node]),
+    ]);
   }
 
   /** Removes the draining mark, so that the node may get leaders and replicas again. */
   async endDrain(node: number): Promise<void> {
-    const { draining } = this.#placements;
-    if (draining.includes(node)) await this.#placements.setDraining(draining.filter((each) => each !== node));
+    await this.#topology.changeDraining((present) => present.filter((each) => each !== node));
   }
 
   /**
@@ -153,7 +152,7 @@ export class ShardMoves {
   }
 
   #unmoved(shard: number): string | undefined {
-    const placement = this.#placements.of(shard);
+    const placement = this.#topology.placementOf(shard);
     if (placement === undefined || !isMoving(placement)) return undefined;
     const { running } = this.#nodes();
     return moveText(placement, this.#options.nameOf, (node) => running.includes(node));
@@ -179,16 +178,16 @@ export class ShardMoves {
     return led === undefined ? behind(node) : `${nameOf(node)} still leads shard ${led}`;
   }
 
-  get #placements(): Placements {
-    const { placements } = this.#options.node;
-    if (placements === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
-    return placements;
+  get #topology(): Topology {
+    const { topology } = this.#options.node;
+    if (topology === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+    return topology;
   }
 
   get #placed(): ReadonlyMap<number, Placement> {
     const placed = new Map<number, Placement>();
     for (const shard of this.#options.node.shards.map.shards) {
-      const placement = this.#placements.of(shard);
+      const placement = this.#topology.placementOf(shard);
       if (placement !== undefined) placed.set(shard, placement);
     }
     return placed;

@@ -2,7 +2,6 @@
 import { type Clock, QuipuError } from "@quipu/core";
 import { type ShardSplit, slotCount, SlotSet } from "@quipu/routing";
 import { z } from "zod";
-import { changeMap } from "../metadata/shard-map-register.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { SlotSpan } from "../planner/planner-input.ts";
 import { upperHalf } from "../planner/splits.ts";
@@ -56,15 +55,15 @@ export const splitShard: AdminOperation<SplitShardRequest> = {
  * OVERLOADED while the shard is moving, and with the metadata store's error if there is no quorum.
  */
 export async function requestSplit(node: ClusterNode, shard: number, leaving: SlotSet): Promise<ShardSplit> {
-  const { metadata, placements } = node;
-  if (metadata === undefined) {
+  const { topology } = node;
+  if (topology === undefined) {
     throw new QuipuError("INVALID_ARGUMENT", "external-log nodes have one shard, which cannot be split");
   }
-  const placement = placements?.of(shard);
+  const placement = topology.placementOf(shard);
   if (placement !== undefined && isMoving(placement)) {
     throw new QuipuError("OVERLOADED", `shard ${shard} is being moved; it can be split afterwards`);
   }
-  const map = await changeMap(metadata, (present) => {
+  const map = await topology.changeMap((present) => {
     const refusal = present.refusalOfSplit(shard, leaving);
     if (refusal !== undefined) throw new QuipuError("INVALID_ARGUMENT", refusal);
     return present.announce(shard, leaving);

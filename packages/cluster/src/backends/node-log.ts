@@ -309,13 +309,13 @@ const replicasEnough = 3;
  */
 function snapshotPlaces(
   options: { readonly cluster: number; readonly serviceOf?: ServiceOf; readonly clock: Clock; readonly random: Random },
-  { engines, placements }: Pick<OpeningChain, "engines" | "placements">,
+  { engines, topology }: Pick<OpeningChain, "engines" | "topology">,
 ): SnapshotPlaces | undefined {
   const { cluster, serviceOf, clock, random } = options;
   if (serviceOf === undefined) return undefined;
   const repositories = new WeakMap<SnapshotService, Map<number, SnapshotRepository>>();
   const replicas = (shard: number): number =>
-    placements.of(shard)?.nodes.length ??
+    topology.placementOf(shard)?.nodes.length ??
     membersOf(engines.group(metadataGroup)?.configuration ?? emptyConfiguration).length;
   return {
     placeOf: (shard, { engine, parameters }) =>

@@ -14,11 +14,11 @@ import { nextInitialMembers } from "../logs/placed-members.ts";
 import { leadsLog, type ShardChain } from "../logs/shard-chain.ts";
 import { groupOf, isClusterEngine } from "../metadata/group-numbers.ts";
 import { ascending, drain, type Placement, replicaNodes, type SettledAt } from "../topology/placement.ts";
-import type { Placements } from "../topology/topology.ts";
+import type { Topology } from "../topology/topology.ts";
 
 export interface PlacementControllerOptions extends ControllerContext {
   readonly member: MemberId;
-  readonly placements: Placements;
+  readonly topology: Topology;
   /** The logs, by shard. */
   readonly logs: ReadonlyMap<number, LogView>;
   readonly chainOf: (shard: number) => ShardChain;
@@ -106,7 +106,7 @@ export class PlacementController {
 
   async #reconcile(): Promise<void> {
     for (const [shard, view] of this.#options.logs) {
-      const placement = this.#options.placements.of(shard);
+      const placement = this.#options.topology.placementOf(shard);
       if (placement === undefined) continue;
       if (!this.#leads(shard, placement, view)) {
         this.#leadsSinceMs.delete(shard);
@@ -125,18 +125,18 @@ export class PlacementController {
   }
 
   async #advance(shard: number, placement: Placement, view: LogView): Promise<void> {
-    const { placements, clock } = this.#options;
+    const { topology, clock } = this.#options;
     if (!this.#leadsSinceMs.has(shard)) this.#leadsSinceMs.set(shard, clock.monotonicMs());
     const log = this.#logOf(shard, view);
     if (log === undefined) return;
     if (nextPlacement(placement, log) !== placement) {
-      await placements.change(shard, (present) => present && nextPlacement(present, log));
+      await topology.changePlacement(shard, (present) => present && nextPlacement(present, log));
     }
     await this.#renewSegment(shard, placement, view, log);
   }
 
   #logOf(shard: number, { log, segment, group, segmentMembers }: LogView): PlacedLog | undefined {
-    const { chainOf, clock, failpoint, placements } = this.#options;
+    const { chainOf, clock, failpoint, topology } = this.#options;
     const cluster = this.#options.cluster();
     if (cluster === undefined || segment === undefined || segmentMembers === undefined) return undefined;
     const hasNoMembers = segmentMembers === "service" || failpoint === "settles-too-early";
@@ -149,7 +149,7 @@ export class PlacementController {
       at: { group: groupOf(segment) ?? 0, index: group?.inspect().configurationIndex ?? 0 },
       hasOneSegment: failpoint === "moves-before-copied" || (segments.length === 1 && next === undefined),
       // A draining node may leave at any moment, so no shard may depend on a new replica there.
-      serves: (member) => this.#serves(chain, member) && !placements.draining.includes(nodeOf(member)),
+      serves: (member) => this.#serves(chain, member) && !topology.draining.includes(nodeOf(member)),
       isGone: (member) => leadsForMs >= goneMs && !chain.isAlive(member),
     };
   }

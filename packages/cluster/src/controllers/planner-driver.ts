@@ -10,7 +10,7 @@ import type { PlannedNode, PlannedShard, PlannerInput, SlotSpan } from "../plann
 import { defaultPlannerSettings, type PlannerSettings } from "../planner/planner-settings.ts";
 import { planCluster } from "../planner/planner.ts";
 import { place, type Placement, replicaNodes } from "../topology/placement.ts";
-import type { Placements } from "../topology/topology.ts";
+import type { Topology } from "../topology/topology.ts";
 
 /** The facts about a shard that come from the nodes' reports rather than from the metadata. */
 export interface ObservedShard extends Pick<
@@ -27,7 +27,7 @@ export interface ObservedCluster {
 }
 
 export interface PlannerDriverOptions extends ControllerContext {
-  readonly placements: Pick<Placements, "of" | "change" | "replicas">;
+  readonly topology: Topology;
   readonly map: () => ShardMap;
   /** True if this node leads the metadata group and the planner is not paused. */
   readonly isInCharge: () => boolean;
@@ -110,7 +110,7 @@ export class PlannerDriver {
   }
 
   #input(): PlannerInput | undefined {
-    const { observe, map: presentMap, placements, clock, isMember } = this.#options;
+    const { observe, map: presentMap, topology, clock, isMember } = this.#options;
     const seen = observe();
     if (seen === undefined) return undefined;
     const nodes = seen.nodes.map((each) => (isMember(each.node) ? each : { ...each, isAlive: false }));
@@ -120,7 +120,7 @@ export class PlannerDriver {
       const found = seen.shards.get(shard);
       if (found === undefined) return [];
       const { serving, ...known } = found;
-      const placement = placements.of(shard);
+      const placement = topology.placementOf(shard);
       const memory = this.#memory.get(shard);
       return [
         {
@@ -139,7 +139,7 @@ export class PlannerDriver {
         },
       ];
     });
-    return { nodes, shards, replicas: placements.replicas };
+    return { nodes, shards, replicas: topology.replicas };
   }
 
   async #carryOut(step: PlannerStep, { nodes }: PlannerInput): Promise<void> {
@@ -162,9 +162,9 @@ export class PlannerDriver {
   }
 
   async #place(step: Exclude<PlannerStep, { readonly type: "split" }>, nodes: readonly PlannedNode[]): Promise<void> {
-    const { placements, clock } = this.#options;
+    const { topology, clock } = this.#options;
     const common = { clusterNodes: nodes.map(({ node }) => node), reason: step.reason, nowMs: clock.wallMs() };
-    await placements.change(step.shard, (present) => {
+    await topology.changePlacement(step.shard, (present) => {
       if (step.type === "place") {
         // Leave the placement alone if an operator has moved the shard meanwhile.
         return present?.nodes.join() === step.was?.join() ? place(present, { ...common, nodes: step.nodes }) : present;

@@ -16,11 +16,11 @@ import { storedUpTo } from "../logs/stored-positions.ts";
 import { staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
 import type { NodeShards } from "../shards/node-shards.ts";
 import { drain, isMoving, type Placement, replicaNodes } from "../topology/placement.ts";
-import type { Placements } from "../topology/topology.ts";
+import type { Topology } from "../topology/topology.ts";
 
 export interface ReplicaControllerOptions extends ControllerContext {
   readonly member: MemberId;
-  readonly placements: Placements;
+  readonly topology: Topology;
   readonly chainOf: (shard: number) => ShardChain;
   readonly groups: Pick<GroupEngines, "group">;
   readonly shards: NodeShards;
@@ -48,13 +48,13 @@ export class ReplicaController {
   constructor(options: ReplicaControllerOptions) {
     this.#options = options;
     this.#node = nodeOf(options.member);
-    const { placements } = options;
+    const { topology } = options;
     this.#loop = new Controller(options, {
       name: "replicas",
       intervalMs: checkIntervalMs,
       reconcile: () => this.#reconcile(),
     });
-    this.#watch = placements.watch(() => this.#reconcile());
+    this.#watch = topology.watch(() => this.#reconcile());
     this.#reconcile();
   }
 
@@ -71,7 +71,7 @@ export class ReplicaController {
     for (const shard of shards.map.shards) {
       // Skip a shard that was just created and whose log is not open yet.
       if (!logs.has(shard)) continue;
-      const placement = this.#options.placements.of(shard);
+      const placement = this.#options.topology.placementOf(shard);
       if (placement !== undefined) this.#follow(shard);
     }
   }
@@ -95,8 +95,8 @@ export class ReplicaController {
 
   /** Takes the next step for one shard. Resolves to true if there may be more to do. */
   async #step(shard: number): Promise<boolean> {
-    const { placements, chainOf, shards } = this.#options;
-    const placement = placements.of(shard);
+    const { topology, chainOf, shards } = this.#options;
+    const placement = topology.placementOf(shard);
     if (placement === undefined) return false;
     const chain = chainOf(shard);
     const isWanted = this.#isWanted(placement);
@@ -113,7 +113,7 @@ export class ReplicaController {
     }
     const { blockedBy } = chain;
     if (blockedBy > placement.renewAbove) {
-      await placements.change(shard, (present) => {
+      await topology.changePlacement(shard, (present) => {
         const isNew = present !== undefined && present.renewAbove < blockedBy;
         return isNew ? { ...present, renewAbove: blockedBy } : present;
       });
@@ -170,13 +170,13 @@ export class ReplicaController {
   }
 
   async #drain(shard: number): Promise<void> {
-    const { shards, placements } = this.#options;
+    const { shards, topology } = this.#options;
     shards.serveElsewhere(shard);
     await shards.find(shard)?.drain();
     // The new replicas started from a snapshot, so this may be the last one with earlier records that the archive
     // needs.
     if (!shards.mayLeave(shard)) return;
-    await placements.change(shard, (present) => present && drain(present, [this.#node]));
+    await topology.changePlacement(shard, (present) => present && drain(present, [this.#node]));
   }
 
   /**
@@ -209,7 +209,7 @@ export class ReplicaController {
     try {
       const skipsChecks = this.#options.failpoint === "forgets-while-it-votes";
       if (!skipsChecks && !(await chain.confirmRemoval(settled.group))) return false;
-      const placement = this.#options.placements.of(shard);
+      const placement = this.#options.topology.placementOf(shard);
       if (placement === undefined || this.#isWanted(placement)) return true;
       await this.#removeReplica(shard, chain);
       return true;

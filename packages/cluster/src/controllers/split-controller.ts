@@ -14,22 +14,20 @@
  */
 import { type Configuration, emptyConfiguration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
-import type { MetadataStore, VirtualLog } from "@quipu/log";
+import type { VirtualLog } from "@quipu/log";
 import type { ShardMap, ShardSplit } from "@quipu/routing";
 import { Controller, type ControllerContext } from "@quipu/shard";
 import type { OutcomeValue, SplitCommand } from "@quipu/state";
 import { firstPositionAbove } from "../logs/log-beginning.ts";
 import type { LogView } from "../logs/log-view.ts";
 import { leadsLog, type ShardChain } from "../logs/shard-chain.ts";
-import { changeMap, knownMap } from "../metadata/shard-map-register.ts";
 import type { NodeShards } from "../shards/node-shards.ts";
 import { isMoving, type Placement } from "../topology/placement.ts";
-import type { Placements } from "../topology/topology.ts";
+import type { Topology } from "../topology/topology.ts";
 
 export interface SplitControllerOptions extends ControllerContext {
   readonly member: MemberId;
-  readonly metadata: MetadataStore;
-  readonly placements: Placements;
+  readonly topology: Topology;
   /** The logs, by shard. */
   readonly logs: ReadonlyMap<number, LogView>;
   readonly shards: NodeShards;
@@ -68,13 +66,12 @@ export class SplitController {
 
   constructor(options: SplitControllerOptions) {
     this.#options = options;
-    const { metadata } = options;
     this.#loop = new Controller(options, {
       name: "splits",
       intervalMs: checkIntervalMs,
       reconcile: () => this.#reconcile(),
     });
-    this.#watch = metadata.watch?.(() => this.#learn()) ?? { close: () => undefined };
+    this.#watch = options.topology.watch(() => this.#learn());
     this.#learn();
   }
 
@@ -89,8 +86,8 @@ export class SplitController {
    * known.
    */
   #learn(): ShardMap | undefined {
-    const { metadata, shards, logs } = this.#options;
-    const register = knownMap(metadata);
+    const { topology, shards, logs } = this.#options;
+    const register = topology.map;
     if (register === undefined) return undefined;
     for (const { child } of [...register.past, ...register.splits]) if (!logs.has(child)) this.#open(child);
     shards.learn(register);
@@ -134,7 +131,8 @@ export class SplitController {
       if (this.#leads(split.shard)) await this.#loop.attempt(() => this.#advance(register, split), split.shard);
     }
     for (const shard of register.shards) {
-      const isLeft = this.#options.placements.of(shard)?.isPinned === true && register.splitOf(shard) === undefined;
+      const isLeft =
+        this.#options.topology.placementOf(shard)?.isPinned === true && register.splitOf(shard) === undefined;
       if (isLeft && this.#leads(shard)) await this.#loop.attempt(() => this.#pin(shard, false), shard);
     }
   }
@@ -149,32 +147,32 @@ export class SplitController {
   }
 
   #leads(shard: number): boolean {
-    const { member, logs, chainOf, cluster, placements } = this.#options;
+    const { member, logs, chainOf, cluster, topology } = this.#options;
     const view = logs.get(shard);
     const members = membersOf(cluster() ?? emptyConfiguration);
-    const nodes = placements.of(shard)?.nodes ?? members.map(nodeOf);
+    const nodes = topology.placementOf(shard)?.nodes ?? members.map(nodeOf);
     return view !== undefined && leadsLog({ member, members, view, chain: chainOf(shard), nodes });
   }
 
   /** Takes the next step of a split. */
   async #advance(register: ShardMap, split: ShardSplit): Promise<void> {
-    const { metadata, placements, shards, logs, clock, createLog } = this.#options;
+    const { topology, shards, logs, clock, createLog } = this.#options;
     const { shard, child, epoch } = split;
     const replica = shards.find(shard);
     const engine = logs.get(shard)?.segment?.engine;
     if (replica?.isServing !== true || engine === undefined) return;
     if (replica.machine.epoch >= epoch) {
-      await changeMap(metadata, (present) => present.divide(child));
+      await topology.changeMap((present) => present.divide(child));
       return;
     }
-    const placement = placements.of(shard);
+    const placement = topology.placementOf(shard);
     if (placement !== undefined) {
       if (isMoving(placement)) return;
       if (!placement.isPinned) await this.#pin(shard, true);
       // If the shard was placed after the new log was created, every node is a member of that log, and the new shard
       // stays on all of them.
       if (!this.#hasLog(child))
-        await placements.change(child, (present) => present ?? splitChildPlacement(placement, shard));
+        await topology.changePlacement(child, (present) => present ?? splitChildPlacement(placement, shard));
     }
     const { base } = await createLog(child, engine, firstPositionAbove(replica.machine.appliedLsn));
     const openedMsAgo = clock.monotonicMs() - (this.#openedMs.get(child) ?? Infinity);
@@ -204,12 +202,12 @@ export class SplitController {
   }
 
   async #pin(shard: number, isPinned: boolean): Promise<void> {
-    await this.#options.placements.change(shard, (present) => {
+    await this.#options.topology.changePlacement(shard, (present) => {
       return present === undefined || present.isPinned === isPinned || isMoving(present)
         ? present
         : { ...present, isPinned };
     });
-    if (isPinned && this.#options.placements.of(shard)?.isPinned !== true) {
+    if (isPinned && this.#options.topology.placementOf(shard)?.isPinned !== true) {
       throw new QuipuError("OVERLOADED", `shard ${shard} is being moved, and is split afterwards`);
     }
   }

@@ -2,7 +2,7 @@
  * Opens the logs of a cluster node on top of its write-ahead log: its consensus groups, the metadata store on one of
  * them, and a virtual log for each shard, whose chain is in the metadata store.
  *
- *   write-ahead log → groups ─┬→ metadata group → ClusterMetadata: shard map, chains, numbers of groups
+ *   write-ahead log → groups ─┬→ metadata group → ClusterMetadata: topology, chains, numbers of groups
  *                             └→ log groups ─┐
  *                  etcd, ZooKeeper, … ───────┴→ a virtual log for each shard
  */
@@ -11,6 +11,7 @@ import {
   type CoreView,
   emptyConfiguration,
   isJoint,
+  logIndex,
   type MemberId,
   memberOf,
   membersOf,
@@ -47,10 +48,9 @@ import { ClusterMetadata, metadataShard } from "../metadata/cluster-metadata.ts"
 import { GroupFloors, metadataGroup, shardOfGroup, takeGroupNumber } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { chainKey, metadataKey } from "../metadata/register-names.ts";
-import { knownMap, openShardMap } from "../metadata/shard-map-register.ts";
 import { fromStoredMap } from "../metadata/stored-map.ts";
 import { replicaNodes } from "../topology/placement.ts";
-import { Placements } from "../topology/topology.ts";
+import { type InitialTopology, Topology } from "../topology/topology.ts";
 import type { OpenWal } from "./node-wal.ts";
 import { OneWriter } from "./one-writer.ts";
 import type { OnlyVoterRegister } from "./only-voter.ts";
@@ -112,7 +112,7 @@ export interface OpeningChain {
   readonly metadata: ClusterMetadata;
   readonly linkOf: (shard: number) => SnapshotLink;
   readonly singleNode: SingleNodeTracker;
-  readonly placements: Placements;
+  readonly topology: Topology;
   /** Returns this node's chain of a shard whose log is open. */
   readonly chainOf: (shard: number) => ShardChain;
   /** Resolves to the virtual logs. Rejects with SHUTTING_DOWN if the node closes first. */
@@ -157,15 +157,15 @@ export async function openClusterChain(
     const link = links.of(metadataShard);
     const metadata = await ClusterMetadata.open({ log, file, key, link, clock, random, onFatal });
     chain.metadata = metadata;
-    const placements = new Placements(metadata);
-    chain.placements = placements;
-    const map = knownMap(metadata);
+    const topology = new Topology(metadata);
+    chain.topology = topology;
+    const { map } = topology;
     return {
       engines,
       metadata,
       linkOf: (shard) => chain.linkOf(shard),
       singleNode: chain.singleNode,
-      placements,
+      topology,
       chainOf: (shard) => chain.chainOf(shard),
       isKnown: map?.shards.every((shard) => metadata.known(chainKey(shard)) !== undefined) === true,
       opened: chain.open(),
@@ -190,13 +190,21 @@ function initialMembersOf({ initialMembers, node, generation }: ClusterIdentity)
     .sort((left, right) => left - right);
 }
 
-/**
- * Returns the shard map of the state that an initial member brings from a restore or recovery. Undefined if it brings
- * no state.
- */
-function givenMap({ shards, startsAfter }: ClusterIdentity): ShardMap | undefined {
-  if (shards !== undefined) return fromStoredMap(shards.map);
-  return startsAfter > 0 ? ShardMap.even(1) : undefined;
+/** Returns the shard map of a new cluster: that of a restored or recovered state, or else `count` equal shards. */
+function firstMap({ shards, startsAfter }: ClusterIdentity, count: number | undefined): ShardMap {
+  const map = shards === undefined ? ShardMap.even(startsAfter > 0 ? 1 : (count ?? 1)) : fromStoredMap(shards.map);
+  if (fits(map, count)) return map;
+  const text = `the existing data is that of a cluster of ${shardsText(map)}, not of ${count}`;
+  throw new QuipuError("INVALID_CONFIGURATION", `${text}: bootstrap an empty cluster, or leave --shards out`);
+}
+
+/** True if the map has the configured number of shards. After a split, it no longer has to. */
+function fits(map: ShardMap, count: number | undefined): boolean {
+  return count === undefined || count === map.shards.length || map.epoch > 1;
+}
+
+function shardsText({ shards }: ShardMap): string {
+  return shards.length === 1 ? "1 shard" : `${shards.length} shards`;
 }
 
 /** This node's durable records of the groups that it has discarded or left for good. */
@@ -216,7 +224,7 @@ class ClusterChain {
   /** The engines of external services, wrapped so that each of their logs has one writer. */
   readonly #services: Readonly<Record<string, LogletEngine>>;
   metadata: ClusterMetadata | undefined;
-  placements: Placements | undefined;
+  topology: Topology | undefined;
   readonly #shards: Map<number, ShardChain> = new Map();
   #lastView: CoreView | undefined;
   /** The last configuration of the cluster that was found committed. */
@@ -252,7 +260,7 @@ class ClusterChain {
         this.singleNode.onConfiguration(configuration);
         onlyVoter.onConfiguration(identity.present, configuration, group);
       },
-      settings: { ...settings, ...this.#membership(settings) },
+      settings: { ...settings, ...this.#membership() },
       failpoint: failpoints?.engine,
       coreFailpoint: failpoints?.core,
       multiPaxosFailpoint: failpoints?.multiPaxos,
@@ -284,22 +292,19 @@ class ClusterChain {
    * Returns the groups' membership rules. The members of the metadata group are the members of the cluster. The groups
    * of the logs follow them and the placements of the shards.
    */
-  #membership(
-    settings: Partial<GroupSettings> | undefined,
-  ): Pick<GroupSettings, "admits" | "expels" | "yields" | "belongs" | "placementOf"> {
-    const admits = settings?.admits ?? ((): boolean => true);
+  #membership(): Pick<GroupSettings, "admits" | "expels" | "yields" | "belongs" | "placementOf"> {
     const isInCluster = (node: number): boolean =>
       membersOf(this.configuration).some((member) => nodeOf(member) === node);
     return {
       admits: (node, group) => {
-        if (group === metadataGroup) return admits(node, group);
-        const placement = this.placements?.of(shardOfGroup(group));
+        if (group === metadataGroup) return this.#isRegistered(node);
+        const placement = this.topology?.placementOf(shardOfGroup(group));
         if (!isInCluster(node) || placement === undefined) return isInCluster(node);
         // A node that has just joined may be waiting for the data of a shard that has since been placed elsewhere. It
         // gets the data, and leaves later.
         return placement.nodes.includes(node) || (!placement.isCopied && placement.leaving.includes(node));
       },
-      yields: (member) => this.placements?.draining.includes(nodeOf(member)) === true,
+      yields: (member) => this.topology?.draining.includes(nodeOf(member)) === true,
       placementOf: (group) =>
         group === metadataGroup ? undefined : this.#shards.get(shardOfGroup(group))?.groupPlacement(),
       // A new node may have copied the state from a leader that was replaced before it admitted the node, so it keeps
@@ -312,6 +317,19 @@ class ClusterChain {
         return members.size > 0 && !members.has(expelled);
       },
     };
+  }
+
+  /**
+   * True if the leader of the metadata group may make this node a member. Any record in its log that it has not applied
+   * yet may be the node's removal, and the node then has to ask again. Without a registry, no node was ever removed.
+   */
+  #isRegistered(node: number): boolean {
+    const group = this.engines.group(metadataGroup);
+    if (group === undefined || this.metadata === undefined) return false;
+    for (let index: number = group.inspect().last; index > this.metadata.position; index--) {
+      if (group.entry(logIndex(index))?.kind === "record") return false;
+    }
+    return this.topology?.registry?.nodes.some((each) => each.node === node) ?? true;
   }
 
   /**
@@ -328,17 +346,21 @@ class ClusterChain {
   }
 
   async open(): Promise<ShardLogs> {
-    const { metadata } = this;
-    invariant(metadata !== undefined, "no metadata store");
+    const { metadata, topology } = this;
+    invariant(metadata !== undefined && topology !== undefined, "no metadata store");
     const { present } = this.#files.identity;
     const initialMembers = initialMembersOf(present);
-    const { shards } = this.#options;
-    const mayCreate = initialMembers.length > 0;
-    const given = givenMap(present);
-    const map = await this.#untilAnswered(() => openShardMap({ metadata, shards, mayCreate, given }));
-    const { replicas } = this.#options;
-    if (mayCreate && replicas !== undefined)
-      await this.#untilAnswered(async () => this.placements?.initializeReplicas(replicas));
+    const { shards, replicas } = this.#options;
+    const create = initialMembers.length > 0 ? (): ShardMap => firstMap(present, shards) : undefined;
+    const inherited: InitialTopology = present.inherited ?? {};
+    if (create !== undefined) {
+      await this.#untilAnswered(() => topology.initialize({ ...inherited, replicas: replicas ?? inherited.replicas }));
+    }
+    const map = await this.#untilAnswered(() => topology.openMap(create));
+    if (!fits(map, shards)) {
+      const text = `the cluster has ${shardsText(map)}, and this node is configured for ${shards}`;
+      throw new QuipuError("INVALID_CONFIGURATION", `${text}: the number is fixed when a cluster is bootstrapped`);
+    }
     const opening = map.shards.map(async (shard) => {
       const chain = this.#chainOf(shard, metadata);
       return [shard, await this.#untilAnswered(() => chain.open(initialMembers))] as const;
@@ -384,12 +406,12 @@ class ClusterChain {
   linkOf(shard: number): SnapshotLink {
     const link = this.#links.of(shard);
     const hasReplica = (member: MemberId): boolean => {
-      const placement = this.placements?.of(shard);
+      const placement = this.topology?.placementOf(shard);
       return placement === undefined || replicaNodes(placement).includes(nodeOf(member));
     };
     const peers = (): readonly MemberId[] => link.peers().filter(hasReplica);
     // A placed shard has few replicas, so all of them count as near. Other shards are on every node.
-    const near = (): readonly MemberId[] => (this.placements?.of(shard) === undefined ? link.near() : peers());
+    const near = (): readonly MemberId[] => (this.topology?.placementOf(shard) === undefined ? link.near() : peers());
     return { ...link, peers, near };
   }
 
@@ -408,7 +430,7 @@ class ClusterChain {
       identity,
       onlyVoter,
       configuration: () => this.configuration,
-      placement: () => this.placements?.of(shard),
+      placement: () => this.topology?.placementOf(shard),
       mayDrop: (upTo) => this.#options.mayDrop?.(shard, upTo) ?? true,
       initialEngine,
       onFatal,
@@ -450,13 +472,13 @@ class ClusterChain {
     const group = await takeGroupNumber(this.metadata, Number(shard));
     const members = this.#initialMembers(engine, Number(shard));
     // Multi-Paxos needs its learners from the start. Other nodes join a Raft group by themselves.
-    const isFixed = engine === "multi-paxos" && this.placements?.of(Number(shard)) === undefined;
+    const isFixed = engine === "multi-paxos" && this.topology?.placementOf(Number(shard)) === undefined;
     return isFixed ? { group, members, learners: this.configuration.learners } : { group, members };
   }
 
   /** Returns the initial members of the next group of a shard's log. */
   #initialMembers(engine: string, shard: number): readonly MemberId[] {
-    const placement = this.placements?.of(shard);
+    const placement = this.topology?.placementOf(shard);
     if (placement === undefined) return this.configuration.voters;
     const chain = this.chainOf(shard);
     const segmentMembers = chain.view?.segmentMembers;

@@ -16,7 +16,6 @@ import {
   type LogletName,
   type MetadataStore,
   openVirtualLog,
-  type Register,
   type VirtualLog,
   type VirtualLogFailpoint,
 } from "@quipu/log";
@@ -25,6 +24,7 @@ import {
   firstSegmentOf,
   type GroupFloors,
   groupOf,
+  groupSchema,
   groupsOf,
   initialMembersIn,
   initialMembersOf,
@@ -33,7 +33,8 @@ import {
   shardOfGroup,
 } from "../metadata/group-numbers.ts";
 import { type IdentityRegister, startOf } from "../metadata/identity.ts";
-import { abandonedKey, chainKey, placementKey } from "../metadata/register-names.ts";
+import { chainKey, placementKey } from "../metadata/register-names.ts";
+import { SharedRegister } from "../metadata/shared-register.ts";
 import { isMoving, type Placement, replicaNodes } from "../topology/placement.ts";
 import { LogView } from "./log-view.ts";
 import type { OnlyVoterRegister } from "./only-voter.ts";
@@ -76,6 +77,8 @@ const abandonedAfterMs = 20_000;
 export class ShardChain {
   readonly #options: ShardChainOptions;
   readonly #stored: StoredPositions;
+  /** The highest group that may no longer enter the chain, because its switch was abandoned. */
+  readonly #abandoned: SharedRegister<number>;
   #log: VirtualLog | undefined;
   /** The chain that the log adopted last. */
   #chain: Chain | undefined;
@@ -91,6 +94,7 @@ export class ShardChain {
   constructor(options: ShardChainOptions) {
     this.#options = options;
     const { shard, link, clock, placement } = options;
+    this.#abandoned = new SharedRegister(options.metadata, `abandoned/${shard}`, groupSchema);
     this.#stored = new StoredPositions({
       shard,
       link,
@@ -206,8 +210,7 @@ export class ShardChain {
    * dropped from the cluster or the placement since. The other nodes refuse a removed one, so it could not vote.
    */
   #mayKeep(next: LogletName): boolean {
-    const { metadata, shard } = this.#options;
-    if ((groupOf(next) ?? Infinity) <= groupIn(metadata.known?.(abandonedKey(shard)))) return false;
+    if ((groupOf(next) ?? Infinity) <= (this.#abandoned.known ?? 0)) return false;
     const nodes = membersOf(this.#options.configuration()).map(nodeOf);
     if (!initialMembersOf(next).every((member) => nodes.includes(nodeOf(member)))) return false;
     const placement = this.#options.placement();
@@ -420,10 +423,7 @@ export class ShardChain {
     if (clock.monotonicMs() - sinceMs < abandonedAfterMs) return;
     // A slow switch may still want one of them. It either sees the mark, or fails because the chain is rewritten after the
     // mark, or has named its group in the chain that is read here.
-    const mark = await metadata.get(abandonedKey(shard));
-    const value = new TextEncoder().encode(String(group));
-    if (groupIn(mark) < group && !(await metadata.compareAndSet(abandonedKey(shard), mark?.version ?? 0, value)))
-      return;
+    await this.#abandoned.change((mark = 0) => Math.max(mark, group));
     const key = chainKey(shard);
     const stored = await metadata.get(key);
     if (stored === undefined || !(await metadata.compareAndSet(key, stored.version, stored.value))) return;
@@ -449,11 +449,6 @@ export class ShardChain {
       await groups.discardGroup(group);
     }
   }
-}
-
-/** Returns the group number in a register, or 0 if there is no such register. */
-function groupIn(register: Register | undefined): number {
-  return Number(new TextDecoder().decode(register?.value));
 }
 
 /**

@@ -16,6 +16,7 @@ import {
   applyCommand,
   decodeCommand,
   decodeState,
+  emptyState,
   encodeCommand,
   encodeState,
   type MetadataState,
@@ -86,10 +87,7 @@ export class ClusterMetadata implements MetadataStore {
   static async open(options: ClusterMetadataOptions): Promise<ClusterMetadata> {
     const { file, key, log } = options;
     const found = await file.get(key);
-    const state =
-      found === undefined
-        ? { position: 0, logStart: new Uint8Array(), registers: new Map<string, Register>() }
-        : decodeState(`the register ${key}`, found.value);
+    const state = found === undefined ? emptyState : decodeState(`the register ${key}`, found.value);
     const metadata = new ClusterMetadata(options, state, found?.version ?? 0);
     // Complete the installation of a state if a crash came between the writes to the file and to the log.
     if (state.logStart.length > 0) await log.replication?.installed(state.logStart);
@@ -104,6 +102,11 @@ export class ClusterMetadata implements MetadataStore {
 
   known(key: string): Register | undefined {
     return this.#stored.registers.get(key);
+  }
+
+  /** The position of the last record whose effect {@link known} shows. */
+  get position(): number {
+    return this.#stored.position;
   }
 
   watch(onChange: () => void): Subscription {

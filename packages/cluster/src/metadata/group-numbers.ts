@@ -16,6 +16,8 @@ import {
   type MetadataStore,
 } from "@quipu/log";
 import { shardsMax } from "@quipu/routing";
+import { z } from "zod";
+import { SharedRegister } from "./shared-register.ts";
 
 /** The number of the group that stores the cluster's metadata. */
 export const metadataGroup = 1;
@@ -37,28 +39,17 @@ function firstGroupOf(shard: number): number {
   return shard * groupsPerShard + firstLogGroup;
 }
 
-/** Returns the key of the register with a shard's next group number. */
-function numbersKey(shard: number): string {
-  return shard === 0 ? "groups" : `groups/${shard}`;
-}
-
-/** The limit on compare-and-set attempts while other nodes also take numbers. */
-const attemptsMax = 20;
+/** The format of a register that holds a group number. */
+export const groupSchema: z.ZodType<number> = z.number().int();
 
 /**
  * Allocates a group number that was never used, for the log of `shard`. Rejects with OVERLOADED under heavy contention.
  */
 export async function takeGroupNumber(metadata: MetadataStore, shard: number): Promise<number> {
-  for (let attempt = 0; attempt < attemptsMax; attempt++) {
-    const stored = await metadata.get(numbersKey(shard));
-    const next = stored === undefined ? firstGroupOf(shard) + 1 : Number(new TextDecoder().decode(stored.value));
-    if (!Number.isSafeInteger(next) || shardOfGroup(next) !== shard) {
-      throw new QuipuError("LOG_CORRUPT", `the number of the next group of shard ${shard} is invalid: ${next}`);
-    }
-    const value = new TextEncoder().encode(String(next + 1));
-    if (await metadata.compareAndSet(numbersKey(shard), stored?.version ?? 0, value)) return next;
-  }
-  throw new QuipuError("OVERLOADED", "too many nodes take a group number at the same time; retry");
+  const next = new SharedRegister(metadata, `groups/${shard}`, groupSchema);
+  const group = (await next.change((present = firstGroupOf(shard) + 1) => present + 1)) - 1;
+  if (shardOfGroup(group) === shard) return group;
+  throw new QuipuError("LOG_CORRUPT", `the number of the next group of shard ${shard} is invalid: ${group}`);
 }
 
 /** The built-in engines, which store the log in groups on the cluster's own nodes. */

@@ -6,7 +6,7 @@
  * the state "new" was never relied on, and is recreated. In the state "member", a missing or damaged log means that
  * promises may be lost. The node then first stores a new generation, which makes it a different member.
  */
-import { type MemberId, memberOf, generationMax } from "@quipu/consensus";
+import { generationMax, type MemberId, memberOf } from "@quipu/consensus";
 import { QuipuError, type Random } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { OwnRegister } from "./own-register.ts";
@@ -32,6 +32,8 @@ export interface ClusterIdentity {
   readonly startsAfter: number;
   /** The shards of a recovered cluster. Absent if it has only one. */
   readonly shards?: RecoveredShards | undefined;
+  /** The `InitialTopology` that a recovered cluster takes from the one that it replaces. */
+  readonly inherited?: object | undefined;
 }
 
 export interface RecoveredShards {

@@ -19,17 +19,6 @@ export function placementKey(shard: number): string {
   return `replicas/${shard}`;
 }
 
-/** Returns the key of the highest group of a shard that may no longer enter its chain, because its switch was abandoned. */
-export function abandonedKey(shard: number): string {
-  return `abandoned/${shard}`;
-}
-
-/** The key of the default number of replicas of a shard. */
-export const replicasKey = "replicas";
-
-/** The key of the list of nodes that are being drained. */
-export const drainingKey = "draining";
-
 /** Decodes the chains, by shard, from a node's stored copy of the registers. */
 export function chainsIn(registers: ReadonlyMap<string, Register>): ReadonlyMap<number, Chain> {
   const stored = [...registers].filter(([key]) => key.startsWith(chainKeys));

@@ -38,6 +38,8 @@ export interface MetadataState {
   readonly registers: ReadonlyMap<string, Register>;
 }
 
+export const emptyState: MetadataState = { position: 0, logStart: new Uint8Array(), registers: new Map() };
+
 export function encodeCommand({ id, key, expectedVersion, value, guard }: MetadataCommand): Uint8Array {
   const writer = new ByteWriter();
   writer.u8(commandFormat);
@@ -78,7 +80,8 @@ export function applyCommand(
   if (version !== expectedVersion) return false;
   if (guard !== undefined && (registers.get(guard.key)?.version ?? 0) !== guard.version) return false;
   const isTooMuch = registers.size >= registersMax && version === 0;
-  if (isTooMuch || sizeOf(registers) + key.length + value.length > stateBytesMax) return false;
+  const added = value.length - (registers.get(key)?.value.length ?? -key.length);
+  if (isTooMuch || sizeOf(registers) + added > stateBytesMax) return false;
   registers.set(key, { version: version + 1, value });
   return true;
 }

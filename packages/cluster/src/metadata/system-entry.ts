@@ -1,18 +1,11 @@
 /**
- * A JSON document about the cluster itself, such as its nodes or its users, stored as one entry of the replicated state
+ * A JSON document about the cluster itself, such as its users or its settings, stored as one entry of the replicated state
  * in the system database. Changes use compare-and-set on its version. Like all other state, it is in snapshots and
  * checkpoints, and on every node.
  */
 import { type ErrorCode, QuipuError } from "@quipu/core";
 import { readNow, type RequestHandler, submit } from "@quipu/shard";
-import {
-  type CounterMachine,
-  type KeyName,
-  type Operation,
-  type OutcomeValue,
-  type Position,
-  systemDatabase,
-} from "@quipu/state";
+import { type CounterMachine, type Operation, type OutcomeValue, type Position, systemDatabase } from "@quipu/state";
 import type { z } from "zod";
 
 /** The number of attempts at a change while others change the document concurrently. */
@@ -29,32 +22,20 @@ export class SystemEntry<T> {
     this.#schema = schema;
   }
 
-  get name(): KeyName {
-    return { database: systemDatabase, key: this.#key };
-  }
-
   /** Reads the document from this replica's state, which may be stale. Returns undefined if there is none yet. */
   knownTo(machine: CounterMachine): T | undefined {
     return this.#decode(machine.read({ type: "get", database: systemDatabase, key: this.#key }));
   }
 
-  /** Creates the document, unless it exists. */
-  async create(handler: RequestHandler, value: T): Promise<void> {
-    await submit(handler, this.#set(value, "ifAbsent"));
-  }
-
   /**
    * Replaces the document with the result of `change`. `change` may be called several times; if it throws, nothing
-   * changes. If there is no document yet, `change` gets `initial`; without `initial`, the call rejects with OVERLOADED.
+   * changes. If there is no document yet, `change` gets `initial`.
    */
-  async change(handler: RequestHandler, change: (value: T) => T, initial?: T): Promise<T> {
+  async change(handler: RequestHandler, change: (value: T) => T, initial: T): Promise<T> {
     const at = { database: systemDatabase, key: this.#key };
     for (let attempt = 0; attempt < attemptsMax; attempt++) {
       const { outcome } = await readNow(handler, { type: "describe", ...at });
       const isPresent = outcome.type === "array";
-      if (!isPresent && initial === undefined) {
-        throw new QuipuError("OVERLOADED", `the cluster has no ${this.#name} yet; retry in a moment`);
-      }
       const present = isPresent ? this.#decode(outcome.items[0]) : initial;
       if (present === undefined)
         throw new QuipuError("STORE_CORRUPT", `the ${this.#name} of the cluster does not decode`);
@@ -64,7 +45,7 @@ export class SystemEntry<T> {
         watches: isPresent ? [{ ...at, version: positionOf(outcome.items[1]) }] : [],
         conditions: isPresent ? [] : [{ type: "exists", expected: false, ...at }],
         atomicity: isPresent ? "each" : "all",
-        operations: [this.#set(next, "always")],
+        operations: [this.#set(next)],
       });
       const result = answer.type === "array" ? answer.items[0] : answer;
       if (result?.type === "error") this.#throwIfNoRoom(result.code);
@@ -80,10 +61,10 @@ export class SystemEntry<T> {
       throw new QuipuError(code, `${start}: the first shard is full; delete keys, or split it`);
   }
 
-  #set(value: T, condition: "always" | "ifAbsent"): Operation {
+  #set(value: T): Operation {
     const bytes = new TextEncoder().encode(JSON.stringify(value));
     const on = { database: systemDatabase, key: this.#key, value: bytes } as const;
-    return { type: "set", ...on, condition, returnPrevious: false, expiry: { type: "clear" } };
+    return { type: "set", ...on, condition: "always", returnPrevious: false, expiry: { type: "clear" } };
   }
 
   #decode(outcome: OutcomeValue | undefined): T | undefined {

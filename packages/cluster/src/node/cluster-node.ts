@@ -40,7 +40,7 @@ import type { KnownCluster } from "../metadata/known-cluster.ts";
 import { NodeShards } from "../shards/node-shards.ts";
 import { RemoteShards } from "../shards/remote-shards.ts";
 import { type Placement, replicaNodes, servesFromStart } from "../topology/placement.ts";
-import type { Placements } from "../topology/topology.ts";
+import type { Topology } from "../topology/topology.ts";
 import { type ClusterMember, type ClusterNodeOptions, shardExtras } from "./cluster-node-options.ts";
 
 export interface ClusterNodeStatus {
@@ -188,7 +188,7 @@ export class ClusterNode {
     this.#logs = new Map([...logs].map(([shard, opened]) => [shard, new LogView(opened, groups)]));
     this.#controller = new ChainController({
       ...this.#context,
-      isPlaced: (shard) => this.placements?.of(shard) !== undefined,
+      isPlaced: (shard) => this.topology?.placementOf(shard) !== undefined,
       dropAbandoned: (shard) => clusterLog?.opening.chainOf(shard).dropAbandoned(),
       metadataGroup: clusterLog === undefined ? undefined : (): ConsensusGroup | undefined => this.metadataGroup,
     });
@@ -201,13 +201,13 @@ export class ClusterNode {
       logs: new Map([...logs].filter(([shard]) => clusterLog?.opening.chainOf(shard).hasReplica !== false)),
       store,
       remoteShards,
-      isPlaced: (shard) => this.placements?.of(shard) !== undefined,
+      isPlaced: (shard) => this.topology?.placementOf(shard) !== undefined,
       takesPart: (shard) => {
-        const placement = this.placements?.of(shard);
+        const placement = this.topology?.placementOf(shard);
         return placement === undefined || replicaNodes(placement).includes(nodeOf(backend.member));
       },
       isElsewhere: (shard) => {
-        const placement = this.placements?.of(shard);
+        const placement = this.topology?.placementOf(shard);
         return placement !== undefined && !servesFromStart(placement, nodeOf(backend.member));
       },
       isArchived: this.#options.isArchived,
@@ -268,7 +268,7 @@ export class ClusterNode {
       monitor,
       logs: this.#logs,
       cluster: (): Configuration | undefined => this.metadataGroup?.inspect().configuration,
-      isDraining: (node: number): boolean => this.placements?.draining.includes(node) === true,
+      isDraining: (node: number): boolean => this.topology?.draining.includes(node) === true,
       replicatedEngine: initialEngine === "multi-paxos" ? initialEngine : "raft",
       failpoint: failpoints?.cluster,
     };
@@ -281,23 +281,23 @@ export class ClusterNode {
     const { network } = this.#options as ClusterMember;
     // Without a network, there are no other clocks.
     if (network !== undefined) this.#clocks = new WallClocks({ ...this.#context, hub, onRound });
-    const placementOf = (shard: number): Placement | undefined => this.placements?.of(shard);
+    const placementOf = (shard: number): Placement | undefined => this.topology?.placementOf(shard);
     this.#spread = new LeaderSpread({ ...this.#context, hub, placementOf });
   }
 
   /** Starts the controllers for the moves of the shards that this node leads, and for its own replicas. */
   #followPlacements({ opening, member }: ClusterLog, shards: NodeShards): void {
-    const { placements, chainOf, engines: groups } = opening;
+    const { topology, chainOf, engines: groups } = opening;
     for (const [shard, replica] of shards.entries()) chainOf(shard).follow(replica);
-    this.#moves = new PlacementController({ ...this.#context, member, placements, chainOf });
-    this.#replicas = new ReplicaController({ ...this.#context, member, placements, chainOf, groups, shards });
+    this.#moves = new PlacementController({ ...this.#context, member, topology, chainOf });
+    this.#replicas = new ReplicaController({ ...this.#context, member, topology, chainOf, groups, shards });
   }
 
   #followSplits({ opening, member }: ClusterLog, shards: NodeShards, groups: GroupsOfLogs): SplitController {
-    const { metadata, placements, chainOf } = opening;
+    const { topology, chainOf } = opening;
     return new SplitController({
       ...this.#context,
-      ...{ member, metadata, placements, chainOf, shards },
+      ...{ member, topology, chainOf, shards },
       createLog: async (shard, engine, base) => {
         const [first] = (await opening.createLog(shard, engine, base)).segments;
         invariant(first !== undefined, "a chain has a segment");
@@ -388,7 +388,8 @@ export class ClusterNode {
    */
   leadershipOf(shard: number): Pick<CoreView, "role" | "term" | "leader"> {
     const { group: ofLog, segmentMembers } = this.logOf(shard);
-    const isElsewhere = ofLog === undefined && segmentMembers !== "service" && this.placements?.of(shard) !== undefined;
+    const isElsewhere =
+      ofLog === undefined && segmentMembers !== "service" && this.topology?.placementOf(shard) !== undefined;
     if (isElsewhere) return { role: "follower", term: term(0), leader: undefined };
     const group = ofLog ?? this.metadataGroup;
     invariant(group !== undefined, "a node with open logs has a metadata group");
@@ -402,7 +403,7 @@ export class ClusterNode {
   leads(shard: number): boolean {
     // A disk error closes the groups before the background tasks have stopped.
     if (this.metadataGroup === undefined) return false;
-    const placement = this.placements?.of(shard);
+    const placement = this.topology?.placementOf(shard);
     const [cluster, view] = [this.metadataGroup.inspect().configuration, this.#logs.get(shard)];
     if (placement === undefined || view === undefined) {
       return this.leadershipOf(shard).role === "leader";
@@ -412,11 +413,9 @@ export class ClusterNode {
     return leadsLog({ member: this.member, members: membersOf(cluster), view, chain, nodes });
   }
 
-  /**
-   * The placements of the shards. Undefined until the log is open, and on external-log nodes, which all have a replica.
-   */
-  get placements(): Placements | undefined {
-    return this.#log?.opening.placements;
+  /** The topology of the cluster. Undefined until the log is open, and on external-log nodes. */
+  get topology(): Topology | undefined {
+    return this.#log?.opening.topology;
   }
 
   /** The registers of the cluster. Undefined until the log is open, and on external-log nodes. */
@@ -435,7 +434,7 @@ export class ClusterNode {
   }
 
   get #everywhere(): ReadonlyMap<number, LogView> {
-    return new Map([...this.#logs].filter(([shard]) => this.placements?.of(shard) === undefined));
+    return new Map([...this.#logs].filter(([shard]) => this.topology?.placementOf(shard) === undefined));
   }
 
   /**

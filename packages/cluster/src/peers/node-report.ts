@@ -89,7 +89,7 @@ export interface WorkReport extends ProcessUsage {
   /** The things that the planner cannot do, with the reasons. Only the leader of the cluster reports them. */
   readonly remarks: readonly string[];
   /** The number of nodes that the autoscaler wants, and the reason. Only the leader of the cluster reports it. */
-  readonly wish?: { readonly wanted: number; readonly reason: string } | undefined;
+  readonly recommendation?: { readonly wanted: number; readonly reason: string } | undefined;
 }
 
 /**
@@ -116,7 +116,7 @@ const workReportSchema: z.ZodType<WorkReport> = z.object({
   led: z.array(z.tuple([amount, amount])).max(shardsMax),
   busiest: z.array(z.tuple([amount, amount, amount])).max(shardsMax),
   remarks: z.array(z.string().max(remarkLengthMax)).max(remarksMax),
-  wish: z.object({ wanted: amount, reason: z.string().max(remarkLengthMax) }).optional(),
+  recommendation: z.object({ wanted: amount, reason: z.string().max(remarkLengthMax) }).optional(),
 });
 
 export const nodeReportSchema: z.ZodType<NodeReport> = z.object({

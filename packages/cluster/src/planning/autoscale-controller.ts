@@ -1,18 +1,17 @@
 /**
  * Periodically asks the autoscaler how many nodes the cluster should have. It is active on the node that leads the
  * cluster, if an operator has turned autoscaling on. The result and the learned daily load pattern are stored in the
- * replicated state whenever the result changes, and at regular intervals.
+ * topology whenever the result changes, and at regular intervals.
  */
 import type { Clock, Logger } from "@quipu/core";
-import { Controller, type ControllerContext, type RequestHandler } from "@quipu/shard";
-import type { CounterMachine } from "@quipu/state";
+import { Controller, type ControllerContext } from "@quipu/shard";
 import { defaultAutoscaleSettings, recommend, type Recommendation } from "../autoscaler/autoscaler.ts";
 import type { NodeReport } from "../peers/node-report.ts";
-import { type AutoscalePolicy, changePlanning, planningOf } from "../topology/planning.ts";
+import type { AutoscalePolicy } from "../topology/planning.ts";
+import type { Topology } from "../topology/topology.ts";
 
 export interface AutoscaleControllerOptions extends ControllerContext {
-  readonly handler: () => RequestHandler;
-  readonly machine: () => CounterMachine;
+  readonly topology: Topology;
   readonly isInCharge: () => boolean;
   readonly reports: () => ReadonlyMap<string, NodeReport>;
   /** Returns the number of nodes beyond which more would have nothing to do. */
@@ -55,8 +54,8 @@ export class AutoscaleController {
   }
 
   async #reconcile(): Promise<void> {
-    const { machine, isInCharge, reports, clock, log } = this.#options;
-    const policy = isInCharge() ? planningOf(machine()).autoscale : null;
+    const { topology, isInCharge, reports, clock, log } = this.#options;
+    const policy = isInCharge() ? topology.planning.autoscale : null;
     this.#passesInCharge = policy === null ? 0 : this.#passesInCharge + 1;
     if (policy === null) this.#recommendation = undefined;
     if (policy === null || this.#passesInCharge < listenPasses) return;
@@ -66,23 +65,23 @@ export class AutoscaleController {
       return [{ busyShare: busyPercent / 100, memoryShare: memoryMebibytes / memoryMebibytesMax }];
     });
     const nowMs = clock.wallMs();
-    const before = this.#recommendation ?? policy.wish ?? undefined;
+    const before = this.#recommendation ?? policy.recommendation ?? undefined;
     const limits = { min: policy.min, max: policy.max, useful: this.#options.usefulNodes() };
     const next = recommend(before, nowMs, nodes, limits, { ...defaultAutoscaleSettings, calmMs: policy.calmMs });
     this.#recommendation = next;
     const text = policyText(policy);
-    const isNew = next.wanted !== policy.wish?.wanted || text !== this.#storedPolicy;
+    const isNew = next.wanted !== policy.recommendation?.wanted || text !== this.#storedPolicy;
     if (!isNew && Math.abs(nowMs - this.#storedMs) < storeMs) return;
     if (isNew) log.info({ wanted: next.wanted, reason: next.reason }, "the autoscaler");
     await this.#store(next, text, nowMs).catch((error: unknown) => this.#loop.failed(error));
   }
 
   async #store(next: Recommendation, policy: string, nowMs: number): Promise<void> {
-    await changePlanning(this.#options.handler(), (present) => {
+    await this.#options.topology.changePlanning((present) => {
       const { autoscale } = present;
       // An operator may have changed the autoscaler's limits meanwhile.
       if (autoscale === null || policyText(autoscale) !== policy) return present;
-      return { ...present, autoscale: { ...autoscale, wish: next } };
+      return { ...present, autoscale: { ...autoscale, recommendation: next } };
     });
     this.#storedPolicy = policy;
     this.#storedMs = nowMs;

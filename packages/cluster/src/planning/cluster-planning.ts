@@ -2,8 +2,8 @@
  * Runs the planner and the autoscaler. Every node measures and watches, but only the leader of the metadata group
  * decides.
  *
- *     reports of all nodes ─┬→ ClusterWatch ─→ PlannerDriver ─→ placements, in the metadata
- *                           └→ AutoscaleController ─→ wanted number of nodes, in the system database
+ *     reports of all nodes ─┬→ ClusterWatch ─→ PlannerDriver ─→ placements
+ *                           └→ AutoscaleController ─→ wanted number of nodes
  */
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { clusterNodesMax } from "@quipu/core";
@@ -14,14 +14,14 @@ import { PlannerDriver } from "../controllers/planner-driver.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { NodeContext } from "../peers/node-context.ts";
 import { cutRemarks, type NodeReport, type ProcessUsage, type WorkReport } from "../peers/node-report.ts";
-import { registryOf } from "../topology/node-registry.ts";
-import { planningOf } from "../topology/planning.ts";
+import type { Topology } from "../topology/topology.ts";
 import { AutoscaleController } from "./autoscale-controller.ts";
 import { type ClusterObservation, ClusterWatch } from "./cluster-watch.ts";
 
 export interface ClusterPlanningOptions extends Omit<NodeContext, "node"> {
   /** This node, which must already be serving. */
   readonly node: ClusterNode;
+  readonly topology: Topology;
   /** Returns the reports of this node and of all reachable nodes, by name. */
   readonly reports: () => ReadonlyMap<string, NodeReport>;
 }
@@ -35,30 +35,27 @@ export class ClusterPlanning {
   readonly #options: ClusterPlanningOptions;
   #usage: ProcessUsage;
   readonly #watch = new ClusterWatch();
-  readonly #driver: PlannerDriver | undefined;
+  readonly #driver: PlannerDriver;
   readonly #autoscaler: AutoscaleController;
 
   constructor(options: ClusterPlanningOptions) {
     this.#options = options;
-    const { node, clock, random, log, onFatal } = options;
+    const { node, topology, clock, random, log, onFatal } = options;
     this.#usage = options.machine.measure();
-    const { placements } = node;
     this.#autoscaler = new AutoscaleController({
-      handler: () => node.handler,
-      machine: () => node.machine,
+      topology,
       isInCharge: () => this.#leads,
       reports: options.reports,
       usefulNodes: () => this.#usefulNodes,
       ...{ clock, random, log, monitor: node.monitor },
     });
-    if (placements === undefined) return;
     this.#driver = new PlannerDriver({
-      placements,
+      topology,
       map: () => node.shards.map,
       split: async (shard, slots) => {
         await requestSplit(node, shard, SlotSet.of(slots.map(({ first, last }) => [first, last])));
       },
-      isInCharge: () => this.#leads && !planningOf(node.machine).isPaused,
+      isInCharge: () => this.#leads && !topology.planning.isPaused,
       isMember: (number) => membersOfCluster(node).some((member) => nodeOf(member) === number),
       observe: () => this.#watch.observe(clock.monotonicMs(), this.#observation),
       onStep: ({ shard, reason }) => log.info({ shard }, `the planner: ${reason}`),
@@ -75,11 +72,9 @@ export class ClusterPlanning {
   }
 
   get #usefulNodes(): number {
-    const { placements, shards, machine } = this.#options.node;
-    // Without placements these are external-log nodes, and each of them has the only shard.
-    if (placements === undefined) return 1;
+    const { topology, node } = this.#options;
     // Unless it is paused, the planner splits shards as long as there are nodes to take the new ones.
-    return planningOf(machine).isPaused ? usefulNodes(shards.map.shards.length, placements.replicas) : clusterNodesMax;
+    return topology.planning.isPaused ? usefulNodes(node.shards.map.shards.length, topology.replicas) : clusterNodesMax;
   }
 
   /** Samples the load of this node and of the cluster. Call it a few times per second. */
@@ -101,23 +96,23 @@ export class ClusterPlanning {
       busiest: (node.openShards?.busiestSlots ?? []).map(
         ({ shard, slot, share }) => [shard, slot, Math.round(100 * share)] as const,
       ),
-      remarks: cutRemarks(this.#driver?.remarks ?? []),
-      wish: this.#autoscaler.recommendation,
+      remarks: cutRemarks(this.#driver.remarks),
+      recommendation: this.#autoscaler.recommendation,
     };
   }
 
   /** Stops planning. It does not wait for a step in progress, which fails when the node stops. */
   close(): void {
-    void this.#driver?.close();
+    void this.#driver.close();
     void this.#autoscaler.close();
   }
 
   get #observation(): ClusterObservation {
-    const { node, reports } = this.#options;
+    const { node, topology, reports } = this.#options;
     return {
-      nodeRegistry: registryOf(node.machine)?.nodes ?? [],
+      nodeRegistry: topology.registry?.nodes ?? [],
       reports: reports(),
-      draining: node.placements?.draining ?? [],
+      draining: topology.draining,
       shards: node.shards.map.shards,
       epochOf: (shard) => node.shards.map.epochOf(shard),
       isSwitching: (shard) => node.logOf(shard).log.chain().next !== undefined,

@@ -32,16 +32,17 @@ import {
 } from "../metadata/identity.ts";
 import { type Recovery, RecoveryRegister } from "../metadata/recovery-register.ts";
 import { fromStoredMap, toStoredMap } from "../metadata/stored-map.ts";
+import type { InitialTopology } from "../topology/topology.ts";
 import { type OtherDirectory, withOthers } from "./surviving-copies.ts";
 import {
+  nothing,
+  replaySurvivingLogs,
+  type ShardElsewhere,
+  storeLacks,
+  storesOf,
   type SurvivingLogs,
   type SurvivingLogsOptions,
   type SurvivingShard,
-  type ShardElsewhere,
-  nothing,
-  replaySurvivingLogs,
-  storeLacks,
-  storesOf,
 } from "./surviving-logs.ts";
 
 export interface RecoverClusterOptions extends SurvivingLogsOptions {
@@ -67,6 +68,8 @@ export interface RecoveryReport {
   readonly elsewhere: readonly ShardElsewhere[];
   /** The voters of the old cluster. */
   readonly oldVoters: readonly MemberId[];
+  /** The nodes, and the settings of the planner, that the new cluster takes from the old one. */
+  readonly inherited: InitialTopology;
 }
 
 /**
@@ -92,8 +95,15 @@ export async function recoverCluster(options: RecoverClusterOptions): Promise<Re
     let recovery = register.pendingFor(present);
     const own = await replaySurvivingLogs(options, metadata, present, recovery);
     const left = await withOthers(options, present, own, options.others ?? []);
-    const { shards, elsewhere, voters } = left;
-    const report = { node: present.node, fromCluster: present.cluster, shards, elsewhere, oldVoters: voters };
+    const { shards, elsewhere, voters, inherited } = left;
+    const report = {
+      node: present.node,
+      fromCluster: present.cluster,
+      shards,
+      elsewhere,
+      oldVoters: voters,
+      inherited,
+    };
     if (!isConfirmed) return { outcome: "would", toCluster: undefined, ...report };
     if (elsewhere.length > 0) throw incomplete(elsewhere);
     if (recovery === undefined) {
@@ -115,7 +125,7 @@ async function finish(
   identity: IdentityRegister,
   register: RecoveryRegister,
   recovery: Recovery,
-  { map, shards }: SurvivingLogs,
+  { map, shards, inherited }: SurvivingLogs,
 ): Promise<void> {
   const { present } = identity;
   const { cluster, generation } = recovery;
@@ -134,7 +144,7 @@ async function finish(
   }
   const { node, incarnation } = present;
   const fresh = { state: "new", attempt: present.attempt + 1, initialMembers: [node] } as const;
-  await identity.store({ cluster, node, generation, incarnation, ...fresh, ...startsOf(map, shards) });
+  await identity.store({ cluster, node, generation, incarnation, inherited, ...fresh, ...startsOf(map, shards) });
   // The next start would also do this, because a log under a new identity is never continued.
   await setAside(options.disk, clusterWalDirectory);
 }
@@ -178,6 +188,7 @@ async function alreadyRecovered(
     shards,
     elsewhere: [],
     oldVoters: [],
+    inherited: present.inherited ?? {},
   };
 }
 

@@ -9,11 +9,11 @@ import { isUsed } from "../logs/node-wal.ts";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { toStoredMap } from "../metadata/stored-map.ts";
 import {
-  type SurvivingLogs,
-  type SurvivingLogsOptions,
-  type ShardCopy,
   nothing,
   replaySurvivingLogs,
+  type ShardCopy,
+  type SurvivingLogs,
+  type SurvivingLogsOptions,
 } from "./surviving-logs.ts";
 
 /** The data directory of another stopped node of the same cluster. It is only read. */
@@ -30,7 +30,7 @@ export async function withOthers(
   others: readonly OtherDirectory[],
 ): Promise<SurvivingLogs> {
   let all = own;
-  for (const other of others) all = joined(all, await leftOf({ ...options, ...other }, present));
+  for (const other of others) all = joined(all, await leftOf({ ...options, ...other }, present), present.node);
   return { ...all, shards: all.shards.filter(({ shard }) => !all.elsewhere.some((each) => each.shard === shard)) };
 }
 
@@ -51,7 +51,7 @@ async function leftOf(options: SurvivingLogsOptions, { cluster, node }: ClusterI
   }
 }
 
-function joined(own: SurvivingLogs, other: SurvivingLogs): SurvivingLogs {
+function joined(own: SurvivingLogs, other: SurvivingLogs, node: number): SurvivingLogs {
   if (JSON.stringify(toStoredMap(own.map)) !== JSON.stringify(toStoredMap(other.map))) {
     const what = "the data directories do not agree on which keys each shard has, because one of them is older";
     throw new QuipuError("INVALID_CONFIGURATION", `${what}. Leave out the node that was lost or stopped first`);
@@ -62,8 +62,11 @@ function joined(own: SurvivingLogs, other: SurvivingLogs): SurvivingLogs {
     const present = best.get(left.shard);
     if (present === undefined || isAhead(left, present)) best.set(left.shard, left);
   }
+  // A newer registry is of no use if this node has been removed from it.
+  const isListed = other.inherited.registry?.nodes.some((each) => each.node === node) === true;
   return {
-    ...own,
+    ...(isListed && other.metadataPosition > own.metadataPosition ? other : own),
+    voters: own.voters,
     shards: [...best.values()].toSorted((left, right) => left.shard - right.shard),
     elsewhere: own.elsewhere.filter(({ shard }) => other.elsewhere.some((each) => each.shard === shard)),
   };

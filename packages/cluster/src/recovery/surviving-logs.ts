@@ -13,11 +13,11 @@ import { clusterWal, clusterWalDirectory, isUsed } from "../logs/node-wal.ts";
 import { groupOf, metadataGroup, onlyMemberOf } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity } from "../metadata/identity.ts";
 import type { Recovery } from "../metadata/recovery-register.ts";
-import { chainsIn, metadataKey, placementKey } from "../metadata/register-names.ts";
-import { decodeState } from "../metadata/registers.ts";
-import { mapIn } from "../metadata/shard-map-register.ts";
+import { chainsIn, metadataKey } from "../metadata/register-names.ts";
+import { decodeState, emptyState } from "../metadata/registers.ts";
 import { fromStoredMap } from "../metadata/stored-map.ts";
-import { decodePlacement, type Placement, replicaNodes } from "../topology/placement.ts";
+import { type Placement, replicaNodes } from "../topology/placement.ts";
+import { type InitialTopology, Topology } from "../topology/topology.ts";
 
 export interface SurvivingLogsOptions {
   /** The disk, rooted in the data directory. This process has locked it, so no node runs on it. */
@@ -85,6 +85,9 @@ export interface SurvivingLogs {
   readonly elsewhere: readonly ShardElsewhere[];
   /** The voters of the old cluster. */
   readonly voters: readonly MemberId[];
+  /** The topology for the new cluster, as of `metadataPosition` in the log of the old metadata group. */
+  readonly inherited: InitialTopology;
+  readonly metadataPosition: number;
 }
 
 /** Returns a function that gives each shard its part of the state store. An only shard has the whole store. */
@@ -106,12 +109,12 @@ export async function replaySurvivingLogs(
   interrupted?: Recovery,
 ): Promise<SurvivingLogs> {
   if (!(await isUsed(options.disk, clusterWalDirectory))) throw damaged(`${clusterWalDirectory}/ is gone`);
-  const { map: stored, segmentsOf, placementOf, voided } = await chainsOf(metadata, present);
+  const { topology, metadataPosition, segmentsOf, voided } = await chainsOf(metadata, present);
   const wal = await WriteAheadLog.open(clusterWal(options));
   try {
     const { voters, isMember, isAlone } = await votersOf(wal, present);
     if (!isMember) throw outsider(voters);
-    let map = interrupted === undefined ? stored : fromStoredMap(interrupted.map);
+    let map = interrupted === undefined ? (topology.map ?? ShardMap.even(1)) : fromStoredMap(interrupted.map);
     const stores = new ShardStores(options.store);
     const splitChildren = new Map<number, CounterMachine>();
     const shards: ShardCopy[] = [];
@@ -139,7 +142,7 @@ export async function replaySurvivingLogs(
     // its child has a higher number.
     for (let shard = 0; shard < map.nextShard; shard++) {
       if (!map.shards.includes(shard)) continue;
-      const placement = placementOf(shard);
+      const placement = topology.placementOf(shard);
       const isOverwritten = interrupted?.copied.includes(shard) === true;
       if (!isOverwritten && (placement === undefined || hasCopy(placement, present.node))) {
         shards.push(await replay(shard));
@@ -162,7 +165,7 @@ export async function replaySurvivingLogs(
     if (interrupted === undefined && shards.every(({ position }) => position === 0)) {
       throw nothing("holds no record: start its node empty instead");
     }
-    return { map, shards, elsewhere, voters };
+    return { map, shards, elsewhere, voters, inherited: topology.inherited, metadataPosition };
   } finally {
     await wal.close();
   }
@@ -318,17 +321,16 @@ interface RecoverableSegment {
 
 interface SurvivingChains {
   readonly voided: VoidedCommands;
-  readonly map: ShardMap;
+  readonly topology: Topology;
+  readonly metadataPosition: number;
   /** Returns the shard's segments, or undefined if this node never learned its chain. */
   readonly segmentsOf: (shard: number) => readonly RecoverableSegment[] | undefined;
-  /** Returns the shard's placement, or undefined if it has a replica on every node. */
-  readonly placementOf: (shard: number) => Placement | undefined;
 }
 
 async function chainsOf(metadata: MetadataStore, present: ClusterIdentity): Promise<SurvivingChains> {
   const key = metadataKey(present);
   const stored = await metadata.get(key);
-  const registers = stored === undefined ? new Map() : decodeState(`the register ${key}`, stored.value).registers;
+  const { registers, position } = stored === undefined ? emptyState : decodeState(`the register ${key}`, stored.value);
   const chains = chainsIn(registers);
   const self = memberOf(present.node, present.generation);
   const segmentsOf = (shard: number): readonly RecoverableSegment[] | undefined =>
@@ -337,12 +339,12 @@ async function chainsOf(metadata: MetadataStore, present: ClusterIdentity): Prom
       const isElsewhere = engine === "local" && onlyMemberOf(segment) !== self;
       return { base, end, engine, group: isElsewhere ? undefined : groupOf(segment) };
     });
-  const placementOf = (shard: number): Placement | undefined => {
-    const register = registers.get(placementKey(shard));
-    return register === undefined ? undefined : decodePlacement(placementKey(shard), register.value);
+  const copy: MetadataStore = {
+    known: (name) => registers.get(name),
+    get: (name) => Promise.resolve(registers.get(name)),
+    compareAndSet: () => Promise.resolve(false),
   };
-  const voided = new VoidedCommands({ known: (name) => registers.get(name) });
-  return { map: mapIn(registers), segmentsOf, placementOf, voided };
+  return { topology: new Topology(copy), metadataPosition: position, segmentsOf, voided: new VoidedCommands(copy) };
 }
 
 function damaged(what: string): QuipuError {

@@ -175,7 +175,7 @@ export class ClusterPeers {
 
   /**
    * Returns the name of a member's node from the node registry, or else from the peer's own handshake. The fallback is
-   * needed because a stopped shard 0 may lack the newest registry.
+   * needed because this node's copy of the registry may be older than that peer.
    */
   nameOf(member: number): string | undefined {
     const number = nodeOf(member as MemberId);
@@ -187,7 +187,9 @@ export class ClusterPeers {
   measure(): void {
     const node = this.#options.node();
     const reports = (): ReadonlyMap<string, NodeReport> => this.reportsNow;
-    if (node?.isServing === true) this.#planning ??= new ClusterPlanning({ ...this.#options, node, reports });
+    if (node?.isServing === true && node.topology !== undefined) {
+      this.#planning ??= new ClusterPlanning({ ...this.#options, node, topology: node.topology, reports });
+    }
     this.#planning?.measure();
   }
 

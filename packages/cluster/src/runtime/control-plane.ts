@@ -2,11 +2,11 @@
  * The part of a node that deals with the rest of its cluster: it bootstraps or joins the cluster, exchanges reports with
  * the other nodes, and executes admin requests. The server and the simulator both start a node with it:
  *
- *     startMode.begin → start → enter → new ClusterNode, with admits
+ *     startMode.begin → start → enter → new ClusterNode
  */
 import { membersOf } from "@quipu/consensus";
 import { type Disk, type KeyValueStore, type PeerAddress, QuipuError } from "@quipu/core";
-import { type Controller, readNow, type WriteGate } from "@quipu/shard";
+import type { Controller, WriteGate } from "@quipu/shard";
 import { AdminContext, type AdminOptions } from "../admin/admin-context.ts";
 import type { ClusterAnswer } from "../admin/answer.ts";
 import { type ClusterRequest, execute, type LeaderRequest } from "../admin/execute.ts";
@@ -15,8 +15,6 @@ import type { ClusterMember } from "../node/cluster-node-options.ts";
 import { everyReport, type NodeContext } from "../peers/node-context.ts";
 import { type NodeReport, stoppedReplicas } from "../peers/node-report.ts";
 import { ShardLoads } from "../planning/shard-loads.ts";
-import { registryName, registryOf } from "../topology/node-registry.ts";
-import { AdmittedNodes } from "./admitted-nodes.ts";
 import type { ClusterPeers } from "./cluster-peers.ts";
 import { RemovalWatch } from "./removal-watch.ts";
 import { StartMode, type StartModeOptions } from "./start-mode.ts";
@@ -42,7 +40,6 @@ const leaderlessMsMax = 3_000;
 export class ControlPlane {
   readonly #options: ControlPlaneOptions;
   readonly #startMode: StartMode;
-  readonly #admitted: AdmittedNodes;
   readonly #removal: RemovalWatch;
   readonly #loads = new ShardLoads();
   readonly #signal = { isStopped: false };
@@ -56,7 +53,7 @@ export class ControlPlane {
 
   constructor(options: ControlPlaneOptions) {
     this.#options = options;
-    const { node, gate, clock, monitor, onFatal } = options;
+    const { gate, clock, monitor, onFatal } = options;
     this.#removal = new RemovalWatch(gate, { clock, monitor, onFatal });
     this.#startMode = new StartMode({
       ...options,
@@ -64,19 +61,6 @@ export class ControlPlane {
       ownReport: () => this.report,
       operate: (request) => this.#operateHere(request),
       askLeader: (request) => this.#askLeader(request),
-    });
-    this.#admitted = new AdmittedNodes({
-      group: () => node()?.metadataGroup,
-      isListed: (number) => {
-        const machine = node()?.openShard?.machine;
-        const nodeRegistry = machine === undefined ? undefined : registryOf(machine);
-        return nodeRegistry?.nodes.some((each) => each.node === number) ?? false;
-      },
-      readList: async () => {
-        const handler = node()?.openShard?.handler;
-        if (handler === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
-        await readNow(handler, { type: "get", ...registryName });
-      },
     });
   }
 
@@ -95,17 +79,11 @@ export class ControlPlane {
     return this.#removal.text;
   }
 
-  /** True if this node, as the leader, may make the node with this number a member. */
-  admits(node: number): boolean {
-    return this.#admitted.admits(node);
-  }
-
   /** Starts the reports to the other nodes. */
   start(): void {
     const { clock, node } = this.#options;
     this.#reports = everyReport(this.#options, "node reports", () => {
       this.#loads.measure(clock.monotonicMs(), node()?.openShards?.commandsAnswered ?? new Map());
-      this.#admitted.follow();
       this.#removal.check(this.#startMode.name, node(), this.isServing, this.peers?.reports.values() ?? []);
       this.peers?.sendReport();
       this.peers?.measure();
@@ -201,7 +179,7 @@ export class ControlPlane {
       stopped: stoppedReplicas(node),
       leads: shards.map.shards.flatMap((each) => {
         const { role, term } = node.leadershipOf(each);
-        return role === "leader" && node.placements?.of(each) !== undefined ? [[each, term] as const] : [];
+        return role === "leader" && node.topology?.placementOf(each) !== undefined ? [[each, term] as const] : [];
       }),
       chainVersionsReached: node.chainVersionsReached,
       links: this.peers?.linked ?? [],

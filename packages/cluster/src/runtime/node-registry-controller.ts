@@ -3,7 +3,7 @@
  * which to accept, and stores a copy for its next start. The leader also writes the registry: first the initial
  * members, and later the changed addresses and labels of nodes.
  *
- * The registry arrives through the log, and the log comes from the leader. That leader may have joined while this node
+ * The registry arrives from the leader of the metadata group. That leader may have joined while this node
  * was down, or before this node had a registry at all. So this node also accepts nodes with numbers newer than its copy
  * of the registry, and connects to them when their reports arrive. Numbers are never reused, so this does not readmit a
  * removed node.
@@ -25,14 +25,8 @@ import type { ClusterNode } from "../node/cluster-node.ts";
 import { everyReport, type NodeContext, type OwnClusterSettings } from "../peers/node-context.ts";
 import type { NodeReport } from "../peers/node-report.ts";
 import { type NamedAddress, PeerAddresses } from "../peers/peer-addresses.ts";
-import {
-  changeRegistry,
-  createRegistry,
-  nodeNamed,
-  type NodeRegistry,
-  type RegisteredNode,
-  registryOf,
-} from "../topology/node-registry.ts";
+import { nodeNamed, type NodeRegistry, type RegisteredNode } from "../topology/node-registry.ts";
+import type { Topology } from "../topology/topology.ts";
 
 export class NodeRegistryController {
   readonly #context: NodeContext;
@@ -44,7 +38,6 @@ export class NodeRegistryController {
   bootstrappedWith: readonly string[] | undefined;
   /** The id of this node's cluster. Undefined until it is known. */
   cluster: number | undefined;
-  #nodeRegistry: NodeRegistry | undefined;
   /** The nodes that are newer than the local copy of the node registry, by name. */
   readonly #newer: Map<string, RegisteredNode> = new Map();
   /** The joining nodes to which this node connects as a test of their address, by name. */
@@ -97,9 +90,9 @@ export class NodeRegistryController {
     this.#connect(transport);
   }
 
-  /** The last node registry that this node has seen. Undefined until there is one. */
+  /** This node's copy of the node registry. Undefined until there is one. */
   get nodeRegistry(): NodeRegistry | undefined {
-    return this.#nodeRegistry;
+    return this.#context.node()?.topology?.registry;
   }
 
   /** Starts to follow the node registry. It needs the links, which are opened with {@link refusalOf}. */
@@ -113,14 +106,15 @@ export class NodeRegistryController {
 
   /** Updates the connections from the node registry and, on the leader, writes changes to it. */
   #reconcile(transport: PeerLinks): void {
-    const created = this.#context.node();
-    const node = created?.openShard === undefined ? undefined : created;
-    this.#nodeRegistry = (node === undefined ? undefined : registryOf(node.machine)) ?? this.#nodeRegistry;
-    if (this.#nodeRegistry === undefined && node !== undefined) this.#create(node);
     const peers = this.#connect(transport);
-    if (this.#nodeRegistry === undefined || node === undefined) return;
-    this.#writeChanges(node, this.#nodeRegistry, peers);
-    this.#remember(node, this.#nodeRegistry);
+    const node = this.#context.node();
+    if (node?.topology === undefined) return;
+    const { topology } = node;
+    const { registry } = topology;
+    if (registry !== undefined) this.#remember(node, registry);
+    if (!node.isServing || node.metadataGroup?.leadership.role !== "leader" || this.#isBeingWritten) return;
+    if (registry === undefined) this.#create(node, topology);
+    else this.#writeChanges(topology, registry, peers);
   }
 
   #connect(transport: PeerLinks): readonly PeerStatus[] {
@@ -151,14 +145,14 @@ export class NodeRegistryController {
    * registry yet.
    */
   numberOf(name: string): number | "unknown" | undefined {
-    return this.#nodeRegistry === undefined ? "unknown" : nodeNamed(this.#nodeRegistry, name)?.node;
+    return this.nodeRegistry === undefined ? "unknown" : nodeNamed(this.nodeRegistry, name)?.node;
   }
 
   /** Records the address, labels and readiness from another node's report. */
   takeReport(name: string, { member, peer, ready, labels = [] }: NodeReport): void {
     if (ready) this.#served.add(name);
     const node = nodeOf(member as MemberId);
-    if (peer !== undefined && nodeNamed(this.#nodeRegistry, name) !== undefined) {
+    if (peer !== undefined && nodeNamed(this.nodeRegistry, name) !== undefined) {
       this.#addresses.setReported(name, peer);
       this.#labels.set(name, labels);
     }
@@ -169,49 +163,50 @@ export class NodeRegistryController {
   /** Returns the nodes to connect to. */
   #known(): readonly NamedAddress[] {
     for (const [name, { node }] of this.#newer) if (!this.#isNewer(node)) this.#newer.delete(name);
-    const known = this.#nodeRegistry?.nodes ?? this.#addresses.listed;
+    const known = this.nodeRegistry?.nodes ?? this.#addresses.listed;
     return [...known, ...[...this.#newer.values()].filter(({ name }) => known.every((each) => each.name !== name))];
   }
 
   /** True if this node number was assigned after the local copy of the node registry was written. */
   #isNewer(node: number): boolean {
-    return node >= (this.#nodeRegistry?.nextNode ?? 1);
+    return node >= (this.nodeRegistry?.nextNode ?? 1);
   }
 
   /** Returns the reason to refuse a connection from another node, or undefined if it is accepted. */
   refusalOf({ name, cluster, node }: PeerSelf): string | undefined {
     if (cluster === 0 && node === 0 && isJoiningName(name)) return undefined;
     if (cluster !== 0 && cluster === this.cluster && this.#isNewer(node)) return undefined;
-    if (this.#nodeRegistry === undefined) {
+    if (this.nodeRegistry === undefined) {
       return this.#own.peers.has(name) ? undefined : `${name} is not among --cluster-peers`;
     }
-    const known = nodeNamed(this.#nodeRegistry, name);
+    const known = nodeNamed(this.nodeRegistry, name);
     if (known === undefined) return notInCluster(name);
     return node === 0 || node === known.node ? undefined : `${name} is node ${known.node}, not ${node}`;
   }
 
   /** On the leader of a newly bootstrapped cluster, creates the node registry with the initial members. */
-  #create(node: ClusterNode): void {
+  #create(node: ClusterNode, topology: Topology): void {
     const { peers } = this.#own;
-    if (this.bootstrappedWith === undefined || !this.#mayWrite(node)) return;
+    // A cluster that was recovered from one without a registry has only this node.
+    const own = node.isAlone ? [[nodeOf(node.member), this.name] as const] : [];
     const nodes: RegisteredNode[] = [];
-    for (const [index, name] of this.bootstrappedWith.entries()) {
+    for (const [number, name] of this.bootstrappedWith?.map((each, at) => [at + 1, each] as const) ?? own) {
       const address = peers.get(name);
       if (address === undefined) {
         return this.#context.onWaiting(`${name} in --cluster-peers: the cluster was bootstrapped with it`);
       }
       const labels = this.#labels.get(name) ?? [];
-      nodes.push({ name, address: name === this.name ? this.#address : address, node: index + 1, labels });
+      nodes.push({ name, address: name === this.name ? this.#address : address, node: number, labels });
     }
-    this.#write(createRegistry(node.handler, nodes));
+    const last = nodes.at(-1);
+    if (last !== undefined) this.#write(topology.initialize({ registry: { nodes, nextNode: last.node + 1 } }));
   }
 
   /**
    * On the leader, writes to the node registry that a node has a new address or new labels, or has served for the first
    * time.
    */
-  #writeChanges(node: ClusterNode, nodeRegistry: NodeRegistry, peers: readonly PeerStatus[]): void {
-    if (!this.#mayWrite(node)) return;
+  #writeChanges(topology: Topology, nodeRegistry: NodeRegistry, peers: readonly PeerStatus[]): void {
     for (const known of nodeRegistry.nodes) {
       const peer = peers.find(({ name, reachable }) => name === known.name && reachable);
       const found = peer?.node === known.node ? peer.address : undefined;
@@ -225,13 +220,9 @@ export class NodeRegistryController {
       const changed = { ...known, address, labels, isNew: known.isNew === true && !hasServed ? true : undefined };
       const what = isSame ? "a new node serves" : "a node has another address or other labels";
       this.#context.log.info({ peer: known.name, address: formatAddress(address), labels }, what);
-      this.#write(changeRegistry(node.handler, (present) => withChange(present, known, changed)));
+      this.#write(topology.changeRegistry((present) => withChange(present, known, changed)));
       return;
     }
-  }
-
-  #mayWrite(node: ClusterNode): boolean {
-    return node.isServing && node.metadataGroup?.inspect().role === "leader" && !this.#isBeingWritten;
   }
 
   /** The pass does not wait for the write: without a majority, it is the connections that have to change. */

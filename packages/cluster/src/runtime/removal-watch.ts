@@ -54,7 +54,7 @@ export class RemovalWatch {
   #closeGate(name: string, node: ClusterNode): void {
     const { view } = node;
     if (view === undefined || this.#gate === undefined) return;
-    const isDrained = node.placements?.draining.includes(nodeOf(view.member)) === true;
+    const isDrained = node.topology?.draining.includes(nodeOf(view.member)) === true;
     this.#hasLeft = (isDrained || this.#hasLeft) && !membersOf(view.configuration).includes(view.member);
     const text = this.#hasLeft ? `${name} was taken out of the cluster` : this.text;
     this.#gate.removed = text === undefined ? undefined : new QuipuError("NOT_READY", `${text}; ask another node`);

@@ -9,9 +9,9 @@ import { moveText } from "../admin/shard-moves.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { ReachedPeer } from "../peers/control-channel.ts";
 import type { NodeReport } from "../peers/node-report.ts";
-import { type RegisteredNode, registryOf } from "../topology/node-registry.ts";
+import type { RegisteredNode } from "../topology/node-registry.ts";
 import { isMoving, type Placement, replicaNodes } from "../topology/placement.ts";
-import { noPlanning, planningOf } from "../topology/planning.ts";
+import { noPlanning } from "../topology/planning.ts";
 import type {
   ClusterPeerStatus,
   ClusterShardStatus,
@@ -67,7 +67,7 @@ function reportsNow({ own, reports, peers }: ClusterStatusParts): readonly NodeR
 /** Lists the nodes in the node registry or, until there is one, the nodes that this process was started with. */
 function nodesOf(parts: ClusterStatusParts): readonly ClusterPeerStatus[] {
   const { node, listed, peers } = parts;
-  const nodeRegistry = node === undefined ? undefined : registryOf(node.machine);
+  const nodeRegistry = node?.topology?.registry;
   const links = new Map(peers.map((peer) => [peer.name, peer]));
   const known =
     nodeRegistry?.nodes ?? [...listed].map(([name, address]) => ({ name, address, node: links.get(name)?.node ?? 0 }));
@@ -136,10 +136,11 @@ function planningStatus(
   nodes: readonly ClusterPeerStatus[],
   reports: readonly NodeReport[],
 ): PlanningStatus {
-  const { isPaused, autoscale, machines = [] } = node === undefined ? noPlanning : planningOf(node.machine);
+  const { isPaused, autoscale, machines = [] } = node?.topology?.planning ?? noPlanning;
   // Prefer the leader's report, because the stored result may date from its last change.
-  const recommendation = reports.find(({ work }) => work?.wish !== undefined)?.work?.wish ?? autoscale?.wish;
-  const draining = node?.placements?.draining ?? [];
+  const recommendation =
+    reports.find(({ work }) => work?.recommendation !== undefined)?.work?.recommendation ?? autoscale?.recommendation;
+  const draining = node?.topology?.draining ?? [];
   return {
     isPaused,
     // Only the leader of the cluster has remarks.
@@ -201,7 +202,7 @@ function clusterShards({ node, nodes, reports }: ClusterShardsParts): readonly C
   const running = new Set(nodes.filter(({ isReachable }) => isReachable).map(({ node: number }) => number));
   return shards.map.shards.map((shard) => {
     const { leader, term } = leadershipOf(node, shard, reports);
-    const placement = node.placements?.of(shard);
+    const placement = node.topology?.placementOf(shard);
     const replicas =
       placement === undefined
         ? (node.logOf(shard).members ?? voters).map(nameOf)
@@ -236,7 +237,7 @@ export function leadershipOf(
   reports: Iterable<NodeReport>,
 ): Pick<ReturnType<ClusterNode["leadershipOf"]>, "leader" | "term"> {
   const known = node.leadershipOf(shard);
-  if (known.leader !== undefined || node.placements?.of(shard) === undefined) return known;
+  if (known.leader !== undefined || node.topology?.placementOf(shard) === undefined) return known;
   let newest = known as Pick<typeof known, "leader" | "term">;
   for (const { member, leads = [] } of reports) {
     const led = leads.find(([number]) => number === shard);

@@ -1,5 +1,5 @@
 /**
- * The placement of a shard: the nodes that have a replica, and the progress of a move. Pure; {@link Placements} stores
+ * The placement of a shard: the nodes that have a replica, and the progress of a move. Pure; {@link Topology} stores
  * it. A move has these steps:
  *
  *   1. `place` names the new nodes, and marks the old ones as `leaving`
@@ -14,6 +14,7 @@
 import { nodeNumberMax } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { z } from "zod";
+import type { RegisterFormat } from "../metadata/shared-register.ts";
 
 /** The nodes of a shard's replicas, and the progress of its last move. */
 export interface Placement {
@@ -126,21 +127,6 @@ export function drain(placement: Placement, nodes: readonly number[]): Placement
   };
 }
 
-/** Encodes a placement as JSON, leaving out fields that have their default value. */
-export function encodePlacement(placement: Placement): Uint8Array {
-  const { leaving, drained, isCopied, isPinned, renewAbove, settled, ...always } = placement;
-  const stored = {
-    ...always,
-    ...(leaving.length > 0 && { leaving }),
-    ...(drained.length > 0 && { drained }),
-    ...(isCopied && { isCopied }),
-    ...(isPinned && { isPinned }),
-    ...(renewAbove > 0 && { renewAbove }),
-    ...(settled.group > 0 && { settled: [settled.group, settled.index] }),
-  };
-  return new TextEncoder().encode(JSON.stringify(stored));
-}
-
 const count = z.number().int().min(0);
 const nodeList = z.array(count.min(1).max(nodeNumberMax));
 const storedSchema = z.object({
@@ -155,15 +141,22 @@ const storedSchema = z.object({
   settled: z.tuple([count, count]).default([0, 0]),
 });
 
-/** Decodes a placement. Throws LOG_CORRUPT if the bytes are invalid. */
-export function decodePlacement(key: string, bytes: Uint8Array): Placement {
-  try {
-    const { settled, ...rest } = storedSchema.parse(JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(bytes)));
+/** The stored form of a placement. It leaves out fields that have their default value. */
+export const placementFormat: Required<RegisterFormat<Placement>> = {
+  parse(json) {
+    const { settled, ...rest } = storedSchema.parse(json);
     return { ...rest, settled: { group: settled[0], index: settled[1] } };
-  } catch (cause) {
-    throw new QuipuError("LOG_CORRUPT", `the register ${key} does not decode`, { cause });
-  }
-}
+  },
+  toJson: ({ leaving, drained, isCopied, isPinned, renewAbove, settled, ...always }) => ({
+    ...always,
+    ...(leaving.length > 0 && { leaving }),
+    ...(drained.length > 0 && { drained }),
+    ...(isCopied && { isCopied }),
+    ...(isPinned && { isPinned }),
+    ...(renewAbove > 0 && { renewAbove }),
+    ...(settled.group > 0 && { settled: [settled.group, settled.index] }),
+  }),
+};
 
 function isSame(left: readonly number[], right: readonly number[]): boolean {
   return left.length === right.length && left.every((node, i) => node === right[i]);

@@ -1,15 +1,9 @@
-/**
- * The entry of the replicated state that holds the operators' settings for the planner and the autoscaler, and the
- * autoscaler's own state.
- */
+/** The operators' settings for the planner and the autoscaler, and the autoscaler's own state. */
 import { nodeNumberMax } from "@quipu/consensus";
 import { clusterNodesMax, namePattern } from "@quipu/core";
-import type { RequestHandler } from "@quipu/shard";
-import type { CounterMachine } from "@quipu/state";
 import { z } from "zod";
 import type { Recommendation } from "../autoscaler/autoscaler.ts";
 import { slotsPerDay } from "../autoscaler/day-shape.ts";
-import { SystemEntry } from "../metadata/system-entry.ts";
 
 export interface AutoscalePolicy {
   readonly min: number;
@@ -20,8 +14,8 @@ export interface AutoscalePolicy {
 
 export interface Planning {
   readonly isPaused: boolean;
-  /** The limits of the autoscaler and its last recommendation (`wish`), or null if autoscaling is off. */
-  readonly autoscale: (AutoscalePolicy & { readonly wish: Recommendation | null }) | null;
+  /** The limits of the autoscaler and its last recommendation, or null if autoscaling is off. */
+  readonly autoscale: (AutoscalePolicy & { readonly recommendation: Recommendation | null }) | null;
   /** The machines that a provider still has to take back. Absent if there are none. */
   readonly machines?: readonly LeftMachine[] | undefined;
   /** The order for a machine whose node may not have joined yet. Absent if no machine was ordered. */
@@ -66,21 +60,11 @@ export const leftMachineSchema: z.ZodType<LeftMachine, LeftMachine> = z.object({
   node: z.number().int().min(1).max(nodeNumberMax),
 });
 
-const planningSchema: z.ZodType<Planning> = z.object({
+export const planningSchema: z.ZodType<Planning> = z.object({
   isPaused: z.boolean(),
-  autoscale: z.object({ min: nodes, max: nodes, calmMs: z.number(), wish: recommendationSchema.nullable() }).nullable(),
+  autoscale: z
+    .object({ min: nodes, max: nodes, calmMs: z.number(), recommendation: recommendationSchema.nullable() })
+    .nullable(),
   machines: z.array(leftMachineSchema).max(clusterNodesMax).optional(),
   order: z.object({ id: z.string(), nextNode: z.number(), untilMs: z.number() }).optional(),
 });
-
-const entry = new SystemEntry("planning", planningSchema);
-
-/** Reads the planning entry from this replica's state, which may be stale. */
-export function planningOf(machine: CounterMachine): Planning {
-  return entry.knownTo(machine) ?? noPlanning;
-}
-
-/** Updates the planning entry by compare-and-set. `change` may be called several times. */
-export function changePlanning(handler: RequestHandler, change: (planning: Planning) => Planning): Promise<Planning> {
-  return entry.change(handler, change, noPlanning);
-}

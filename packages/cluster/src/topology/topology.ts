@@ -1,125 +1,181 @@
 /**
- * Reads and changes the {@link Placement} of each shard. Placements are registers of the cluster's metadata, of which
- * every node has a copy.
+ * The topology of a cluster: its nodes, its shards, the nodes of each shard, and the settings by which the planner changes
+ * them. All of it is in registers of the metadata group, so it has one order with the changes of the cluster's members,
+ * and no part of it depends on a shard.
  */
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore, Subscription } from "@quipu/log";
-import { drainingKey, placementKey, replicasKey } from "../metadata/register-names.ts";
-import { decodePlacement, encodePlacement, type Placement } from "./placement.ts";
+import { ShardMap } from "@quipu/routing";
+import { z } from "zod";
+import { placementKey } from "../metadata/register-names.ts";
+import { type RegisterFormat, SharedRegister } from "../metadata/shared-register.ts";
+import { fromStoredMap, type StoredMap, toStoredMap } from "../metadata/stored-map.ts";
+import { type NodeRegistry, noRegistry, registrySchema } from "./node-registry.ts";
+import { type Placement, placementFormat } from "./placement.ts";
+import { noPlanning, type Planning, planningSchema } from "./planning.ts";
 
 /**
  * The allowed values for the default number of replicas. An even number tolerates no more failures than the odd number
  * below it.
  */
-export const replicaCounts = [1, 3, 5, 7] as const;
+const replicaCounts: readonly number[] = [1, 3, 5, 7];
 const replicasDefault = 3;
+/** The largest node registry. It leaves most of the metadata to the shards, and 768 bytes to each of 128 nodes. */
+const registryBytesMax = 96 * 1024;
 
-/** The limit on compare-and-set attempts while other nodes also change the register. */
-const attemptsMax = 20;
+const mapFormat: RegisterFormat<ShardMap> = { parse: (json) => fromStoredMap(json as StoredMap), toJson: toStoredMap };
+const numbersSchema = z.array(z.number());
 
-interface Decoded {
-  readonly version: number;
-  readonly placement: Placement;
+/** The values with which a cluster begins. A recovered cluster takes them from the one that it replaces. */
+export interface InitialTopology {
+  readonly registry?: NodeRegistry | undefined;
+  readonly planning?: Planning | undefined;
+  readonly replicas?: number | undefined;
 }
 
-export class Placements {
-  #metadata: MetadataStore;
-  /** A cache of the decoded registers, by shard. */
-  readonly #decoded: Map<number, Decoded> = new Map();
+/**
+ * The topology as one node knows it. The getters read this node's copy, which may be stale. The `change` methods work
+ * through a quorum, as {@link SharedRegister.change} describes.
+ */
+export class Topology {
+  readonly #metadata: MetadataStore;
+  readonly #registry: SharedRegister<NodeRegistry>;
+  readonly #draining: SharedRegister<readonly number[]>;
+  readonly #map: SharedRegister<ShardMap>;
+  readonly #placements: Map<number, SharedRegister<Placement>> = new Map();
+  readonly #replicas: SharedRegister<number>;
+  readonly #planning: SharedRegister<Planning>;
 
   constructor(metadata: MetadataStore) {
     this.#metadata = metadata;
+    this.#registry = new SharedRegister(metadata, "nodes", registrySchema);
+    this.#draining = new SharedRegister<readonly number[]>(metadata, "draining", numbersSchema);
+    this.#map = new SharedRegister(metadata, "shards", mapFormat);
+    this.#replicas = new SharedRegister(metadata, "replicas", numbersSchema.element);
+    this.#planning = new SharedRegister(metadata, "planning", planningSchema);
   }
 
-  /** Returns this node's copy of the shard's placement. Undefined if every node has a replica. */
-  of(shard: number): Placement | undefined {
-    const key = placementKey(shard);
-    const stored = this.#metadata.known?.(key);
-    if (stored === undefined) return undefined;
-    const known = this.#decoded.get(shard);
-    if (known?.version === stored.version) return known.placement;
-    const placement = decodePlacement(key, stored.value);
-    this.#decoded.set(shard, { version: stored.version, placement });
-    return placement;
-  }
-
-  /** Calls `onChange` when a placement may have changed. */
+  /** Calls `onChange` when anything may have changed. */
   watch(onChange: () => void): Subscription {
     return this.#metadata.watch?.(onChange) ?? { close: () => undefined };
   }
 
-  /**
-   * Changes a placement by compare-and-set, and resolves to the result. `step` gets the current placement, possibly
-   * several times, and returns the same object if there is nothing to do. Rejects with the metadata store's error if
-   * there is no quorum.
-   */
-  async change(
-    shard: number,
-    step: (present: Placement | undefined) => Placement | undefined,
-  ): Promise<Placement | undefined> {
-    const key = placementKey(shard);
-    if (shard === 0) {
-      throw onEveryNode();
-    }
-    for (let attempt = 0; attempt < attemptsMax; attempt++) {
-      const stored = await this.#metadata.get(key);
-      const present = stored === undefined ? undefined : decodePlacement(key, stored.value);
+  /** Resolves when this node's copy has every change that was acknowledged before the call. It needs a quorum. */
+  async sync(): Promise<void> {
+    await this.#metadata.get("nodes");
+  }
+
+  /** Stores those values that the cluster does not have yet. If the initial members disagree, the first one wins. */
+  async initialize({ registry, planning, replicas }: InitialTopology): Promise<void> {
+    await this.#registry.initialize(registry);
+    await this.#planning.initialize(planning);
+    await this.#replicas.initialize(replicas);
+  }
+
+  /** The values that a recovery passes on to the new cluster. */
+  get inherited(): InitialTopology {
+    return { registry: this.registry, planning: this.#planning.known, replicas: this.#replicas.known };
+  }
+
+  // Nodes
+
+  /** The node registry. Undefined on a single server, and until the leader of a new cluster has written it. */
+  get registry(): NodeRegistry | undefined {
+    return this.#registry.known;
+  }
+
+  /** Rejects with OVERLOADED if there is no registry yet, and with INVALID_ARGUMENT if it would become too large. */
+  changeRegistry(step: (present: NodeRegistry) => NodeRegistry): Promise<NodeRegistry> {
+    return this.#registry.change((present) => {
+      if (present === undefined) throw noRegistry();
       const next = step(present);
-      if (next === undefined || next === present) return present;
-      if (await this.#metadata.compareAndSet(key, stored?.version ?? 0, encodePlacement(next))) return next;
-    }
-    throw new QuipuError(
-      "OVERLOADED",
-      `the placement of shard ${shard} was not changed: too many nodes change it at once`,
-    );
-  }
-
-  /** The default number of replicas of a shard, used unless an operator places it by hand. */
-  get replicas(): number {
-    const stored = this.#metadata.known?.(replicasKey);
-    const replicas = stored === undefined ? replicasDefault : Number(new TextDecoder().decode(stored.value));
-    return replicaCounts.find((count) => count === replicas) ?? replicasDefault;
-  }
-
-  /**
-   * Sets the default number of replicas; the planner then adjusts the shards. Rejects with INVALID_ARGUMENT unless it
-   * is in {@link replicaCounts}.
-   */
-  async setReplicas(replicas: number): Promise<void> {
-    if (!replicaCounts.some((count) => count === replicas)) {
-      throw new QuipuError("INVALID_ARGUMENT", `a shard has ${replicaCounts.join(", ")} replicas, not ${replicas}`);
-    }
-    await this.#set(replicasKey, String(replicas));
-  }
-
-  /** Stores the default number of replicas at bootstrap. The first initial member to store a number wins. */
-  async initializeReplicas(replicas: number): Promise<void> {
-    const value = new TextEncoder().encode(String(replicas));
-    if ((await this.#metadata.get(replicasKey)) === undefined)
-      await this.#metadata.compareAndSet(replicasKey, 0, value);
+      if (new TextEncoder().encode(JSON.stringify(next)).length <= registryBytesMax) return next;
+      const what = `the names, addresses and labels of all nodes may have ${registryBytesMax / 1024} KiB together`;
+      throw new QuipuError("INVALID_ARGUMENT", `${what}. Use fewer or shorter labels`);
+    });
   }
 
   /** The numbers of the nodes that are being drained. They get no replicas and no leaderships. */
   get draining(): readonly number[] {
-    const stored = this.#metadata.known?.(drainingKey);
-    const text = stored === undefined ? "" : new TextDecoder().decode(stored.value);
-    return text === "" ? [] : text.split(" ").map(Number);
+    return this.#draining.known ?? [];
   }
 
-  async setDraining(nodes: readonly number[]): Promise<void> {
-    await this.#set(drainingKey, nodes.join(" "));
+  async changeDraining(step: (present: readonly number[]) => readonly number[]): Promise<void> {
+    await this.#draining.change((present = []) => {
+      const next = step(present);
+      return next.join() === present.join() ? undefined : next;
+    });
   }
 
-  async #set(key: string, text: string): Promise<void> {
-    const stored = await this.#metadata.get(key);
-    const value = new TextEncoder().encode(text);
-    if (stored !== undefined && new TextDecoder().decode(stored.value) === text) return;
-    if (await this.#metadata.compareAndSet(key, stored?.version ?? 0, value)) return;
-    throw new QuipuError("OVERLOADED", `another request changed "${key}" of the cluster at the same time; retry`);
+  // Shards
+
+  /** The map from slots to shards. Undefined until an initial member has created it. */
+  get map(): ShardMap | undefined {
+    return this.#map.known;
+  }
+
+  changeMap(step: (present: ShardMap) => ShardMap): Promise<ShardMap> {
+    return this.#map.change((present) => step(present ?? ShardMap.even(1)));
+  }
+
+  /**
+   * Resolves to the shard map. If the cluster has none yet, an initial member stores the result of `create`. Other nodes
+   * pass undefined, and wait.
+   */
+  async openMap(create: (() => ShardMap) | undefined): Promise<ShardMap> {
+    let map = this.map ?? (await this.#map.change((present) => present ?? create?.()));
+    while ((map ??= this.map) === undefined) {
+      await new Promise<void>((resolve) => {
+        const watch = this.watch(() => resolve(watch.close()));
+      });
+    }
+    return map;
+  }
+
+  /** Returns the shard's placement. Undefined if every node has a replica. */
+  placementOf(shard: number): Placement | undefined {
+    return this.#placement(shard).known;
+  }
+
+  async changePlacement(shard: number, step: (present: Placement | undefined) => Placement | undefined): Promise<void> {
+    if (shard === 0) throw onEveryNode();
+    await this.#placement(shard).change(step);
+  }
+
+  #placement(shard: number): SharedRegister<Placement> {
+    let register = this.#placements.get(shard);
+    if (register === undefined) {
+      register = new SharedRegister(this.#metadata, placementKey(shard), placementFormat);
+      this.#placements.set(shard, register);
+    }
+    return register;
+  }
+
+  // The planner's settings
+
+  /** The default number of replicas of a shard, used unless an operator places it by hand. */
+  get replicas(): number {
+    return this.#replicas.known ?? replicasDefault;
+  }
+
+  /** Sets {@link replicas}; the planner then adjusts the shards. Rejects with INVALID_ARGUMENT unless it is 1, 3, 5 or 7. */
+  async setReplicas(replicas: number): Promise<void> {
+    if (!replicaCounts.includes(replicas)) {
+      throw new QuipuError("INVALID_ARGUMENT", `a shard has ${replicaCounts.join(", ")} replicas, not ${replicas}`);
+    }
+    await this.#replicas.change(() => replicas);
+  }
+
+  get planning(): Planning {
+    return this.#planning.known ?? noPlanning;
+  }
+
+  async changePlanning(step: (present: Planning) => Planning): Promise<void> {
+    await this.#planning.change((present) => step(present ?? noPlanning));
   }
 }
 
-/** Returns the error for an attempt to place shard 0. */
+/** Returns the error for an attempt to move shard 0. */
 export function onEveryNode(): QuipuError {
   return new QuipuError("INVALID_ARGUMENT", "shard 0 has the system database, and so a replica on every node");
 }

@@ -1,6 +1,5 @@
 /** Restores a backup into an empty data directory. */
 import { type LaterBackup, restoreBackup, type RestoreReport, type StoredBackup } from "@quipu/backup";
-import { registryName } from "@quipu/cluster";
 import { holdDataDirectory, restoreBegun, restoreEnded } from "@quipu/platform/data-directory/data-directory";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
@@ -31,7 +30,6 @@ export async function restoreInto(
     restoreBegun(directory);
     const report = await restoreBackup({
       ...{ backup, disk, store, clock: ports.clock, random, skip, later, onSystemState },
-      forgotten: [registryName],
       ...(shardCount === undefined ? {} : { shardCount }),
     });
     restoreEnded(directory);

@@ -387,7 +387,6 @@ class ClusterRuntime implements NodeRuntime {
         ...(ports.beforeApply === undefined ? {} : { machine: { beforeApply: ports.beforeApply } }),
         checkpoints: { intervalMs: checkpointSeconds * 1000 },
         replica: this.#isPrivate ? clockLimitsOf(configuration) : sharedLimitsOf(configuration),
-        raft: { admits: (number) => this.#control.admits(number) },
       },
       isStoreMissing: () => watch.lost !== undefined,
       onWaiting: ({ message }) =>

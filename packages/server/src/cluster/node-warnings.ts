@@ -34,16 +34,16 @@ export function nodeWarnings(log: Log): Warnings {
 
 /** Logs the settings that apply only to a new cluster, if they differ from those of the existing cluster. */
 export function tellIgnoredSettings(log: Log, node: ClusterNode, { shards, replicas }: Configuration): void {
-  const { placements } = node;
-  if (placements === undefined) return;
+  const { topology } = node;
+  if (topology === undefined) return;
   const present = node.shards.map.shards.length;
   if (shards !== undefined && shards !== present) {
     log.info({ shards: present }, `--shards ${shards} has no effect: it is only for a new cluster`);
   }
-  if (replicas !== undefined && replicas !== placements.replicas) {
+  if (replicas !== undefined && replicas !== topology.replicas) {
     const advice = `to change the number: quipu cluster replicas ${replicas}`;
     log.warn(
-      { replicas: placements.replicas },
+      { replicas: topology.replicas },
       `--replicas ${replicas} has no effect: it is only for a new cluster; ${advice}`,
     );
   }

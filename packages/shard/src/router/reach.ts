@@ -13,7 +13,7 @@ import {
 import { keySlot, type ShardMap } from "@quipu/routing";
 import { slotMany } from "./cross-shard-order.ts";
 
-/** The shard that holds the cluster's own data, such as its node registry, whatever the slots of the keys are. */
+/** The shard that holds the cluster's own data, such as its users, whatever the slots of the keys are. */
 export const systemShard = 0;
 
 /** The commands that clients can send. Transaction steps and splits go directly to a shard. */

@@ -50,7 +50,7 @@ export class ChainCheckers {
     });
     this.metadata = new MetadataChecker((key, version, value) => {
       if (key.startsWith(placementKeys)) this.placements.stored(Number(key.slice(placementKeys.length)), value);
-      if (key === drainingKey) this.draining = new TextDecoder().decode(value).split(" ").filter(Boolean).map(Number);
+      if (key === drainingKey) this.draining = JSON.parse(new TextDecoder().decode(value)) as number[];
       if (!key.startsWith(chainKeys)) return;
       const chain = this.of(Number(key.slice(chainKeys.length)));
       const segments = chain.segments.length;

@@ -81,7 +81,7 @@ export class WholeNode implements NodeUnderTest {
       store,
       clock,
       random,
-      settings: settingsOf(swarm, (other) => control.admits(other)),
+      settings: settingsOf(swarm),
       initialEngine: swarm.initialEngine,
       shards: swarm.shards,
       isArchived: () => archive !== undefined,
@@ -237,12 +237,11 @@ function pacesOf({ plans, placements, nodes, initialMembers }: ClusterSwarm): Co
   };
 }
 
-function settingsOf(swarm: ClusterSwarm, admits: (node: number) => boolean): ClusterNodeSettings {
+function settingsOf(swarm: ClusterSwarm): ClusterNodeSettings {
   const { segmentBytes, frameBytesMax, recordsInFlightMax, recordBytesTarget, queuedItemsMax, tickMs } = swarm;
   return {
     wal: { segmentBytes, frameBytesMax, groupsMax: 32, hardStateBytesMax: swarm.hardStateBytesMax },
     raft: {
-      admits,
       tickMs,
       pauseMs: 5 * tickMs,
       appendBytesMax: frameBytesMax / 4,

@@ -1,6 +1,6 @@
 /** A machine outside the simulated cluster, on which a copy of its data becomes a new cluster of one node. */
 import { restoreBackup, type RestoreBackupOptions, type RestoreReport } from "@quipu/backup";
-import { ClusterHandler, type ClusterMembership, ClusterNode, prepareAlone, registryName } from "@quipu/cluster";
+import { ClusterHandler, type ClusterMembership, ClusterNode, prepareAlone } from "@quipu/cluster";
 import { QuipuError, type Random, sleep } from "@quipu/core";
 import type { WriteAheadLogLimits } from "@quipu/log";
 import { keySlot } from "@quipu/routing";
@@ -94,7 +94,7 @@ export class SpareMachine {
     const failpoint = this.#options.failpoints.backup;
     const ports = { disk: disks.disk, store: disks.store, clock, random };
     const keepsLocks = !random.chance(1, restoresPerTokenJump);
-    return restoreBackup({ ...what, ...ports, forgotten: [registryName], keepsLocks, failpoint });
+    return restoreBackup({ ...what, ...ports, keepsLocks, failpoint });
   }
 
   /** Starts a node on the data directory. Without `member`, it finds its cluster there, as a single server does. */

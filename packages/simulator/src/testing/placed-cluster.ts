@@ -53,7 +53,9 @@ export class PlacedCluster extends TestCluster {
     const clusterNodes = Array.from({ length: this.#nodes }, (_, i) => i + 1);
     let isPlaced = false;
     this.host(through)
-      .up.placements?.change(shard, (present) => place(present, { nodes, clusterNodes, reason: "test", nowMs: 1 }))
+      .up.topology?.changePlacement(shard, (present) =>
+        place(present, { nodes, clusterNodes, reason: "test", nowMs: 1 }),
+      )
       .then(
         () => (isPlaced = true),
         () => undefined,
@@ -62,7 +64,7 @@ export class PlacedCluster extends TestCluster {
   }
 
   placement(shard: number, number = 1): Placement | undefined {
-    return this.host(number).up.placements?.of(shard);
+    return this.host(number).up.topology?.placementOf(shard);
   }
 
   /** Returns the nodes whose replica of the shard serves clients. */

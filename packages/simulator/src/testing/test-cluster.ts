@@ -114,11 +114,7 @@ export class TestCluster {
 
   async stop(number: number): Promise<void> {
     const host = this.host(number);
-    const stopped = host.up.stop();
-    let isStopped = false;
-    void stopped.finally(() => (isStopped = true)).catch(() => undefined);
-    await this.until(() => isStopped);
-    await stopped;
+    await this.result(host.up.stop());
     host.onFrame = undefined;
     host.node = undefined;
     host.store = host.store.crash("all");
@@ -141,6 +137,14 @@ export class TestCluster {
       if (passedMs >= withinMs) throw new Error(`not within ${withinMs} ms`);
       await this.run(10);
     }
+  }
+
+  /** Runs the cluster until the promise has settled, and settles like it. */
+  async result<Result>(promise: Promise<Result> | undefined): Promise<Result | undefined> {
+    let isSettled = false;
+    void promise?.finally(() => (isSettled = true)).catch(() => undefined);
+    await this.until(() => isSettled);
+    return await promise;
   }
 
   /** Adds to a key through a node, and waits for the reply. */
