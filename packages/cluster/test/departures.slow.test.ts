@@ -135,6 +135,8 @@ describe("a node that leaves", () => {
     await cluster.until(() => cluster.leader !== 0);
     void cluster.start(4, true);
     await cluster.until(() => cluster.host(cluster.leader).up.metadataGroup?.configuration.learners.length === 1);
+    // The leader of the only log soon leads the cluster too.
+    await cluster.until(() => cluster.host(cluster.leader || 1).up.leads(0) && cluster.leader > 0);
     const leaving = cluster.members.find((number) => number !== cluster.leader) as number;
     expect(await cluster.ask("drain", leaving)).toBe("true");
     const staying = [1, 2, 3, 4].filter((number) => number !== leaving);
@@ -221,8 +223,7 @@ test("no shard moves to a node that is marked to leave, whoever has placed it th
   await cluster.count(1, key);
   const marked = cluster.operator().moves.beginDrain(1);
   expect(await cluster.ended(marked)).toBe("undefined");
-  const clusterNodes = [1, 2, 3, 4];
-  const request = { nodes: [1], clusterNodes, reason: "a planner that has not heard of it", nowMs: 1 };
+  const request = { nodes: [1], reason: "a planner that has not heard of it", nowMs: 1 };
   const topology = cluster.host(2).up.topology;
   await cluster.ended(topology?.changePlacement(1, (present) => place(present, request)) ?? Promise.resolve());
   await cluster.run(20_000);

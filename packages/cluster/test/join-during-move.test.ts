@@ -26,7 +26,7 @@ test.each([
   cluster.passes = (from, to, frame) => (from !== 4 && to !== 4) || !isOfShardOne(frame);
   void cluster.start(4, true);
   await cluster.until(() => cluster.host(4).node?.openShards !== undefined);
-  const request = { nodes, clusterNodes: [1, 2, 3, 4], reason: "a test", nowMs: 1 };
+  const request = { nodes, reason: "a test", nowMs: 1 };
   void cluster.host(1).up.topology?.changePlacement(1, (present) => place(present, request));
   await cluster.run(3_000);
   cluster.passes = () => true;

@@ -1,8 +1,8 @@
 /** The spread of shard leaders over the nodes, and the choice of their successors. */
-import { memberOf } from "@quipu/consensus";
+import { bootstrapConfiguration, type MemberId, memberOf } from "@quipu/consensus";
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { preferenceOf } from "../src/controllers/leader-spread.ts";
+import { everywhere, withMembers } from "../src/topology/placement.ts";
 
 const settings = { wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 } };
 
@@ -15,12 +15,14 @@ const leads = (cluster: TestCluster): readonly number[] =>
 
 describe("the order of voters", () => {
   const voters = [memberOf(3, 9), memberOf(1, 0), memberOf(2, 500), memberOf(4, 0)];
+  const preferenceOf = (shard: number, members: readonly MemberId[]): readonly number[] =>
+    withMembers(everywhere, shard, bootstrapConfiguration(members)).nodes;
 
   test("puts each voter first equally often, and second equally often after each first", () => {
     const places = new Map<string, number>();
     for (let shard = 0; shard < 48; shard++) {
       const order = preferenceOf(shard, voters);
-      expect(new Set(order)).toEqual(new Set(voters));
+      expect(new Set(order)).toEqual(new Set([1, 2, 3, 4]));
       for (const key of [`${order[0]}`, `${order[0]} ${order[1]}`]) places.set(key, (places.get(key) ?? 0) + 1);
     }
     expect([...places].filter(([key]) => !key.includes(" ")).map(([, count]) => count)).toEqual([12, 12, 12, 12]);
@@ -28,13 +30,9 @@ describe("the order of voters", () => {
   });
 
   test("does not depend on the generation of a node's disk", () => {
-    const nodes = (members: readonly number[]): readonly number[] =>
-      members.map((member) => voters.indexOf(member as never));
     const renewed = voters.map((member, i) => (i === 2 ? memberOf(2, 7) : member));
     for (let shard = 0; shard < 24; shard++) {
-      expect(preferenceOf(shard, renewed).map((member) => renewed.indexOf(member))).toEqual(
-        nodes(preferenceOf(shard, voters)),
-      );
+      expect(preferenceOf(shard, renewed)).toEqual(preferenceOf(shard, voters));
     }
   });
 });

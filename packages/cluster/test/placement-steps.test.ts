@@ -1,17 +1,27 @@
 /** The steps of a shard's move, as pure functions on placements. */
 import fc from "fast-check";
-import type { MemberId } from "@quipu/consensus";
+import { emptyConfiguration, type MemberId } from "@quipu/consensus";
 import type { MetadataStore } from "@quipu/log";
 import { describe, expect, test } from "vitest";
 import { nextPlacement } from "../src/controllers/placement-controller.ts";
 import { nextInitialMembers } from "../src/logs/placed-members.ts";
-import { drain, drainPlan, isMoving, place, type Placement, placementFormat } from "../src/topology/placement.ts";
+import {
+  drain,
+  drainPlan,
+  everywhere,
+  isMoving,
+  place,
+  type Placement,
+  placementFormat,
+} from "../src/topology/placement.ts";
 import { Topology } from "../src/topology/topology.ts";
 
-const request = { clusterNodes: [1, 2, 3], reason: "a test", nowMs: 7 };
+const onAll = { ...everywhere, nodes: [1, 2, 3] };
+const request = { reason: "a test", nowMs: 7 };
 const nodes = fc.uniqueArray(fc.integer({ min: 1, max: 1_023 }), { minLength: 1, maxLength: 7 });
 const count = fc.nat();
 const placements: fc.Arbitrary<Placement> = fc.record({
+  isEverywhere: fc.constant(false),
   nodes,
   leaving: fc.oneof(fc.constant([]), nodes),
   drained: fc.oneof(fc.constant([]), nodes),
@@ -37,12 +47,12 @@ describe("a placement", () => {
     for (const text of ["", "{}", "null", '{"nodes":[0],"reason":"","sinceMs":1}', '{"nodes":"all"}']) {
       const bytes = new TextEncoder().encode(text);
       const metadata = { known: () => ({ version: 1, value: bytes }) } as unknown as MetadataStore;
-      expect(() => new Topology(metadata).placementOf(1)).toThrow("replicas/1");
+      expect(() => new Topology(metadata, () => emptyConfiguration).placementOf(1)).toThrow("replicas/1");
     }
   });
 
   test("that is changed twice forgets no node that has a replica", () => {
-    const first = place(undefined, { ...request, nodes: [3, 4] });
+    const first = place(onAll, { ...request, nodes: [3, 4] });
     expect(first).toMatchObject({ nodes: [3, 4], leaving: [1, 2], drained: [], isCopied: false });
     expect(drain(first, [1])).toBe(first);
     const half = drain({ ...first, isCopied: true }, [1]);
@@ -55,26 +65,26 @@ describe("a placement", () => {
 
   test("has 1 to 7 nodes, each once", () => {
     for (const wrong of [[], [1, 1], [1, 2, 3, 4, 5, 6, 7, 8]]) {
-      expect(() => place(undefined, { ...request, nodes: wrong })).toThrow("1 to 7 replicas");
+      expect(() => place(onAll, { ...request, nodes: wrong })).toThrow("1 to 7 replicas");
     }
   });
 });
 
 test("a node that does not know who keeps the log names no initial member that is about to forget it", () => {
   const placement = {
-    ...place(undefined, { ...request, nodes: [2, 5] }),
+    ...place(onAll, { ...request, nodes: [2, 5] }),
     leaving: [],
     drained: [1, 3, 4],
     isCopied: true,
   };
   const cluster = { voters: [1, 2, 3, 4, 5] as MemberId[], outgoing: [], learners: [], learnersNext: [] };
   const unknown = { cluster, placement, segmentMembers: undefined, serves: () => false };
-  expect(nextInitialMembers({ ...unknown, areFixed: false })).toEqual([2, 5]);
-  expect(nextInitialMembers({ ...unknown, areFixed: true })).toEqual([2, 5]);
+  expect(nextInitialMembers({ ...unknown, areFixed: false }).voters).toEqual([2, 5]);
+  expect(nextInitialMembers({ ...unknown, areFixed: true }).voters).toEqual([2, 5]);
 });
 
 test("a node that was let go does not found the next group, though it still votes in the present one", () => {
-  const placement = { ...place(undefined, { ...request, nodes: [1, 3] }), leaving: [], drained: [] };
+  const placement = { ...place(onAll, { ...request, nodes: [1, 3] }), leaving: [], drained: [] };
   const cluster = { voters: [1, 2, 3] as MemberId[], outgoing: [], learners: [], learnersNext: [] };
   const members = [1, 2] as MemberId[];
   const options = {
@@ -83,12 +93,12 @@ test("a node that was let go does not found the next group, though it still vote
     segmentMembers: { voters: members, members },
     serves: (member: number) => member < 3,
   };
-  expect(nextInitialMembers({ ...options, areFixed: false })).toEqual([1]);
-  expect(nextInitialMembers({ ...options, areFixed: true })).toEqual([1, 3]);
+  expect(nextInitialMembers({ ...options, areFixed: false }).voters).toEqual([1]);
+  expect(nextInitialMembers({ ...options, areFixed: true }).voters).toEqual([1, 3]);
 });
 
 describe("a node that is drained", () => {
-  const on = (...of: number[]): Placement => place(undefined, { ...request, nodes: of });
+  const on = (...of: number[]): Placement => place(onAll, { ...request, nodes: of });
   const nameOf = (node: number): string => `n${node}`;
 
   test("gives each replica to the node with the fewest, which does not lead", () => {
@@ -114,7 +124,7 @@ describe("a node that is drained", () => {
 });
 
 test("a node that keeps the log, and had left the cluster when the shard was placed, is waited for", () => {
-  const placement = place(undefined, { ...request, nodes: [1, 2] });
+  const placement = place(onAll, { ...request, nodes: [1, 2] });
   expect(placement.leaving).toEqual([3]);
   const members = [1, 2, 4] as MemberId[];
   const log = {

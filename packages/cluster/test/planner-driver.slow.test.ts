@@ -47,7 +47,6 @@ class PlannedCluster extends PlacedCluster {
       topology,
       map: () => host.up.shards.map,
       isInCharge: () => !this.isPaused && host.node?.metadataGroup?.inspect().role === "leader",
-      isMember: () => true,
       observe: () => this.#reconcile(),
       clock: this.clock,
       random: new SeededRandom(number),
@@ -138,7 +137,7 @@ describe("the planner in a cluster of five", () => {
     cluster.isPaused = true;
     await cluster.begin();
     await cluster.run(20_000);
-    expect([nodesOf(1), nodesOf(2)]).toEqual([[], []]);
+    expect([1, 2].map((shard) => cluster.placement(shard).isEverywhere)).toEqual([true, true]);
     cluster.isPaused = false;
     await cluster.until(areOnThree);
   });
@@ -148,6 +147,10 @@ test("in a cluster of three, nothing is written down", async () => {
   const cluster = new PlannedCluster(3);
   await cluster.begin();
   await cluster.run(20_000);
-  expect([cluster.steps, cluster.placement(1), cluster.remarks(cluster.clusterLeader)]).toEqual([[], undefined, []]);
+  expect([cluster.steps, cluster.placement(1).isEverywhere, cluster.remarks(cluster.clusterLeader)]).toEqual([
+    [],
+    true,
+    [],
+  ]);
   cluster.close();
 });

@@ -112,7 +112,7 @@ export class FollowedLogs {
   #first(check: (shard: number) => string | undefined): string | undefined {
     const { shards, topology } = this.#options.node;
     // The log of a placed shard follows its placement, not the members of the cluster.
-    for (const shard of shards.map.shards.filter((each) => topology?.placementOf(each) === undefined)) {
+    for (const shard of shards.map.shards.filter((each) => topology?.placementOf(each).isEverywhere)) {
       const reason = check(shard);
       if (reason !== undefined) return reason;
     }

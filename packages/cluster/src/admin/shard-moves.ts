@@ -39,14 +39,14 @@ export class ShardMoves {
       throw new QuipuError("INVALID_ARGUMENT", `the cluster has no shard ${shard}; quipu shards lists them`);
     }
     if (shard === 0) throw onEveryNode();
-    const { running, all } = this.#nodes();
+    const { running } = this.#nodes();
     const away = nodes.filter((each) => !running.includes(each));
     if (away.length > 0) {
       const names = away.map(nameOf).join(" and ");
       throw new QuipuError("INVALID_ARGUMENT", `${names} cannot be reached, so it cannot copy shard ${shard}`);
     }
     this.#requireStaying(nodes);
-    const request = { nodes, clusterNodes: all, reason: "an operator moved it", nowMs: clock.wallMs() };
+    const request = { nodes, reason: "an operator moved it", nowMs: clock.wallMs() };
     await this.#topology.changePlacement(shard, (present) => place(present, request));
     // A drain of one of these nodes may have begun concurrently.
     for (const each of nodes) if (this.#topology.draining.includes(each)) await this.moveAway(each);
@@ -120,11 +120,10 @@ export class ShardMoves {
   /** Chooses other nodes for all replicas that the node has or is about to get. */
   async moveAway(node: number): Promise<void> {
     const { nameOf, clock } = this.#options;
-    const { all } = this.#nodes();
     for (const [shard, nodes] of this.#drainPlan(node)) {
-      const request = { nodes, clusterNodes: all, reason: `${nameOf(node)} is drained`, nowMs: clock.wallMs() };
+      const request = { nodes, reason: `${nameOf(node)} is drained`, nowMs: clock.wallMs() };
       await this.#topology.changePlacement(shard, (present) => {
-        return present?.nodes.includes(node) === true ? place(present, request) : present;
+        return present.nodes.includes(node) ? place(present, request) : present;
       });
     }
   }
@@ -153,7 +152,7 @@ export class ShardMoves {
 
   #unmoved(shard: number): string | undefined {
     const placement = this.#topology.placementOf(shard);
-    if (placement === undefined || !isMoving(placement)) return undefined;
+    if (!isMoving(placement)) return undefined;
     const { running } = this.#nodes();
     return moveText(placement, this.#options.nameOf, (node) => running.includes(node));
   }
@@ -188,7 +187,7 @@ export class ShardMoves {
     const placed = new Map<number, Placement>();
     for (const shard of this.#options.node.shards.map.shards) {
       const placement = this.#topology.placementOf(shard);
-      if (placement !== undefined) placed.set(shard, placement);
+      if (!placement.isEverywhere) placed.set(shard, placement);
     }
     return placed;
   }

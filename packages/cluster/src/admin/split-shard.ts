@@ -59,8 +59,7 @@ export async function requestSplit(node: ClusterNode, shard: number, leaving: Sl
   if (topology === undefined) {
     throw new QuipuError("INVALID_ARGUMENT", "external-log nodes have one shard, which cannot be split");
   }
-  const placement = topology.placementOf(shard);
-  if (placement !== undefined && isMoving(placement)) {
+  if (isMoving(topology.placementOf(shard))) {
     throw new QuipuError("OVERLOADED", `shard ${shard} is being moved; it can be split afterwards`);
   }
   const map = await topology.changeMap((present) => {

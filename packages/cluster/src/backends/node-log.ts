@@ -2,7 +2,7 @@
  * The log backend of a cluster node. Opens the files in the data directory, from the identity to the virtual logs. A
  * node that has lost its log is told apart from a new one, and rejoins as a new member.
  */
-import { type Configuration, emptyConfiguration, membersOf, nodeOf } from "@quipu/consensus";
+import { type Configuration, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, type Disk, invariant, type Network, QuipuError, type Random } from "@quipu/core";
 import {
   type ExternalService,
@@ -309,14 +309,12 @@ const replicasEnough = 3;
  */
 function snapshotPlaces(
   options: { readonly cluster: number; readonly serviceOf?: ServiceOf; readonly clock: Clock; readonly random: Random },
-  { engines, topology }: Pick<OpeningChain, "engines" | "topology">,
+  { topology }: OpeningChain,
 ): SnapshotPlaces | undefined {
   const { cluster, serviceOf, clock, random } = options;
   if (serviceOf === undefined) return undefined;
   const repositories = new WeakMap<SnapshotService, Map<number, SnapshotRepository>>();
-  const replicas = (shard: number): number =>
-    topology.placementOf(shard)?.nodes.length ??
-    membersOf(engines.group(metadataGroup)?.configuration ?? emptyConfiguration).length;
+  const replicas = (shard: number): number => topology.placementOf(shard).nodes.length;
   return {
     placeOf: (shard, { engine, parameters }) =>
       isClusterEngine(engine) || replicas(shard) >= replicasEnough ? undefined : `${engine} ${parameters}`,

@@ -1,36 +1,22 @@
 /**
- * Spreads the leaders of a cluster's shards over its nodes, by a rule that each node applies on its own.
- *
- * Each shard has its own preference order of the voters, and its leader transfers leadership to the first healthy one.
- * Each node is the first choice of equally many shards, also among the remaining nodes when one is down. Two nodes that
- * cannot reach each other both count as unhealthy, so leaders end up on nodes that reach all others and need no relay.
+ * Gives each shard the leader that its placement asks for: the leader of a shard transfers its leadership to the first
+ * healthy node of the placement. Two nodes that cannot reach each other both count as unhealthy, so leaders end up on
+ * nodes that reach all others and need no relay.
  *
  * Three rules prevent flapping:
  * - A member must be healthy for some time before it gets a leadership. The time doubles whenever it soon fails again.
  * - If a shard's leadership comes back, the node waits longer each time before transferring it again.
  * - A node transfers only a few leaderships at a time.
  */
-import { type Configuration, type CoreView, isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import type { Clock } from "@quipu/core";
+import { type CoreView, isJoint, isVoter, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import type { PeerHub } from "@quipu/log";
-import { Controller, type ControllerContext } from "@quipu/shard";
+import { Controller } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
-import type { Placement } from "../topology/placement.ts";
+import { metadataGroup, onlyMemberOf } from "../metadata/group-numbers.ts";
+import type { ClusterControllerContext } from "./controller-context.ts";
 
-export interface LeaderSpreadOptions extends ControllerContext {
-  /** The logs, by shard. */
-  readonly logs: ReadonlyMap<number, LogView>;
-  readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
+export interface LeaderSpreadOptions extends ClusterControllerContext {
   readonly hub: Pick<PeerHub, "member" | "peers" | "isLinkedWithAll">;
-  /**
-   * Returns the members of the cluster, or undefined if they are not known. A member that is leaving gets no
-   * leadership.
-   */
-  readonly cluster: () => Configuration | undefined;
-  /** Returns the shard's placement, or undefined if every node has a replica. */
-  readonly placementOf: (shard: number) => Placement | undefined;
-  /** True if the node is being drained, and so gives up its leaderships. */
-  readonly isDraining: (node: number) => boolean;
 }
 
 const checkIntervalMs = 1_000;
@@ -49,28 +35,6 @@ const backoffResetMs = 300_000;
 const shareAtOnce = 8;
 /** A member that lags by more entries than this gets no leadership, because the transfer would have to wait for it. */
 const lagMax = 1_000;
-
-/**
- * Returns the voters in the shard's order of preference for leadership. Over all shards, each voter is equally often in
- * each position.
- */
-export function preferenceOf(shard: number, voters: readonly MemberId[]): readonly MemberId[] {
-  // Sort by node number, so that a new member id after a disk replacement does not change the order.
-  const rest = voters.toSorted((left, right) => nodeOf(left) - nodeOf(right));
-  const order: MemberId[] = [];
-  for (let number = shard; rest.length > 0;) {
-    const at = number % rest.length;
-    number = Math.floor(number / rest.length);
-    order.push(...rest.splice(at, 1));
-  }
-  return order;
-}
-
-/** Returns the voters in order of preference for leadership. A placed shard uses the order of its placement. */
-function orderOf(shard: number, voters: readonly MemberId[], placement: Placement | undefined): readonly MemberId[] {
-  if (placement === undefined) return preferenceOf(shard, voters);
-  return placement.nodes.flatMap((node) => voters.filter((member) => nodeOf(member) === node));
-}
 
 interface Health {
   isHealthy: boolean;
@@ -113,9 +77,10 @@ export class LeaderSpread {
   }
 
   #reconcile(): void {
-    const { logs, hub, isDraining } = this.#options;
+    const { logs, member } = this.#options;
+    if (logs.size === 1) this.#alignLeaders(logs.get(0) as LogView);
     // With a single log there is nothing to spread, so its leader stays unless it is being drained.
-    if (logs.size === 1 && !isDraining(nodeOf(hub.member))) return;
+    if (logs.size === 1 && !this.#isDraining(member)) return;
     const led = [...logs].flatMap(([shard, { group }]) => {
       return group?.leadership.role === "leader" ? [{ shard, group, view: group.inspect() }] : [];
     });
@@ -134,23 +99,37 @@ export class LeaderSpread {
    * Returns the member that should lead the shard. Undefined if none is suitable, or while members are being changed.
    */
   #best(shard: number, { member: self, configuration, progress, committed }: CoreView): MemberId | undefined {
-    const cluster = this.#options.cluster();
-    if (cluster === undefined || isJoint(cluster) || isJoint(configuration)) return undefined;
+    const cluster = this.#options.topology.members;
+    if (isJoint(cluster) || isJoint(configuration)) return undefined;
     const keepsUp = (member: MemberId): boolean =>
       progress.some((each) => each.member === member && each.state === "replicate" && committed - each.match <= lagMax);
     const isAble = (member: MemberId): boolean =>
       member === self ? !this.#isPartitioned(self) : this.#isHealthy(member) && keepsUp(member);
-    const mayLead = (member: MemberId): boolean => isAble(member) && !this.#options.isDraining(nodeOf(member));
-    const placement = this.#options.placementOf(shard);
-    const members = placement === undefined ? cluster.voters : membersOf(cluster);
-    const order = orderOf(shard, configuration.voters, placement).filter((member) => members.includes(member));
+    const mayLead = (member: MemberId): boolean => isAble(member) && !this.#isDraining(member);
+    // A member that has left the cluster gets no leadership.
+    const voters = membersOf(cluster).filter((member) => configuration.voters.includes(member));
+    const { nodes } = this.#options.topology.placementOf(shard);
+    const order = nodes.flatMap((node) => voters.filter((member) => nodeOf(member) === node));
     const best = order.find(mayLead);
-    if (best !== undefined || !this.#options.isDraining(nodeOf(self))) return best;
+    if (best !== undefined || !this.#isDraining(self)) return best;
     // A leader that lacks a link is better than one that is about to be shut down.
     const peers = this.#options.hub.peers();
     const mayReplace = (member: MemberId): boolean =>
-      member !== self && !this.#options.isDraining(nodeOf(member)) && peers.includes(member) && keepsUp(member);
+      member !== self && !this.#isDraining(member) && peers.includes(member) && keepsUp(member);
     return order.find(mayReplace);
+  }
+
+  /** Makes the leader of the only log lead the metadata group too, so that operators' requests find both on one node. */
+  #alignLeaders({ segment, group }: LogView): void {
+    const metadata = this.#options.groups.group(metadataGroup);
+    // If the log is on a single node, that node counts as its leader.
+    const leader = (segment && onlyMemberOf(segment)) ?? group?.leadership.leader;
+    if (leader === undefined || metadata?.leadership.role !== "leader" || leader === this.#options.member) return;
+    if (isVoter(metadata.configuration, leader) && !this.#isDraining(leader)) metadata.transferLeadership(leader);
+  }
+
+  #isDraining(member: MemberId): boolean {
+    return this.#options.topology.draining.includes(nodeOf(member));
   }
 
   #mayTransfer(shard: number): boolean {

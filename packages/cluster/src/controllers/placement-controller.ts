@@ -1,41 +1,35 @@
 /**
- * Advances the moves of placed shards. Runs on the node that leads the shard's log; {@link GroupPlacement} makes the
- * log's group follow the placement.
+ * Makes each shard's log follow its placement. Runs on the node that leads the shard's log. A Raft group changes
+ * its own members ({@link GroupPlacement}).
  *
  * It records in the placement when the data is copied and when the old replicas have left the group. It also starts a
  * new segment if the current group cannot add or remove a member: the groups of some engines have fixed members, and a
  * node never returns to a group that it has left for good ("renounced").
  */
-import { type Configuration, emptyConfiguration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import type { Clock } from "@quipu/core";
-import { type ClusterFailpoint, Controller, type ControllerContext } from "@quipu/shard";
+import { type Configuration, isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { Controller } from "@quipu/shard";
 import type { LogView, SegmentMembers } from "../logs/log-view.ts";
 import { nextInitialMembers } from "../logs/placed-members.ts";
-import { leadsLog, type ShardChain } from "../logs/shard-chain.ts";
-import { groupOf, isClusterEngine } from "../metadata/group-numbers.ts";
+import type { ShardChain } from "../logs/shard-chain.ts";
+import { groupOf, isClusterEngine, metadataGroup, staticLearnersOf } from "../metadata/group-numbers.ts";
 import { ascending, drain, type Placement, replicaNodes, type SettledAt } from "../topology/placement.ts";
-import type { Topology } from "../topology/topology.ts";
+import type { ClusterControllerContext } from "./controller-context.ts";
 
-export interface PlacementControllerOptions extends ControllerContext {
-  readonly member: MemberId;
-  readonly topology: Topology;
-  /** The logs, by shard. */
-  readonly logs: ReadonlyMap<number, LogView>;
-  readonly chainOf: (shard: number) => ShardChain;
-  /** Returns the members of the cluster, or undefined if they are not known. */
-  readonly cluster: () => Configuration | undefined;
-  readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
+export interface PlacementControllerOptions extends ClusterControllerContext {
   /** The engine to which a single node's log switches when it gets other replicas. */
   readonly replicatedEngine: string;
-  /** Tests only. */
-  readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 const checkIntervalMs = 200;
 /** A node that has been silent this long is assumed to have no client commands in flight. */
 const goneMs = 10_000;
+/**
+ * The time for which the cluster must have had its members before a log on all nodes gets a new group of them. This skips
+ * the intermediate step of replacing a node.
+ */
+const steadyMs = 1_000;
 
-/** The state of a placed shard's log, as its leader sees it. */
+/** The state of a shard's log, as its leader sees it. */
 export interface PlacedLog {
   /** The members of the cluster. */
   readonly cluster: readonly MemberId[];
@@ -51,6 +45,7 @@ export interface PlacedLog {
 
 /** Returns the placement after the next step of a move, or the same object if no step is possible yet. */
 export function nextPlacement(placement: Placement, log: PlacedLog): Placement {
+  if (placement.isEverywhere) return placement;
   const { cluster, segmentMembers, at, hasOneSegment, serves, isGone } = log;
   const { nodes, leaving, drained, settled } = placement;
   const memberOn = (node: number): MemberId | undefined => cluster.find((member) => nodeOf(member) === node);
@@ -89,6 +84,8 @@ export class PlacementController {
    * yet.
    */
   readonly #leadsSinceMs: Map<number, number> = new Map();
+  /** The cluster's members and the time since which they have been known as committed. Undefined during a change. */
+  #members: { readonly configuration: Configuration; readonly sinceMs: number } | undefined;
 
   constructor(options: PlacementControllerOptions) {
     this.#options = options;
@@ -105,23 +102,28 @@ export class PlacementController {
   }
 
   async #reconcile(): Promise<void> {
-    for (const [shard, view] of this.#options.logs) {
-      const placement = this.#options.topology.placementOf(shard);
-      if (placement === undefined) continue;
-      if (!this.#leads(shard, placement, view)) {
-        this.#leadsSinceMs.delete(shard);
-        continue;
-      }
-      await this.#loop.attempt(() => this.#advance(shard, placement, view), shard);
+    const { logs, chainOf, topology } = this.#options;
+    this.#watchMembers();
+    for (const [shard, view] of logs) {
+      if (!chainOf(shard).isLeader) this.#leadsSinceMs.delete(shard);
+      else await this.#loop.attempt(() => this.#advance(shard, topology.placementOf(shard), view), shard);
       if (this.#loop.isClosed) return;
     }
   }
 
-  #leads(shard: number, placement: Placement, view: LogView): boolean {
-    const { member, chainOf, cluster } = this.#options;
-    const members = membersOf(cluster() ?? emptyConfiguration);
-    const nodes = [...placement.nodes, ...placement.leaving];
-    return leadsLog({ member, members, view, chain: chainOf(shard), nodes });
+  #watchMembers(): void {
+    const { groups, clock } = this.#options;
+    const view = groups.group(metadataGroup)?.inspect();
+    if (view === undefined || isJoint(view.configuration) || view.configurationIndex > view.committed)
+      this.#members = undefined;
+    else if (view.configuration !== this.#members?.configuration) {
+      this.#members = { configuration: view.configuration, sinceMs: clock.monotonicMs() };
+    }
+  }
+
+  get #areMembersSteady(): boolean {
+    const { topology, clock } = this.#options;
+    return this.#members?.configuration === topology.members && clock.monotonicMs() - this.#members.sinceMs >= steadyMs;
   }
 
   async #advance(shard: number, placement: Placement, view: LogView): Promise<void> {
@@ -130,21 +132,21 @@ export class PlacementController {
     const log = this.#logOf(shard, view);
     if (log === undefined) return;
     if (nextPlacement(placement, log) !== placement) {
-      await topology.changePlacement(shard, (present) => present && nextPlacement(present, log));
+      await topology.changePlacement(shard, (present) => nextPlacement(present, log));
     }
     await this.#renewSegment(shard, placement, view, log);
   }
 
   #logOf(shard: number, { log, segment, group, segmentMembers }: LogView): PlacedLog | undefined {
     const { chainOf, clock, failpoint, topology } = this.#options;
-    const cluster = this.#options.cluster();
-    if (cluster === undefined || segment === undefined || segmentMembers === undefined) return undefined;
-    const hasNoMembers = segmentMembers === "service" || failpoint === "settles-too-early";
+    if (segment === undefined || segmentMembers === undefined) return undefined;
+    const hasNoMembers =
+      segmentMembers === "service" || (failpoint === "settles-too-early" && !topology.placementOf(shard).isEverywhere);
     const chain = chainOf(shard);
     const { segments, next } = log.chain();
     const leadsForMs = clock.monotonicMs() - (this.#leadsSinceMs.get(shard) ?? 0);
     return {
-      cluster: membersOf(cluster),
+      cluster: membersOf(topology.members),
       segmentMembers: hasNoMembers ? undefined : segmentMembers,
       at: { group: groupOf(segment) ?? 0, index: group?.inspect().configurationIndex ?? 0 },
       hasOneSegment: failpoint === "moves-before-copied" || (segments.length === 1 && next === undefined),
@@ -165,17 +167,18 @@ export class PlacementController {
     { segmentMembers, at }: PlacedLog,
   ): Promise<void> {
     const { segment, log } = view;
-    const cluster = this.#options.cluster();
-    if (segment === undefined || cluster === undefined) return;
+    const cluster = this.#options.topology.members;
+    if (segment === undefined || (placement.isEverywhere && !this.#areMembersSteady)) return;
     const { engine } = segment;
-    const mustRenew = log.needsRollover() || (isClusterEngine(engine) && at.group <= placement.renewAbove);
+    const mustRenew = isClusterEngine(engine) && at.group <= placement.renewAbove;
     const chain = this.#options.chainOf(shard);
     const serves = (member: MemberId): boolean => this.#serves(chain, member);
     const areFixed = engine === "multi-paxos" || engine === "local";
-    const initialMembers = nextInitialMembers({ cluster, placement, segmentMembers, serves, areFixed });
-    // In a group with fixed members, learners must either become voters of the next group or leave.
-    const hasFollowers = segmentMembers !== undefined && segmentMembers.members.length > segmentMembers.voters.length;
-    const needsOtherMembers = areFixed && (hasFollowers || initialMembers.join() !== segmentMembers?.voters.join());
+    const { voters, learners } = nextInitialMembers({ cluster, placement, segmentMembers, serves, areFixed });
+    // A new learner needs a new group too. So a log leaves the engine `local` as soon as its cluster has a second node.
+    const hasThem =
+      voters.join() === segmentMembers?.voters.join() && learners.join() === staticLearnersOf(segment).join();
+    const needsOtherMembers = areFixed && !hasThem;
     const next = needsOtherMembers && engine === "local" ? this.#options.replicatedEngine : engine;
     if (mustRenew || needsOtherMembers) await log.reconfigure(next, undefined, segment);
   }

@@ -2,6 +2,7 @@
  * Executes the planner's steps. Runs on the leader of the metadata group: every second it observes the cluster, makes a
  * plan, and stores the new placements. All work in progress is in the metadata, so the next leader can continue it.
  */
+import { membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import { Controller, type ControllerContext } from "@quipu/shard";
@@ -31,8 +32,6 @@ export interface PlannerDriverOptions extends ControllerContext {
   readonly map: () => ShardMap;
   /** True if this node leads the metadata group and the planner is not paused. */
   readonly isInCharge: () => boolean;
-  /** True if the node belongs to the cluster. A removed node may keep running for a while. */
-  readonly isMember: (node: number) => boolean;
   /** Returns the reported state of nodes and shards, or undefined until all nodes have reported. */
   readonly observe: () => ObservedCluster | undefined;
   /** Requests a split that moves `slots` to a new shard. */
@@ -105,15 +104,17 @@ export class PlannerDriver {
     this.#remarks = remarks;
     for (const step of steps) {
       if (this.#loop.isClosed || !isInCharge()) return;
-      await this.#carryOut(step, input);
+      await this.#carryOut(step);
     }
   }
 
   #input(): PlannerInput | undefined {
-    const { observe, map: presentMap, topology, clock, isMember } = this.#options;
+    const { observe, map: presentMap, topology, clock } = this.#options;
     const seen = observe();
     if (seen === undefined) return undefined;
-    const nodes = seen.nodes.map((each) => (isMember(each.node) ? each : { ...each, isAlive: false }));
+    // A removed node may keep running for a while.
+    const members = membersOf(topology.members).map(nodeOf);
+    const nodes = seen.nodes.map((each) => (members.includes(each.node) ? each : { ...each, isAlive: false }));
     const map = presentMap();
     const nowMs = clock.monotonicMs();
     const shards = map.shards.flatMap((shard): readonly PlannedShard[] => {
@@ -127,12 +128,12 @@ export class PlannerDriver {
           ...known,
           shard,
           slots: map.rangesOf(shard).map(({ first, last }) => ({ first, last })),
-          placement: placement?.nodes,
-          replicas: nodesWith(placement, nodes).map((node) => ({ node, isServing: serving.includes(node) })),
+          placement: chosenNodes(placement),
+          replicas: [...new Set(replicaNodes(placement))].map((node) => ({ node, isServing: serving.includes(node) })),
           isBusy:
             known.isBusy ||
             map.splitOf(shard) !== undefined ||
-            placement?.isPinned === true ||
+            placement.isPinned ||
             (memory !== undefined && nowMs < memory.pausedUntilMs),
           movedAgoMs: nowMs - (memory?.movedMs ?? Number.NEGATIVE_INFINITY),
           ledAgoMs: nowMs - (memory?.ledMs ?? Number.NEGATIVE_INFINITY),
@@ -142,13 +143,13 @@ export class PlannerDriver {
     return { nodes, shards, replicas: topology.replicas };
   }
 
-  async #carryOut(step: PlannerStep, { nodes }: PlannerInput): Promise<void> {
+  async #carryOut(step: PlannerStep): Promise<void> {
     const { clock, split, onStep, onFailure } = this.#options;
     onStep?.(step);
     const memory = this.#memoryOf(step.shard);
     try {
       if (step.type === "split") await split(step.shard, step.slots);
-      else await this.#place(step, nodes);
+      else await this.#place(step);
       memory.pauseMs = 0;
       if (step.type === "lead") memory.ledMs = clock.monotonicMs();
       if (step.type === "place" && step.isForBalance) memory.movedMs = clock.monotonicMs();
@@ -161,15 +162,17 @@ export class PlannerDriver {
     }
   }
 
-  async #place(step: Exclude<PlannerStep, { readonly type: "split" }>, nodes: readonly PlannedNode[]): Promise<void> {
+  async #place(step: Exclude<PlannerStep, { readonly type: "split" }>): Promise<void> {
     const { topology, clock } = this.#options;
-    const common = { clusterNodes: nodes.map(({ node }) => node), reason: step.reason, nowMs: clock.wallMs() };
+    const common = { reason: step.reason, nowMs: clock.wallMs() };
     await topology.changePlacement(step.shard, (present) => {
       if (step.type === "place") {
         // Leave the placement alone if an operator has moved the shard meanwhile.
-        return present?.nodes.join() === step.was?.join() ? place(present, { ...common, nodes: step.nodes }) : present;
+        return chosenNodes(present)?.join() === step.was?.join()
+          ? place(present, { ...common, nodes: step.nodes })
+          : present;
       }
-      if (present?.nodes.includes(step.node) !== true) return present;
+      if (chosenNodes(present)?.includes(step.node) !== true) return present;
       return place(present, { ...common, nodes: [step.node, ...present.nodes.filter((node) => node !== step.node)] });
     });
   }
@@ -182,6 +185,7 @@ export class PlannerDriver {
   }
 }
 
-function nodesWith(placement: Placement | undefined, nodes: readonly PlannedNode[]): readonly number[] {
-  return placement === undefined ? nodes.map(({ node }) => node) : [...new Set(replicaNodes(placement))];
+/** Returns the nodes that the planner or an operator has chosen for a shard. Undefined if it is still on all nodes. */
+function chosenNodes({ isEverywhere, nodes }: Placement): readonly number[] | undefined {
+  return isEverywhere ? undefined : nodes;
 }

@@ -7,35 +7,20 @@
  *            (the group removes the member) → leave the groups for good ("renounce") →
  *            delete the state → delete the groups
  */
-import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import type { GroupEngines } from "@quipu/log";
-import { type ClusterFailpoint, Controller, type ControllerContext } from "@quipu/shard";
-import type { LogView } from "../logs/log-view.ts";
+import { membersOf, nodeOf } from "@quipu/consensus";
+import { Controller } from "@quipu/shard";
 import type { ShardChain } from "../logs/shard-chain.ts";
 import { storedUpTo } from "../logs/stored-positions.ts";
 import { staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
-import type { NodeShards } from "../shards/node-shards.ts";
-import { drain, isMoving, type Placement, replicaNodes } from "../topology/placement.ts";
-import type { Topology } from "../topology/topology.ts";
-
-export interface ReplicaControllerOptions extends ControllerContext {
-  readonly member: MemberId;
-  readonly topology: Topology;
-  readonly chainOf: (shard: number) => ShardChain;
-  readonly groups: Pick<GroupEngines, "group">;
-  readonly shards: NodeShards;
-  /** The logs, by shard. */
-  readonly logs: ReadonlyMap<number, LogView>;
-  /** Tests only. */
-  readonly failpoint?: ClusterFailpoint | undefined;
-}
+import { drain, hasReplicaOn, isMoving, type Placement, staysOn } from "../topology/placement.ts";
+import type { ClusterControllerContext } from "./controller-context.ts";
 
 /** The interval at which failed steps are retried. A change of a placement is handled immediately. */
 const checkIntervalMs = 500;
 
 /** The background task that adds and removes this node's replicas to match the placements. */
 export class ReplicaController {
-  readonly #options: ReplicaControllerOptions;
+  readonly #options: ClusterControllerContext;
   readonly #node: number;
   readonly #loop: Controller;
   readonly #watch: { close(): void };
@@ -45,7 +30,7 @@ export class ReplicaController {
   /** The shards that have no replica on this node and are known to have left nothing on its disk. */
   readonly #cleared: Set<number> = new Set();
 
-  constructor(options: ReplicaControllerOptions) {
+  constructor(options: ClusterControllerContext) {
     this.#options = options;
     this.#node = nodeOf(options.member);
     const { topology } = options;
@@ -68,12 +53,8 @@ export class ReplicaController {
   #reconcile(): void {
     if (this.#loop?.isClosed === true) return;
     const { shards, logs } = this.#options;
-    for (const shard of shards.map.shards) {
-      // Skip a shard that was just created and whose log is not open yet.
-      if (!logs.has(shard)) continue;
-      const placement = this.#options.topology.placementOf(shard);
-      if (placement !== undefined) this.#follow(shard);
-    }
+    // Skip a shard that was just created and whose log is not open yet.
+    for (const shard of shards.map.shards) if (logs.has(shard)) this.#follow(shard);
   }
 
   #follow(shard: number): void {
@@ -97,7 +78,6 @@ export class ReplicaController {
   async #step(shard: number): Promise<boolean> {
     const { topology, chainOf, shards } = this.#options;
     const placement = topology.placementOf(shard);
-    if (placement === undefined) return false;
     const chain = chainOf(shard);
     const isWanted = this.#isWanted(placement);
     if (!chain.hasReplica && (isWanted || !chain.takesPart)) {
@@ -113,19 +93,18 @@ export class ReplicaController {
     }
     const { blockedBy } = chain;
     if (blockedBy > placement.renewAbove) {
-      await topology.changePlacement(shard, (present) => {
-        const isNew = present !== undefined && present.renewAbove < blockedBy;
-        return isNew ? { ...present, renewAbove: blockedBy } : present;
-      });
+      await topology.changePlacement(shard, (present) =>
+        present.renewAbove < blockedBy ? { ...present, renewAbove: blockedBy } : present,
+      );
     }
     if (isMoving(placement)) {
       await this.#checkpointSegments(shard, chain);
       chain.report();
     }
-    const isLeaving = placement.isCopied && !placement.nodes.includes(this.#node);
-    if (!isLeaving) {
+    const stays = staysOn(placement, this.#node);
+    if (stays || !placement.isCopied) {
       if (shards.find(shard)?.isServing === true) shards.serveHere(shard);
-      else if (!placement.nodes.includes(this.#node) && this.#isLeftOut(shard)) shards.serveElsewhere(shard);
+      else if (!stays && this.#isLeftOut(shard)) shards.serveElsewhere(shard);
       return false;
     }
     if (placement.leaving.includes(this.#node)) await this.#drain(shard);
@@ -176,7 +155,7 @@ export class ReplicaController {
     // The new replicas started from a snapshot, so this may be the last one with earlier records that the archive
     // needs.
     if (!shards.mayLeave(shard)) return;
-    await topology.changePlacement(shard, (present) => present && drain(present, [this.#node]));
+    await topology.changePlacement(shard, (present) => drain(present, [this.#node]));
   }
 
   /**
@@ -198,7 +177,7 @@ export class ReplicaController {
 
   #isWanted(placement: Placement): boolean {
     const skipsChecks = this.#options.failpoint === "forgets-while-it-votes";
-    return replicaNodes(skipsChecks ? { ...placement, drained: [] } : placement).includes(this.#node);
+    return hasReplicaOn(skipsChecks ? { ...placement, drained: [] } : placement, this.#node);
   }
 
   /** Removes the replica unless it is needed again. Resolves to false if the removal has to wait. */
@@ -209,9 +188,7 @@ export class ReplicaController {
     try {
       const skipsChecks = this.#options.failpoint === "forgets-while-it-votes";
       if (!skipsChecks && !(await chain.confirmRemoval(settled.group))) return false;
-      const placement = this.#options.topology.placementOf(shard);
-      if (placement === undefined || this.#isWanted(placement)) return true;
-      await this.#removeReplica(shard, chain);
+      if (!this.#isWanted(this.#options.topology.placementOf(shard))) await this.#removeReplica(shard, chain);
       return true;
     } finally {
       chain.isForgetting = false;

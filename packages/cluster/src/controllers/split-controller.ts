@@ -12,26 +12,16 @@
  * Every node opens the logs of new shards, learns the map, and copies in advance the data that will move to the new
  * shard. The leader of the shard's log does the rest.
  */
-import { type Configuration, emptyConfiguration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import { type Clock, QuipuError } from "@quipu/core";
+import { QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ShardMap, ShardSplit } from "@quipu/routing";
-import { Controller, type ControllerContext } from "@quipu/shard";
+import { Controller } from "@quipu/shard";
 import type { OutcomeValue, SplitCommand } from "@quipu/state";
 import { firstPositionAbove } from "../logs/log-beginning.ts";
-import type { LogView } from "../logs/log-view.ts";
-import { leadsLog, type ShardChain } from "../logs/shard-chain.ts";
-import type { NodeShards } from "../shards/node-shards.ts";
-import { isMoving, type Placement } from "../topology/placement.ts";
-import type { Topology } from "../topology/topology.ts";
+import { everywhere, isMoving, type Placement } from "../topology/placement.ts";
+import type { ClusterControllerContext } from "./controller-context.ts";
 
-export interface SplitControllerOptions extends ControllerContext {
-  readonly member: MemberId;
-  readonly topology: Topology;
-  /** The logs, by shard. */
-  readonly logs: ReadonlyMap<number, LogView>;
-  readonly shards: NodeShards;
-  readonly chainOf: (shard: number) => ShardChain;
+export interface SplitControllerOptions extends ClusterControllerContext {
   /**
    * Creates the log of a new shard with `base` as its first position, unless it exists. Resolves to its actual first
    * position.
@@ -40,11 +30,6 @@ export interface SplitControllerOptions extends ControllerContext {
   /** Opens the log of a shard. Returns undefined if the shard has no log yet. */
   readonly open: (shard: number) => Promise<VirtualLog> | undefined;
   readonly onLog: (shard: number, log: VirtualLog) => void;
-  /** Returns the members of the cluster, or undefined if they are not known. */
-  readonly cluster: () => Configuration | undefined;
-  readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
-  /** Called with an unexpected error, such as a broken invariant. */
-  readonly onFatal: (error: unknown) => void;
 }
 
 const checkIntervalMs = 100;
@@ -131,8 +116,7 @@ export class SplitController {
       if (this.#leads(split.shard)) await this.#loop.attempt(() => this.#advance(register, split), split.shard);
     }
     for (const shard of register.shards) {
-      const isLeft =
-        this.#options.topology.placementOf(shard)?.isPinned === true && register.splitOf(shard) === undefined;
+      const isLeft = this.#options.topology.placementOf(shard).isPinned && register.splitOf(shard) === undefined;
       if (isLeft && this.#leads(shard)) await this.#loop.attempt(() => this.#pin(shard, false), shard);
     }
   }
@@ -147,11 +131,7 @@ export class SplitController {
   }
 
   #leads(shard: number): boolean {
-    const { member, logs, chainOf, cluster, topology } = this.#options;
-    const view = logs.get(shard);
-    const members = membersOf(cluster() ?? emptyConfiguration);
-    const nodes = topology.placementOf(shard)?.nodes ?? members.map(nodeOf);
-    return view !== undefined && leadsLog({ member, members, view, chain: chainOf(shard), nodes });
+    return this.#options.logs.has(shard) && this.#options.chainOf(shard).isLeader;
   }
 
   /** Takes the next step of a split. */
@@ -166,13 +146,11 @@ export class SplitController {
       return;
     }
     const placement = topology.placementOf(shard);
-    if (placement !== undefined) {
-      if (isMoving(placement)) return;
-      if (!placement.isPinned) await this.#pin(shard, true);
-      // If the shard was placed after the new log was created, every node is a member of that log, and the new shard
-      // stays on all of them.
-      if (!this.#hasLog(child))
-        await topology.changePlacement(child, (present) => present ?? splitChildPlacement(placement, shard));
+    if (isMoving(placement)) return;
+    if (!placement.isPinned || !this.#hasLog(child)) {
+      const inherited = childPlacement(await this.#pin(shard, true), shard);
+      // Another node may have completed the split meanwhile, and the new shard may have moved.
+      await topology.changePlacement(child, (present) => (this.#hasLog(child) ? present : inherited));
     }
     const { base } = await createLog(child, engine, firstPositionAbove(replica.machine.appliedLsn));
     const openedMsAgo = clock.monotonicMs() - (this.#openedMs.get(child) ?? Infinity);
@@ -201,20 +179,19 @@ export class SplitController {
     });
   }
 
-  async #pin(shard: number, isPinned: boolean): Promise<void> {
-    await this.#options.topology.changePlacement(shard, (present) => {
-      return present === undefined || present.isPinned === isPinned || isMoving(present)
-        ? present
-        : { ...present, isPinned };
-    });
-    if (isPinned && this.#options.topology.placementOf(shard)?.isPinned !== true) {
+  /** Pins or unpins the shard, and resolves to its placement. Rejects with OVERLOADED if a move has begun first. */
+  #pin(shard: number, isPinned: boolean): Promise<Placement> {
+    const { topology } = this.#options;
+    return topology.changePlacement(shard, (present) => {
+      // The shard's next split may have been announced meanwhile, and rely on the pin.
+      if (present.isPinned === isPinned || (!isPinned && topology.map?.splitOf(shard) !== undefined)) return present;
+      if (!isMoving(present)) return { ...present, isPinned };
       throw new QuipuError("OVERLOADED", `shard ${shard} is being moved, and is split afterwards`);
-    }
+    });
   }
 }
 
 /** Returns the placement of a split child: the same nodes as its parent. */
-function splitChildPlacement({ nodes, sinceMs }: Placement, parent: number): Placement {
-  const nothing = { leaving: [], drained: [], renewAbove: 0, settled: { group: 0, index: 0 }, isPinned: false };
-  return { ...nothing, nodes, sinceMs, isCopied: true, reason: `it was split from shard ${parent}` };
+function childPlacement({ isEverywhere, nodes, sinceMs }: Placement, parent: number): Placement {
+  return { ...everywhere, isEverywhere, nodes, sinceMs, reason: `it was split from shard ${parent}` };
 }

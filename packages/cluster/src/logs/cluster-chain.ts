@@ -49,7 +49,7 @@ import { GroupFloors, metadataGroup, shardOfGroup, takeGroupNumber } from "../me
 import type { ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { chainKey, metadataKey } from "../metadata/register-names.ts";
 import { fromStoredMap } from "../metadata/stored-map.ts";
-import { replicaNodes } from "../topology/placement.ts";
+import { hasReplicaOn, staysOn } from "../topology/placement.ts";
 import { type InitialTopology, Topology } from "../topology/topology.ts";
 import type { OpenWal } from "./node-wal.ts";
 import { OneWriter } from "./one-writer.ts";
@@ -156,9 +156,8 @@ export async function openClusterChain(
     const key = metadataKey(identity.present);
     const link = links.of(metadataShard);
     const metadata = await ClusterMetadata.open({ log, file, key, link, clock, random, onFatal });
-    chain.metadata = metadata;
-    const topology = new Topology(metadata);
-    chain.topology = topology;
+    const topology = new Topology(metadata, () => chain.configuration);
+    chain.attach(metadata, topology);
     const { map } = topology;
     return {
       engines,
@@ -223,8 +222,8 @@ class ClusterChain {
   readonly #local: LogletEngine;
   /** The engines of external services, wrapped so that each of their logs has one writer. */
   readonly #services: Readonly<Record<string, LogletEngine>>;
-  metadata: ClusterMetadata | undefined;
-  topology: Topology | undefined;
+  /** Undefined until {@link attach}. Only the metadata group runs before that. */
+  #stores: Pick<OpeningChain, "metadata" | "topology"> | undefined;
   readonly #shards: Map<number, ShardChain> = new Map();
   #lastView: CoreView | undefined;
   /** The last configuration of the cluster that was found committed. */
@@ -274,8 +273,19 @@ class ClusterChain {
     this.#local = localInCluster(wal.wal, hub.member, (shard) => this.#plan("local", shard));
   }
 
+  /** Sets the stores that were opened on the metadata group. */
+  attach(metadata: ClusterMetadata, topology: Topology): void {
+    this.#stores = { metadata, topology };
+    this.#metadataView();
+  }
+
+  get #attached(): Pick<OpeningChain, "metadata" | "topology"> {
+    invariant(this.#stores !== undefined, "the metadata store is not open");
+    return this.#stores;
+  }
+
   get configuration(): Configuration {
-    return this.#metadataView().configuration;
+    return (this.engines.group(metadataGroup) ?? this.#metadataView()).configuration;
   }
 
   /**
@@ -298,13 +308,13 @@ class ClusterChain {
     return {
       admits: (node, group) => {
         if (group === metadataGroup) return this.#isRegistered(node);
-        const placement = this.topology?.placementOf(shardOfGroup(group));
-        if (!isInCluster(node) || placement === undefined) return isInCluster(node);
+        const placement = this.#stores?.topology.placementOf(shardOfGroup(group));
+        if (placement === undefined || !isInCluster(node)) return false;
         // A node that has just joined may be waiting for the data of a shard that has since been placed elsewhere. It
         // gets the data, and leaves later.
-        return placement.nodes.includes(node) || (!placement.isCopied && placement.leaving.includes(node));
+        return staysOn(placement, node) || (!placement.isCopied && placement.leaving.includes(node));
       },
-      yields: (member) => this.topology?.draining.includes(nodeOf(member)) === true,
+      yields: (member) => this.#stores?.topology.draining.includes(nodeOf(member)) === true,
       placementOf: (group) =>
         group === metadataGroup ? undefined : this.#shards.get(shardOfGroup(group))?.groupPlacement(),
       // A new node may have copied the state from a leader that was replaced before it admitted the node, so it keeps
@@ -325,11 +335,11 @@ class ClusterChain {
    */
   #isRegistered(node: number): boolean {
     const group = this.engines.group(metadataGroup);
-    if (group === undefined || this.metadata === undefined) return false;
-    for (let index: number = group.inspect().last; index > this.metadata.position; index--) {
+    if (group === undefined || this.#stores === undefined) return false;
+    for (let index: number = group.inspect().last; index > this.#stores.metadata.position; index--) {
       if (group.entry(logIndex(index))?.kind === "record") return false;
     }
-    return this.topology?.registry?.nodes.some((each) => each.node === node) ?? true;
+    return this.#stores.topology.registry?.nodes.some((each) => each.node === node) ?? true;
   }
 
   /**
@@ -346,8 +356,7 @@ class ClusterChain {
   }
 
   async open(): Promise<ShardLogs> {
-    const { metadata, topology } = this;
-    invariant(metadata !== undefined && topology !== undefined, "no metadata store");
+    const { topology } = this.#attached;
     const { present } = this.#files.identity;
     const initialMembers = initialMembersOf(present);
     const { shards, replicas } = this.#options;
@@ -362,19 +371,18 @@ class ClusterChain {
       throw new QuipuError("INVALID_CONFIGURATION", `${text}: the number is fixed when a cluster is bootstrapped`);
     }
     const opening = map.shards.map(async (shard) => {
-      const chain = this.#chainOf(shard, metadata);
+      const chain = this.#chainOf(shard);
       return [shard, await this.#untilAnswered(() => chain.open(initialMembers))] as const;
     });
     return { map, logs: new Map(await Promise.all(opening)) };
   }
 
   async createLog(shard: number, engine: string, base: number): Promise<Chain> {
-    const { metadata } = this;
-    invariant(metadata !== undefined, "no metadata store");
+    const { metadata } = this.#attached;
     const key = chainKey(shard);
     const stored = await metadata.get(key);
     if (stored !== undefined) return decodeChain(key, stored.version, stored.value);
-    const chain = this.#shards.get(shard) ?? this.#chainOf(shard, metadata);
+    const chain = this.#chainOf(shard);
     const loglet = await chain.prepare(engine);
     const first = bootstrappedChain(lsn(base), loglet);
     if (await metadata.compareAndSet(key, 0, encodeChain(first))) return first;
@@ -388,10 +396,9 @@ class ClusterChain {
   }
 
   openShard(shard: number): Promise<VirtualLog> | undefined {
-    const { metadata } = this;
-    invariant(metadata !== undefined, "no metadata store");
+    const { metadata } = this.#attached;
     if (metadata.known(chainKey(shard)) === undefined) return undefined;
-    const chain = this.#shards.get(shard) ?? this.#chainOf(shard, metadata);
+    const chain = this.#chainOf(shard);
     return this.#untilAnswered(() => chain.open([]));
   }
 
@@ -405,22 +412,22 @@ class ClusterChain {
   /** Returns the shard's snapshot link, restricted to the nodes that have a replica of it. */
   linkOf(shard: number): SnapshotLink {
     const link = this.#links.of(shard);
-    const hasReplica = (member: MemberId): boolean => {
-      const placement = this.topology?.placementOf(shard);
-      return placement === undefined || replicaNodes(placement).includes(nodeOf(member));
-    };
-    const peers = (): readonly MemberId[] => link.peers().filter(hasReplica);
-    // A placed shard has few replicas, so all of them count as near. Other shards are on every node.
-    const near = (): readonly MemberId[] => (this.topology?.placementOf(shard) === undefined ? link.near() : peers());
+    const { topology } = this.#attached;
+    const peers = (): readonly MemberId[] =>
+      link.peers().filter((member) => hasReplicaOn(topology.placementOf(shard), nodeOf(member)));
+    // A shard that is not on every node has few replicas, so all of them count as near.
+    const near = (): readonly MemberId[] => (topology.placementOf(shard).isEverywhere ? link.near() : peers());
     return { ...link, peers, near };
   }
 
-  #chainOf(shard: number, metadata: ClusterMetadata): ShardChain {
+  #chainOf(shard: number): ShardChain {
+    const known = this.#shards.get(shard);
+    if (known !== undefined) return known;
     const { clock, initialEngine = "raft", failpoints, onFatal } = this.#options;
     const { identity, onlyVoter } = this.#files;
     const chain = new ShardChain({
       shard,
-      metadata,
+      ...this.#attached,
       link: this.linkOf(shard),
       clock,
       groups: this.engines,
@@ -429,8 +436,7 @@ class ClusterChain {
       ...this.#numbers,
       identity,
       onlyVoter,
-      configuration: () => this.configuration,
-      placement: () => this.topology?.placementOf(shard),
+      clusterLeader: () => this.engines.group(metadataGroup)?.leadership.leader,
       mayDrop: (upTo) => this.#options.mayDrop?.(shard, upTo) ?? true,
       initialEngine,
       onFatal,
@@ -448,7 +454,7 @@ class ClusterChain {
   async close(): Promise<void> {
     this.#isClosed = true;
     for (const chain of this.#shards.values()) chain.stop();
-    await this.metadata?.close();
+    await this.#stores?.metadata.close();
     await this.engines.close();
     for (const chain of this.#shards.values()) await chain.close();
   }
@@ -467,28 +473,22 @@ class ClusterChain {
     }
   }
 
-  async #plan(engine: string, shard: string | undefined): Promise<NewGroup> {
-    invariant(this.metadata !== undefined && shard !== undefined, "a group for no shard, or no metadata store");
-    const group = await takeGroupNumber(this.metadata, Number(shard));
-    const members = this.#initialMembers(engine, Number(shard));
-    // Multi-Paxos needs its learners from the start. Other nodes join a Raft group by themselves.
-    const isFixed = engine === "multi-paxos" && this.topology?.placementOf(Number(shard)) === undefined;
-    return isFixed ? { group, members, learners: this.configuration.learners } : { group, members };
-  }
-
-  /** Returns the initial members of the next group of a shard's log. */
-  #initialMembers(engine: string, shard: number): readonly MemberId[] {
-    const placement = this.topology?.placementOf(shard);
-    if (placement === undefined) return this.configuration.voters;
+  /** Chooses the number and the initial members of the next group of a shard's log. */
+  async #plan(engine: string, request: string | undefined): Promise<NewGroup> {
+    invariant(request !== undefined, "a group for no shard");
+    const { metadata, topology } = this.#attached;
+    const shard = Number(request);
+    const group = await takeGroupNumber(metadata, shard);
     const chain = this.chainOf(shard);
     const segmentMembers = chain.view?.segmentMembers;
-    return nextInitialMembers({
-      cluster: this.configuration,
-      placement,
+    const { voters, learners } = nextInitialMembers({
+      cluster: topology.members,
+      placement: topology.placementOf(shard),
       segmentMembers: typeof segmentMembers === "object" ? segmentMembers : undefined,
       serves: (member) => chain.serves(member),
       areFixed: engine === "multi-paxos",
     });
+    return { group, members: voters, ...(learners.length > 0 && { learners }) };
   }
 
   /** True if this node may create a group that a peer's message names: it must be in a chain, or still to come. */

@@ -3,12 +3,9 @@ import { bootstrapConfiguration, type Configuration, type MemberId, membersOf, n
 import { ascending, type Placement, replicaNodes } from "../topology/placement.ts";
 import type { SegmentMembers } from "./log-view.ts";
 
-/**
- * Returns the members that have a replica of the shard or are about to get one. For a shard without a placement,
- * returns the cluster's configuration.
- */
-export function placedMembers(cluster: Configuration, placement: Placement | undefined): Configuration {
-  if (placement === undefined) return cluster;
+/** Returns the members that have a replica of the shard or are about to get one. */
+export function placedMembers(cluster: Configuration, placement: Placement): Configuration {
+  if (placement.isEverywhere) return cluster;
   const nodes = replicaNodes(placement);
   const members = membersOf(cluster).filter((member) => nodes.includes(nodeOf(member)));
   return members.length === 0 ? cluster : bootstrapConfiguration(members);
@@ -28,18 +25,20 @@ export interface NextInitialMembers {
   readonly areFixed: boolean;
 }
 
+/** Returns the members of the log's next group. A log on all nodes has the cluster's own voters and learners. */
+export function nextInitialMembers(options: NextInitialMembers): Pick<Configuration, "voters" | "learners"> {
+  const { cluster, placement, areFixed } = options;
+  if (!placement.isEverywhere) return { voters: nextVoters(options), learners: [] };
+  // Learners join a group by themselves, unless its members are fixed.
+  return { voters: cluster.voters, learners: areFixed ? cluster.learners : [] };
+}
+
 /**
  * Returns the voters of the log's next group. These are the current voters, which have all data. If groups have fixed
  * members, new members enter with the next group, and old ones leave with the group after that, once the others have
  * the data.
  */
-export function nextInitialMembers({
-  cluster,
-  placement,
-  segmentMembers,
-  serves,
-  areFixed,
-}: NextInitialMembers): readonly MemberId[] {
+function nextVoters({ cluster, placement, segmentMembers, serves, areFixed }: NextInitialMembers): readonly MemberId[] {
   const placed = membersOf(placedMembers(cluster, placement));
   // With fixed members, learners are kept too: they could not follow the next group otherwise.
   const current = areFixed ? segmentMembers?.members : segmentMembers?.voters;

@@ -35,7 +35,8 @@ import {
 import { type IdentityRegister, startOf } from "../metadata/identity.ts";
 import { chainKey, placementKey } from "../metadata/register-names.ts";
 import { SharedRegister } from "../metadata/shared-register.ts";
-import { isMoving, type Placement, replicaNodes } from "../topology/placement.ts";
+import { hasReplicaOn, isMoving, type Placement } from "../topology/placement.ts";
+import type { Topology } from "../topology/topology.ts";
 import { LogView } from "./log-view.ts";
 import type { OnlyVoterRegister } from "./only-voter.ts";
 import { placedMembers } from "./placed-members.ts";
@@ -57,10 +58,9 @@ export interface ShardChainOptions {
   readonly renounced: GroupFloors;
   readonly identity: IdentityRegister;
   readonly onlyVoter: OnlyVoterRegister;
-  /** Returns the members of the cluster. */
-  readonly configuration: () => Configuration;
-  /** Returns the shard's placement, as this node knows it. */
-  readonly placement: () => Placement | undefined;
+  readonly topology: Topology;
+  /** Returns the leader of the metadata group, if it is known. */
+  readonly clusterLeader: () => MemberId | undefined;
   /** True if the archive no longer needs a sealed segment that ends at this position. */
   readonly mayDrop: (upTo: number) => boolean;
   readonly initialEngine: string;
@@ -79,7 +79,7 @@ export class ShardChain {
   readonly #stored: StoredPositions;
   /** The highest group that may no longer enter the chain, because its switch was abandoned. */
   readonly #abandoned: SharedRegister<number>;
-  #log: VirtualLog | undefined;
+  #view: LogView | undefined;
   /** The chain that the log adopted last. */
   #chain: Chain | undefined;
   /** True if this node has a replica of the shard, or is about to get one. */
@@ -93,7 +93,7 @@ export class ShardChain {
 
   constructor(options: ShardChainOptions) {
     this.#options = options;
-    const { shard, link, clock, placement } = options;
+    const { shard, link, clock } = options;
     this.#abandoned = new SharedRegister(options.metadata, `abandoned/${shard}`, groupSchema);
     this.#stored = new StoredPositions({
       shard,
@@ -102,15 +102,18 @@ export class ShardChain {
       configuration: () => this.configuration,
       isNeeded: () => this.#hasReplica && this.#needsStoredPositions,
     });
-    const present = placement();
     // A node that still has groups of the shard on disk may still be needed. It keeps its replica until the usual
     // checks release it.
-    const isPlacedHere = present === undefined || replicaNodes(present).includes(this.#node);
+    const isPlacedHere = hasReplicaOn(this.#placement, this.#node);
     this.#hasReplica = isPlacedHere || this.groupsMade.some((group) => group > options.renounced.of(shard));
   }
 
   get #node(): number {
     return nodeOf(this.#options.link.member);
+  }
+
+  get #placement(): Placement {
+    return this.#options.topology.placementOf(this.#options.shard);
   }
 
   get hasReplica(): boolean {
@@ -123,12 +126,33 @@ export class ShardChain {
 
   /** A view of the log. Undefined until the log is open. */
   get view(): LogView | undefined {
-    return this.#log === undefined ? undefined : new LogView(this.#log, this.#options.groups);
+    return this.#view;
+  }
+
+  /**
+   * True if this node runs the shard's maintenance tasks, such as moves and splits: it leads the log's group, or is its only
+   * member. A log in an external service has no leader. Its first serving replica stands in, or the leader of the cluster
+   * if that always has a replica.
+   */
+  get isLeader(): boolean {
+    if (this.#view === undefined || !this.#hasReplica) return false;
+    const { group } = this.#view;
+    if (group !== undefined) return group.leadership.role === "leader";
+    const { link, topology, clusterLeader } = this.#options;
+    const { segmentMembers } = this.#view;
+    if (segmentMembers !== "service")
+      return segmentMembers?.voters.length === 1 && segmentMembers.voters[0] === link.member;
+    const { isEverywhere, nodes, leaving } = this.#placement;
+    if (isEverywhere) return clusterLeader() === link.member;
+    const serving = membersOf(topology.members)
+      .filter((member) => this.serves(member))
+      .map(nodeOf);
+    return [...nodes, ...leaving].find((node) => serving.includes(node)) === this.#node;
   }
 
   /** The members of the cluster that have a replica, or are about to get one. */
   get configuration(): Configuration {
-    return placedMembers(this.#options.configuration(), this.#options.placement());
+    return placedMembers(this.#options.topology.members, this.#placement);
   }
 
   /** True if the member serves clients and has the data from before the current segment in its store. */
@@ -143,9 +167,10 @@ export class ShardChain {
 
   /** True if all nodes on which the shard is placed are serving and have stored the state up to `upTo`. */
   #haveAll(upTo: number): boolean {
-    const { placement, configuration } = this.#options;
-    const { nodes, isCopied } = placement() ?? { nodes: [], isCopied: false };
-    const members = membersOf(configuration());
+    const { isEverywhere, nodes, isCopied } = this.#placement;
+    // This node may not know all members yet.
+    if (isEverywhere) return false;
+    const members = membersOf(this.#options.topology.members);
     const hasAll = (node: number): boolean =>
       members.some((member) => nodeOf(member) === node && this.#stored.serves(member, upTo));
     return isCopied && (nodes.every(hasAll) || this.#options.clusterFailpoint === "drops-what-is-not-copied");
@@ -170,9 +195,8 @@ export class ShardChain {
    * members of the cluster.
    */
   groupPlacement(): GroupPlacement | undefined {
-    const placement = this.#options.placement();
-    if (placement === undefined) return undefined;
-    const { nodes, leaving } = placement;
+    const { isEverywhere, nodes, leaving } = this.#placement;
+    if (isEverywhere) return undefined;
     return {
       voters: nodes.length,
       stays: (member) => nodes.includes(nodeOf(member)) && !(this.isForgetting && member === this.#options.link.member),
@@ -183,7 +207,7 @@ export class ShardChain {
 
   /** Closes the log and opens it again, with or without a replica on this node. */
   async reopen(hasReplica: boolean): Promise<VirtualLog> {
-    await this.#log?.close();
+    await this.#view?.log.close();
     this.#hasReplica = hasReplica;
     if (!hasReplica) this.follow(undefined);
     return await this.open(this.#initialMembers);
@@ -211,11 +235,10 @@ export class ShardChain {
    */
   #mayKeep(next: LogletName): boolean {
     if ((groupOf(next) ?? Infinity) <= (this.#abandoned.known ?? 0)) return false;
-    const nodes = membersOf(this.#options.configuration()).map(nodeOf);
-    if (!initialMembersOf(next).every((member) => nodes.includes(nodeOf(member)))) return false;
-    const placement = this.#options.placement();
-    const placed = placement === undefined ? undefined : replicaNodes(placement);
-    return placed === undefined || initialMembersOf(next).every((member) => placed.includes(nodeOf(member)));
+    const nodes = membersOf(this.#options.topology.members).map(nodeOf);
+    return initialMembersOf(next)
+      .map(nodeOf)
+      .every((node) => nodes.includes(node) && hasReplicaOn(this.#placement, node));
   }
 
   /**
@@ -335,7 +358,7 @@ export class ShardChain {
       onChain: (chain) => this.#adopted(chain),
       failpoint,
     });
-    this.#log = log;
+    this.#view = new LogView(log, this.#options.groups);
     if (this.#isClosed) await log.close();
     return log;
   }
@@ -355,8 +378,7 @@ export class ShardChain {
    * stores the log and the shard is not moving, since the group knows its members' progress.
    */
   get #needsStoredPositions(): boolean {
-    const placement = this.#options.placement();
-    if (this.#chain === undefined || (placement !== undefined && isMoving(placement))) return true;
+    if (this.#chain === undefined || isMoving(this.#placement)) return true;
     const { segments, next } = this.#chain;
     const isGroup = ({ engine }: { readonly engine: string }): boolean => isClusterEngine(engine) && engine !== "local";
     return next !== undefined || segments.length > 1 || !segments.every(isGroup);
@@ -370,7 +392,7 @@ export class ShardChain {
 
   async close(): Promise<void> {
     this.stop();
-    await this.#log?.close();
+    await this.#view?.log.close();
   }
 
   #adopted(chain: Chain): void {
@@ -457,27 +479,4 @@ export class ShardChain {
  */
 function engineAbove(startsAfter: number, engine: string): string {
   return startsAfter === 0 || engine === "multi-paxos" ? engine : "raft";
-}
-
-interface LeadsLogOptions {
-  /** This node's member id. */
-  readonly member: MemberId;
-  /** The members of the cluster. */
-  readonly members: readonly MemberId[];
-  readonly view: LogView;
-  readonly chain: Pick<ShardChain, "hasReplica" | "serves">;
-  /** The nodes with a replica, in order of preference. The order matters only if an external service stores the log. */
-  readonly nodes: readonly number[];
-}
-
-/**
- * True if this node runs the maintenance tasks of a shard's log, such as moves and splits: it leads the log's group, or
- * is the log's only member, or is the first serving replica of a log in an external service.
- */
-export function leadsLog({ member, members, view, chain, nodes }: LeadsLogOptions): boolean {
-  const { segment, group, segmentMembers } = view;
-  if (segment === undefined || !chain.hasReplica) return false;
-  if (group !== undefined) return group.leadership.role === "leader";
-  if (segmentMembers !== "service") return segmentMembers?.voters.length === 1 && segmentMembers.voters[0] === member;
-  return nodes.find((node) => members.some((each) => nodeOf(each) === node && chain.serves(each))) === nodeOf(member);
 }

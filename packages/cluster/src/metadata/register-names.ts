@@ -14,7 +14,7 @@ export function chainKey(shard: number): string {
   return `${chainKeys}${shard}`;
 }
 
-/** Returns the key of a shard's placement. If that register is absent, every node has a replica of the shard. */
+/** Returns the key of a shard's placement. */
 export function placementKey(shard: number): string {
   return `replicas/${shard}`;
 }

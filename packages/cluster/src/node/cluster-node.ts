@@ -7,7 +7,7 @@
  *
  * {@link LogBackend} describes the kinds of log backends.
  */
-import { type Configuration, type CoreView, type MemberId, membersOf, nodeOf, type Role, term } from "@quipu/consensus";
+import { type Configuration, type CoreView, type MemberId, nodeOf, type Role, term } from "@quipu/consensus";
 import { invariant, QuipuError } from "@quipu/core";
 import type { ConsensusGroup, MetadataStore, PeerHubStatistics, VirtualLog } from "@quipu/log";
 import {
@@ -24,6 +24,7 @@ import { type ClusterLog, openClusterLog } from "../backends/node-log.ts";
 import { openServiceBackend } from "../backends/service-backend.ts";
 import type { StopReports } from "../backends/stop-reports.ts";
 import { ChainController } from "../controllers/chain-controller.ts";
+import type { ClusterControllerContext } from "../controllers/controller-context.ts";
 import { LeaderSpread } from "../controllers/leader-spread.ts";
 import { PlacementController } from "../controllers/placement-controller.ts";
 import { ReplicaController } from "../controllers/replica-controller.ts";
@@ -31,15 +32,14 @@ import { ServiceSnapshots } from "../controllers/service-snapshots.ts";
 import { SplitController } from "../controllers/split-controller.ts";
 import { WallClocks } from "../controllers/wall-clocks.ts";
 import type { Rollback } from "../disk-rollback/rollback-check.ts";
-import type { ShardLogs } from "../logs/cluster-chain.ts";
+import type { OpeningChain, ShardLogs } from "../logs/cluster-chain.ts";
 import { LogView, unopenedLog } from "../logs/log-view.ts";
-import { leadsLog } from "../logs/shard-chain.ts";
 import { metadataGroup } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity } from "../metadata/identity.ts";
 import type { KnownCluster } from "../metadata/known-cluster.ts";
 import { NodeShards } from "../shards/node-shards.ts";
 import { RemoteShards } from "../shards/remote-shards.ts";
-import { type Placement, replicaNodes, servesFromStart } from "../topology/placement.ts";
+import { everywhere, hasReplicaOn, type Placement, servesFromStart } from "../topology/placement.ts";
 import type { Topology } from "../topology/topology.ts";
 import { type ClusterMember, type ClusterNodeOptions, shardExtras } from "./cluster-node-options.ts";
 
@@ -85,12 +85,8 @@ export class ClusterNode {
   #log: ClusterLog | undefined;
   #opening: Promise<LogBackend> | undefined;
   #logs: Map<number, LogView> = new Map();
-  #controller: ChainController | undefined;
-  #spread: LeaderSpread | undefined;
-  #clocks: WallClocks | undefined;
-  #moves: PlacementController | undefined;
-  #replicas: ReplicaController | undefined;
-  #splits: SplitController | undefined;
+  /** The running controllers, in the order in which they were started. */
+  readonly #controllers: { close(): Promise<void> | void }[] = [];
   #shards: NodeShards | undefined;
   /** The request handlers for shards whose replicas are on other nodes. */
   #remoteShards: RemoteShards | undefined;
@@ -186,13 +182,8 @@ export class ClusterNode {
     const { store, clock, random, onFatal, observeLog } = this.#options;
     const groups = clusterLog?.opening.engines ?? noGroups;
     this.#logs = new Map([...logs].map(([shard, opened]) => [shard, new LogView(opened, groups)]));
-    this.#controller = new ChainController({
-      ...this.#context,
-      isPlaced: (shard) => this.topology?.placementOf(shard) !== undefined,
-      dropAbandoned: (shard) => clusterLog?.opening.chainOf(shard).dropAbandoned(),
-      metadataGroup: clusterLog === undefined ? undefined : (): ConsensusGroup | undefined => this.metadataGroup,
-    });
-    if (clusterLog !== undefined) this.#followCluster(clusterLog);
+    this.#controllers.push(new ChainController({ ...this.#context, chainOf: clusterLog?.opening.chainOf }));
+    const votersClocks = clusterLog && this.#exchangeClocks(clusterLog);
     const remoteShards = new RemoteShards({ backend, node: this.#options, shards: () => this.#shards });
     this.#remoteShards = remoteShards;
     const extras = shardExtras(this.#options);
@@ -201,21 +192,14 @@ export class ClusterNode {
       logs: new Map([...logs].filter(([shard]) => clusterLog?.opening.chainOf(shard).hasReplica !== false)),
       store,
       remoteShards,
-      isPlaced: (shard) => this.topology?.placementOf(shard) !== undefined,
-      takesPart: (shard) => {
-        const placement = this.topology?.placementOf(shard);
-        return placement === undefined || replicaNodes(placement).includes(nodeOf(backend.member));
-      },
-      isElsewhere: (shard) => {
-        const placement = this.topology?.placementOf(shard);
-        return placement !== undefined && !servesFromStart(placement, nodeOf(backend.member));
-      },
+      takesPart: (shard) => hasReplicaOn(this.placementOf(shard), nodeOf(backend.member)),
+      isElsewhere: (shard) => !servesFromStart(this.placementOf(shard), nodeOf(backend.member)),
       isArchived: this.#options.isArchived,
       linkOf: (shard) => backend.linkOf(shard),
       common: {
         clock,
         random,
-        votersClocks: this.#clocks,
+        votersClocks,
         nextIdentity: (above) => backend.nextIdentity(above),
         onFatal,
         isAlone: backend.isAlone,
@@ -236,10 +220,7 @@ export class ClusterNode {
     for (const [shard, view] of this.#logs) this.#snapshotsOf(backend, shards, shard, view);
     if (this.#isStopped) await this.stop();
     const started = shards.start();
-    if (clusterLog !== undefined) {
-      this.#followPlacements(clusterLog, shards);
-      this.#splits = this.#followSplits(clusterLog, shards, groups);
-    }
+    if (clusterLog !== undefined) this.#followTopology(clusterLog, shards);
     await started;
   }
 
@@ -258,46 +239,40 @@ export class ClusterNode {
     return this.#options.monitor;
   }
 
-  /** The ports, settings and views of the cluster that the node's controllers share. */
+  /** The ports and the logs, which all controllers of the node share. */
   get #context() {
-    const { clock, random, onFatal, monitor, initialEngine, failpoints } = this.#options;
-    return {
-      clock,
-      random,
-      onFatal,
-      monitor,
-      logs: this.#logs,
-      cluster: (): Configuration | undefined => this.metadataGroup?.inspect().configuration,
-      isDraining: (node: number): boolean => this.topology?.draining.includes(node) === true,
-      replicatedEngine: initialEngine === "multi-paxos" ? initialEngine : "raft",
-      failpoint: failpoints?.cluster,
-    };
+    const { clock, random, onFatal, monitor, failpoints } = this.#options;
+    return { clock, random, onFatal, monitor, logs: this.#logs, failpoint: failpoints?.cluster };
   }
 
-  /** Starts the tasks that only cluster nodes have: exchanging clock readings and spreading leaders. */
-  #followCluster({ hub, opening }: ClusterLog): void {
+  /** Starts to exchange clock readings with the other nodes. Returns undefined if there can be none. */
+  #exchangeClocks({ hub, opening }: ClusterLog): WallClocks | undefined {
+    if ((this.#options as ClusterMember).network === undefined) return undefined;
     const onRound = (): void => this.#shards?.all().forEach(({ parts }) => parts.replica?.stampNowMs());
-    opening.singleNode.onFirst = (): void => this.#shards?.share();
-    const { network } = this.#options as ClusterMember;
-    // Without a network, there are no other clocks.
-    if (network !== undefined) this.#clocks = new WallClocks({ ...this.#context, hub, onRound });
-    const placementOf = (shard: number): Placement | undefined => this.topology?.placementOf(shard);
-    this.#spread = new LeaderSpread({ ...this.#context, hub, placementOf });
+    const clocks = new WallClocks({ ...this.#context, hub, onRound, cluster: () => opening.topology.members });
+    this.#controllers.push(clocks);
+    return clocks;
   }
 
-  /** Starts the controllers for the moves of the shards that this node leads, and for its own replicas. */
-  #followPlacements({ opening, member }: ClusterLog, shards: NodeShards): void {
+  /** Starts the controllers that make this node's logs, replicas and leaders follow the topology. */
+  #followTopology({ opening, member, hub }: ClusterLog, shards: NodeShards): void {
     const { topology, chainOf, engines: groups } = opening;
+    opening.singleNode.onFirst = (): void => shards.share();
     for (const [shard, replica] of shards.entries()) chainOf(shard).follow(replica);
-    this.#moves = new PlacementController({ ...this.#context, member, topology, chainOf });
-    this.#replicas = new ReplicaController({ ...this.#context, member, topology, chainOf, groups, shards });
+    const context = { ...this.#context, member, topology, groups, chainOf, shards };
+    const replicatedEngine = this.#options.initialEngine === "multi-paxos" ? "multi-paxos" : "raft";
+    this.#controllers.push(
+      new LeaderSpread({ ...context, hub }),
+      new PlacementController({ ...context, replicatedEngine }),
+      new ReplicaController(context),
+      this.#followSplits(opening, context),
+    );
   }
 
-  #followSplits({ opening, member }: ClusterLog, shards: NodeShards, groups: GroupsOfLogs): SplitController {
-    const { topology, chainOf } = opening;
+  #followSplits(opening: OpeningChain, context: ClusterControllerContext): SplitController {
+    const { groups, shards } = context;
     return new SplitController({
-      ...this.#context,
-      ...{ member, topology, chainOf, shards },
+      ...context,
       createLog: async (shard, engine, base) => {
         const [first] = (await opening.createLog(shard, engine, base)).segments;
         invariant(first !== undefined, "a chain has a segment");
@@ -321,15 +296,10 @@ export class ClusterNode {
   }
 
   async #stopShards(): Promise<void> {
-    this.#controller?.close();
-    this.#spread?.close();
-    this.#clocks?.close();
-    this.#splits?.close();
-    this.#moves?.close();
-    const moving = this.#replicas?.close();
-    const publishing = [...this.#snapshots.values()].map((snapshots) => snapshots.close());
-    await Promise.all([this.#shards?.stop(), this.#remoteShards?.close()]);
-    await Promise.all([...publishing, moving]);
+    const closing = [...this.#controllers.splice(0), ...this.#snapshots.values()].map(
+      async (each) => await each.close(),
+    );
+    await Promise.all([this.#shards?.stop(), this.#remoteShards?.close(), ...closing]);
   }
 
   async #stopServing(): Promise<void> {
@@ -388,29 +358,22 @@ export class ClusterNode {
    */
   leadershipOf(shard: number): Pick<CoreView, "role" | "term" | "leader"> {
     const { group: ofLog, segmentMembers } = this.logOf(shard);
-    const isElsewhere =
-      ofLog === undefined && segmentMembers !== "service" && this.topology?.placementOf(shard) !== undefined;
+    const isElsewhere = ofLog === undefined && segmentMembers !== "service" && !this.placementOf(shard).isEverywhere;
     if (isElsewhere) return { role: "follower", term: term(0), leader: undefined };
     const group = ofLog ?? this.metadataGroup;
     invariant(group !== undefined, "a node with open logs has a metadata group");
     return group.leadership;
   }
 
-  /**
-   * True if this node runs the shard's maintenance tasks. Unlike {@link leadershipOf}, this also picks a replica for a
-   * placed shard whose log is not in a consensus group.
-   */
+  /** True if this node runs the shard's maintenance tasks: see {@link ShardChain.isLeader}. */
   leads(shard: number): boolean {
     // A disk error closes the groups before the background tasks have stopped.
-    if (this.metadataGroup === undefined) return false;
-    const placement = this.topology?.placementOf(shard);
-    const [cluster, view] = [this.metadataGroup.inspect().configuration, this.#logs.get(shard)];
-    if (placement === undefined || view === undefined) {
-      return this.leadershipOf(shard).role === "leader";
-    }
-    const chain = this.#opened.opening.chainOf(shard);
-    const nodes = [...placement.nodes, ...placement.leaving];
-    return leadsLog({ member: this.member, members: membersOf(cluster), view, chain, nodes });
+    return this.metadataGroup !== undefined && this.#logs.has(shard) && this.#opened.opening.chainOf(shard).isLeader;
+  }
+
+  /** Returns this node's copy of the shard's placement. All external-log nodes have a replica. */
+  placementOf(shard: number): Placement {
+    return this.topology?.placementOf(shard) ?? everywhere;
   }
 
   /** The topology of the cluster. Undefined until the log is open, and on external-log nodes. */
@@ -424,7 +387,7 @@ export class ClusterNode {
   }
 
   /**
-   * The sum of the chain versions of the shards that are on every node. It grows with each switch of a log. Placed
+   * The sum of the chain versions of the shards that are on every node. It grows with each switch of a log. Other
    * shards are left out, because they move by themselves when the cluster's members change.
    */
   get chainVersions(): number {
@@ -434,7 +397,7 @@ export class ClusterNode {
   }
 
   get #everywhere(): ReadonlyMap<number, LogView> {
-    return new Map([...this.#logs].filter(([shard]) => this.topology?.placementOf(shard) === undefined));
+    return new Map([...this.#logs].filter(([shard]) => this.placementOf(shard).isEverywhere));
   }
 
   /**
@@ -571,8 +534,6 @@ export class ClusterNode {
     return this.#log;
   }
 }
-
-type GroupsOfLogs = ConstructorParameters<typeof LogView>[1];
 
 /** The groups of an external-log node: it has none. */
 const noGroups = { group: (): undefined => undefined };

@@ -1,5 +1,5 @@
 /**
- * Plans the leaders of placed shards: moves them off draining nodes, and balances them by load relative to node size.
+ * Plans the leaders of shards that are not on all nodes: moves them off draining nodes, and balances them by load relative to node size.
  * Shards that are on all nodes are not planned here; their leaders are spread by leader-spread.ts.
  */
 import {

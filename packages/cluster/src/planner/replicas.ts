@@ -58,7 +58,7 @@ function placed({ shards }: Draft): readonly DraftShard[] {
   return shards.filter(({ shard, isTaken }) => shard !== systemShard && !isTaken);
 }
 
-/** True if the shard needs no placement, because the cluster has no more nodes than a shard has replicas. */
+/** True if the shard can stay on all nodes, because the cluster has no more nodes than a shard has replicas. */
 function isOnEveryNode({ nodes, replicas }: Draft, { placement }: DraftShard): boolean {
   return placement === undefined && nodes.length <= replicas;
 }

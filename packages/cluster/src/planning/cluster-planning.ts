@@ -5,7 +5,6 @@
  *     reports of all nodes ─┬→ ClusterWatch ─→ PlannerDriver ─→ placements
  *                           └→ AutoscaleController ─→ wanted number of nodes
  */
-import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { clusterNodesMax } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import { requestSplit } from "../admin/split-shard.ts";
@@ -56,7 +55,6 @@ export class ClusterPlanning {
         await requestSplit(node, shard, SlotSet.of(slots.map(({ first, last }) => [first, last])));
       },
       isInCharge: () => this.#leads && !topology.planning.isPaused,
-      isMember: (number) => membersOfCluster(node).some((member) => nodeOf(member) === number),
       observe: () => this.#watch.observe(clock.monotonicMs(), this.#observation),
       onStep: ({ shard, reason }) => log.info({ shard }, `the planner: ${reason}`),
       onFailure: ({ shard, reason }, error) =>
@@ -118,8 +116,4 @@ export class ClusterPlanning {
       isSwitching: (shard) => node.logOf(shard).log.chain().next !== undefined,
     };
   }
-}
-
-function membersOfCluster({ metadataGroup }: ClusterNode): readonly MemberId[] {
-  return metadataGroup === undefined ? [] : membersOf(metadataGroup.configuration);
 }

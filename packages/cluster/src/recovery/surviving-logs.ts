@@ -2,7 +2,7 @@
  * Reconstructs the shards of a surviving node for a recovery: loads each shard's state from the store, and replays the
  * write-ahead log above it, committed or not.
  */
-import { type LogIndex, type MemberId, memberOf, membersOf, nodeOf } from "@quipu/consensus";
+import { emptyConfiguration, type LogIndex, type MemberId, memberOf, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, type Disk, type KeyValueStore, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
 import { type MetadataStore, restoreGroup, WriteAheadLog, type WriteAheadLogLimits } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
@@ -16,7 +16,7 @@ import type { Recovery } from "../metadata/recovery-register.ts";
 import { chainsIn, metadataKey } from "../metadata/register-names.ts";
 import { decodeState, emptyState } from "../metadata/registers.ts";
 import { fromStoredMap } from "../metadata/stored-map.ts";
-import { type Placement, replicaNodes } from "../topology/placement.ts";
+import { hasReplicaOn, type Placement, replicaNodes, staysOn } from "../topology/placement.ts";
 import { type InitialTopology, Topology } from "../topology/topology.ts";
 
 export interface SurvivingLogsOptions {
@@ -144,11 +144,11 @@ export async function replaySurvivingLogs(
       if (!map.shards.includes(shard)) continue;
       const placement = topology.placementOf(shard);
       const isOverwritten = interrupted?.copied.includes(shard) === true;
-      if (!isOverwritten && (placement === undefined || hasCopy(placement, present.node))) {
+      if (!isOverwritten && hasCopy(placement, present.node)) {
         shards.push(await replay(shard));
         continue;
       }
-      const nodes = placement === undefined ? voters.map(nodeOf) : replicaNodes(placement);
+      const nodes = placement.isEverywhere ? voters.map(nodeOf) : replicaNodes(placement);
       elsewhere.push({ shard, nodes: nodes.filter((node) => node !== present.node) });
       if (isOverwritten || !nodes.includes(present.node)) continue;
       // The shard was moving here. If its data has arrived, this node has served it and may be ahead of all others.
@@ -192,8 +192,8 @@ function mapAfter(
 }
 
 /** True if the node has a complete copy of the shard. One that was still copying may have only a part. */
-function hasCopy({ nodes, leaving, drained, isCopied }: Placement, node: number): boolean {
-  return leaving.includes(node) || drained.includes(node) || (isCopied && nodes.includes(node));
+function hasCopy(placement: Placement, node: number): boolean {
+  return hasReplicaOn(placement, node) && (placement.isCopied || !staysOn(placement, node));
 }
 
 /** Applies the log's records above the machine's state, up to the first segment that this node lacks. */
@@ -344,7 +344,12 @@ async function chainsOf(metadata: MetadataStore, present: ClusterIdentity): Prom
     get: (name) => Promise.resolve(registers.get(name)),
     compareAndSet: () => Promise.resolve(false),
   };
-  return { topology: new Topology(copy), metadataPosition: position, segmentsOf, voided: new VoidedCommands(copy) };
+  return {
+    topology: new Topology(copy, () => emptyConfiguration),
+    metadataPosition: position,
+    segmentsOf,
+    voided: new VoidedCommands(copy),
+  };
 }
 
 function damaged(what: string): QuipuError {

@@ -179,7 +179,7 @@ export class ControlPlane {
       stopped: stoppedReplicas(node),
       leads: shards.map.shards.flatMap((each) => {
         const { role, term } = node.leadershipOf(each);
-        return role === "leader" && node.topology?.placementOf(each) !== undefined ? [[each, term] as const] : [];
+        return role === "leader" && !node.placementOf(each).isEverywhere ? [[each, term] as const] : [];
       }),
       chainVersionsReached: node.chainVersionsReached,
       links: this.peers?.linked ?? [],

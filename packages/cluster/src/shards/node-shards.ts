@@ -42,8 +42,6 @@ export interface NodeShardsOptions {
   readonly trimLimitOf: (shard: number) => number;
   /** True if the shard's replica is still empty or about to be removed. The node does not wait for it at the start. */
   readonly isElsewhere: (shard: number) => boolean;
-  /** True if the shard has a placement. Otherwise every node has a replica of it. */
-  readonly isPlaced: (shard: number) => boolean;
   /** True if this node should have a replica of the shard. */
   readonly takesPart: (shard: number) => boolean;
   /** The remote shards, which forward this node's requests for shards whose replicas are on other nodes. */
@@ -233,12 +231,6 @@ export class NodeShards implements ShardSet {
   /** Takes note of the shard map in the cluster's metadata. Called regularly, also if the map has not changed. */
   learn(register: ShardMap): void {
     this.#splits.learn(register);
-    // Clients cannot switch to a replica while it and the map have different splits. The replica controller tries again
-    // only for placed shards.
-    for (const shard of this.#elsewhere) {
-      const isReady = this.#shards.get(shard)?.isServing === true && this.map.shards.includes(shard);
-      if (isReady && !this.#options.isPlaced(shard)) this.serveHere(shard);
-    }
   }
 
   /**

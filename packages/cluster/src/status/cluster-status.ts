@@ -202,11 +202,10 @@ function clusterShards({ node, nodes, reports }: ClusterShardsParts): readonly C
   const running = new Set(nodes.filter(({ isReachable }) => isReachable).map(({ node: number }) => number));
   return shards.map.shards.map((shard) => {
     const { leader, term } = leadershipOf(node, shard, reports);
-    const placement = node.topology?.placementOf(shard);
-    const replicas =
-      placement === undefined
-        ? (node.logOf(shard).members ?? voters).map(nameOf)
-        : replicaNodes(placement).map(nameOfNode);
+    const placement = node.placementOf(shard);
+    const replicas = placement.isEverywhere
+      ? (node.logOf(shard).members ?? voters).map(nameOf)
+      : replicaNodes(placement).map(nameOfNode);
     const agreement = shards.find(shard)?.status.agreement;
     return {
       shard,
@@ -214,7 +213,7 @@ function clusterShards({ node, nodes, reports }: ClusterShardsParts): readonly C
       leader: leader === undefined ? null : nameOf(leader),
       term,
       replicas: replicas.sort((left, right) => left.localeCompare(right)),
-      move: placement === undefined || !isMoving(placement) ? null : moveOf(placement, nameOfNode, running),
+      move: isMoving(placement) ? moveOf(placement, nameOfNode, running) : null,
       split: splitOf(shards.map, shard),
       commandsPerSecond: loads.get(shard) ?? 0,
       followers: followersOf(node, shard).map(({ member, lag }) => ({ name: nameOf(member), lag })),
@@ -237,7 +236,7 @@ export function leadershipOf(
   reports: Iterable<NodeReport>,
 ): Pick<ReturnType<ClusterNode["leadershipOf"]>, "leader" | "term"> {
   const known = node.leadershipOf(shard);
-  if (known.leader !== undefined || node.topology?.placementOf(shard) === undefined) return known;
+  if (known.leader !== undefined || node.placementOf(shard).isEverywhere) return known;
   let newest = known as Pick<typeof known, "leader" | "term">;
   for (const { member, leads = [] } of reports) {
     const led = leads.find(([number]) => number === shard);

@@ -8,16 +8,21 @@
  *   4. the log's group removes the drained nodes (`settled`)
  *   5. these nodes delete their replicas
  *
- * A shard that has a placement is called placed. Without one, every node of the cluster has a replica. Shard 0 is never
- * placed, because it holds the system database.
+ * Every shard has a placement. A new cluster begins with {@link everywhere}, and shard 0 keeps that, because every node
+ * needs its system database.
  */
-import { nodeNumberMax } from "@quipu/consensus";
+import { type Configuration, membersOf, nodeNumberMax, nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { z } from "zod";
 import type { RegisterFormat } from "../metadata/shared-register.ts";
 
 /** The nodes of a shard's replicas, and the progress of its last move. */
 export interface Placement {
+  /**
+   * True if every node of the cluster has a replica, also one that joins later. `nodes` is then not stored, but lists the
+   * members that this node knows, and the log has at most as many voters as the metadata group may have.
+   */
+  readonly isEverywhere: boolean;
   /** The numbers of the nodes that should have a replica. The first healthy one leads. */
   readonly nodes: readonly number[];
   /** The nodes that must give up their replica. They serve their clients until `isCopied`. */
@@ -57,10 +62,37 @@ export interface SettledAt {
 export const replicasMax = 7;
 const reasonLengthMax = 120;
 
+/** The placement on all nodes, before {@link withMembers} has listed them. */
+export const everywhere: Placement = {
+  isEverywhere: true,
+  nodes: [],
+  leaving: [],
+  drained: [],
+  isCopied: true,
+  isPinned: false,
+  renewAbove: 0,
+  settled: { group: 0, index: 0 },
+  reason: "",
+  sinceMs: 0,
+};
+
+/**
+ * Lists the cluster's members in a placement on all nodes, the voters first. Over all shards, each voter is equally often
+ * in each position. That spreads the leaders evenly, also over the remaining nodes when one is down.
+ */
+export function withMembers(placement: Placement, shard: number, cluster: Configuration): Placement {
+  const rest = [...ascending(cluster.voters.map(nodeOf))];
+  const voters: number[] = [];
+  for (let number = shard; rest.length > 0;) {
+    const at = number % rest.length;
+    number = Math.floor(number / rest.length);
+    voters.push(...rest.splice(at, 1));
+  }
+  return { ...placement, nodes: [...new Set([...voters, ...membersOf(cluster).map(nodeOf)])] };
+}
+
 export interface PlaceRequest {
   readonly nodes: readonly number[];
-  /** All nodes of the cluster. They have the replicas if the shard has no placement yet. */
-  readonly clusterNodes: readonly number[];
   readonly reason: string;
   readonly nowMs: number;
 }
@@ -69,30 +101,27 @@ export interface PlaceRequest {
  * Returns the placement that starts a move to the requested nodes, or `present` if it names them already. Throws
  * INVALID_ARGUMENT for an invalid list, and OVERLOADED while the shard is being split.
  */
-export function place(present: Placement | undefined, request: PlaceRequest): Placement {
-  const { nodes, clusterNodes, reason, nowMs } = request;
+export function place(present: Placement, { nodes, reason, nowMs }: PlaceRequest): Placement {
   const isValid = nodes.length >= 1 && nodes.length <= replicasMax && new Set(nodes).size === nodes.length;
   if (!isValid) {
     const what = `a shard has 1 to ${replicasMax} replicas, each on another node`;
     throw new QuipuError("INVALID_ARGUMENT", `${what}; asked for nodes ${nodes.join(", ")}`);
   }
-  if (present !== undefined && isSame(present.nodes, nodes)) return present;
-  if (present?.isPinned === true) {
+  if (!present.isEverywhere && present.nodes.join() === nodes.join()) return present;
+  if (present.isPinned) {
     throw new QuipuError(
       "OVERLOADED",
       "the shard is being split, and cannot move before that is done; retry in a moment",
     );
   }
-  const { leaving = [], drained = [], renewAbove = 0, settled = { group: 0, index: 0 } } = present ?? {};
-  const before = [...(present?.nodes ?? clusterNodes), ...leaving];
+  const before = [...present.nodes, ...present.leaving];
   return {
+    ...present,
+    isEverywhere: false,
     nodes: [...nodes],
     leaving: ascending(before.filter((node) => !nodes.includes(node))),
-    drained: drained.filter((node) => !nodes.includes(node)),
+    drained: present.drained.filter((node) => !nodes.includes(node)),
     isCopied: false,
-    isPinned: false,
-    renewAbove,
-    settled,
     reason: reason.slice(0, reasonLengthMax),
     sinceMs: Math.max(0, Math.floor(nowMs)),
   };
@@ -103,9 +132,19 @@ export function replicaNodes({ nodes, leaving, drained }: Placement): readonly n
   return [...nodes, ...leaving, ...drained];
 }
 
+/** True if the node should have a replica once the shard has finished moving. */
+export function staysOn({ isEverywhere, nodes }: Placement, node: number): boolean {
+  return isEverywhere || nodes.includes(node);
+}
+
+/** True if the node has a replica or is about to get one. */
+export function hasReplicaOn(placement: Placement, node: number): boolean {
+  return placement.isEverywhere || replicaNodes(placement).includes(node);
+}
+
 /** True if the replica of a starting node is certain to have the data and is not about to be removed. */
-export function servesFromStart({ nodes, leaving, isCopied }: Placement, node: number): boolean {
-  return (isCopied ? nodes : leaving).includes(node);
+export function servesFromStart(placement: Placement, node: number): boolean {
+  return placement.isCopied ? staysOn(placement, node) : placement.leaving.includes(node);
 }
 
 /** True if some node still has to copy the data or to give up its replica. */
@@ -130,6 +169,7 @@ export function drain(placement: Placement, nodes: readonly number[]): Placement
 const count = z.number().int().min(0);
 const nodeList = z.array(count.min(1).max(nodeNumberMax));
 const storedSchema = z.object({
+  isEverywhere: z.boolean().default(false),
   nodes: nodeList,
   leaving: nodeList.default([]),
   drained: nodeList.default([]),
@@ -147,8 +187,9 @@ export const placementFormat: Required<RegisterFormat<Placement>> = {
     const { settled, ...rest } = storedSchema.parse(json);
     return { ...rest, settled: { group: settled[0], index: settled[1] } };
   },
-  toJson: ({ leaving, drained, isCopied, isPinned, renewAbove, settled, ...always }) => ({
+  toJson: ({ isEverywhere, leaving, drained, isCopied, isPinned, renewAbove, settled, ...always }) => ({
     ...always,
+    ...(isEverywhere && { isEverywhere, nodes: [] }),
     ...(leaving.length > 0 && { leaving }),
     ...(drained.length > 0 && { drained }),
     ...(isCopied && { isCopied }),
@@ -158,17 +199,13 @@ export const placementFormat: Required<RegisterFormat<Placement>> = {
   }),
 };
 
-function isSame(left: readonly number[], right: readonly number[]): boolean {
-  return left.length === right.length && left.every((node, i) => node === right[i]);
-}
-
 export function ascending<Id extends number>(ids: readonly Id[]): readonly Id[] {
   return ids.toSorted((left, right) => left - right);
 }
 
 interface DrainRequest {
   readonly node: number;
-  /** The placements of all placed shards, by shard. */
+  /** The placements that name their nodes, by shard. */
   readonly placements: ReadonlyMap<number, Placement>;
   /** The nodes that may take a replica: the other running nodes that are not being drained. */
   readonly targets: readonly number[];

@@ -3,6 +3,7 @@
  * them. All of it is in registers of the metadata group, so it has one order with the changes of the cluster's members,
  * and no part of it depends on a shard.
  */
+import type { Configuration } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore, Subscription } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
@@ -11,7 +12,7 @@ import { placementKey } from "../metadata/register-names.ts";
 import { type RegisterFormat, SharedRegister } from "../metadata/shared-register.ts";
 import { fromStoredMap, type StoredMap, toStoredMap } from "../metadata/stored-map.ts";
 import { type NodeRegistry, noRegistry, registrySchema } from "./node-registry.ts";
-import { type Placement, placementFormat } from "./placement.ts";
+import { everywhere, type Placement, placementFormat, withMembers } from "./placement.ts";
 import { noPlanning, type Planning, planningSchema } from "./planning.ts";
 
 /**
@@ -39,14 +40,19 @@ export interface InitialTopology {
  */
 export class Topology {
   readonly #metadata: MetadataStore;
+  readonly #members: () => Configuration;
   readonly #registry: SharedRegister<NodeRegistry>;
   readonly #draining: SharedRegister<readonly number[]>;
   readonly #map: SharedRegister<ShardMap>;
   readonly #placements: Map<number, SharedRegister<Placement>> = new Map();
+  /** A cache of the placements on all nodes, with the values from which each was computed. */
+  readonly #listed: Map<number, { stored: Placement; members: Configuration; placement: Placement }> = new Map();
   readonly #replicas: SharedRegister<number>;
   readonly #planning: SharedRegister<Planning>;
 
-  constructor(metadata: MetadataStore) {
+  /** `members` returns the configuration of the metadata group, as the same object until it changes. */
+  constructor(metadata: MetadataStore, members: () => Configuration) {
+    this.#members = members;
     this.#metadata = metadata;
     this.#registry = new SharedRegister(metadata, "nodes", registrySchema);
     this.#draining = new SharedRegister<readonly number[]>(metadata, "draining", numbersSchema);
@@ -78,6 +84,11 @@ export class Topology {
   }
 
   // Nodes
+
+  /** The members of the cluster, committed or not. Empty on a node that has not been admitted yet. */
+  get members(): Configuration {
+    return this.#members();
+  }
 
   /** The node registry. Undefined on a single server, and until the leader of a new cluster has written it. */
   get registry(): NodeRegistry | undefined {
@@ -132,14 +143,30 @@ export class Topology {
     return map;
   }
 
-  /** Returns the shard's placement. Undefined if every node has a replica. */
-  placementOf(shard: number): Placement | undefined {
-    return this.#placement(shard).known;
+  placementOf(shard: number): Placement {
+    return this.#withMembers(shard, this.#placement(shard).known);
   }
 
-  async changePlacement(shard: number, step: (present: Placement | undefined) => Placement | undefined): Promise<void> {
-    if (shard === 0) throw onEveryNode();
-    await this.#placement(shard).change(step);
+  /** Resolves to the new placement. Rejects with INVALID_ARGUMENT if it would take shard 0 off a node. */
+  async changePlacement(shard: number, step: (present: Placement) => Placement): Promise<Placement> {
+    const changed = await this.#placement(shard).change((stored) => {
+      const present = this.#withMembers(shard, stored);
+      const next = step(present);
+      if (shard === 0 && !next.isEverywhere) throw onEveryNode();
+      return next === present ? stored : next;
+    });
+    return this.#withMembers(shard, changed);
+  }
+
+  #withMembers(shard: number, stored: Placement = everywhere): Placement {
+    if (!stored.isEverywhere) return stored;
+    const { members } = this;
+    let listed = this.#listed.get(shard);
+    if (listed?.stored !== stored || listed.members !== members) {
+      listed = { stored, members, placement: withMembers(stored, shard, members) };
+      this.#listed.set(shard, listed);
+    }
+    return listed.placement;
   }
 
   #placement(shard: number): SharedRegister<Placement> {

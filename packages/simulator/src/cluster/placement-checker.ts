@@ -8,6 +8,7 @@ import { check } from "../failure.ts";
 import type { ConsensusChecker } from "./checker.ts";
 
 export interface TrackedPlacement {
+  readonly isEverywhere?: boolean;
   readonly nodes: readonly number[];
   readonly leaving?: readonly number[];
   readonly drained?: readonly number[];
@@ -77,6 +78,9 @@ export class PlacementChecker {
   stored(shard: number, value: Uint8Array): void {
     const placement = JSON.parse(new TextDecoder().decode(value)) as TrackedPlacement;
     const before = this.of(shard);
+    if (placement.isEverywhere === true) {
+      return check(before === undefined, "placement", () => `shard ${shard} is on all nodes again, without a move`);
+    }
     this.#placements.set(shard, placement);
     const isPlanned = placement.nodes.join() !== before?.nodes.join() && !otherReasons.test(placement.reason);
     if (isPlanned) this.#effects.count("planner changed a placement");

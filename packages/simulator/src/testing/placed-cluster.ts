@@ -13,15 +13,12 @@ const settings = {
 };
 
 export class PlacedCluster extends TestCluster {
-  readonly #nodes: number;
-
   constructor(
     nodes: number,
     options: ConstructorParameters<typeof TestCluster>[1] = {},
     initialMembers: number = nodes,
   ) {
     super(nodes, { shards: 3, settings, ...options }, initialMembers);
-    this.#nodes = nodes;
   }
 
   /** Returns the first key of the form `prefix number` that belongs to the shard. */
@@ -50,21 +47,12 @@ export class PlacedCluster extends TestCluster {
 
   /** Changes the placement of a shard through node `through`, as an operator does. */
   async place(shard: number, nodes: readonly number[], through = 1): Promise<void> {
-    const clusterNodes = Array.from({ length: this.#nodes }, (_, i) => i + 1);
-    let isPlaced = false;
-    this.host(through)
-      .up.topology?.changePlacement(shard, (present) =>
-        place(present, { nodes, clusterNodes, reason: "test", nowMs: 1 }),
-      )
-      .then(
-        () => (isPlaced = true),
-        () => undefined,
-      );
-    await this.until(() => isPlaced);
+    const request = { nodes, reason: "test", nowMs: 1 };
+    await this.result(this.host(through).up.topology?.changePlacement(shard, (present) => place(present, request)));
   }
 
-  placement(shard: number, number = 1): Placement | undefined {
-    return this.host(number).up.topology?.placementOf(shard);
+  placement(shard: number, number = 1): Placement {
+    return this.host(number).up.placementOf(shard);
   }
 
   /** Returns the nodes whose replica of the shard serves clients. */
