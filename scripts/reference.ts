@@ -8,7 +8,7 @@ import path from "node:path";
 import { commandLoaders, runCommandLine } from "@quipu/cli/command-line";
 import { errorCatalogue, type ErrorCode } from "@quipu/core";
 import { defaultTextOf, settings } from "quipudb/config/settings";
-import { reservedNames } from "quipudb/config/sources";
+import { reservedNames } from "quipudb/config/load";
 import type { MetricDescription } from "quipudb/metrics/families";
 import { metricTable, recordedMetrics } from "quipudb/metrics/metric-table";
 import { commandTable } from "quipudb/resp/commands/command-table";

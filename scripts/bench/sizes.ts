@@ -1,7 +1,7 @@
 /** Memory per counter and per idempotency entry, restart time, and the longest slice of a checkpoint. */
 import { once } from "node:events";
 import { connect, type Socket } from "node:net";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { TemporaryDirectory } from "@quipu/processes";
 import { residentMegabytes } from "./process-usage.ts";
 

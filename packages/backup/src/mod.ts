@@ -1,10 +1,12 @@
 /** Copies of a cluster outside it: backups, the archive of its logs, restores, histories and standby clusters. */
-export { type ArchivedPiece, firstMissing, mergeRanges } from "./archive/archived-ranges.ts";
 export {
+  type ArchivedPiece,
   type ArchiveReach,
   type ArchiveSink,
+  firstMissing,
   LogArchiver,
   type LogArchiverOptions,
+  mergeRanges,
   type SharedArchive,
 } from "./archive/archiver.ts";
 export { type BackupKey, type BackupPlace, errorText, type OnRead, parseTime } from "./common/context.ts";
@@ -24,19 +26,20 @@ export {
   type BackupDescription,
   type BackupSink,
   type BackupSource,
+  ChunkBuilder,
   type Chunks,
+  entriesOf,
   type FollowedCluster,
   type LaterBackup,
   type OpenedState,
+  recordsOf,
   serviceIdPrefix,
   stateName,
   type StoredBackup,
 } from "./format/backup.ts";
-export { ChunkBuilder, entriesOf, recordsOf } from "./format/content.ts";
 export { framesOf, readFrames } from "./format/frames.ts";
 export { chunksOfPart, PartWriter } from "./format/part-format.ts";
-export { readHistory } from "./history/archived-history.ts";
-export type { FoundHistory } from "./history/key-search.ts";
+export { type FoundHistory, readHistory } from "./history/archived-history.ts";
 export { BaseBackup, type BaseBackupOptions } from "./node/base-backup.ts";
 export { NodeArchive, type NodeArchiveOptions } from "./node/node-archive.ts";
 export { RestorePointWatch } from "./node/restore-point.ts";

@@ -4,7 +4,7 @@ import { QuipuError } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { recordsOf } from "../src/format/content.ts";
+import { recordsOf } from "../src/format/backup.ts";
 import type { ArchivedPiece, ArchiveReach, LogArchiver, SharedArchive } from "../src/mod.ts";
 import { during, sourceOf } from "./memory-backup.ts";
 

@@ -3,7 +3,7 @@ import { lsn, type Lsn } from "@quipu/core";
 import { keySlot, SlotSet, slotCount } from "@quipu/routing";
 import { type Command, CounterMachine, type Operation, RecordBuilder, type TransactionId } from "@quipu/state";
 import { describe, expect, test } from "vitest";
-import { ChunkBuilder } from "../src/format/content.ts";
+import { ChunkBuilder } from "../src/format/backup.ts";
 import {
   type BackupDescription,
   type BackupSource,

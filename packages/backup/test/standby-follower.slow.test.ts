@@ -7,7 +7,7 @@ import { RecordingCaller } from "@quipu/shard/testing";
 import { PlacedCluster, TestCluster } from "@quipu/simulator/testing";
 import type { Operation, ReadOperation } from "@quipu/state";
 import { describe, expect, test } from "vitest";
-import { recordsOf } from "../src/format/content.ts";
+import { recordsOf } from "../src/format/backup.ts";
 import {
   type ArchivedPiece,
   type ArchiveReach,

@@ -10,7 +10,7 @@ import { RecordingCaller } from "@quipu/shard/testing";
 import { TestCluster } from "@quipu/simulator/testing";
 import { type ApplyFailure, type Command, CounterMachine, operationsOf } from "@quipu/state";
 import { describe, expect, test } from "vitest";
-import { recordsOf } from "../src/format/content.ts";
+import { recordsOf } from "../src/format/backup.ts";
 import { during, sourceOf } from "./memory-backup.ts";
 
 /** An addition of this amount throws, after it has changed its counter. */

@@ -1,8 +1,7 @@
 /** `quipu top`: what it shows, and what its keys do. */
 import type { OpenHold, Overview } from "@quipu/page";
 import { expect, test } from "vitest";
-import { afterKey, OpenedCounter } from "../src/commands/run-top.ts";
-import { type TopScreen, topText, type TopView } from "../src/commands/top-text.ts";
+import { afterKey, OpenedCounter, type TopScreen, topText, type TopView } from "../src/commands/run-top.ts";
 
 const nowMs = 1_800_000_000_000;
 const counter = (key: string, value: string) => ({ database: 0, key, value });

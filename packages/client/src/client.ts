@@ -8,13 +8,11 @@ import type { Resolve } from "./batch.ts";
 import { Bulk } from "./bulk.ts";
 import { type ChangeOptions, type CommandWords, digitsOf, runCommand, sendAlone } from "./commands.ts";
 import { Counter } from "./counter.ts";
-import { Dispatcher } from "./dispatcher.ts";
+import { Dispatcher, OpenOperations } from "./dispatcher.ts";
 import { type Address, endpointName, parseAddress } from "./endpoints.ts";
 import { Hash } from "./hash.ts";
 import { type Amounts, Hold, type HoldOptions, openHold } from "./hold.ts";
-import { lead, type LeadOptions } from "./leadership.ts";
-import { type Lock, type LockOptions, takeLock } from "./lock.ts";
-import { OpenOperations } from "./open-operations.ts";
+import { lead, type LeadOptions, type Lock, type LockOptions, takeLock } from "./lock.ts";
 import { type Reply, transaction } from "./operations.ts";
 import { type ClientOptions, type ResolvedOptions, resolveOptions } from "./options.ts";
 import { Pool } from "./pool.ts";
@@ -33,7 +31,7 @@ import {
   type TransactionWords,
 } from "./transaction.ts";
 import { watch, type WatchEvent, type WatchOptions } from "./watch.ts";
-import { isNobodyThere, isUnresolved } from "./wrong-server.ts";
+import { isNobodyThere, isUnresolved } from "./reply-errors.ts";
 
 export interface ListOptions {
   /** The prefix of the keys to list. Default: all counters. */

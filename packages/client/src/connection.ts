@@ -3,8 +3,15 @@ import { QuipuError } from "@quipu/core";
 import { appendCommand, ReplyError, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
 import { type Address, type Endpoint, endpointName } from "./endpoints.ts";
 import type { ClientPorts, ClientSocket } from "./ports.ts";
-import { replyErrorCode, replyQuipuError } from "./reply-errors.ts";
-import { isReply, notQuipu, notRedisProtocol, tlsProblem, wrongPort } from "./wrong-server.ts";
+import {
+  isReply,
+  notQuipu,
+  notRedisProtocol,
+  replyErrorCode,
+  replyQuipuError,
+  tlsProblem,
+  wrongPort,
+} from "./reply-errors.ts";
 
 /** A receiver of one or several replies. */
 export interface Expectation {

@@ -12,16 +12,14 @@
 import { Buffer } from "node:buffer";
 import { type ErrorCode, invariant, QuipuError } from "@quipu/core";
 import { appendCommand, type ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol";
-import { Backoff } from "./backoff.ts";
-import { BatchQueue } from "./batch-queue.ts";
-import { Attempt, type AttemptOwner, Batch, type Reject, type Resolve } from "./batch.ts";
+import { Attempt, type AttemptOwner, Batch, BatchQueue, type Reject, type Resolve } from "./batch.ts";
 import type { Connection } from "./connection.ts";
-import type { Link } from "./link.ts";
-import type { OpenOperations } from "./open-operations.ts";
+import { Backoff, type Link } from "./link.ts";
 import { type Operation, transaction } from "./operations.ts";
 import {
   aloneInFlightMax,
   batchesInFlightMax,
+  bytesOpenMax,
   operationOverheadBytes,
   requestWordsMax,
   type ResolvedOptions,
@@ -29,7 +27,7 @@ import {
 import type { AttemptResult, Pool } from "./pool.ts";
 import { isRefusal, isTemporary, replyErrorCode, replyQuipuError } from "./reply-errors.ts";
 import { Route } from "./route.ts";
-import { SessionSource } from "./session-source.ts";
+import { SessionSource } from "./session.ts";
 
 /**
  * Operations that collect in a batch while it cannot be sent share its deadline; their own deadlines differ by at most
@@ -468,4 +466,32 @@ export function writeWhole(out: RespWriter, { body, words }: Batch): void {
  */
 function writeReads(out: RespWriter, keys: readonly string[]): void {
   for (const key of keys) appendCommand(out, ["GET", key]);
+}
+
+/** Counts the unanswered operations of all sessions of a client, and enforces their limits. */
+export class OpenOperations {
+  readonly #operationsMax: number;
+  #operations = 0;
+  /** The size of the open operations: their keys, plus an allowance for each. */
+  #bytes = 0;
+
+  constructor(operationsMax: number) {
+    this.#operationsMax = operationsMax;
+  }
+
+  /** Adds an operation of `bytes` and returns undefined, or returns why it is refused. */
+  admit(bytes: number): string | undefined {
+    if (this.#operations >= this.#operationsMax)
+      return `${this.#operations} operations are already waiting for an answer`;
+    if (this.#bytes + bytes > bytesOpenMax)
+      return `operations of ${this.#bytes} bytes are already waiting for an answer`;
+    this.#operations++;
+    this.#bytes += bytes;
+    return undefined;
+  }
+
+  release(operations: number, bytes: number): void {
+    this.#operations -= operations;
+    this.#bytes -= bytes;
+  }
 }

@@ -9,7 +9,6 @@
  * The lock is renewed automatically. Its signal aborts as soon as this process, by its own clock, can no longer be sure
  * that it holds the lock. That is before the server gives the lock to others.
  */
-/// <reference lib="esnext.disposable" preserve="true" />
 import { type Clock, QuipuError } from "@quipu/core";
 import type { ReplyValue } from "@quipu/protocol";
 import { checkRecord, checkText } from "./arguments.ts";
@@ -18,6 +17,8 @@ import type { Dispatcher } from "./dispatcher.ts";
 import { invalidReply, type Operation, operation, readInteger, readResult } from "./operations.ts";
 import { isTemporary } from "./reply-errors.ts";
 import type { SlowRequests } from "./slow-requests.ts";
+
+/// <reference lib="esnext.disposable" preserve="true" />
 
 export interface LockOptions {
   /**
@@ -279,4 +280,44 @@ function untilAborted<Result>(
     work.finally(end).then(resolve, reject);
     if (signal.aborted) aborted();
   });
+}
+
+// Leader election: one process at a time does a job, and another one continues when it fails.
+
+export interface LeadOptions extends Pick<LockOptions, "forMs" | "owner" | "delayMs"> {
+  /** Ends the candidacy. It does not interrupt running work, so pass this signal to the work too. */
+  readonly signal?: AbortSignal;
+}
+
+/** The longest wait for the lock in one request. After it, the candidate asks again. */
+const waitMs = 3_600_000;
+
+/**
+ * Runs `work` when this process becomes the leader. If the lock is lost, waits for `work` to end and becomes a
+ * candidate again. Otherwise resolves to the result of `work`, or to undefined if `signal` aborts first.
+ */
+export async function lead<Result>(
+  lock: (options: LockOptions) => Promise<Lock | null>,
+  work: (leadership: Lock) => Promise<Result>,
+  options: LeadOptions,
+): Promise<Result | undefined> {
+  checkRecord(options);
+  const { signal } = options;
+  while (signal?.aborted !== true) {
+    const leadership = await lock({ ...options, waitMs }).catch((error: unknown) => {
+      if (signal?.aborted === true) return null;
+      throw error;
+    });
+    if (leadership === null) continue;
+    try {
+      const result = await work(leadership);
+      if (!leadership.signal.aborted) return result;
+    } catch (error) {
+      // If the work failed after the lock was lost, ignore the error: the next leader does the work.
+      if (!leadership.signal.aborted) throw error;
+    } finally {
+      await leadership[Symbol.asyncDispose]();
+    }
+  }
+  return undefined;
 }

@@ -25,8 +25,7 @@ export {
 export type { Hash } from "./hash.ts";
 export type { HistoryOptions } from "./history.ts";
 export type { Amounts, Hold, HoldOptions } from "./hold.ts";
-export type { LeadOptions } from "./leadership.ts";
-export type { Lock, LockOptions } from "./lock.ts";
+export type { LeadOptions, Lock, LockOptions } from "./lock.ts";
 export type { Presence, PresenceOptions } from "./presence.ts";
 export type { CommandReply, Reply } from "./operations.ts";
 export { batchesInFlightMax, type ClientOptions, keyBytesMax, operationsPerBatchMax, sessionsMax } from "./options.ts";

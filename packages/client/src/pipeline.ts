@@ -8,7 +8,7 @@ import { appendCommand, ReplyError, type ReplyValue, RespWriter } from "@quipu/p
 import { Connection, type Handshake } from "./connection.ts";
 import { type Address, defaultUser, type Endpoint, endpointName, parseAddress } from "./endpoints.ts";
 import { nodePorts } from "./node-ports.ts";
-import { isNobodyThere, isUnresolved } from "./wrong-server.ts";
+import { isNobodyThere, isUnresolved } from "./reply-errors.ts";
 
 export { type Address, parseAddress } from "./endpoints.ts";
 export { itemsOf } from "./operations.ts";

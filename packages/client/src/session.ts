@@ -2,6 +2,11 @@
  * A session on the server (RIFL, Lee et al., SOSP 2015): the server applies each batch number of a session once. The id
  * contains the expiry, so the server can refuse it forever afterwards, instead of forgetting it.
  */
+import { type Clock, namedResult, QuipuError } from "@quipu/core";
+import { encodeCommand, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
+import type { Expectation } from "./connection.ts";
+import { itemsOf } from "./operations.ts";
+import { isTemporary, notQuipu, replyErrorCode, replyQuipuError } from "./reply-errors.ts";
 
 /** After half of its lifetime a session is used only to repeat old batches; new ones use its successor. */
 const renewalShare = 0.5;
@@ -39,5 +44,117 @@ export class Session {
   get lowestOpen(): number {
     for (const number of this.#open) return number;
     return this.#lastNumber + 1;
+  }
+}
+
+export interface SessionRequest {
+  readonly bytes: Uint8Array;
+  readonly expectation: Expectation;
+}
+
+/** Requests sessions from the server: the first one, and a successor before each one expires. */
+export class SessionSource {
+  readonly #ttlMs: number;
+  readonly #clock: Clock;
+  #current: Session | undefined = undefined;
+  /** Increases with each request, so that the answer to an abandoned one is ignored. */
+  #requests = 0;
+  #requestedAtMs: number | undefined = undefined;
+  readonly #first: Promise<void>;
+  #firstCame: () => void = () => undefined;
+  #firstFailed: (error: QuipuError) => void = () => undefined;
+
+  constructor(ttlMs: number, clock: Clock) {
+    this.#ttlMs = ttlMs;
+    this.#clock = clock;
+    this.#first = new Promise((resolve, reject) => {
+      this.#firstCame = resolve;
+      this.#firstFailed = reject;
+    });
+    // connect() handles the failure; a later one must not count as an unhandled rejection.
+    this.#first.catch(() => undefined);
+  }
+
+  whenFirst(): Promise<void> {
+    return this.#first;
+  }
+
+  /** True if a session should be requested now. */
+  wanted(): boolean {
+    if (this.#requestedAtMs !== undefined) return false;
+    return this.#current === undefined || this.#clock.monotonicMs() >= this.#current.renewAtMs;
+  }
+
+  /** The session for batches that do not have one yet. */
+  usable(): Session | undefined {
+    if (this.#current !== undefined && this.#clock.monotonicMs() >= this.#current.expiresAtMs)
+      this.#current = undefined;
+    return this.#current;
+  }
+
+  /** Drops a session that the server has refused. A late refusal does not end its successor. */
+  expired(session: Session): void {
+    if (this.#current === session) this.#current = undefined;
+  }
+
+  /** Returns a request for a new session. `done` is called with undefined on success, otherwise with the error. */
+  request(done: (error: QuipuError | undefined) => void): SessionRequest {
+    const requestedAtMs = this.#clock.monotonicMs();
+    this.#requestedAtMs = requestedAtMs;
+    this.#requests++;
+    const request = this.#requests;
+    return {
+      bytes: encodeCommand(["Q.SESSION", String(this.#ttlMs)]),
+      expectation: {
+        receive: (reply) => {
+          if (request !== this.#requests) return true;
+          this.#requestedAtMs = undefined;
+          done(this.#receive(reply, requestedAtMs));
+          return true;
+        },
+        lost: () => {
+          if (request === this.#requests) this.abandonRequest();
+        },
+      },
+    };
+  }
+
+  /** The monotonic time at which the pending request was sent. Undefined if there is none. */
+  get requestedAtMs(): number | undefined {
+    return this.#requestedAtMs;
+  }
+
+  /** Abandons the pending request, whose answer is lost or no longer awaited, so that another one may be sent. */
+  abandonRequest(): void {
+    this.#requests++;
+    this.#requestedAtMs = undefined;
+  }
+
+  #receive(reply: ReplyValue, requestedAtMs: number): QuipuError | undefined {
+    if (reply instanceof ReplyError) {
+      const error = /^ERR unknown command/i.test(reply.text) ? notQuipu(reply.text) : replyQuipuError(reply);
+      const code = replyErrorCode(reply);
+      if (!isTemporary(code)) this.#firstFailed(error);
+      return error;
+    }
+    const { id: idValue, expiresAtMs } = namedResult("session", itemsOf(reply));
+    const id = idValue === undefined ? undefined : replyText(idValue);
+    if (id === undefined || typeof expiresAtMs !== "number") {
+      const error = new QuipuError("INVALID_CONFIGURATION", "the server's reply to Q.SESSION is invalid");
+      this.#firstFailed(error);
+      return error;
+    }
+    this.#current = new Session(id, requestedAtMs, this.#lifetimeMs(expiresAtMs));
+    this.#firstCame();
+    return undefined;
+  }
+
+  /**
+   * The server may grant less than requested. The expiry is based on its own clock, so the remaining time by the local
+   * clock is used only if it is shorter and plausible. A wrong guess causes a SESSIONEXPIRED error, but no wrong count.
+   */
+  #lifetimeMs(expiresAtMs: number): number {
+    const leftMs = expiresAtMs - this.#clock.wallMs();
+    return leftMs > 0 && leftMs < this.#ttlMs ? leftMs : this.#ttlMs;
   }
 }

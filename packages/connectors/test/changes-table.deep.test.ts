@@ -11,7 +11,7 @@ import { type Client, connect } from "quipudb-client";
 import { quipuCommand } from "quipudb/quipu-command";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { ChangesTable } from "../src/changes/changes-table.ts";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
+import { ChildServer } from "../src/local-cluster/local-cluster.ts";
 
 const root = temporaryDirectory();
 const waitMsMax = 20_000;

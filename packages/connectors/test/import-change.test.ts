@@ -1,9 +1,9 @@
 /** The change that an import makes for one key, given its value in Redis and its last imported value. */
 import { describe, expect, test } from "vitest";
-import { changeFor, isLost, type Plan } from "../src/import-export/change.ts";
+import { changeFor, isLost, type Plan } from "../src/import-export/make-changes.ts";
 import { comparePage, Comparison } from "../src/import-export/compare.ts";
 import type { Taken } from "../src/import-export/entry-file.ts";
-import { isSameSource, lossSince, type ServerMark } from "../src/import-export/source-history.ts";
+import { isSameSource, lossSince, type ServerMark } from "../src/import-export/redis-source.ts";
 
 const second = 1000;
 const readAtMs = 1_000_000;

@@ -9,7 +9,7 @@ import { type Client, connect } from "quipudb-client";
 import { describe, expect, test } from "vitest";
 import { exportAll } from "../src/import-export/export.ts";
 import { type FileFormat, importFile } from "../src/import-export/import-file.ts";
-import { lineBytesMax, readLines } from "../src/import-export/lines.ts";
+import { lineBytesMax, readLines } from "../src/import-export/file-formats.ts";
 import { QuipuReader } from "../src/import-export/quipu-reader.ts";
 import type { Report } from "../src/import-export/report.ts";
 

@@ -16,7 +16,7 @@ import { Pipeline } from "quipudb-client/pipeline";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import type { Progress } from "../src/import-export/import-directory.ts";
 import { parseRedisAddress } from "../src/import-export/redis-source.ts";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
+import { ChildServer } from "../src/local-cluster/local-cluster.ts";
 
 const root = temporaryDirectory();
 const program = path.resolve(import.meta.dirname, "../../server/bin/quipu");

@@ -16,13 +16,11 @@ import { type Client, connect, type Lock } from "quipudb-client";
 import { type CommandLink, Pipeline } from "quipudb-client/pipeline";
 import { quipuCommand } from "quipudb/quipu-command";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
+import { ChildServer } from "../src/local-cluster/local-cluster.ts";
 import { OnceSender } from "../src/outbox/once-sender.ts";
-import { PostgresRows } from "../src/outbox/postgres-rows.ts";
+import { PostgresRows, schema } from "../src/outbox/postgres-rows.ts";
 import { nothingSettled } from "../src/outbox/row.ts";
-import { schema } from "../src/outbox/schema.ts";
-import { serveTable } from "../src/outbox/serve-table.ts";
-import { Waker } from "../src/outbox/waker.ts";
+import { serveTable, Waker } from "../src/outbox/serve-table.ts";
 
 const root = temporaryDirectory();
 /** A process that was killed keeps its lock for 5 s. */

@@ -7,8 +7,7 @@ import { describe, expect, test } from "vitest";
 import { wordsOf } from "../src/outbox/command-words.ts";
 import { OnceSender, type Sent } from "../src/outbox/once-sender.ts";
 import type { CommandRow, Settled } from "../src/outbox/row.ts";
-import { serveTable } from "../src/outbox/serve-table.ts";
-import { Waker } from "../src/outbox/waker.ts";
+import { serveTable, Waker } from "../src/outbox/serve-table.ts";
 import { accessOf, wavesOf } from "../src/outbox/waves.ts";
 
 const textsOf = (command: string): readonly string[] | string => {

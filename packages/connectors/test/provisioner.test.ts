@@ -10,8 +10,7 @@ import {
 } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { describe, expect, test } from "vitest";
-import { type NodeProvider, ProviderFailure } from "../src/provisioner/node-provider.ts";
-import { Provisioner } from "../src/provisioner/provisioner.ts";
+import { type NodeProvider, ProviderFailure, Provisioner } from "../src/provisioner/provisioner.ts";
 
 /** A cluster whose nodes are only names. */
 class PaperCluster implements NodeProvider {

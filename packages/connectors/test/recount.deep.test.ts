@@ -7,8 +7,8 @@ import pg from "pg";
 import { connect } from "quipudb-client";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { QuipuReader } from "../src/import-export/quipu-reader.ts";
-import { ChildServer } from "../src/local-cluster/child-server.ts";
-import { schema } from "../src/outbox/schema.ts";
+import { ChildServer } from "../src/local-cluster/local-cluster.ts";
+import { schema } from "../src/outbox/postgres-rows.ts";
 import { truthOfPostgres } from "../src/recount/postgres-truth.ts";
 import { recount, type RecountResult } from "../src/recount/recount.ts";
 

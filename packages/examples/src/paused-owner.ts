@@ -6,7 +6,7 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import path from "node:path";
 import { createInterface } from "node:readline";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { type LocalService, startRedis } from "@quipu/processes";
 import { delay } from "@quipu/testkit/delay";
 import { RawConnection } from "@quipu/testkit/raw-connection";

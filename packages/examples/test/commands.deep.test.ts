@@ -2,7 +2,7 @@
 import { execFile } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { type CliResult, runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { afterAll, beforeAll, expect, test } from "vitest";

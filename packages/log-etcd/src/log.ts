@@ -11,8 +11,6 @@
 import { type Lsn, lsn, QuipuError } from "@quipu/core";
 import type { ExternalLog, LogHead } from "@quipu/log";
 import type { EtcdClient } from "./client.ts";
-import { numberOf, readNote, writeNote } from "./notes.ts";
-import type { Quota } from "./quota.ts";
 import {
   bytesOf,
   isAbsent,
@@ -20,12 +18,16 @@ import {
   keyOf,
   type KeyValue,
   notOurs,
+  numberOf,
   put,
   range,
   type RangeReply,
+  readNote,
   type TxnReply,
   type WatchLine,
+  writeNote,
 } from "./wire.ts";
+import type { Quota } from "./quota.ts";
 
 /** Maximum number of batches in one read, if they are small. */
 const readBatchesMax = 512;

@@ -2,10 +2,11 @@
  * Connections to the server that accepts writes. Each statement is a transaction of its own and leaves no state in its
  * session, so PgBouncer may run every statement on a different server connection.
  */
+import { readFileSync } from "node:fs";
 import { connect } from "node:net";
+import type { ConnectionOptions } from "node:tls";
 import { QuipuError } from "@quipu/core";
-import type { ClientBase } from "pg";
-import { parseEndpoint } from "./endpoint.ts";
+import pg, { type ClientBase, type ClientConfig, type PoolClient, type QueryResultRow } from "pg";
 import {
   conflicts,
   connectFailure,
@@ -16,9 +17,7 @@ import {
   summaryOf,
   toError,
 } from "./failure.ts";
-import type { PostgresqlOptions } from "./options.ts";
-
-import pg, { type ClientConfig, type PoolClient, type QueryResultRow } from "pg";
+import type { PostgresqlOptions, PostgresqlTls } from "./options.ts";
 
 /** A column in the first row of a result. `standby` is true if the server is a standby, which may be behind. */
 export interface FromServer {
@@ -244,4 +243,72 @@ export async function cancelStatement(client: ClientBase, host: string, port: nu
   // The server closes the connection without a reply. Unread data would keep it open.
   socket.resume();
   await new Promise<void>((resolve) => void socket.once("close", () => resolve()));
+}
+
+// Addresses of servers: the part of libpq's connection URLs that Quipu supports.
+
+const sslModes = ["disable", "require", "verify-ca", "verify-full"] as const;
+type SslMode = (typeof sslModes)[number];
+
+const known: readonly string[] = ["sslmode", "sslrootcert", "sslcert", "sslkey", "channel_binding", "application_name"];
+
+/** Throws INVALID_CONFIGURATION for an address that the client cannot use. */
+function parseEndpoint(endpoint: string, { user, tls }: Pick<PostgresqlOptions, "user" | "tls">): () => ClientConfig {
+  const url = urlOf(endpoint);
+  if (url.password !== "") throw invalid(endpoint, "contains a password; use the separate setting for it");
+  for (const name of url.searchParams.keys()) {
+    if (!known.includes(name))
+      throw invalid(endpoint, `has the parameter ${name}; supported parameters: ${known.join(", ")}`);
+  }
+  const mode = url.searchParams.get("sslmode") ?? (tls === undefined ? "disable" : "verify-full");
+  if (!isSslMode(mode)) throw invalid(endpoint, `has sslmode=${mode}; expected ${sslModes.join(", ")}`);
+  const name = user?.name ?? decodeURIComponent(url.username);
+  if (name === "") throw invalid(endpoint, "names no user: write postgres://user@host/database");
+  const base: ClientConfig = {
+    host: decodeURIComponent(url.hostname),
+    port: Number(url.port === "" ? 5432 : url.port),
+    database: decodeURIComponent(url.pathname.slice(1)) || name,
+    user: name,
+    ...(user === undefined ? {} : { password: user.password }),
+    application_name: url.searchParams.get("application_name") ?? "quipu",
+    enableChannelBinding: ["prefer", "require"].includes(url.searchParams.get("channel_binding") ?? ""),
+  };
+  // A function that is called for each connection, because certificates are renewed while the process runs.
+  return () => ({ ...base, ssl: mode === "disable" ? false : tlsOptions(mode, url, tls?.()) });
+}
+
+function tlsOptions(mode: SslMode, { searchParams }: URL, tls: PostgresqlTls | undefined): ConnectionOptions {
+  const file = (name: string): string | undefined => {
+    const path = searchParams.get(name);
+    if (path === null) return undefined;
+    try {
+      return readFileSync(path, "utf8");
+    } catch (cause) {
+      throw new QuipuError("INVALID_CONFIGURATION", `postgresql: ${name}=${path} cannot be read`, { cause });
+    }
+  };
+  const [ca, cert, key] = [file("sslrootcert") ?? tls?.ca, file("sslcert") ?? tls?.cert, file("sslkey") ?? tls?.key];
+  return {
+    ...(ca === undefined ? {} : { ca }),
+    ...(cert === undefined ? {} : { cert }),
+    ...(key === undefined ? {} : { key }),
+    // As in libpq: `require` without a certificate authority encrypts, but does not verify the server.
+    rejectUnauthorized: mode !== "require" || ca !== undefined,
+    ...(mode === "verify-full" ? {} : { checkServerIdentity: () => undefined }),
+  };
+}
+
+function urlOf(endpoint: string): URL {
+  const url = URL.canParse(endpoint) ? new URL(endpoint) : undefined;
+  if (url !== undefined && /^postgres(?:ql)?:$/.test(url.protocol) && url.hostname !== "") return url;
+  throw invalid(endpoint, "is not an address like postgres://user@host:5432/database");
+}
+
+function isSslMode(mode: string): mode is SslMode {
+  return (sslModes as readonly string[]).includes(mode);
+}
+
+function invalid(endpoint: string, what: string): QuipuError {
+  const shown = endpoint.replace(/(:\/\/[^:@/]*):[^@]*@/, "$1:...@");
+  return new QuipuError("INVALID_CONFIGURATION", `postgresql: the endpoint ${shown} ${what}`);
 }

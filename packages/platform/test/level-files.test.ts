@@ -9,7 +9,7 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { beforeAll, expect, test } from "vitest";
 import { crc32c } from "../src/ports/crc32c.ts";
 import { LevelStore, repairStore } from "../src/ports/level-store.ts";
-import { findTableDamage } from "../src/ports/level-table.ts";
+import { findTableDamage } from "../src/ports/level-files.ts";
 import { snappyDecompress } from "../src/ports/snappy.ts";
 
 const root = temporaryDirectory();

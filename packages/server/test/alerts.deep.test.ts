@@ -7,8 +7,7 @@ import { mkdirSync, readFileSync, rmSync, statfsSync, writeFileSync } from "node
 import path from "node:path";
 import { connect as connectTls, type TLSSocket } from "node:tls";
 import { BackupFiles } from "@quipu/backup";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
-import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
+import { ChildServer, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { LevelStore } from "@quipu/platform/ports/level-store";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { createCertificates } from "@quipu/platform/tls/create-certificates";

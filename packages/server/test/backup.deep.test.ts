@@ -5,8 +5,7 @@
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { CreateBucketCommand, S3Client } from "@aws-sdk/client-s3";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
-import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
+import { ChildServer, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { SeededRandom } from "@quipu/core";
 import { startSwift, swiftCredentials, swiftMissing } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";

@@ -3,7 +3,7 @@ import { execFile } from "node:child_process";
 import { copyFileSync, existsSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { promisify } from "node:util";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";

@@ -1,7 +1,6 @@
 /** Real processes. The clock of one node is set days ahead and stays wrong. */
 import { fileURLToPath } from "node:url";
-import type { ChildServer } from "@quipu/connectors/local-cluster/child-server";
-import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
+import { type ChildServer, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { expect, test } from "vitest";

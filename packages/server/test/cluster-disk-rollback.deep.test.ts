@@ -1,8 +1,7 @@
 /** Real processes. The data directory of one node is rolled back to an older copy while another node is down. */
 import { cpSync, rmSync } from "node:fs";
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
-import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
+import { ChildServer, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { expect, test } from "vitest";

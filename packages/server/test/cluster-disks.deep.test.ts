@@ -4,8 +4,7 @@
  */
 import { closeSync, openSync, readdirSync, readFileSync, writeSync } from "node:fs";
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
-import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
+import { ChildServer, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection, RawError } from "@quipu/testkit/raw-connection";

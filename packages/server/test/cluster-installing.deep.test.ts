@@ -4,7 +4,7 @@
 import { randomBytes } from "node:crypto";
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { LevelStore } from "@quipu/platform/ports/level-store";
 import { freePorts } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";

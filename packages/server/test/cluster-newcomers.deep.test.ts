@@ -3,8 +3,7 @@
  * leader's membership. The node must still find its way back to the cluster.
  */
 import type { ClusterStatus } from "@quipu/cluster";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
-import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
+import { ChildServer, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";

@@ -1,6 +1,5 @@
 /** An operator removes nodes from real clusters, one after another, and kills each as soon as the command returns. */
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
-import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
+import { ChildServer, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";

@@ -1,7 +1,7 @@
 /** A running cluster of real processes is switched to TLS node by node, while clients count. */
 import { writeFileSync } from "node:fs";
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePort } from "@quipu/processes";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";

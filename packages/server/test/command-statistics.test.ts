@@ -1,9 +1,7 @@
 /** Statistics of commands: calls, times, slow commands and rates, with a simulated clock. */
 import type { Clock } from "@quipu/core";
 import { expect, test } from "vitest";
-import { CommandStatistics } from "../src/resp/base/command-statistics.ts";
-import { LatencyEvents } from "../src/resp/base/latency-events.ts";
-import { ServerStatistics } from "../src/resp/base/statistics.ts";
+import { CommandStatistics, LatencyEvents, ServerStatistics } from "../src/resp/base/statistics.ts";
 
 class HandClock implements Clock {
   ms = 1_000;

@@ -5,9 +5,8 @@ import { isLoopback, QuipuError } from "@quipu/core";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { describe, expect, test } from "vitest";
-import { loadConfiguration } from "../src/config/load.ts";
+import { type ConfigurationFile, loadConfiguration, readConfigurationFile } from "../src/config/load.ts";
 import type { Configuration } from "../src/config/settings.ts";
-import { type ConfigurationFile, readConfigurationFile } from "../src/config/sources.ts";
 
 const root = temporaryDirectory();
 const token = "0123456789abcdef0123456789abcdef";

@@ -7,7 +7,7 @@ import path from "node:path";
 import { expect, test } from "vitest";
 import { parseAllDocuments } from "yaml";
 import { settingNames, settings, variableOf } from "../src/config/settings.ts";
-import { otherVariables } from "../src/config/sources.ts";
+import { otherVariables } from "../src/config/load.ts";
 
 const deploy = path.resolve(import.meta.dirname, "../../../deploy");
 const read = (file: string): string => readFileSync(path.join(deploy, file), "utf8");

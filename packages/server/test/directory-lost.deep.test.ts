@@ -4,8 +4,7 @@
  */
 import { renameSync, rmSync } from "node:fs";
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
-import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
+import { ChildServer, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection, RawError } from "@quipu/testkit/raw-connection";

@@ -2,7 +2,7 @@
  * The main promise, with the real server process: counts are exact whatever happens to the connection or the process.
  */
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { SeededRandom } from "@quipu/core";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { type Client, connect } from "quipudb-client";

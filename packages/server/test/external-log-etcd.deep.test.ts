@@ -1,6 +1,6 @@
 /** Nodes that share a log in a real etcd: they are killed, added later, and etcd is down for a while. */
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { etcdMissing, type LocalService, startEtcd } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";

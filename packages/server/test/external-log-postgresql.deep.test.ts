@@ -2,7 +2,7 @@
  * Nodes that store their log in a real PostgreSQL: either side is killed under load, and a log moves there and back.
  */
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";

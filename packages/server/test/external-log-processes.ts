@@ -1,5 +1,5 @@
 /** Runs nodes on etcd or ZooKeeper as real processes, and a load whose count is exact. */
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { connect } from "quipudb-client";
 

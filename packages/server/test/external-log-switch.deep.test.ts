@@ -1,6 +1,6 @@
 /** The log of external-log nodes, or of a single server, moves to another service while clients write. */
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { etcdMissing, type LocalService, startEtcd, startZooKeeper, zooKeeperMissing } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";

@@ -6,7 +6,7 @@ import { execFile, type ExecFileOptions } from "node:child_process";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { promisify } from "node:util";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { stop as stopEsbuild, transform } from "esbuild";
 import { afterAll, beforeAll, expect, test } from "vitest";

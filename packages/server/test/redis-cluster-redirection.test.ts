@@ -2,8 +2,7 @@
 import type { Clock } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import { expect, test } from "vitest";
-import { ClusterPort } from "../src/resp/base/cluster-port.ts";
-import type { RedisClusterNode, RedisClusterView } from "../src/resp/base/cluster-view.ts";
+import { ClusterPort, type RedisClusterNode, type RedisClusterView } from "../src/resp/base/cluster-view.ts";
 
 const nodes: readonly RedisClusterNode[] = ["a", "b", "c"].map((name, port) => {
   return { name, id: name, host: "127.0.0.1", port, isOnline: true, position: 1 };

@@ -5,15 +5,16 @@ import { testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
-import { type OwnSettings, ownSettingsOf } from "../src/shared-settings/shared-values.ts";
 import {
   noSettings,
+  type OwnSettings,
+  ownSettingsOf,
   refusalOf,
   settingsAfterStart,
   type StoredSettings,
   storedSettingsSchema,
   warningsOf,
-} from "../src/shared-settings/stored-settings.ts";
+} from "../src/shared-settings/shared-values.ts";
 
 const root = temporaryDirectory();
 const [keyText, adminText] = ["k".repeat(64), "the-token-of-the-admin"];

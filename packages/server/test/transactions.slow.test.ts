@@ -1,6 +1,6 @@
 /** Transactions over several counters: Q.TRANSACTION, the SDK and its retries, on the real state machine. */
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { SeededRandom } from "@quipu/core";
 import type { Caller } from "@quipu/shard";
 import { openTestServer } from "@quipu/testkit/fixtures/resp-server";

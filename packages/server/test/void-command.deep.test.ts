@@ -1,7 +1,6 @@
 /** The runbook "A command stops a shard" of docs/operate/operations.md, with real processes. */
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
-import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
+import { ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { etcdMissing, startEtcd } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";

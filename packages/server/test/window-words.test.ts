@@ -2,7 +2,7 @@
 import { type Window, WindowTimes } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { formatDuration, parseDuration } from "../src/rules/durations.ts";
-import { parseWindow, renewedWindow, windowText } from "../src/rules/window-words.ts";
+import { parseWindow, renewedWindow, windowText } from "../src/rules/rule-words.ts";
 
 const nowMs = Date.parse("2026-12-20T12:00Z");
 const dayMs = 86_400_000;

@@ -1,10 +1,9 @@
 /** The data plane: replicas of shards, their checkpoints and snapshots, and the routing of requests to shards. */
 export type { DivergenceReport } from "./agreement/agreement.ts";
 export { Checkpointer, type CheckpointSettings, type ViewedState } from "./checkpoint/checkpointer.ts";
-export { loadLogStart, putLogStart } from "./checkpoint/log-start.ts";
+export { loadLogStart, putLogStart, putStateHash, stateRange } from "./checkpoint/state-keys.ts";
 export { ShardStores } from "./checkpoint/shard-stores.ts";
 export { type SnapshotBytes, SnapshotReader } from "./checkpoint/snapshot-format.ts";
-export { putStateHash, stateRange } from "./checkpoint/state-keys.ts";
 export {
   copyState,
   hasState,
@@ -81,7 +80,7 @@ export type { ShardSet } from "./requests/shard-set.ts";
 export { type Admitted, WriteGate } from "./requests/write-gate.ts";
 export { type RecordTimes, type WriteStage, WriteTimes } from "./requests/write-times.ts";
 export { ParkedCommands } from "./router/parked-commands.ts";
-export { commandOf } from "./router/requests.ts";
+export { commandOf } from "./router/reach.ts";
 export { Router } from "./router/router.ts";
 export { divideMulti } from "./router/whole-in-multi.ts";
 export { changeRules, finishRules, missingRules, readRules, type RulesPort, searchHere } from "./rules/change-rules.ts";
@@ -93,6 +92,6 @@ export { RepositoryLink } from "./snapshot/repository-link.ts";
 export { SnapshotRepository } from "./snapshot/repository.ts";
 export { defaultSnapshotSettings, type SnapshotLink, type SnapshotSettings } from "./snapshot/settings.ts";
 export { type OfferedSnapshot, SnapshotSource } from "./snapshot/source.ts";
-export { ViewedSnapshot } from "./snapshot/viewed-snapshot.ts";
+export { ViewedSnapshot } from "./snapshot/make.ts";
 export { Coordinator, type CoordinatorOptions, type TransactionRunner } from "./transactions/coordinator.ts";
-export type { ListedTransaction } from "./transactions/listing.ts";
+export type { ListedTransaction } from "./transactions/recovery.ts";

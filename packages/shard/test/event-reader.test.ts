@@ -4,9 +4,8 @@ import type { SplitCommand } from "@quipu/state";
 import { SlotSet } from "@quipu/routing";
 import { expect, test } from "vitest";
 import type { ChangeEvent } from "../src/events/event.ts";
-import { EventReader } from "../src/events/event-reader.ts";
+import { EventReader, SendingTurns } from "../src/events/event-reader.ts";
 import { Interest } from "../src/events/interest.ts";
-import { SendingTurns } from "../src/events/sending-turns.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 
 const waitingMax = 10;

@@ -4,8 +4,7 @@ import type { Lsn } from "@quipu/core";
 import type { StateHashes } from "@quipu/protocol";
 import { CounterMachine, RecordBuilder } from "@quipu/state";
 import { describe, expect, test } from "vitest";
-import { StateComparison } from "../src/agreement/comparison.ts";
-import { RecentHashes } from "../src/agreement/recent-hashes.ts";
+import { RecentHashes, StateComparison } from "../src/agreement/comparison.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 
 const [first, second, third] = [memberOf(1, 0), memberOf(2, 0), memberOf(3, 0)];

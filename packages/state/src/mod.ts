@@ -1,5 +1,5 @@
 /** The replicated state machine: exact counters, bounds, expiry, exactly-once. Pure. */
-export { firstKeyOf, scopeOf } from "./apply/apply-once.ts";
+export { fingerprintOf, firstKeyOf, scopeOf } from "./apply/apply-once.ts";
 export type { ChangeSink } from "@quipu/tables/storage/change-tracker";
 export type { FrozenChanges, StoreEntry } from "./machine/checkpoint.ts";
 export { readCommand, writeCommand } from "./record/codec.ts";
@@ -51,7 +51,7 @@ export type {
   TransactionFailpoint,
   UserFailpoint,
 } from "@quipu/tables/common/failpoint";
-export type { DatabaseStatistics } from "@quipu/tables/common/keyspace";
+export type { DatabaseStatistics } from "@quipu/tables/counters/counter-sizes";
 export { isStep } from "./record/opcodes.ts";
 export {
   type DatabaseOperation,
@@ -102,8 +102,7 @@ export { type CommandPlace, commandPlaceCodec, type Resumed } from "@quipu/table
 export type { SplitCommand } from "@quipu/tables/common/split-command";
 export { scriptBytesMax, scriptName } from "@quipu/tables/scripts/script-store";
 export { scanCursor, scanCursorEnd, slotOfCursor } from "@quipu/tables/storage/slot-lists";
-export type { PlacedOutcome, StepAnswer } from "@quipu/tables/transactions/answers";
-export { decodeStepAnswer } from "@quipu/tables/transactions/codec-answer";
+export { decodeStepAnswer, type PlacedOutcome, type StepAnswer } from "@quipu/tables/transactions/answers";
 export type {
   AttemptCommand,
   BranchWork,
@@ -121,14 +120,18 @@ export type {
 } from "./record/step-commands.ts";
 export type { CommitProtocol, TransactionId, TransactionOnce } from "@quipu/tables/common/transaction-id";
 export type { TransactionInProgress } from "./transactions/view.ts";
-export { fingerprintOf } from "./apply/fingerprint.ts";
 export { ChangeSearch, type FoundChange } from "./watch/change-search.ts";
-export { type ChangedBy, lastOperations } from "./watch/last-operations.ts";
-export type { KeyWatcher, WatchedChange, WatchedRecord, WatchedValue } from "./watch/key-watch.ts";
+export {
+  type ChangedBy,
+  type KeyWatcher,
+  lastOperations,
+  type WatchedChange,
+  type WatchedRecord,
+  type WatchedValue,
+} from "./watch/key-watch.ts";
 export { warnedName, type WarnedName, type Warning } from "@quipu/tables/warnings/warning-store";
 export type { Admission } from "@quipu/tables/sessions/writers";
-export { type ChangeCause, type HoldName, type KeyChange, ofGap } from "./history/key-change.ts";
-export { KeyHistory } from "./history/key-history.ts";
+export { type ChangeCause, type HoldName, type KeyChange, KeyHistory, ofGap } from "./history/key-history.ts";
 export {
   isWithinShare,
   ownedId,

@@ -5,7 +5,7 @@
 import { readdir, rm, stat } from "node:fs/promises";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { TemporaryDirectory } from "@quipu/processes";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { connect } from "quipudb-client";

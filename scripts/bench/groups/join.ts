@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePorts, TemporaryDirectory } from "@quipu/processes";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { cpuSecondsOf, highestMegabytes, residentMegabytes } from "../process-usage.ts";

@@ -3,7 +3,7 @@
  * that `quipu outbox` executes. It runs without and with a synchronous replica of the database.
  */
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import * as processes from "@quipu/processes";
 import pg from "pg";
 import { type Client, connect } from "quipudb-client";

@@ -5,7 +5,7 @@
 import { once } from "node:events";
 import { connect } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { TemporaryDirectory } from "@quipu/processes";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { spread } from "../pairs.ts";

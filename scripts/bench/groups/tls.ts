@@ -1,7 +1,7 @@
 /** Group `tls`: redis-benchmark over TLS, on a single Quipu server and on redis, with the same certificate. */
 import { execFileSync } from "node:child_process";
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePort, startRedis, TemporaryDirectory } from "@quipu/processes";
 import { interleaved } from "../pairs.ts";
 import { type BenchOptions, heading, row } from "../report.ts";

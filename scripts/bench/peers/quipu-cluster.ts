@@ -1,8 +1,7 @@
 /** Quipu for benchmarks: a single server, or a cluster whose nodes can be killed and restarted one by one. */
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
-import { ChildServer } from "@quipu/connectors/local-cluster/child-server";
-import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
+import { ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { askRedis, TemporaryDirectory } from "@quipu/processes";
 import type { Peer } from "./services.ts";
 

@@ -8,11 +8,9 @@ import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { readRecordId } from "@quipu/state";
 import { z } from "zod";
-import type { ArchivedPiece } from "../archive/archived-ranges.ts";
-import type { ArchiveReach, RecordTag, SharedArchive } from "../archive/archiver.ts";
+import type { ArchivedPiece, ArchiveReach, RecordTag, SharedArchive } from "../archive/archiver.ts";
 import { type BackupPlace, timeText } from "../common/context.ts";
-import { type Chunks, logName, logPieces, type StoredBackup } from "../format/backup.ts";
-import { lastPositionOf, recordsOf } from "../format/content.ts";
+import { type Chunks, lastPositionOf, logName, logPieces, recordsOf, type StoredBackup } from "../format/backup.ts";
 import { chunksOfPart, damaged, isEncrypted, jsonOf, putPart } from "../format/part-format.ts";
 
 /** Positions in file names are padded to this many digits, so that names sort by position. */

@@ -1,10 +1,21 @@
 /** Reads the history of a counter from the backups and archived logs in a directory or bucket. */
-import { QuipuError } from "@quipu/core";
+import { fromStoredMap } from "@quipu/cluster";
+import { type Int64, lsn, QuipuError } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { CounterMachine, type KeyChange, KeyHistory, type KeyName, ofGap } from "@quipu/state";
 import type { BackupPlace } from "../common/context.ts";
 import { archivedShards, ArchiveFiles } from "../files/archive-files.ts";
 import { BackupFiles, type Catalog, type ListedBackup } from "../files/backup-files.ts";
 import { backupsOfCluster } from "../files/cluster-choice.ts";
-import { findHistory, type FoundHistory, type HistoryQuery, type HistorySource } from "./key-search.ts";
+import {
+  type Chunks,
+  entriesOf,
+  logName,
+  logPieces,
+  recordsOf,
+  stateName,
+  type StoredBackup,
+} from "../format/backup.ts";
 
 export interface HistoryPlace extends BackupPlace {
   /** The directory or bucket, as the operator wrote it. */
@@ -62,4 +73,222 @@ async function beginningOf(
   const shards = archived.get(cluster);
   if (later.length > 0 || shards?.size !== 1 || !shards.has(0)) return undefined;
   return (await new ArchiveFiles({ ...place, cluster }).hasBeginning(0)) ? { cluster, shard: 0 } : undefined;
+}
+
+// Finds the changes of one key in backups and archived logs (docs/design/backup.md#history).
+
+interface HistorySource {
+  /** The complete backups, oldest first. */
+  readonly backups: readonly { readonly atMs: number; open(): Promise<StoredBackup> }[];
+  /** The cluster and shard whose archived log begins with the first record of the cluster and has the key. */
+  readonly beginning: { readonly cluster: string; readonly shard: number } | undefined;
+  /** Reads the archived records above a position, up to the first gap. */
+  logAfter(cluster: string, shard: number, position: number): Chunks;
+}
+
+interface HistoryQuery extends KeyName {
+  readonly sinceMs: number;
+  readonly untilMs: number;
+  /** The maximum number of changes to return. The latest ones are kept. */
+  readonly limit: number;
+  /** Downsamples the history: the changes in each interval of this length are merged into the last one. */
+  readonly stepMs?: number | undefined;
+}
+
+export interface FoundHistory {
+  /** The start of the log time that the history covers. Nothing is known before `fromMs` or after `untilMs`. */
+  readonly fromMs: number;
+  readonly untilMs: number;
+  /** The value before the first change since `sinceMs`. */
+  readonly before: Int64 | Uint8Array | null;
+  readonly value: Int64 | Uint8Array | null;
+  /** The part of the value that open holds have reserved. */
+  readonly held: bigint;
+  readonly changes: readonly KeyChange[];
+  /** The number of earlier changes in the period that were left out because of the limit. */
+  readonly omitted: number;
+  /** True if the key was a hash at the end. Its changes are then in the histories of its fields. */
+  readonly isHash: boolean;
+}
+
+/** Finds the changes of a key. Resolves to undefined if there is neither a backup nor the beginning of a log. */
+async function findHistory(source: HistorySource, query: HistoryQuery): Promise<FoundHistory | undefined> {
+  const part = new KeySearch(source, query, false);
+  if (await part.run()) return part.found;
+  const whole = new KeySearch(source, query, true);
+  await whole.run();
+  return whole.found;
+}
+
+class KeySearch {
+  readonly #source: HistorySource;
+  readonly #query: HistoryQuery;
+  readonly #isWhole: boolean;
+  #history: KeyHistory | undefined;
+  #cluster = "";
+  #shard = 0;
+  #fromMs = 0;
+  #before: KeyChange["before"] = null;
+  #after: Pick<KeyChange, "after" | "held"> = { after: null, held: 0n };
+  /** The latest changes: at most twice the limit. */
+  #changes: KeyChange[] = [];
+  #count = 0;
+
+  constructor(source: HistorySource, query: HistoryQuery, isWhole: boolean) {
+    this.#source = source;
+    this.#query = query;
+    this.#isWhole = isWhole;
+  }
+
+  get found(): FoundHistory | undefined {
+    if (this.#history === undefined) return undefined;
+    const { machine } = this.#history;
+    const { after: value, held } = this.#after;
+    const changes = this.#changes.slice(-this.#query.limit);
+    return {
+      fromMs: this.#fromMs,
+      untilMs: Math.min(machine.logTimeMs, this.#query.untilMs),
+      before: this.#before,
+      value,
+      held,
+      changes,
+      omitted: this.#count - changes.length,
+      isHash: this.#history.isHash,
+    };
+  }
+
+  /**
+   * Runs the search. Resolves to false if keys of other slots affect the history, so that all commands must be
+   * replayed.
+   */
+  async run(): Promise<boolean> {
+    const { backups, beginning } = this.#source;
+    let next = await this.#lastBefore(this.#query.sinceMs);
+    if (next < 0 && beginning !== undefined) {
+      ({ cluster: this.#cluster, shard: this.#shard } = beginning);
+      this.#history = this.#begin();
+      this.#history.finishLoad();
+      await this.#follow();
+    }
+    // A later backup adds to the history if the archive has a gap, or if nothing is archived.
+    for (next = Math.max(next, 0); next < backups.length && !this.#isOver; next++) {
+      const backup = await (backups[next] as HistorySource["backups"][number]).open();
+      if (this.#isKnown(backup)) continue;
+      await this.#load(backup);
+      await this.#follow(backup);
+    }
+    return this.#history?.isTied !== true;
+  }
+
+  /**
+   * Returns the index of the last backup whose cut is not after `timeMs`, or -1. The cut is later than the start time
+   * in the backup's name, so the backup must be opened.
+   */
+  async #lastBefore(timeMs: number): Promise<number> {
+    const { backups } = this.#source;
+    for (let at = backups.length - 1; at >= 0; at--) {
+      const backup = backups[at] as HistorySource["backups"][number];
+      if (backup.atMs <= timeMs && (await backup.open()).description.cutMs <= timeMs) return at;
+    }
+    return -1;
+  }
+
+  get #isOver(): boolean {
+    return this.#history !== undefined && (this.#history.isTied || this.#isLate);
+  }
+
+  get #isLate(): boolean {
+    return (this.#history?.machine.logTimeMs ?? 0) > this.#query.untilMs;
+  }
+
+  #begin(): KeyHistory {
+    const { database, key } = this.#query;
+    const take = (change: KeyChange): void => this.#take(change);
+    return new KeyHistory(new CounterMachine(), { name: { database, key }, isWhole: this.#isWhole, take });
+  }
+
+  #isKnown({ description: { cluster, shards } }: StoredBackup): boolean {
+    if (this.#history === undefined || cluster !== this.#cluster) return false;
+    // A backup from before a split does not have the new shard.
+    const position = shards.find(({ shard }) => shard === this.#shard)?.position ?? 0;
+    return position <= this.#history.machine.appliedLsn;
+  }
+
+  async #load(backup: StoredBackup): Promise<void> {
+    const { cluster, map } = backup.description;
+    const before = this.#history;
+    const shard = fromStoredMap(map).shardOf(keySlot(this.#query.key));
+    const history = this.#begin();
+    for await (const chunk of backup.read(stateName(shard))) {
+      for (const [key, value] of entriesOf(chunk)) history.loadEntry(key, value);
+    }
+    history.finishLoad();
+    [this.#cluster, this.#shard, this.#history] = [cluster, shard, history];
+    const { machine, value, held } = history;
+    if (before === undefined) {
+      this.#fromMs = machine.logTimeMs;
+      this.#before = value;
+      this.#after = { after: value, held };
+    } else if (String(before.value) !== String(value)) {
+      const place = { position: machine.appliedLsn, atMs: machine.logTimeMs, node: 0 };
+      this.#take({ ...place, cause: ofGap, requests: 0, before: before.value, after: value, held });
+    }
+  }
+
+  /** Applies the log of the backup and then the archived log. Follows the key to its new shard at a split. */
+  async #follow(backup?: StoredBackup): Promise<void> {
+    let child = await this.#apply(this.#logOf(backup));
+    while (child !== undefined) {
+      this.#shard = child;
+      child = await this.#apply(this.#logOf());
+    }
+  }
+
+  async *#logOf(backup?: StoredBackup): Chunks {
+    const shard = this.#shard;
+    for (let piece = 0; backup !== undefined && piece < logPieces; piece++) yield* backup.read(logName(shard, piece));
+    yield* this.#source.logAfter(this.#cluster, shard, this.#history?.machine.appliedLsn ?? 0);
+  }
+
+  /** Applies a log. Resolves to the new shard if a split has moved the key there. */
+  async #apply(log: Chunks): Promise<number | undefined> {
+    const history = this.#history as KeyHistory;
+    for await (const chunk of log) {
+      for (const [position, record] of recordsOf(chunk)) {
+        // Pieces of an archive may overlap.
+        if (position <= history.machine.appliedLsn) continue;
+        history.apply(lsn(position), record);
+        if (this.#isOver) return undefined;
+        const child = history.followSplit();
+        if (child !== undefined) return child;
+      }
+    }
+    return undefined;
+  }
+
+  #take(change: KeyChange): void {
+    const { sinceMs, untilMs, limit } = this.#query;
+    if (change.atMs > untilMs) return;
+    this.#after = change;
+    if (change.atMs < sinceMs) {
+      this.#before = change.after;
+      return;
+    }
+    const last = this.#changes.at(-1);
+    if (last !== undefined && this.#isSameStep(last, change)) {
+      const cause = last.cause.user === change.cause.user ? change.cause : { ...change.cause, user: null };
+      this.#changes[this.#changes.length - 1] = { ...change, cause, before: last.before };
+      return;
+    }
+    this.#count++;
+    this.#changes.push(change);
+    if (this.#changes.length >= 2 * limit) this.#changes = this.#changes.slice(-limit);
+  }
+
+  /** True if two changes are merged into one step. A gap is never merged away, so that it shows in the history. */
+  #isSameStep(last: KeyChange, next: KeyChange): boolean {
+    const { stepMs } = this.#query;
+    if (stepMs === undefined || last.cause.type === "unknown") return false;
+    return Math.floor(last.atMs / stepMs) === Math.floor(next.atMs / stepMs);
+  }
 }

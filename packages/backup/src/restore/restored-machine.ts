@@ -3,10 +3,11 @@
  * resume at a later time.
  */
 import { fromStoredMap } from "@quipu/cluster";
-import { type Clock, int64FromBigInt, type Lsn, QuipuError } from "@quipu/core";
+import { type Clock, int64FromBigInt, lsn, type Lsn, QuipuError } from "@quipu/core";
 import { keySlot, type ShardSplit, type SlotSet } from "@quipu/routing";
 import { type BackupFailpoint, splitState, recordNotUnderstood } from "@quipu/shard";
 import {
+  type Command,
   CounterMachine,
   type FinishCommand,
   type KeyName,
@@ -14,19 +15,20 @@ import {
   OnlyUpSearch,
   readBehindCut,
   readRecordId,
+  RecordBuilder,
 } from "@quipu/state";
 import {
   addAncestor,
   type BackupShard,
   type Chunks,
+  entriesOf,
   type LaterBackup,
   logName,
   logPieces,
+  recordsOf,
   stateName,
   type StoredBackup,
 } from "../format/backup.ts";
-import { entriesOf, recordsOf } from "../format/content.ts";
-import { RestoreWriter } from "./restore-writer.ts";
 
 /** The number of loaded entries that are hashed in one turn of the event loop: about a millisecond of work. */
 const hashSlice = 10_000;
@@ -370,4 +372,32 @@ function skipAhead(
 
 function damaged(what: string): QuipuError {
   return new QuipuError("BACKUP_CORRUPT", `the backup is damaged: ${what}`);
+}
+
+/** The maximum number of commands in one record. */
+const commandsMax = 1_000;
+
+/**
+ * Applies a restore's own changes as ordinary records, so that the state machine needs no second way to change state.
+ */
+export class RestoreWriter {
+  readonly #machine: CounterMachine;
+  readonly #node: number;
+  readonly #stampMs: number;
+  #number = 0;
+
+  constructor(machine: CounterMachine, node: number, stampMs: number) {
+    this.#machine = machine;
+    this.#node = node;
+    this.#stampMs = stampMs;
+  }
+
+  write(commands: readonly Command[]): void {
+    for (let from = 0; from < commands.length; from += commandsMax) {
+      const builder = new RecordBuilder();
+      for (const command of commands.slice(from, from + commandsMax)) builder.command(command);
+      const origin = { node: this.#node, incarnation: 1, number: ++this.#number, epoch: this.#machine.epoch };
+      this.#machine.apply(lsn(this.#machine.appliedLsn + 1), builder.finish(origin, this.#stampMs));
+    }
+  }
 }

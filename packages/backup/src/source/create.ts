@@ -13,9 +13,9 @@ import {
   type Chunks,
   logName,
   type OpenedState,
+  recordsOf,
   stateName,
 } from "../format/backup.ts";
-import { recordsOf } from "../format/content.ts";
 
 /** The maximum number of shards whose states are opened at the same time. Each makes its node write a checkpoint. */
 const openingMax = 4;

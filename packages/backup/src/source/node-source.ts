@@ -5,8 +5,7 @@ import type { VirtualLog } from "@quipu/log";
 import { notYet, type Replica, replicaStopped } from "@quipu/shard";
 import { LogArchiver, type LogArchiverOptions } from "../archive/archiver.ts";
 import { readSome } from "../archive/log-reader.ts";
-import { ancestorsOf, type FollowedCluster, type OpenedState } from "../format/backup.ts";
-import { ChunkBuilder } from "../format/content.ts";
+import { ancestorsOf, ChunkBuilder, type FollowedCluster, type OpenedState } from "../format/backup.ts";
 
 /** The interval at which a replica's progress is polled. */
 const checkIntervalMs = 10;

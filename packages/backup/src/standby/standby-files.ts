@@ -17,12 +17,12 @@ import { BackupFiles } from "../files/backup-files.ts";
 import {
   type BackupDescription,
   type BackupSource,
+  lastPositionOf,
   logName,
   logPieces,
   stateName,
   type StoredBackup,
 } from "../format/backup.ts";
-import { lastPositionOf } from "../format/content.ts";
 import type { RestoreReport } from "../restore/restore.ts";
 import { createBackup } from "../source/create.ts";
 

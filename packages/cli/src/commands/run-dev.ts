@@ -1,8 +1,7 @@
 /** Runs `quipu dev`: starts the nodes, shows their state, restarts nodes that die, and stops all nodes at the end. */
 import type { ClusterRequest, ClusterStatus } from "@quipu/cluster";
 import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
-import type { NodeProvider } from "@quipu/connectors/provisioner/node-provider";
-import { Provisioner } from "@quipu/connectors/provisioner/provisioner";
+import { type NodeProvider, Provisioner } from "@quipu/connectors/provisioner/provisioner";
 import { type EngineName, QuipuError } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { type LineOutput, standardLines } from "@quipu/platform/process/line-output";

@@ -1,10 +1,8 @@
 /** Runs `quipu outbox` until a signal ends it. */
 import { setTimeout as pause } from "node:timers/promises";
 import { OnceSender, type Sent } from "@quipu/connectors/outbox/once-sender";
-import { PostgresRows } from "@quipu/connectors/outbox/postgres-rows";
-import { schema } from "@quipu/connectors/outbox/schema";
-import { serveTable } from "@quipu/connectors/outbox/serve-table";
-import { Waker } from "@quipu/connectors/outbox/waker";
+import { PostgresRows, schema } from "@quipu/connectors/outbox/postgres-rows";
+import { serveTable, Waker } from "@quipu/connectors/outbox/serve-table";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { createLog, type LogLevel } from "@quipu/platform/process/log";
 import type { Lock } from "quipudb-client";

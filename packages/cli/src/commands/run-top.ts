@@ -3,10 +3,17 @@
  * user's selection changes.
  */
 import { QuipuError } from "@quipu/core";
-import { type Overview, readEvent } from "@quipu/page";
-import { Screen } from "@quipu/platform/terminal/screen";
+import {
+  type ClusterSection,
+  type CountersSection,
+  type OpenHold,
+  type Overview,
+  readEvent,
+  withEndpoint,
+} from "@quipu/page";
+import { type Block, fitBlocks, Screen, wrapLine } from "@quipu/platform/terminal/screen";
+import { formatCount, formatPairs, formatTable } from "@quipu/platform/terminal/table";
 import { type ClientEnvironment, openStream, requestDocument } from "quipudb-client/admin";
-import { counterRows, type TopAmounts, topText, type TopView } from "./top-text.ts";
 
 /** The timeout of the stream. The server sends something every five seconds. */
 const silenceMsMax = 15_000;
@@ -141,4 +148,186 @@ export function afterKey(view: TopView, key: string, { counters }: Pick<Overview
     default:
       return view;
   }
+}
+
+// Renders the screen of `quipu top` as text.
+
+export interface TopView {
+  readonly sort: "left" | "changes";
+  /** The index of the selected counter. */
+  readonly chosen: number;
+  /** The counter whose details are shown. Undefined if the list is shown. */
+  readonly opened: Pick<CounterRow, "database" | "key"> | undefined;
+}
+
+export interface CounterRow {
+  readonly database: number;
+  readonly key: string;
+  readonly value: string | null;
+  readonly left: string;
+  readonly changes: string;
+}
+
+/** The amounts of the opened counter, from `GET /v1/counters/{key}/available`. */
+interface TopAmounts {
+  readonly counter: { readonly value: string };
+  readonly available: string;
+  readonly held: string;
+  readonly room: string | null;
+  /** The number of open holds on the counter. */
+  readonly holds: number;
+}
+
+export interface TopScreen {
+  readonly columns: number;
+  readonly linesMax: number;
+  /** The address of the node. */
+  readonly endpoint: string;
+  readonly nowMs: number;
+  /** The amounts of the opened counter, or the error of reading them. Undefined while they are being read. */
+  readonly amounts: TopAmounts | Error | undefined;
+}
+
+const holdsShown = 8;
+const countersShown = 12;
+/** The lines that a table needs besides its rows: an empty line, the column names, and the rule below them. */
+const headingLines = 3;
+
+/** Returns the rows of the counter table, in the order that the user has chosen. */
+function counterRows({ scarce, empty, busiest }: CountersSection, sort: TopView["sort"]): readonly CounterRow[] {
+  const nameOf = (row: { readonly database: number; readonly key: string }): string => `${row.database}:${row.key}`;
+  const left = new Map([...empty, ...(scarce ?? [])].map((row) => [nameOf(row), row.left]));
+  const shares = new Map(busiest.map((row) => [nameOf(row), `${(row.share * 100).toFixed(1)} %`]));
+  const listed = sort === "left" ? [...empty.slice(0, countersShown / 3), ...(scarce ?? [])] : busiest;
+  return listed.slice(0, countersShown).map(({ database, key, value }) => {
+    const name = nameOf({ database, key });
+    return { database, key, value, left: countText(left.get(name)), changes: shares.get(name) ?? "" };
+  });
+}
+
+const countText = (text: string | null | undefined): string =>
+  text === null || text === undefined ? "" : formatCount(BigInt(text));
+
+export function topText(overview: Overview, view: TopView, screen: TopScreen): string {
+  const head = headText(overview, screen);
+  const left = screen.linesMax - head.split("\n").length;
+  const { counters, holds, cluster } = overview;
+  const blocks =
+    view.opened === undefined
+      ? [counterBlock(counters, view), holdBlock(holds.oldest, holds.open, screen.nowMs), nodeBlock(cluster)]
+      : openedBlocks(overview, view.opened, screen);
+  return [head, ...fitBlocks(blocks, left)].join("\n\n");
+}
+
+/**
+ * Describes the health and the commands that repair any problem. The commands take at most half of the screen, to leave
+ * room for the rest.
+ */
+function headText({ health, transactions }: Overview, { columns, linesMax, endpoint }: TopScreen): string {
+  const sentence = wrapLine(health.sentence, columns);
+  const advice = [
+    ...health.remedies.map(({ when, command, asksNode }) => {
+      return `  ${when}: ${asksNode ? withEndpoint(command, endpoint) : command}`;
+    }),
+    ...transactions.map(({ id }) => `Transaction ${id} does not end: ${withEndpoint("quipu transactions", endpoint)}`),
+  ].flatMap((line) => wrapLine(line, columns).split("\n"));
+  return [sentence, ...advice.slice(0, Math.ceil(linesMax / 2))].join("\n");
+}
+
+const textBlock = (text: string): Block => ({ rows: 1, otherLines: 1, text: () => text });
+
+function counterBlock(counters: CountersSection, { sort, chosen }: TopView): Block {
+  if (counters.scarce === null && sort === "left") return textBlock("the server is looking through its counters");
+  const all = counterRows(counters, sort);
+  if (all.length === 0) return textBlock("no counters to show");
+  const columns = [
+    { title: " " },
+    { title: "counter" },
+    { title: "value", align: "right" },
+    { title: "left", align: "right" },
+    { title: "changes", align: "right" },
+  ] as const;
+  const text = (count: number): string => {
+    // Scroll so that the selected counter is always visible.
+    const first = Math.max(0, Math.min(chosen, all.length - 1) - count + 1);
+    const rows = all.slice(first, first + count).map(({ key, value, left, changes }, index) => {
+      return [first + index === chosen ? ">" : "", key, countText(value), left, changes];
+    });
+    return formatTable(columns, rows);
+  };
+  return { rows: all.length, otherLines: headingLines, text };
+}
+
+function openedBlocks(overview: Overview, opened: NonNullable<TopView["opened"]>, screen: TopScreen): readonly Block[] {
+  const { amounts, nowMs } = screen;
+  if (amounts === undefined || amounts instanceof Error) {
+    return [textBlock(formatPairs([["counter", opened.key]])), textBlock(amounts?.message ?? "reading it …")];
+  }
+  const { counter, available, held, room, holds } = amounts;
+  const figures = [
+    ["counter", opened.key],
+    ["value", countText(counter.value)],
+    ["available", countText(available)],
+    ["held", countText(held)],
+    ...(room === null ? [] : [["room", countText(room)] as const]),
+  ] as const;
+  const its = overview.holds.oldest.filter((hold) => {
+    return hold.database === opened.database && hold.amounts.some(({ key }) => key === opened.key);
+  });
+  const block = { rows: 1, otherLines: figures.length, text: () => formatPairs(figures) };
+  return [block, holdBlock(its, holds, nowMs)];
+}
+
+/**
+ * Returns the table of holds. `open` is the total number of open holds, of which the user may not be allowed to see
+ * all.
+ */
+function holdBlock(holds: readonly OpenHold[], open: number, nowMs: number): Block {
+  if (open === 0) return textBlock("nothing is held");
+  if (holds.length === 0) return textBlock(open === 1 ? "1 open hold" : `${formatCount(open)} open holds`);
+  const columns = [
+    { title: "hold" },
+    { title: "owner" },
+    { title: "held" },
+    { title: "age", align: "right" },
+    { title: "ends in", align: "right" },
+  ] as const;
+  const text = (count: number): string => {
+    const rows = holds
+      .slice(0, count)
+      .map(({ id, owner, amounts, openedAtMs, endsAtMs }) => [
+        id,
+        owner ?? "",
+        amounts.map(({ key, delta }) => `${key} ${delta}`).join(", "),
+        seconds(nowMs - openedAtMs),
+        seconds(endsAtMs - nowMs),
+      ]);
+    const more = open - rows.length;
+    return `${formatTable(columns, rows)}${more > 0 ? `\nand ${formatCount(more)} more` : ""}`;
+  };
+  return { rows: Math.min(holds.length, holdsShown), otherLines: headingLines + 1, text };
+}
+
+const seconds = (ms: number): string => `${formatCount(Math.max(0, Math.round(ms / 1_000)))} s`;
+
+/** Returns the table of nodes. Nodes with a problem come first, because not all may fit. */
+function nodeBlock({ nodes }: ClusterSection): Block {
+  const isWell = ({ isReachable, isReady }: ClusterSection["nodes"][number]): boolean => isReachable && isReady;
+  const all = nodes.toSorted((left, right) => Number(isWell(left)) - Number(isWell(right)));
+  const columns = [
+    { title: "node" },
+    { title: "state" },
+    { title: "commands/s", align: "right" },
+    { title: "behind", align: "right" },
+  ] as const;
+  const text = (count: number): string => {
+    const rows = all.slice(0, count).map((node) => {
+      const { name, isReachable, isReady, isLeader, membership, isDrained, commandsPerSecond, lag } = node;
+      const state = isReachable ? (isReady ? (isLeader ? "leader" : membership) : "not ready") : "not reachable";
+      const load = formatCount(Math.round(commandsPerSecond));
+      return [name, isDrained ? `${state}, drained` : state, load, lag === null ? "-" : formatCount(lag)];
+    });
+    return formatTable(columns, rows);
+  };
+  return { rows: all.length, otherLines: headingLines, text };
 }

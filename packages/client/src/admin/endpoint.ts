@@ -5,7 +5,7 @@
 import type { ClusterAnswer, ClusterRequest, NodeStatus } from "@quipu/cluster";
 import { errorCatalogue, type ErrorCode, QuipuError } from "@quipu/core";
 import { type Client, connect } from "../client.ts";
-import { isNobodyThere, isUnresolved } from "../wrong-server.ts";
+import { isNobodyThere, isUnresolved } from "../reply-errors.ts";
 
 export const defaultEndpoint = "http://127.0.0.1:7380";
 

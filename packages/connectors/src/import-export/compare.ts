@@ -1,5 +1,5 @@
 /** Compares a source with Quipu, without changing either. */
-import { isSameTime } from "./change.ts";
+import { isSameTime } from "./make-changes.ts";
 import { type Entry, type EntryName, isEqual, shownName, shownText } from "./entry.ts";
 import { namedMax } from "./limits.ts";
 

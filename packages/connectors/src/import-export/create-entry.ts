@@ -3,7 +3,7 @@ import { QuipuError } from "@quipu/core";
 import type { Bulk, Client, CommandWords } from "quipudb-client";
 import { type Entry, integerOf, isEqual } from "./entry.ts";
 import type { BoundedEntry } from "./quipu-reader.ts";
-import { different, refused, type Result } from "./result.ts";
+import { different, refused, type Result } from "./report.ts";
 
 /** The part of the SDK through which an import writes. */
 export interface Target extends Pick<Client, "run"> {

@@ -3,8 +3,7 @@
  * commands for Redis, which `redis-cli --pipe` reads.
  */
 import { appendCommand, encodeUtf8, RespWriter } from "@quipu/protocol";
-import { csvHeader, writeCsvRow } from "./csv.ts";
-import { writeJsonLine } from "./json-lines.ts";
+import { csvHeader, writeCsvRow, writeJsonLine } from "./file-formats.ts";
 import type { BoundedEntry, QuipuReader } from "./quipu-reader.ts";
 
 export const exportFormats = ["jsonl", "csv", "redis"] as const;

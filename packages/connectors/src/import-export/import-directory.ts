@@ -12,7 +12,7 @@ import { LevelStore } from "@quipu/platform/ports/level-store";
 import { EntryWriter, readPart, replaceFile, replacePart, type Taken } from "./entry-file.ts";
 import { namedMax } from "./limits.ts";
 import type { Report } from "./report.ts";
-import type { ServerMark } from "./source-history.ts";
+import type { ServerMark } from "./redis-source.ts";
 
 export interface ImportNames {
   /** The database numbers in Redis and in Quipu, as in "2 to 0". */

@@ -2,13 +2,10 @@
 import { QuipuError } from "@quipu/core";
 import type { Client } from "quipudb-client";
 import { Window } from "../common/in-flight-window.ts";
-import { hasEnded } from "./change.ts";
+import { hasEnded } from "./make-changes.ts";
 import { createBounded, createField, isField, type Target } from "./create-entry.ts";
-import { CsvReader } from "./csv.ts";
-import { type FileRecord, LineProblem } from "./file-record.ts";
-import { readJsonLine } from "./json-lines.ts";
+import { CsvReader, type FileRecord, LineProblem, readJsonLine, readLines } from "./file-formats.ts";
 import { changesOpenMax, weightOf } from "./limits.ts";
-import { readLines } from "./lines.ts";
 import type { BoundedEntry } from "./quipu-reader.ts";
 import { Report } from "./report.ts";
 

@@ -9,7 +9,7 @@ export interface ImportOptions {
   readonly directory: ImportDirectory;
   /** If true, the values of Redis replace different values in Quipu. */
   readonly overwrites: boolean;
-  /** Patterns of the keys and fields to which only additions are made: see `counter-names.ts`. */
+  /** Patterns of the keys and fields to which only additions are made: see `make-changes.ts`. */
   readonly counters: readonly string[];
   /**
    * True if the user confirms that the source has the data of earlier runs, although Redis cannot prove it

@@ -10,7 +10,7 @@ import { partCount } from "./entry-file.ts";
 import type { ImportOptions } from "./import-options.ts";
 import { makeChanges } from "./make-changes.ts";
 import { Report } from "./report.ts";
-import { isSameSource, lossSince, type ServerMark } from "./source-history.ts";
+import { isSameSource, lossSince, type ServerMark } from "./redis-source.ts";
 
 export async function importRedis(options: ImportOptions): Promise<Report> {
   const report = await run(options);

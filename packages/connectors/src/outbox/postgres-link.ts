@@ -1,4 +1,4 @@
-/** One connection to PostgreSQL. After any failure the next query connects again. */
+/** The connection to PostgreSQL, and what it finds out about a database and its tables. */
 import { QuipuError } from "@quipu/core";
 import { cancelStatement } from "@quipu/log-postgresql";
 import pg from "pg";
@@ -31,6 +31,7 @@ export interface PostgresLinkOptions {
   readonly answerTimeoutMs?: number;
 }
 
+/** One connection to PostgreSQL. After any failure the next query connects again. */
 export class PostgresLink {
   readonly #options: PostgresLinkOptions;
   #client: Promise<pg.Client> | undefined;
@@ -102,4 +103,78 @@ export class PostgresLink {
 async function drop(client: pg.Client, isAnswered: boolean): Promise<void> {
   if (!isAnswered) await cancelStatement(client, client.host, client.port);
   await client.end();
+}
+
+// Row-level security hides rows from a role without any error. A process that works on a table must see all of them.
+
+/**
+ * Accepts a table without row-level security for this role, or with a policy that lets the role do everything and none
+ * that restricts it.
+ * @throws QuipuError INVALID_CONFIGURATION: the table may have rows that the role cannot see or change
+ */
+export async function requireAllRows(link: Pick<PostgresLink, "query">, table: string): Promise<void> {
+  const policies = `SELECT FROM pg_policy WHERE polrelid = '${table}'::regclass
+    AND EXISTS (SELECT FROM unnest(polroles) AS role WHERE CASE WHEN role = 0 THEN true ELSE pg_has_role(role, 'USAGE') END)`;
+  const [hidden] = await link.query<{ readonly role: string }>(`SELECT quote_ident(current_user) AS role
+WHERE row_security_active('${table}') AND (
+  NOT EXISTS (${policies} AND polpermissive AND polcmd = '*' AND pg_get_expr(polqual, polrelid) = 'true')
+  OR EXISTS (${policies} AND NOT polpermissive)
+)`);
+  if (hidden === undefined) return;
+  throw new QuipuError(
+    "INVALID_CONFIGURATION",
+    `row-level security can hide rows of ${table} from the role ${hidden.role}. Let no restrictive policy apply to this role, and run: CREATE POLICY quipu ON ${table} TO ${hidden.role} USING (true)`,
+  );
+}
+
+// Finds characters that the database's encoding lacks. A database that is not in UTF-8 refuses a whole statement for
+// one such character.
+
+/** Every encoding has all of ASCII. */
+const notAscii = /[^\0-\x7F]/gu;
+
+/** Returns the characters in `texts` that the database cannot store. */
+export async function charactersLacking(
+  link: Pick<PostgresLink, "query">,
+  texts: readonly string[],
+): Promise<ReadonlySet<string>> {
+  const characters = [...new Set(texts.flatMap((text) => text.match(notAscii) ?? []))];
+  if (characters.length === 0) return new Set();
+  const codes = characters.map((character) => Buffer.from(character).toString("hex"));
+  // Only PL/pgSQL can continue after an error. The block returns its result through a setting local to the transaction.
+  const [row] = await link.query<{ readonly lacking: string }>(`DO $$
+DECLARE
+  codes text[] := '{${codes.join()}}';
+  lacking text := '';
+BEGIN
+  IF getdatabaseencoding() <> 'UTF8' THEN
+    FOR i IN 1 .. cardinality(codes) LOOP
+      BEGIN
+        PERFORM convert_from(decode(codes[i], 'hex'), 'UTF8');
+      EXCEPTION WHEN untranslatable_character OR character_not_in_repertoire THEN
+        lacking := lacking || codes[i] || ' ';
+      END;
+    END LOOP;
+  END IF;
+  PERFORM set_config('quipu.lacking', lacking, true);
+END $$;
+SELECT current_setting('quipu.lacking') AS lacking`);
+  const lacking = new Set(row?.lacking.split(" "));
+  return new Set(characters.filter((_, index) => lacking.has(codes[index] ?? "")));
+}
+
+export function hasAny(text: string, characters: ReadonlySet<string>): boolean {
+  return characters.size > 0 && Array.from(text).some((character) => characters.has(character));
+}
+
+// Identifies a PostgreSQL table by a name, for the lock of the processes that work on it.
+
+/**
+ * Returns the query for the table's name. The name is the same for every address of the table, on a promoted standby,
+ * and after a restore into the same database. A copy elsewhere has another name, so that other processes can work on it
+ * at the same time.
+ */
+export function tableNameSql(table: string): string {
+  return `SELECT format('${table}:%s:%s:%s', current_database(), system_identifier, relnamespace::regnamespace) AS name
+FROM pg_control_system(), pg_class WHERE pg_class.oid = '${table}'::regclass`;
 }

@@ -6,7 +6,7 @@ import { type ChildProcessByStdio, spawn } from "node:child_process";
 import type { Socket } from "node:net";
 import type { Readable } from "node:stream";
 import { type Clock, namePattern } from "@quipu/core";
-import { type NodeProvider, ProviderFailure } from "./node-provider.ts";
+import { type NodeProvider, ProviderFailure } from "./provisioner.ts";
 
 /** The timeout of a command. Clouds take minutes to start a machine, but a command need not wait for that. */
 export const commandMsMax = 600_000;

@@ -11,7 +11,7 @@ import type { Client } from "quipudb-client";
 import { Window } from "../common/in-flight-window.ts";
 import { integerOf, shownText } from "../import-export/entry.ts";
 import type { QuipuReader } from "../import-export/quipu-reader.ts";
-import { refused } from "../import-export/result.ts";
+import { refused } from "../import-export/report.ts";
 import type { Pending, TrueCount, Truth } from "./truth.ts";
 
 export interface Drift {

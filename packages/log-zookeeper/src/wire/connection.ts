@@ -3,8 +3,7 @@
  * connection ends, unanswered requests are lost, and may have been executed.
  */
 import { connect, type Socket } from "node:net";
-import { JuteError, JuteReader, JuteWriter } from "./jute.ts";
-import { authenticate, code, ping, type Request, requestId } from "./protocol.ts";
+import { authenticate, code, JuteError, JuteReader, JuteWriter, ping, type Request, requestId } from "./protocol.ts";
 
 export interface Endpoint {
   readonly host: string;

@@ -25,17 +25,17 @@ import { ruleLines } from "../resp/commands/rules.ts";
 import {
   type Changed,
   commandRoute,
-  type CounterName,
   counterName,
+  type CounterName,
   encodeText,
   expiryWords,
+  isKnown,
   makeChange,
   planAdd,
   planCommand,
   planDelete,
   planSet,
 } from "./counter-commands.ts";
-import { isKnown } from "./preconditions.ts";
 import { requireReading, userOf } from "./request-user.ts";
 import {
   changeHeaders,

@@ -4,8 +4,7 @@ import { describeError, exitFailure } from "@quipu/platform/process/exit";
 import { standardLines } from "@quipu/platform/process/line-output";
 import { createLog, type Log } from "@quipu/platform/process/log";
 import { type EndingSignal, handleSignals } from "@quipu/platform/process/signals";
-import { loadConfiguration } from "../config/load.ts";
-import { readConfigurationFile } from "../config/sources.ts";
+import { loadConfiguration, readConfigurationFile } from "../config/load.ts";
 import { version } from "../version.ts";
 import { openNode, type QuipuServer } from "./node.ts";
 

@@ -18,7 +18,7 @@ import { authorizingHandler } from "../users/authorizing-handler.ts";
 import { everyone, haveSameLimits, haveSameRights, type User } from "../users/rights.ts";
 import { buffersOf } from "./base/client-description.ts";
 import { copyWords } from "./base/command-arguments.ts";
-import type { CommandRow } from "./base/command-statistics.ts";
+import type { CommandRow } from "./base/statistics.ts";
 import type { ClientState, ReplyMode, RespConnection, ServerServices } from "./base/connection-interface.ts";
 import { ConnectionScripts } from "./base/connection-scripts.ts";
 import type { ReplyContext } from "./base/plan.ts";

@@ -18,7 +18,7 @@ import {
 import { requestWordsMax } from "../common/limits.ts";
 import { suggestion } from "../config/suggest.ts";
 import { hostFor } from "./base/cluster-replies.ts";
-import type { CommandRow } from "./base/command-statistics.ts";
+import type { CommandRow } from "./base/statistics.ts";
 import type { CommandEntry, RespConnection } from "./base/connection-interface.ts";
 import { replyWhenLocked } from "./base/lock-reply.ts";
 import { planContextOf } from "./base/plan.ts";

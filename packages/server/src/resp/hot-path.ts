@@ -18,7 +18,7 @@ import {
 } from "@quipu/state/redis";
 import { timeOfUuid7 } from "../common/idempotency-key.ts";
 import { copyOf, viewOf } from "./base/command-arguments.ts";
-import type { CommandRow, CommandStatistics } from "./base/command-statistics.ts";
+import type { CommandRow, CommandStatistics } from "./base/statistics.ts";
 import type { RespConnection } from "./base/connection-interface.ts";
 import type { Reading } from "./base/reading.ts";
 import type { Replies } from "./base/replies.ts";

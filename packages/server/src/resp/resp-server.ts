@@ -21,14 +21,11 @@ import { Turns } from "../common/turns.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
 import type { User } from "../users/rights.ts";
 import { failedLoginWarning, type Users } from "../users/users.ts";
-import { ClusterPort } from "./base/cluster-port.ts";
-import type { RedisClusterView } from "./base/cluster-view.ts";
+import { ClusterPort, type RedisClusterView } from "./base/cluster-view.ts";
 import type { NodeAddress } from "./base/connection-interface.ts";
-import { LatencyEvents } from "./base/latency-events.ts";
+import { LatencyEvents, ServerStatistics, SlowLog } from "./base/statistics.ts";
 import { ScriptQueue } from "./base/script-queue.ts";
 import { ServerSettings } from "./base/server-settings.ts";
-import { SlowLog } from "./base/slow-log.ts";
-import { ServerStatistics } from "./base/statistics.ts";
 import { Connection, type ConnectionOwner } from "./connection.ts";
 import { crossProtocolWarning } from "./cross-protocol.ts";
 

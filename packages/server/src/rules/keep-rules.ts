@@ -16,7 +16,7 @@ import {
   type RulesPort,
 } from "@quipu/shard";
 import type { Rule } from "@quipu/state";
-import { renewedWindow } from "./window-words.ts";
+import { renewedWindow } from "./rule-words.ts";
 
 /**
  * The interval between checks. A change takes less unless there are very many counters, so a node normally acts only on

@@ -18,17 +18,21 @@ import {
 import { externalLogBackendOf } from "../engines/external-log-backend.ts";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import type { RuntimeSettings } from "../runtime/runtime-start.ts";
-import { type OwnSettings, ownSettingsOf, ownSettingsSchema, type SharedValues, textOfValue } from "./shared-values.ts";
 import {
   noSettings,
+  type OwnSettings,
+  ownSettingsOf,
+  ownSettingsSchema,
   refusalOf,
   settingsAfterStart,
   type SettingWarning,
+  type SharedValues,
   type StartingNode,
   type StoredSettings,
   storedSettingsSchema,
+  textOfValue,
   warningsOf,
-} from "./stored-settings.ts";
+} from "./shared-values.ts";
 
 const entry = new SystemEntry("settings", storedSettingsSchema);
 

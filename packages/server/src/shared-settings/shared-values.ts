@@ -19,8 +19,8 @@ import {
 import { hashOf } from "../users/users.ts";
 
 /** The TLS requirements for clients, from the weakest to the strictest. */
-export const tlsLevels = ["optional", "required", "client-certificates"] as const;
-export type TlsLevel = (typeof tlsLevels)[number];
+const tlsLevels = ["optional", "required", "client-certificates"] as const;
+type TlsLevel = (typeof tlsLevels)[number];
 
 type SharedRows = { readonly [Name in SharedRowName]?: SettingValue<Name> | undefined };
 
@@ -37,7 +37,7 @@ export interface SharedValues extends SharedRows {
 
 const texts = z.array(z.string());
 
-export const sharedValuesSchema: z.ZodType<SharedValues> = z.object({
+const sharedValuesSchema: z.ZodType<SharedValues> = z.object({
   login: texts.optional(),
   tls: z.enum(tlsLevels).optional(),
   archive: z.object({ place: z.string(), key: z.string().optional() }).optional(),
@@ -125,4 +125,161 @@ export function textOfValue(values: SharedValues, name: SharedName): string | un
   if (name === "archive") return `${archive?.place}${archive?.key === undefined ? "" : " (encrypted)"}`;
   if (name === "webhook") return new URL(webhook?.url ?? "").origin;
   return typeof value === "object" ? (value as readonly string[]).join(",") : String(value);
+}
+
+// Decides which settings a cluster has after a node has started, and whether that node can comply with them
+// (docs/design/membership.md#cluster-settings).
+
+export interface StoredSettings {
+  /** A number that grows with each change. */
+  readonly version: number;
+  /**
+   * The owner of the settings: the id of a cluster, or `service` for external-log nodes. Null for a single server that
+   * no node can join.
+   */
+  readonly owner: string | null;
+  /** True if an operator has changed the settings, which means that the bootstrap is over. */
+  readonly wasChanged: boolean;
+  readonly values: SharedValues;
+  /**
+   * The settings that were on before a restore, or before a single server was started without them, and that no
+   * operator has confirmed as off.
+   */
+  readonly dropped: SharedValues;
+}
+
+export const storedSettingsSchema: z.ZodType<StoredSettings> = z.object({
+  version: z.number().int(),
+  owner: z.string().nullable(),
+  wasChanged: z.boolean(),
+  values: sharedValuesSchema,
+  dropped: sharedValuesSchema,
+});
+
+export const noSettings: StoredSettings = { version: 0, owner: null, wasChanged: false, values: {}, dropped: {} };
+
+/**
+ * The settings that a new cluster does not inherit. It may be a test copy, which must not write to the archive or the
+ * webhook of the original.
+ */
+const notInherited: readonly SharedName[] = ["tls", "archive", "webhook"];
+
+export interface StartingNode {
+  readonly own: OwnSettings;
+  /** The owner that this node belongs to, as in {@link StoredSettings}. */
+  readonly owner: string | null;
+  /**
+   * True at the first start of a node that bootstraps a cluster with others. The order in which these nodes start must
+   * not matter.
+   */
+  readonly isInitialMember: boolean;
+}
+
+/** Merges the settings of a starting node into the stored ones. Returns `stored` itself if nothing changes. */
+export function settingsAfterStart(
+  stored: StoredSettings,
+  { own, owner, isInitialMember }: StartingNode,
+): StoredSettings {
+  const isOurs = owner !== null && stored.owner === owner;
+  const sourceOf = (name: SharedName): SharedValues => {
+    if (own.changes.includes(name)) return own.values;
+    if (isOurs)
+      return isInitialMember && !stored.wasChanged && stored.values[name] === undefined ? own.values : stored.values;
+    // Omitting a flag never turns off the login requirement.
+    const isInherited = name === "login" || (owner !== null && !notInherited.includes(name));
+    return isInherited && own.values[name] === undefined ? stored.values : own.values;
+  };
+  const values = valuesFrom(sourceOf);
+  const dropped = valuesFrom((name) => {
+    if (!notInherited.includes(name) || values[name] !== undefined || own.changes.includes(name)) return {};
+    return stored.values[name] === undefined ? stored.dropped : stored.values;
+  });
+  const isSame = stored.owner === owner && areEqual(values, stored.values) && areEqual(dropped, stored.dropped);
+  const wasChanged = isOurs && (stored.wasChanged || own.changes.length > 0);
+  return isSame ? stored : { version: stored.version + 1, owner, wasChanged, values, dropped };
+}
+
+function valuesFrom(sourceOf: (name: SharedName) => SharedValues): SharedValues {
+  const entries = sharedNames.map((name) => [name, sourceOf(name)[name]] as const);
+  return Object.fromEntries(entries.filter(([, value]) => value !== undefined));
+}
+
+/** Compares two values as JSON. This works because the schema and the nodes write fields in the same order. */
+export function areEqual(left: unknown, right: unknown): boolean {
+  return JSON.stringify(left) === JSON.stringify(right);
+}
+
+const tlsFlags: Readonly<Record<TlsLevel, string>> = {
+  optional: "--tls",
+  required: "--tls, without --tls-optional",
+  "client-certificates": "--tls and --require-client-certificates",
+};
+
+const rankOf = (level: TlsLevel | undefined): number => (level === undefined ? -1 : tlsLevels.indexOf(level));
+
+/**
+ * Describes the secret or TLS flag that the node lacks for one setting of its cluster. Returns undefined if it lacks
+ * nothing.
+ */
+export function lackOf(values: SharedValues, own: OwnSettings, name: SharedName): string | undefined {
+  const { login, tls, archive, webhook } = values;
+  const lack = (wanted: readonly string[], held: readonly string[], what: string, flag: string): string | undefined => {
+    if (held.some((hash) => wanted.includes(hash))) return undefined;
+    return `${what}, and this node has ${held.length === 0 ? "no" : "another"} ${flag}`;
+  };
+  if (name === "login" && login !== undefined) {
+    return lack(login, own.values.login ?? [], "clients have to log in", "--admin-secret-file (or QUIPU_ADMIN_SECRET)");
+  }
+  if (name === "archive" && archive?.key !== undefined) {
+    const held = own.archiveKey === undefined ? [] : [own.archiveKey];
+    return lack([archive.key], held, "the archive is encrypted", "--archive-key-file");
+  }
+  if (name === "webhook" && webhook !== undefined) {
+    const flag = "--webhook-secret-file (or QUIPU_WEBHOOK_SECRET)";
+    return lack(webhook.secrets, own.webhookSecrets, "the messages of the webhook are signed", flag);
+  }
+  if (name === "tls" && tls !== undefined && rankOf(own.values.tls) < rankOf(tls)) {
+    return `clients use TLS, and this node needs ${tlsFlags[tls]}`;
+  }
+  return undefined;
+}
+
+/** Returns the reason why the node may not start with these settings, or undefined if it may. */
+export function refusalOf(values: SharedValues, own: OwnSettings): string | undefined {
+  const lacking = sharedNames.filter((name) => lackOf(values, own, name) !== undefined);
+  if (lacking.length === 0) return undefined;
+  const lacks = lacking.map((name) => lackOf(values, own, name)).join("; ");
+  const change = `To change the settings of the whole cluster instead, add --change-settings ${lacking.join(",")}`;
+  return `this node lacks what the settings of its cluster need: ${lacks}. Start it with that. ${change}`;
+}
+
+export interface SettingWarning {
+  readonly name: SharedName;
+  /** A message for the operator that says what is wrong and what to do. */
+  readonly text: string;
+}
+
+/** Returns a warning for each disagreement between a running node and its cluster's settings. */
+export function warningsOf({ values, dropped }: StoredSettings, own: OwnSettings): readonly SettingWarning[] {
+  return sharedNames.flatMap((name) => {
+    const change = `--change-settings ${name}`;
+    const lack = lackOf(values, own, name);
+    if (lack !== undefined) return { name, text: `The setting ${name} has changed: ${lack}. Restart it with that.` };
+    if (isContradicted(values, own, name)) {
+      const present = textOfValue(values, name) ?? "not set";
+      const what = `The flags of this node differ from the cluster's setting ${name} (${present})`;
+      return { name, text: `${what}: correct them, or restart it with ${change}.` };
+    }
+    const before = textOfValue(dropped, name);
+    if (before === undefined) return [];
+    const todo = `restart with --${name} and ${change}, or only with ${change} if it is to stay off`;
+    return { name, text: `The setting ${name} was ${before}, and this start has not taken it over: ${todo}.` };
+  });
+}
+
+/** True if the node was started with a different value from the cluster's. */
+function isContradicted(values: SharedValues, own: OwnSettings, name: SharedName): boolean {
+  if (own.values[name] !== undefined) return !areEqual(own.values[name], values[name]);
+  if (name === "archive") return own.archiveKey !== undefined && own.archiveKey !== values.archive?.key;
+  return name === "webhook" && own.webhookSecrets.length > 0 && !areEqual(own.webhookSecrets, values.webhook?.secrets);
 }

@@ -6,8 +6,7 @@ import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/con
 import { type CounterMachine, firstFeatureLevel } from "@quipu/state";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import type { SnapshotLink } from "../snapshot/settings.ts";
-import { type ComparisonOptions, type DivergenceReport, StateComparison } from "./comparison.ts";
-import type { Difference } from "./recent-hashes.ts";
+import { type ComparisonOptions, type Difference, type DivergenceReport, StateComparison } from "./comparison.ts";
 
 export type { DivergenceReport } from "./comparison.ts";
 

@@ -22,8 +22,7 @@ import type { VirtualLog } from "@quipu/log";
 import type { CounterMachine, FrozenChanges } from "@quipu/state";
 import type { CheckpointerFailpoint } from "../common/failpoint.ts";
 import { isForOperator, isTemporary } from "../common/log-errors.ts";
-import { putLogStart } from "./log-start.ts";
-import { putStateHash, stateRange } from "./state-keys.ts";
+import { putLogStart, putStateHash, stateRange } from "./state-keys.ts";
 
 export interface CheckpointerOptions {
   readonly store: KeyValueStore;
@@ -48,7 +47,7 @@ export interface CheckpointerOptions {
   readonly storedUpTo?: Lsn;
   /** Returns the highest position to which the log may be trimmed at present, even if the checkpoint is further. */
   readonly trimLimit?: () => number;
-  /** For a replicated log: the log start (log-start.ts), which is written beside each state. */
+  /** For a replicated log: the log start (state-keys.ts), which is written beside each state. */
   readonly logStart?:
     | {
         readonly member: number;

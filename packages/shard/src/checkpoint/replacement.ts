@@ -8,9 +8,16 @@
  * Key: 0xff "replacement". Value: u32 little-endian, the number of chunks.
  */
 import { type KeyValueStore, QuipuError } from "@quipu/core";
-import { putLogStart } from "./log-start.ts";
+import {
+  acceptState,
+  putLogStart,
+  putStateHash,
+  readChunks,
+  rejectedKey,
+  removeChunks,
+  stateRange,
+} from "./state-keys.ts";
 import { type SnapshotEntry, SnapshotReader } from "./snapshot-format.ts";
-import { acceptState, putStateHash, readChunks, rejectedKey, removeChunks, stateRange } from "./state-keys.ts";
 
 const replacementKey: Uint8Array = Uint8Array.of(0xff, ...new TextEncoder().encode("replacement"));
 const valueBytes = 4;

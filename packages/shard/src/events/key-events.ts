@@ -14,9 +14,8 @@ import { type CounterMachine, isWithinShare, OwnerUsage } from "@quipu/state";
 import type { EventFailpoint } from "../common/failpoint.ts";
 import type { BusyKey } from "../replica/key-sampler.ts";
 import type { EventPosition, EventQuery } from "./event.ts";
-import { EventReader, type ReaderHost } from "./event-reader.ts";
+import { EventReader, type ReaderHost, SendingTurns } from "./event-reader.ts";
 import { Interest } from "./interest.ts";
-import { SendingTurns } from "./sending-turns.ts";
 import { ShardEvents } from "./shard-events.ts";
 
 /** A node that is behind may lack a split of each shard, and this many more. */

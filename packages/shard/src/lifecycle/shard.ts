@@ -17,7 +17,7 @@ import type { LogReplication } from "@quipu/log";
 import { type ApplyFailure, CounterMachine } from "@quipu/state";
 import { Agreement, type AgreementStatus } from "../agreement/agreement.ts";
 import { Checkpointer } from "../checkpoint/checkpointer.ts";
-import { loadLogStart } from "../checkpoint/log-start.ts";
+import { loadLogStart } from "../checkpoint/state-keys.ts";
 import { loadMachine, rejectState } from "../checkpoint/state-store.ts";
 import type { ReplicaFailpoint } from "../common/failpoint.ts";
 import { diverged, isDamage, notYet, replicaStopped, stopping } from "../common/log-errors.ts";
@@ -33,12 +33,11 @@ import {
   SnapshotFetcher,
   type SnapshotFetcherStatistics,
 } from "../snapshot/fetcher.ts";
-import { trimLimitOf } from "../snapshot/held-log.ts";
+import { type OfferedSnapshot, SnapshotSource, trimLimitOf } from "../snapshot/source.ts";
 import { installSnapshot, loadSnapshot, restoreLogStart } from "../snapshot/install.ts";
 import { makeSnapshot } from "../snapshot/make.ts";
 import { ReceivedChunks } from "../snapshot/received-chunks.ts";
 import { defaultSnapshotSettings, type SnapshotSettings } from "../snapshot/settings.ts";
-import { type OfferedSnapshot, SnapshotSource } from "../snapshot/source.ts";
 import type { ShardOptions } from "./shard-options.ts";
 
 /** "failed": applying a record has thrown, and the shard waits for the state of another replica, or for an operator. */

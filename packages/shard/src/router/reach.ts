@@ -1,16 +1,20 @@
 /** Finds the slots and shards that a command needs. */
+import type { Lsn } from "@quipu/core";
+import { keySlot, type ShardMap } from "@quipu/routing";
 import {
   type Command,
   type DatabaseOperation,
   eachKey,
   isOnDatabase,
+  type OnceCommand,
   type Operation,
   operationsOf,
   type SplitCommand,
   systemDatabase,
+  type TransactionCommand,
   type TransactionStep,
 } from "@quipu/state";
-import { keySlot, type ShardMap } from "@quipu/routing";
+import type { HandlerRequest } from "../requests/caller.ts";
 import { slotMany } from "./cross-shard-order.ts";
 
 /** The shard that holds the cluster's own data, such as its node registry, whatever the slots of the keys are. */
@@ -86,4 +90,34 @@ export function reachOf(map: ShardMap, command: Request): Reach {
 function preconditionsOf(command: Request): readonly { readonly database: number; readonly key: Uint8Array }[] {
   if (command.type === "once") return preconditionsOf(command.command);
   return command.type === "transaction" ? [...command.watches, ...command.conditions] : [];
+}
+
+// Converts the requests of a handler into commands, and classifies them.
+
+export type TransactionalCommand = Operation | TransactionCommand | OnceCommand;
+
+/** Returns the command of a request. For the requests of the hot path, it is built with views of the same bytes. */
+export function commandOf(request: Exclude<HandlerRequest<Lsn>, { readonly type: "localReply" }>): Request {
+  if (request.type === "write") return request.command as Exclude<Command, { readonly type: "split" }> as Request;
+  if (request.type === "add") {
+    const { database, bytes, start, end, delta } = request;
+    return { type: "add", database, key: bytes.subarray(start, end), delta };
+  }
+  if (request.type === "onceAdd") {
+    const { id, retentionMs, bornAtMs, add } = request;
+    const name = id.bytes.subarray(id.start, id.end);
+    const command = commandOf(add) as Operation;
+    return { type: "once", id: name, retentionMs, bornAtMs, forgetsRefusals: true, command };
+  }
+  return request.operation;
+}
+
+/**
+ * True for a request with an idempotency key and a lock. It may repeat one that had a lock on another shard, because
+ * locks are not part of the fingerprint. A coordinator has stored the outcomes then, and only a coordinator can make
+ * the reply.
+ */
+export function isFencedOnce(command: Command): command is OnceCommand {
+  if (command.type !== "once" || command.command.type !== "transaction") return false;
+  return command.command.conditions.some(({ type }) => type === "locked");
 }

@@ -20,7 +20,7 @@ import type { Caller, HandlerRequest, ShardHandler } from "../requests/caller.ts
 import { Copier } from "../transactions/flat-transaction.ts";
 import { hasStoredOutcomes } from "../transactions/reply-plan.ts";
 import { CrossShardOrder, slotMany, slotNone } from "./cross-shard-order.ts";
-import { isFencedOnce } from "./requests.ts";
+import { isFencedOnce } from "./reach.ts";
 
 export interface ReplyQueueOwner {
   /** The slot of the request whose reply is being delivered. */

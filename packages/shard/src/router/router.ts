@@ -47,13 +47,31 @@ import { Copier } from "../transactions/flat-transaction.ts";
 import { askHold, isHoldCommand, type KnownHold, lastingHold } from "../transactions/hold-shares.ts";
 import type { TransactionRunner } from "../transactions/coordinator.ts";
 import { placedSlot, slotMany, slotNone, unordered } from "./cross-shard-order.ts";
-import { type AskAgain, Gathering, joinAnswers, type ShardAnswer } from "./gathering.ts";
+import {
+  type AskAgain,
+  Gathering,
+  joinAnswers,
+  joinReads,
+  readShares,
+  sessionShares,
+  type ShardAnswer,
+  type Share,
+} from "./gathering.ts";
 import { ParkedCommands } from "./parked-commands.ts";
-import { isOnOneKey, isWhole, onlyShard, type Reach, reachOf, shardOfKey, slotOf, systemShard } from "./reach.ts";
+import {
+  commandOf,
+  isOnOneKey,
+  isWhole,
+  onlyShard,
+  type Reach,
+  reachOf,
+  shardOfKey,
+  slotOf,
+  systemShard,
+  type TransactionalCommand,
+} from "./reach.ts";
 import { ReplyQueue, type ReplyQueueOwner } from "./reply-queue.ts";
-import { commandOf, type TransactionalCommand } from "./requests.ts";
 import { askingAgain, joinShares, resend, sendAgain, type Routes } from "./sending-again.ts";
-import { joinReads, readShares, sessionShares, type Share } from "./shares.ts";
 import { divideMulti, type MultiWays, runDivided, spreadTogether } from "./whole-in-multi.ts";
 import { type Spread, spread } from "./whole-operations.ts";
 

@@ -17,11 +17,25 @@ import { type Caller, type HandlerRequest, SentBack } from "../requests/caller.t
 import { isHoldCommand } from "../transactions/hold-shares.ts";
 import type { TransactionRunner } from "../transactions/coordinator.ts";
 import { slotNone } from "./cross-shard-order.ts";
-import { type AskAgain, Gathering, joinAnswers, type ShardAnswer } from "./gathering.ts";
-import { isWhole, onlyShard, reachOf, type Request } from "./reach.ts";
+import {
+  type AskAgain,
+  Gathering,
+  joinAnswers,
+  joinSession,
+  sessionShares,
+  type ShardAnswer,
+  type Share,
+} from "./gathering.ts";
+import {
+  commandOf,
+  isFencedOnce,
+  isWhole,
+  onlyShard,
+  reachOf,
+  type Request,
+  type TransactionalCommand,
+} from "./reach.ts";
 import { ReplyQueue, type ReplyQueueOwner } from "./reply-queue.ts";
-import { commandOf, isFencedOnce, type TransactionalCommand } from "./requests.ts";
-import { joinSession, sessionShares, type Share } from "./shares.ts";
 import { spreadTogether } from "./whole-in-multi.ts";
 import { type Spread, spread } from "./whole-operations.ts";
 

@@ -11,10 +11,9 @@
 import { type Clock, invariant, type KeyValueStore, QuipuError } from "@quipu/core";
 import type { LogReplication } from "@quipu/log";
 import type { CounterMachine } from "@quipu/state";
-import type { StoredLogStart } from "../checkpoint/log-start.ts";
+import { readChunks, removeChunks, type StoredLogStart } from "../checkpoint/state-keys.ts";
 import { replaceState } from "../checkpoint/replacement.ts";
 import { SnapshotReader } from "../checkpoint/snapshot-format.ts";
-import { readChunks, removeChunks } from "../checkpoint/state-keys.ts";
 import type { ClusterFailpoint } from "../common/failpoint.ts";
 import type { Room } from "../common/room.ts";
 import type { FetchedSnapshot } from "./fetcher.ts";

@@ -1,6 +1,6 @@
 /**
  * One attempt to run a transaction: the steps that both protocols share. It collects the votes, releases reservations
- * if the attempt fails, and tells all participants the decision. `two-phase.ts` and `three-phase.ts` have the
+ * if the attempt fails, and tells all participants the decision. `commit-protocols.ts` has the
  * protocols.
  */
 import { QuipuError } from "@quipu/core";

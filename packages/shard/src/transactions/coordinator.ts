@@ -7,7 +7,7 @@
  *   flat-transaction.ts            SET a 1 · SET b 2                 operations on one key each
  *   branches.ts                    branch of 1: SET a 1              branch of 2: SET b 2
  *
- *   two-phase.ts         time      log of shard 1                    log of shard 2
+ *   commit-protocols.ts  time      log of shard 1                    log of shard 2
  *                          │                                         prepare   reserves b, votes yes
  *                          │       decide    sets a, commits
  *                          ▼                                         finish    sets b
@@ -35,12 +35,10 @@ import {
 import { Controller, type ControllerMonitor } from "../common/controller.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import type { ShardSet } from "../requests/shard-set.ts";
-import { completeAbandoned } from "./abandoned.ts";
+import { completeAbandoned, findInProgress, type ListedTransaction, listInProgress, Recovery } from "./recovery.ts";
 import { askHold, knownHoldOf } from "./hold-shares.ts";
 import { type CoordinatorLimits, defaultCoordinatorLimits } from "./limits.ts";
-import { findInProgress, type ListedTransaction, listInProgress } from "./listing.ts";
 import { itemsOf } from "./outcome-parts.ts";
-import { Recovery } from "./recovery.ts";
 import { isImpossible, replyToImpossible, Request, unknownReply } from "./request.ts";
 import { Steps } from "./steps.ts";
 import { Tidying } from "./tidying.ts";

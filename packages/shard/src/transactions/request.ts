@@ -16,7 +16,7 @@ import {
 } from "@quipu/state";
 import { Attempt, type AttemptResult, type AttemptFailure } from "./attempt.ts";
 import { type Branch, branchesOf } from "./branches.ts";
-import { completeAbandoned, type AbandonedOptions } from "./abandoned.ts";
+import { completeAbandoned, type AbandonedOptions } from "./recovery.ts";
 import { differInValuesOnly, hasSameShares, type Probed, slotsOf } from "./command-shares.ts";
 import { type Assumption, Copier, flatten, type FlatTransaction, nothingAssumed } from "./flat-transaction.ts";
 import { askHold, type HoldCommand, isHoldCommand, lastingHold } from "./hold-shares.ts";
@@ -31,9 +31,8 @@ import {
   type ReplyPlan,
 } from "./reply-plan.ts";
 import type { Steps } from "./steps.ts";
-import { threePhase } from "./three-phase.ts";
+import { threePhase, twoPhase } from "./commit-protocols.ts";
 import type { Tidying } from "./tidying.ts";
-import { twoPhase } from "./two-phase.ts";
 
 export interface RequestOptions extends Pick<AbandonedOptions, "steps" | "clock" | "random"> {
   readonly tidying: Tidying;

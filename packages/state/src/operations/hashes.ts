@@ -19,8 +19,8 @@ import type { State } from "@quipu/tables/state";
 import { positionEnd } from "@quipu/tables/storage/slot-lists";
 import { listSteps, checkSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
 import { findForRead } from "../access/overdue.ts";
-import { SortedFields } from "../access/sorted-fields.ts";
 import { globMatches } from "../common/glob.ts";
+import { orderOf, type PackedStrings } from "../common/sort-bytes.ts";
 import { pageBytesMax } from "./databases.ts";
 import { type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
 import { type SetMany, setMany } from "./strings.ts";
@@ -190,3 +190,49 @@ function countOf({ counters }: State, { database, pairs: [first] }: SetFields): 
 export type HashKind = typeof countFields | typeof fields | typeof scanFields | typeof setFields;
 
 export const hashKinds: Kinds<HashKind> = { countFields, fields, scanFields, setFields };
+
+/**
+ * The fields of a hash in alphabetical order. Their names share one buffer, because creating an object for each would
+ * cost more than sorting.
+ */
+class SortedFields {
+  readonly #ids: Int32Array;
+  readonly #names: PackedStrings;
+  /** The buffer of the names, cached because reading `.buffer` each time is slow. */
+  readonly #buffer: ArrayBuffer;
+  readonly #order: Uint32Array;
+
+  /** `ids` are the fields, in any order, of a hash whose key has `hashKeyLength` bytes. */
+  constructor(counters: CounterStore, ids: Int32Array, hashKeyLength: number) {
+    const from = fieldStartOf(hashKeyLength);
+    const starts = new Uint32Array(ids.length + 1);
+    for (let index = 0; index < ids.length; index++) {
+      starts[index + 1] = (starts[index] as number) + counters.keyLength(ids[index] as number) - from;
+    }
+    const bytes = new Uint8Array(starts[ids.length] as number);
+    for (let index = 0; index < ids.length; index++) {
+      counters.fields.copyName(ids[index] as number, bytes, starts[index] as number, from);
+    }
+    this.#ids = ids;
+    this.#names = { bytes, starts };
+    this.#buffer = bytes.buffer;
+    this.#order = orderOf(this.#names);
+  }
+
+  get length(): number {
+    return this.#ids.length;
+  }
+
+  /** Returns the entry id of field number `index`. */
+  id(index: number): number {
+    return this.#ids[this.#order[index] as number] as number;
+  }
+
+  /** Returns the name of field number `index`, as a view of a buffer that does not change. */
+  name(index: number): Uint8Array {
+    const { starts } = this.#names;
+    const place = this.#order[index] as number;
+    const start = starts[place] as number;
+    return new Uint8Array(this.#buffer, start, (starts[place + 1] as number) - start);
+  }
+}

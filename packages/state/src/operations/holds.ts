@@ -34,8 +34,7 @@ import {
   partsOf,
   spreadCodec,
 } from "@quipu/tables/holds/hold";
-import { endAt, endIn } from "@quipu/tables/holds/hold-ends";
-import type { HoldStore } from "@quipu/tables/holds/hold-store";
+import { endAt, endIn, type HoldStore } from "@quipu/tables/holds/hold-store";
 import type { State } from "@quipu/tables/state";
 import { FirstOf } from "../common/first-of.ts";
 import { type Hold, type LimitedToWritable, mayChangeAll, type Settle, writableFields } from "../holds/commands.ts";

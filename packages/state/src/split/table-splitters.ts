@@ -10,9 +10,8 @@ import { type HoldContent, idOfPart, sharesOfHold } from "@quipu/tables/holds/ho
 import type { State } from "@quipu/tables/state";
 import { IdList } from "@quipu/tables/storage/columns";
 import type { StateTable } from "@quipu/tables/storage/state-table";
-import type { BranchSlot } from "@quipu/tables/transactions/branch";
-import { writeBranchSlot } from "@quipu/tables/transactions/codec-entries";
-import { cutReply } from "../apply/session-reply.ts";
+import { type BranchSlot, writeBranchSlot } from "@quipu/tables/transactions/branch";
+import { cutReply } from "../apply/apply-session.ts";
 
 /** Decides which entries move to the new shard in a split. */
 export class SplitRange {

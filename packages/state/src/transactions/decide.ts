@@ -4,7 +4,7 @@
  */
 import type { State } from "@quipu/tables/state";
 import type { StepAnswer } from "@quipu/tables/transactions/answers";
-import { copied } from "@quipu/tables/transactions/codec-entries";
+import { copied } from "@quipu/tables/transactions/branch";
 import type { Decision } from "@quipu/tables/transactions/decisions";
 import { removeOverdueOfAll, runOrUndo } from "../apply/apply-transaction.ts";
 import type { DecideCommand, ResolveCommand } from "../record/step-commands.ts";

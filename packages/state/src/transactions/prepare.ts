@@ -9,8 +9,7 @@ import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import { entriesOfNew, type State } from "@quipu/tables/state";
 import type { Need } from "@quipu/tables/storage/intents";
 import type { PlacedOutcome, StepAnswer } from "@quipu/tables/transactions/answers";
-import { Branch, type ReservedRoom } from "@quipu/tables/transactions/branch";
-import { copied } from "@quipu/tables/transactions/codec-entries";
+import { Branch, copied, type ReservedRoom } from "@quipu/tables/transactions/branch";
 import { refusalOfAdd } from "../access/apply-run.ts";
 import {
   isMet,

@@ -5,7 +5,7 @@
 import { expect, test } from "vitest";
 import type { TransactionId } from "@quipu/tables/common/transaction-id";
 import { bytesTie } from "@quipu/tables/storage/kept-entries";
-import { transactionStoreKey, transactionStoreKeyTie } from "@quipu/tables/transactions/codec-entries";
+import { transactionStoreKey, transactionStoreKeyTie } from "@quipu/tables/transactions/branch";
 import { MemoryStore, restoreFrom } from "../support/memory-store.ts";
 import { add, finish, id, prepare, ShardBench } from "./shard-bench.ts";
 

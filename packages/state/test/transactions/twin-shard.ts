@@ -1,8 +1,7 @@
 /** Two copies of a shard that must stay equal: one restarts from snapshots now and then, and the other never does. */
 import type { Lsn } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
-import type { StepAnswer } from "@quipu/tables/transactions/answers";
-import { decodeStepAnswer } from "@quipu/tables/transactions/codec-answer";
+import { decodeStepAnswer, type StepAnswer } from "@quipu/tables/transactions/answers";
 import { commandWaits, commandWasRun, CounterMachine, type MachineOptions } from "../../src/machine/machine.ts";
 import type { Operation } from "../../src/operations/operations.ts";
 import type { Command } from "../../src/record/command.ts";

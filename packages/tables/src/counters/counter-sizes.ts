@@ -1,6 +1,8 @@
-/** Sums the sizes of a set of counters. The counter table subtracts these sums for its departed counters. */
+/** Sums over the counters of a store: their sizes, and their expiries. */
 import { databaseEnd } from "../common/field-name.ts";
 import type { CopiedEntries } from "../storage/copied-entries.ts";
+
+// Sums the sizes of a set of counters. The counter table subtracts these sums for its departed counters.
 
 /** The offset of each figure in {@link CopiedEntries.sizes}. All but the first have one place for each database. */
 const starts: Readonly<Record<keyof DatabaseSizes | "allBytes", number>> = {
@@ -43,4 +45,38 @@ export function sizeOf(counters: CopiedEntries | undefined, figure: keyof typeof
 
 function add(sizes: Float64Array, at: number, amount: number): void {
   sizes[at] = (sizes[at] as number) + amount;
+}
+
+export interface DatabaseStatistics {
+  readonly database: number;
+  readonly keys: number;
+  readonly keysWithExpiry: number;
+  /** Mean of their expiry times, log time in ms; 0 if no key expires. */
+  readonly meanExpiryMs: number;
+}
+
+/**
+ * Keeps, for each database, the number of keys with an expiry and their mean expiry time, because INFO cannot check
+ * every key.
+ */
+export class ExpiryMeans {
+  readonly #counts: number[] = [];
+  /** Sums past 2^53 are rounded. With a million keys that moves the mean by less than a millisecond. */
+  readonly #sumsMs: number[] = [];
+
+  /** Records that a key's expiry has changed. -1 means no expiry. */
+  moved(database: number, fromMs: number, toMs: number): void {
+    const count = this.count(database) + Number(toMs >= 0) - Number(fromMs >= 0);
+    this.#counts[database] = count;
+    const sumMs = (this.#sumsMs[database] ?? 0) + Math.max(toMs, 0) - Math.max(fromMs, 0);
+    this.#sumsMs[database] = count === 0 ? 0 : sumMs;
+  }
+
+  count(database: number): number {
+    return this.#counts[database] ?? 0;
+  }
+
+  sumMs(database: number): number {
+    return this.#sumsMs[database] ?? 0;
+  }
 }

@@ -7,6 +7,7 @@
 import { ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { databaseCount } from "../common/codec-fields.ts";
+import { adjusted, type Deadline, deadlineIn, isReached, laterOf, type Now } from "../common/deadline.ts";
 import type { CounterFailpoint } from "../common/failpoint.ts";
 import type { ContentHash, HashSum } from "../common/hash.ts";
 import { type KeyName, type Position, samePosition } from "../common/keys.ts";
@@ -17,7 +18,7 @@ import { ByteTable, type EntryChunks, ownerField, shapeField } from "../storage/
 import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts";
 import { Int32Column } from "../storage/columns.ts";
 import { skipCost } from "../storage/copied-entries.ts";
-import type { ExpiryHeap } from "../storage/expiry-heap.ts";
+import { ExpiryHeap, type KeyOrder } from "../storage/expiry-heap.ts";
 import type { EndContext, EndingTable } from "../storage/state-table.ts";
 import {
   type HeldAmount,
@@ -28,7 +29,6 @@ import {
   type HoldState,
   holdStateOf,
 } from "./hold.ts";
-import { endAt, type HoldEnd, HoldEnds, readHoldEnd } from "./hold-ends.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x68; // h
@@ -630,4 +630,96 @@ class LostNames {
     }
     return Math.max(0, left);
   }
+}
+
+// The times at which holds end, or are forgotten. Nearly always that is one moment in log time. A hold that is opened
+// or extended while log time is behind the clock has a {@link Deadline} of two times instead, so that it ends on time
+// whether that clock is right or wrong (docs/design/state-machine.md#clocks).
+
+interface HoldEnd extends Deadline {
+  /**
+   * The longest lifetime that the hold was given. If the clock says that more is left, the clock has gone backwards.
+   */
+  readonly lifetimeMs: number;
+}
+
+/** Returns the end of a hold that lasts `lifetimeMs` from `now`. */
+export function endIn(lifetimeMs: number, now: Now): HoldEnd {
+  return { lifetimeMs, ...deadlineIn(lifetimeMs, now) };
+}
+
+/** Returns an end at one moment in log time. */
+export function endAt(logTimeMs: number): HoldEnd {
+  return { logTimeMs, clockMs: logTimeMs, lifetimeMs: 0 };
+}
+
+class HoldEnds {
+  /** The log time of each end. */
+  readonly expiry: ExpiryHeap;
+  /** The ends that have two times. */
+  readonly #byClock = new Map<number, HoldEnd>();
+
+  constructor(order: KeyOrder) {
+    this.expiry = new ExpiryHeap(order);
+  }
+
+  hasTwoTimes(id: number): boolean {
+    return this.#byClock.size > 0 && this.#byClock.has(id);
+  }
+
+  of(id: number): HoldEnd {
+    return this.#byClock.get(id) ?? endAt(this.expiry.timeOf(id));
+  }
+
+  /** Returns the end that is reported to clients. */
+  clockMs(id: number): number {
+    return this.hasTwoTimes(id) ? this.of(id).clockMs : this.expiry.timeOf(id);
+  }
+
+  /** Returns the later of the current end and `wanted`. */
+  extended(id: number, wanted: HoldEnd): HoldEnd {
+    const present = this.of(id);
+    return { ...laterOf(present, wanted), lifetimeMs: Math.max(present.lifetimeMs, wanted.lifetimeMs) };
+  }
+
+  /**
+   * Revises an end with two times whose log time has come. Returns an end in the past if it is reached, otherwise the
+   * next time to check it.
+   */
+  revised(id: number, now: Now): HoldEnd {
+    const end = this.of(id);
+    if (isReached(end, now)) return endAt(Math.min(end.clockMs, now.logTimeMs));
+    return { ...end, ...adjusted(end, end.lifetimeMs, now) };
+  }
+
+  set(id: number, end: HoldEnd): void {
+    if (end.clockMs > end.logTimeMs) this.#byClock.set(id, end);
+    else if (this.#byClock.size > 0) this.#byClock.delete(id);
+    this.expiry.set(id, end.logTimeMs);
+  }
+
+  remove(id: number): void {
+    if (this.#byClock.size > 0) this.#byClock.delete(id);
+    this.expiry.remove(id);
+  }
+
+  hash(id: number, hash: ContentHash): void {
+    hash.double(this.expiry.timeOf(id));
+    if (!this.hasTwoTimes(id)) return;
+    hash.double(this.of(id).clockMs);
+    hash.double(this.of(id).lifetimeMs);
+  }
+
+  write(id: number, writer: ByteWriter): void {
+    writer.varint(this.expiry.timeOf(id));
+    if (!this.hasTwoTimes(id)) return;
+    writer.varint(this.of(id).clockMs);
+    writer.varint(this.of(id).lifetimeMs);
+  }
+}
+
+/** Reads what {@link HoldEnds.write} has written. */
+function readHoldEnd(reader: ByteReader, hasTwoTimes: boolean): HoldEnd {
+  const logTimeMs = reader.varint();
+  return hasTwoTimes ? { logTimeMs, clockMs: reader.varint(), lifetimeMs: reader.varint() } : endAt(logTimeMs);
 }

@@ -9,14 +9,16 @@ import type { IntentTable, KeyIntents } from "../storage/intents.ts";
 import { type EntryKind, KeptEntries } from "../storage/kept-entries.ts";
 import type { EndContext, EndingTable } from "../storage/state-table.ts";
 import type { PlacedOutcome } from "./answers.ts";
-import type { Branch, BranchSlot, Reservation } from "./branch.ts";
 import {
+  type Branch,
+  type BranchSlot,
   readBranchSlot,
+  type Reservation,
   transactionOfKey,
   transactionStoreKey,
   transactionStoreKeyTie,
   writeBranchSlot,
-} from "./codec-entries.ts";
+} from "./branch.ts";
 import { isPendingReply, type PendingReplies } from "./pending-replies.ts";
 import { TransactionMap } from "./transaction-map.ts";
 

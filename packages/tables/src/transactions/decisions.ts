@@ -20,7 +20,7 @@ import {
   transactionOfKey,
   transactionStoreKey,
   transactionStoreKeyTie,
-} from "./codec-entries.ts";
+} from "./branch.ts";
 import { isPendingReply, type PendingReplies } from "./pending-replies.ts";
 import { type OfTransaction, TransactionMap } from "./transaction-map.ts";
 

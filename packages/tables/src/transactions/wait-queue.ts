@@ -24,7 +24,7 @@ import {
 } from "../storage/intents.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../storage/kept-entries.ts";
 import type { EndingTable } from "../storage/state-table.ts";
-import { encodeStepAnswer } from "./codec-answer.ts";
+import { encodeStepAnswer } from "./answers.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x71; // q

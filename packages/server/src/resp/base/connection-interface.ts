@@ -12,15 +12,12 @@ import type { Turns } from "../../common/turns.ts";
 import type { HistoryReader } from "../../history/history-reader.ts";
 import type { User } from "../../users/rights.ts";
 import type { Users } from "../../users/users.ts";
-import type { ClusterPort } from "./cluster-port.ts";
-import type { CommandRow } from "./command-statistics.ts";
+import type { ClusterPort } from "./cluster-view.ts";
+import type { CommandRow, LatencyEvents, ServerStatistics, SlowLog } from "./statistics.ts";
 import type { ConnectionScripts } from "./connection-scripts.ts";
-import type { LatencyEvents } from "./latency-events.ts";
 import type { PlanCommand, ReplyContext } from "./plan.ts";
 import type { ScriptQueue } from "./script-queue.ts";
 import type { ServerSettings } from "./server-settings.ts";
-import type { SlowLog } from "./slow-log.ts";
-import type { ServerStatistics } from "./statistics.ts";
 import type { TransactionState } from "./transaction-state.ts";
 
 /** Buffers of one connection, in bytes. */

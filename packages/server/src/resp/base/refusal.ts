@@ -4,7 +4,7 @@
  */
 import { errorCatalogue, type ErrorCode, type QuipuError, redisErrorText } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/state";
-import { detailText } from "../../common/error-detail.ts";
+import { detailText } from "../../common/outcome-values.ts";
 
 /** The reply to a client that is disconnected for using too much memory. */
 export const evictedText =

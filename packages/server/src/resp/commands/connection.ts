@@ -6,7 +6,7 @@ import { everyone } from "../../users/rights.ts";
 import { tooManyConnections } from "../../users/user-connections.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { compatibleRedisVersion } from "../base/redis-version.ts";
-import { endSubscriptions } from "../base/subscriptions.ts";
+import { endSubscriptions } from "./subscribe.ts";
 
 const wrongPassText = "WRONGPASS invalid username-password pair or user is disabled.";
 

@@ -23,8 +23,8 @@ import {
   ruleText,
   type RuleWords,
   windowOf,
+  windowText,
 } from "../../rules/rule-words.ts";
-import { windowText } from "../../rules/window-words.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { container } from "../base/container.ts";
 import { replyAfter } from "../base/deferred-reply.ts";

@@ -1,11 +1,13 @@
-/** `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE` and `PUNSUBSCRIBE`, for the notifications in subscriptions.ts. */
+/** `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE` and `PUNSUBSCRIBE`, for keyspace notifications. */
 import { QuipuError } from "@quipu/core";
-import type { RespWriter } from "@quipu/protocol";
+import { encodeUtf8, type RespWriter } from "@quipu/protocol";
+import type { ChangeEvent, EventQuery, EventReader, KeyEvents } from "@quipu/shard";
+import { globMatches } from "@quipu/state";
 import { type CommandArguments, Refusal } from "@quipu/state/redis";
+import { databaseCount } from "../../common/limits.ts";
 import { shortPattern } from "../base/command-arguments.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { failureText } from "../base/refusal.ts";
-import { subscribedBytesMax, type Subscriptions, subscriptionsMax, subscriptionsOf } from "../base/subscriptions.ts";
 import { bytesOf } from "../base/transaction-state.ts";
 
 function stateOf(connection: RespConnection): Subscriptions {
@@ -91,3 +93,246 @@ export const subscribeCommands: readonly CommandEntry[] = [
   ),
   row("punsubscribe", "[pattern [pattern ...]]", -1, "Unsubscribe from patterns", unsubscribe(true)),
 ];
+
+// The keyspace notifications of Redis: `SUBSCRIBE __keyspace@0__:stock:7` and `PSUBSCRIBE __keyevent@0__:*`. They are
+// Quipu's events (docs/design/interfaces.md#events) in Redis' format. Quipu has no other channels.
+
+type ChangedBy = NonNullable<ChangeEvent["changedBy"]>;
+
+const ofValues: Readonly<Partial<Record<ChangedBy, string>>> = {
+  add: "incrby",
+  addWithin: "incrby",
+  settle: "incrby",
+  addDecimal: "incrbyfloat",
+  append: "append",
+  expire: "expire",
+  getAndExpire: "expire",
+  persist: "persist",
+  rename: "rename_to",
+};
+
+const ofHashes: Readonly<Partial<Record<ChangedBy, string>>> = {
+  add: "hincrby",
+  addDecimal: "hincrbyfloat",
+  delete: "hdel",
+  expire: "expire",
+  persist: "persist",
+  rename: "rename_to",
+};
+
+/** Returns the notification names of a change. Usually there is one; `SET … PX` has two. */
+function notificationWords(event: ChangeEvent): readonly string[] {
+  return event.value !== null && event.changedBy === "setWithEnd" ? ["set", "expire"] : [wordOf(event)];
+}
+
+function wordOf({ value, changedBy = "unknown" }: ChangeEvent): string {
+  if (value === null) return changedBy === "end" ? "expired" : changedBy === "rename" ? "rename_from" : "del";
+  return value === "hash" ? (ofHashes[changedBy] ?? "hset") : (ofValues[changedBy] ?? "set");
+}
+
+/** The maximum number of subscriptions of one connection. */
+const subscriptionsMax = 1_000;
+/** The maximum size of the names to which one connection subscribes. The longest key fits four times. */
+const subscribedBytesMax: number = 264 * 1024;
+/** The number of events taken from a reader at once, before the next reader has its turn. */
+const eventsAtOnce = 100;
+/** A client with more unread bytes than this gets no events for a while, and afterwards only the latest changes. */
+const unsentBytesMax = 256 * 1024;
+/**
+ * The time limit for sending the events of one connection in one turn. Matching a pattern against a long key can be
+ * slow.
+ */
+const sendingMsMax = 5;
+const pauseMs = 20;
+
+const keyspaceOf = (database: number): Uint8Array => encodeUtf8(`__keyspace@${database}__:`);
+const keyeventOf = (database: number): Uint8Array => encodeUtf8(`__keyevent@${database}__:`);
+
+interface Subscription {
+  readonly id: string;
+  readonly name: Uint8Array;
+  readonly isPattern: boolean;
+  readonly readers: readonly EventReader[];
+}
+
+const ofConnections = new WeakMap<RespConnection, Subscriptions>();
+
+function subscriptionsOf(connection: RespConnection, events: KeyEvents): Subscriptions {
+  const present = ofConnections.get(connection);
+  if (present !== undefined) return present;
+  const made = new Subscriptions(connection, events);
+  ofConnections.set(connection, made);
+  return made;
+}
+
+export function endSubscriptions(connection: RespConnection): void {
+  ofConnections.get(connection)?.end();
+}
+
+class Subscriptions {
+  readonly #connection: RespConnection;
+  readonly #events: KeyEvents;
+  readonly #all = new Map<string, Subscription>();
+  /** The present round over all readers. It is kept when a turn ends before it. */
+  #round: Iterator<void, void> | undefined;
+  #isScheduled = false;
+
+  constructor(connection: RespConnection, events: KeyEvents) {
+    this.#connection = connection;
+    this.#events = events;
+    connection.onLeave(() => this.end());
+  }
+
+  get count(): number {
+    return this.#all.size;
+  }
+
+  names(isPattern: boolean): readonly Uint8Array[] {
+    return [...this.#all.values()].filter((each) => each.isPattern === isPattern).map(({ name }) => name);
+  }
+
+  /** Subscribes to a channel or pattern. Returns false if there is no such channel. Throws OVERLOADED or NOT_READY. */
+  add(name: Uint8Array, isPattern: boolean): boolean {
+    const id = idOf(name, isPattern);
+    if (this.#all.has(id)) return true;
+    const queries = queriesOf(name, isPattern);
+    if (queries.length === 0) return false;
+    const readers: EventReader[] = [];
+    try {
+      for (const query of queries) readers.push(this.#events.open({ ...query, user: this.#connection.client.user }));
+    } catch (error) {
+      for (const reader of readers) reader.close();
+      throw error;
+    }
+    for (const reader of readers) {
+      // Discard the current value, which is not a notification.
+      reader.take(eventsAtOnce);
+      reader.onEvents = () => this.#schedule(queueMicrotask);
+    }
+    this.#all.set(id, { id, name: name.slice(), isPattern, readers });
+    this.#changed();
+    return true;
+  }
+
+  delete(name: Uint8Array, isPattern: boolean): void {
+    const id = idOf(name, isPattern);
+    for (const reader of this.#all.get(id)?.readers ?? []) reader.close();
+    this.#all.delete(id);
+    this.#changed();
+  }
+
+  end(): void {
+    for (const { readers } of this.#all.values()) for (const reader of readers) reader.close();
+    this.#all.clear();
+    this.#changed();
+  }
+
+  #changed(): void {
+    this.#connection.transaction.isSubscribed = this.#all.size > 0;
+    this.#connection.transactionChanged();
+  }
+
+  /** Schedules sending for later, because the replica is in the middle of applying a record. */
+  #schedule(later: (send: () => void) => void): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    later(() => {
+      this.#isScheduled = false;
+      this.#send();
+    });
+  }
+
+  #send(): void {
+    const connection = this.#connection;
+    const { clock } = connection.server;
+    // A message must not appear among the replies to pending reads.
+    if (connection.pendingReads > 0 || connection.buffers.unsent > unsentBytesMax) {
+      return this.#schedule((send) => clock.setTimer(pauseMs, send));
+    }
+    const untilMs = clock.monotonicMs() + sendingMsMax;
+    this.#round ??= this.#sendAll();
+    let isDone = false;
+    do isDone = this.#round.next().done === true;
+    while (!isDone && clock.monotonicMs() < untilMs);
+    connection.flush();
+    if (isDone) this.#round = undefined;
+    else this.#schedule((send) => this.#events.turns.runLater(send));
+  }
+
+  /** Sends the events of all readers until none has any. Yields after each event. */
+  *#sendAll(): Generator<void, void> {
+    for (let hasMore = true; hasMore;) {
+      hasMore = false;
+      let hasEnded = false;
+      for (const subscription of this.#all.values()) {
+        for (const reader of subscription.readers) {
+          hasEnded ||= reader.endedBecause !== undefined;
+          for (const { event } of reader.take(eventsAtOnce)) {
+            hasMore = true;
+            if (event.type === "change" && this.#all.get(subscription.id) === subscription)
+              this.#tell(subscription, event);
+            yield;
+          }
+        }
+      }
+      // If a reader has ended, close the connection. The client reconnects, perhaps to another node.
+      if (hasEnded) return this.#connection.closeWhenAnswered();
+    }
+  }
+
+  #tell({ name, isPattern }: Subscription, event: ChangeEvent): void {
+    const { user } = this.#connection.client;
+    if (user?.mayRead(event.key) !== true) return;
+    const messages = notificationWords(event)
+      .map(encodeUtf8)
+      .flatMap((word) => [
+        [joined(keyspaceOf(event.database), event.key), word] as const,
+        [joined(keyeventOf(event.database), word), event.key] as const,
+      ]);
+    for (const [channel, message] of messages) {
+      if (isPattern ? !globMatches(name, channel) : Buffer.compare(name, channel) !== 0) continue;
+      this.#connection.replyLocally((reply) => {
+        const words = isPattern ? [encodeUtf8("pmessage"), name, channel] : [encodeUtf8("message"), channel];
+        reply.pushHeader(words.length + 1);
+        for (const each of [...words, message]) reply.bulk(each);
+      });
+    }
+  }
+}
+
+function idOf(name: Uint8Array, isPattern: boolean): string {
+  return `${isPattern ? "p" : "c"}${Buffer.from(name).toString("latin1")}`;
+}
+
+function joined(start: Uint8Array, rest: Uint8Array): Uint8Array {
+  return Buffer.concat([start, rest]);
+}
+
+function startsWith(bytes: Uint8Array, start: Uint8Array): boolean {
+  return Buffer.compare(bytes.subarray(0, start.length), start) === 0;
+}
+
+/** Returns the keys to watch for a channel or a pattern. Empty if there is no such channel. */
+function queriesOf(name: Uint8Array, isPattern: boolean): readonly EventQuery[] {
+  const all = (database: number): EventQuery => ({
+    database,
+    key: new Uint8Array(0),
+    isPrefix: true,
+    includesOperations: true,
+  });
+  for (let database = 0; database < databaseCount; database++) {
+    const keyspace = keyspaceOf(database);
+    if (startsWith(name, keyspace)) {
+      const key = name.slice(keyspace.length);
+      return [{ ...all(database), key: isPattern ? literalStart(key) : key, isPrefix: isPattern }];
+    }
+    if (startsWith(name, keyeventOf(database))) return [all(database)];
+  }
+  return isPattern ? Array.from({ length: databaseCount }, (_, database) => all(database)) : [];
+}
+
+/** Returns the literal prefix of a pattern, with which all matching keys begin. */
+function literalStart(pattern: Uint8Array): Uint8Array {
+  const end = pattern.findIndex((byte) => "*?[\\".includes(String.fromCharCode(byte)));
+  return end < 0 ? pattern : pattern.slice(0, end);
+}

@@ -1,11 +1,13 @@
+/** The commit protocols of transactions over shards: two-phase and three-phase commit. */
+import { type Attempt, type AttemptResult, failureOf } from "./attempt.ts";
+import type { Branch } from "./branches.ts";
+import type { StepResult } from "./steps.ts";
+import { preCommit, terminate, type TerminateOptions } from "./termination.ts";
+
 /**
  * Two-phase commit. The primary shard's vote and the decision are one record: the other participants prepare, the
  * primary shard does its work and commits, and the others finish.
  */
-import { type Attempt, type AttemptResult, failureOf } from "./attempt.ts";
-import type { Branch } from "./branches.ts";
-import type { StepResult } from "./steps.ts";
-
 export async function twoPhase(attempt: Attempt): Promise<AttemptResult> {
   const { branches } = attempt.options;
   const attemptFailure = await attempt.prepare(attempt.isReadOnly ? branches : branches.slice(1));
@@ -41,4 +43,30 @@ async function decide(attempt: Attempt, { slot, slots, work }: Branch): Promise<
   const settled = await steps.insist(slot, { type: "resolve", transaction, deadlineMs }, untilMs);
   // "unknown": other nodes have completed the transaction, or it was aborted long ago.
   return settled.type === "committed" || settled.type === "aborted" ? settled : undefined;
+}
+
+/**
+ * Three-phase commit: all participants prepare, including the primary shard; a majority pre-commits the decision
+ * (`termination.ts`); then all finish. Once all are prepared, no single shard can block the transaction.
+ */
+export async function threePhase(
+  attempt: Attempt,
+  options: Pick<TerminateOptions, "random" | "nowMs">,
+): Promise<AttemptResult> {
+  const { branches, steps, transaction, deadlineMs, untilMs } = attempt.options;
+  const { participants } = attempt;
+  const attemptFailure = await attempt.prepare(branches);
+  if (attemptFailure !== undefined) return attemptFailure;
+  if (attempt.isReadOnly) return attempt.release();
+  attempt.isDeciding = true;
+  const proposal = { transaction, deadlineMs, participants };
+  const verdict =
+    (await preCommit(steps, proposal, 0, { commit: true, decidedAtMs: steps.logTimeMs(participants) })) ??
+    (await terminate(steps, proposal, { ...options, untilMs, isPreparedHere: false }));
+  if (verdict?.commit === true) return await attempt.finish(verdict.decidedAtMs);
+  if (verdict === undefined)
+    return attempt.doubt("no majority of the shards answered in time, so the transaction may be committed");
+  attempt.isDeciding = false;
+  attempt.abort();
+  return { type: "again", because: "late" };
 }

@@ -1,29 +1,133 @@
-/**
- * The command inside Q.ONCE and Q.FENCE: a single one, Q.TRANSACTION, or EXEC for the open MULTI.
- *
- *   Q.ONCE payment-17 Q.FENCE job:7 12 DECRBY credit 5
- */
-import { type Condition, isOnDatabase, type Operation, type TransactionCommand } from "@quipu/state";
+/** `Q.ONCE` and `Q.FENCE`, the commands that wrap another command. */
+import { type Condition, isOnDatabase, type Operation, ownedId, type TransactionCommand } from "@quipu/state";
 import {
   type CommandArguments,
   formatByContext,
   hasArity,
   hasFlag,
+  integerAt,
   isWord,
+  keyAt,
   keyIndexes,
   lockNameAt,
   nameAt,
   Refusal,
   type ReplyFormat,
+  syntaxError,
   tokenAt,
   wrongArity,
 } from "@quipu/state/redis";
-import type { CommandTable, RespConnection } from "../base/connection-interface.ts";
+import { timeOfUuid7 } from "../../common/idempotency-key.ts";
+import { isWaitingLock } from "../../locks/take-lock.ts";
+import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-interface.ts";
+import { replyWhenLocked } from "../base/lock-reply.ts";
 import { planContextOf, type ReplyContext } from "../base/plan.ts";
 import { contextOf, onlyReply } from "../base/planned-reply.ts";
 import { unknownCommandText } from "../base/refusal.ts";
 import { readTransaction, strictTransactionName } from "./strict-transaction.ts";
-import { takeTransaction } from "./transactions.ts";
+import { isNotPlanned, takeTransaction } from "./transactions.ts";
+
+interface OnceHeader {
+  readonly id: Uint8Array;
+  readonly bornAtMs: number | null;
+  /** The words of the inner command. */
+  readonly inner: CommandArguments;
+}
+
+function readHeader(args: CommandArguments): OnceHeader {
+  const id = keyAt(args, 1);
+  if (id.length === 0) throw new Refusal("ERR the idempotency key is empty");
+  const hasTime = args.length > 2 && isWord(args[2] as Uint8Array, "at");
+  if (hasTime && args.length < 5) throw syntaxError();
+  const bornAtMs = hasTime ? integerAt(args, 3) : timeOfUuid7(id, 0, id.length);
+  if (bornAtMs !== null && bornAtMs < 0) throw new Refusal("ERR the time of an idempotency key must not be negative");
+  return { id, bornAtMs, inner: args.slice(hasTime ? 4 : 2) };
+}
+
+function once(table: CommandTable, connection: RespConnection, args: CommandArguments): void {
+  const { id: given, bornAtMs, inner } = readHeader(args);
+  const { command, format, context } = readInner(table, connection, inner, "Q.ONCE");
+  const retentionMs = connection.server.idempotencyRetentionMs;
+  // For users with an owner, authorizing-handler.ts adds the owner to the key.
+  const id = connection.client.user?.owner === undefined ? ownedId(undefined, given) : given;
+  const terms = { type: "once", id, retentionMs, bornAtMs, forgetsRefusals: true } as const;
+  if (command.type !== "transaction" && isWaitingLock(command)) replyWhenLocked(connection, command, terms);
+  else connection.submitCommand({ ...terms, command }, format, context);
+}
+
+/** Number of words before the inner command. */
+function innerStart(args: CommandArguments): number {
+  return args.length > 4 && isWord(args[2] as Uint8Array, "at") ? 4 : 2;
+}
+
+/**
+ * True if the inner command is Q.LOCK. A lock may have to wait in its queue, which is possible only if no earlier reply
+ * is due.
+ */
+function isLock(args: CommandArguments): boolean {
+  return nameAt(args, innerStart(args)) === "q.lock";
+}
+
+/**
+ * `Q.ONCE <key> [AT ms] <command…>`: applies the command once, however often it is sent. `Q.ONCE <key> EXEC` does the
+ * same for the open MULTI. If the key is a UUIDv7, it contains the time, as with `AT`.
+ */
+export function onceCommands(table: CommandTable): readonly CommandEntry[] {
+  return [
+    {
+      name: onceName,
+      syntax: "idempotency-key [AT unix-time-milliseconds] command [argument ...]",
+      arity: -3,
+      flags: ["write", "denyoom", "movablekeys"],
+      movableKeys: (args) => keysOfInner(table, args, innerStart(args)),
+      group: "quipu",
+      since: "0.1.0",
+      summary: "Run a command at most once per idempotency key",
+      complexity: "That of the command",
+      action: {
+        type: "flow",
+        isImmediate: true,
+        mustWait: (connection, args) =>
+          (isExec(args, innerStart(args)) && isNotPlanned(connection)) ||
+          (isLock(args) && connection.pendingOrdered > 0),
+        run: (connection, args) => once(table, connection, args),
+      },
+    },
+  ];
+}
+
+/**
+ * `Q.FENCE lock token command…`: runs the command only if the token holds the lock, checked atomically. `Q.FENCE lock
+ * token EXEC` does the same for the open MULTI.
+ */
+export function fenceCommands(table: CommandTable): readonly CommandEntry[] {
+  return [
+    {
+      name: fenceName,
+      syntax: "key token command [argument ...]",
+      arity: -4,
+      flags: ["write", "denyoom", "movablekeys"],
+      movableKeys: (args) => [1, ...keysOfInner(table, args, fenceWords)],
+      group: "quipu",
+      since: "0.1.0",
+      summary: "Run a command only if a fencing token still holds its lock",
+      complexity: "That of the command",
+      action: {
+        type: "flow",
+        isImmediate: true,
+        mustWait: (connection, args) => isExec(args, fenceWords) && isNotPlanned(connection),
+        run(connection, args) {
+          const { command, format, context } = readInner(table, connection, args, "Q.FENCE");
+          connection.submitCommand(command, format, context);
+        },
+      },
+    },
+  ];
+}
+
+// The command inside Q.ONCE and Q.FENCE: a single one, Q.TRANSACTION, or EXEC for the open MULTI.
+//
+//   Q.ONCE payment-17 Q.FENCE job:7 12 DECRBY credit 5
 
 export interface InnerCommand {
   readonly command: Operation | TransactionCommand;
@@ -31,7 +135,7 @@ export interface InnerCommand {
   readonly context?: ReplyContext | undefined;
 }
 
-export const onceName = "q.once";
+const onceName = "q.once";
 export const fenceName = "q.fence";
 /** The number of words of `Q.FENCE lock token`. */
 export const fenceWords = 3;
@@ -50,12 +154,12 @@ function afterFences(args: CommandArguments, from: number): number {
 }
 
 /** True if the command that begins at `from` is EXEC, perhaps under fences. */
-export function isExec(args: CommandArguments, from: number): boolean {
+function isExec(args: CommandArguments, from: number): boolean {
   return nameAt(args, afterFences(args, from)) === "exec";
 }
 
 /** The indexes of the keys of the command that begins at `from`, and of the locks that fence it. */
-export function keysOfInner(table: CommandTable, args: CommandArguments, from: number): readonly number[] {
+function keysOfInner(table: CommandTable, args: CommandArguments, from: number): readonly number[] {
   const start = afterFences(args, from);
   const indexes: number[] = [];
   for (let at = from; at < start; at += fenceWords) indexes.push(at + 1);
@@ -72,7 +176,7 @@ export function keysOfInner(table: CommandTable, args: CommandArguments, from: n
  * Parses the inner command with its fences. `outer` is the name of the command around it, for messages. Throws a
  * Refusal.
  */
-export function readInner(
+function readInner(
   table: CommandTable,
   connection: RespConnection,
   words: CommandArguments,
