@@ -3,19 +3,12 @@ import { nodeOf } from "@quipu/consensus";
 import { decodePeerFrame } from "@quipu/protocol";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { Departures } from "../src/admin/departures.ts";
-import { MemberChanges } from "../src/admin/member-changes.ts";
-import { ShardMoves } from "../src/admin/shard-moves.ts";
+import { beginDrain, decommission, drainFully, endDrain } from "../src/admin/member-changes.ts";
 import { place } from "../src/topology/placement.ts";
-
-interface Operator {
-  readonly departures: Departures;
-  readonly moves: ShardMoves;
-}
+import { moveTo } from "../src/admin/shard-moves.ts";
+import { leaderAdmin, register } from "./leader-admin.ts";
 
 class ShrinkingCluster extends PlacedCluster {
-  readonly decommissioned: number[] = [];
-
   override get leader(): number {
     return this.hosts.find(({ node }) => node?.metadataGroup?.inspect().role === "leader")?.number ?? 0;
   }
@@ -25,17 +18,9 @@ class ShrinkingCluster extends PlacedCluster {
     return configuration?.voters.map(nodeOf).toSorted((left, right) => left - right) ?? [];
   }
 
-  /** Returns the operator's interface on the node that leads the cluster. */
-  operator(): Operator {
-    const node = this.host(this.leader).up;
-    const { clock } = this;
-    const nameOf = (number: number): string => `n${number}`;
-    const reachedBy = (member: Parameters<typeof nodeOf>[0]): number | undefined =>
-      this.host(nodeOf(member)).node?.chainVersionsReached;
-    const members = new MemberChanges({ node, clock, nameOf, reachedBy });
-    const moves = new ShardMoves({ node, clock, nameOf, behind: (number) => members.behind(number) });
-    const decommission = (number: number): Promise<void> => Promise.resolve(void this.decommissioned.push(number));
-    return { departures: new Departures({ node, clock, nameOf, members, moves, decommission }), moves };
+  override async startAll(): Promise<void> {
+    await super.startAll();
+    await register(this);
   }
 
   /** Runs the cluster until the request has ended. */
@@ -50,7 +35,9 @@ class ShrinkingCluster extends PlacedCluster {
   }
 
   async ask(what: "drain" | "remove", node: number): Promise<string> {
-    return await this.ended(this.operator().departures[what](node, this.clock.monotonicMs() + 30_000));
+    return await this.ended(
+      (what === "drain" ? drainFully : decommission)(leaderAdmin(this), node, this.clock.monotonicMs() + 30_000),
+    );
   }
 }
 
@@ -84,7 +71,7 @@ describe("a node that leaves", () => {
     expect(cluster.leader).not.toBe(4);
     expect(await cluster.ask("drain", 4)).toBe("true");
     expect(await cluster.ask("remove", 4)).toBe("true");
-    expect(cluster.decommissioned).toEqual([4]);
+    expect(leaderAdmin(cluster).topology.registry?.nodes.map(({ node }) => node)).toEqual([1, 2, 3]);
     cluster.crash(4);
     expect(cluster.members).toEqual([1, 2, 3]);
     expect([cluster.placement(1)?.nodes, cluster.placement(2)?.nodes].flat()).not.toContain(4);
@@ -136,7 +123,7 @@ describe("a node that leaves", () => {
     void cluster.start(4, true);
     await cluster.until(() => cluster.host(cluster.leader).up.metadataGroup?.configuration.learners.length === 1);
     // The leader of the only log soon leads the cluster too.
-    await cluster.until(() => cluster.host(cluster.leader || 1).up.leads(0) && cluster.leader > 0);
+    await cluster.until(() => cluster.leader > 0 && cluster.host(cluster.leader).up.leads(0));
     const leaving = cluster.members.find((number) => number !== cluster.leader) as number;
     expect(await cluster.ask("drain", leaving)).toBe("true");
     const staying = [1, 2, 3, 4].filter((number) => number !== leaving);
@@ -160,7 +147,7 @@ describe("a node that leaves", () => {
     await cluster.until(() => cluster.host(1).up.metadataGroup?.configuration.learners.length === 2);
     await cluster.run(10_000);
     expect(cluster.members).toEqual([1]);
-    expect(await cluster.ended(cluster.operator().moves.endDrain(2))).toBe("undefined");
+    expect(await cluster.ended(endDrain(leaderAdmin(cluster), 2))).toBe("undefined");
     await cluster.until(() => cluster.members.length === 3);
   });
 
@@ -187,7 +174,7 @@ describe("a node that leaves", () => {
     expect(await drain(1)).toBe("true");
     expect(await drain(2)).toBe("true");
     expect(await drain(3)).toContain("n1 and n2 are drained, so no node is left to lead");
-    expect(await cluster.ended(cluster.operator().moves.endDrain(1))).toBe("undefined");
+    expect(await cluster.ended(endDrain(leaderAdmin(cluster), 1))).toBe("undefined");
     expect(await drain(3)).toBe("true");
   });
 
@@ -195,11 +182,11 @@ describe("a node that leaves", () => {
     const cluster = await clusterOfFour();
     const leaving = [1, 3].find((number) => number !== cluster.leader) as number;
     await cluster.ask("drain", leaving);
-    const { departures, moves } = cluster.operator();
-    await cluster.ended(moves.endDrain(leaving));
+    const admin = leaderAdmin(cluster);
+    await cluster.ended(endDrain(admin, leaving));
     const untilMs = cluster.clock.monotonicMs() + 30_000;
-    const move = moves.move(1, [leaving], untilMs);
-    const removal = departures.remove(leaving, untilMs);
+    const move = moveTo(admin, 1, [leaving], untilMs);
+    const removal = decommission(admin, leaving, untilMs);
     expect(await cluster.ended(removal)).toContain(`n${leaving} has a replica of shard 1; first: quipu cluster drain`);
     expect(await cluster.ended(move)).toBe("undefined");
     expect(cluster.members).toContain(leaving);
@@ -210,7 +197,7 @@ test("a move says that it waits for a node that has died, and the shard can be m
   const cluster = await clusterOfFour();
   const [shard, target, before] = cluster.leader === 1 ? [2, 3, [1, 2, 4]] : [1, 1, [2, 3, 4]];
   const move = (nodes: readonly number[]): Promise<string> =>
-    cluster.ended(cluster.operator().moves.move(shard, nodes, cluster.clock.monotonicMs() + 20_000));
+    cluster.ended(moveTo(leaderAdmin(cluster), shard, nodes, cluster.clock.monotonicMs() + 20_000));
   cluster.crash(target);
   // The cluster has not noticed yet.
   expect(await move([target, 2, 4])).toContain(`n${target} cannot be reached; start it, or move the shard`);
@@ -221,7 +208,7 @@ test("no shard moves to a node that is marked to leave, whoever has placed it th
   const cluster = await clusterOfFour();
   const key = cluster.keyOf(1);
   await cluster.count(1, key);
-  const marked = cluster.operator().moves.beginDrain(1);
+  const marked = beginDrain(leaderAdmin(cluster), 1);
   expect(await cluster.ended(marked)).toBe("undefined");
   const request = { nodes: [1], reason: "a planner that has not heard of it", nowMs: 1 };
   const topology = cluster.host(2).up.topology;

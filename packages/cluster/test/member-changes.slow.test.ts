@@ -1,22 +1,10 @@
 /** A removed node can be stopped as soon as the removal returns, whatever happened in the cluster just before. */
-import { nodeOf } from "@quipu/consensus";
 import { decodePeerFrame } from "@quipu/protocol";
 import { shardsMax } from "@quipu/routing";
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { MemberChanges } from "../src/admin/member-changes.ts";
-
-/** Runs the change on the leader of the cluster. */
-function changesOf(cluster: TestCluster): MemberChanges {
-  const host = cluster.hosts.find(({ node }) => node?.metadataGroup?.inspect().role === "leader");
-  if (host === undefined) throw new Error("the cluster has no leader");
-  return new MemberChanges({
-    node: host.up,
-    clock: cluster.clock,
-    reachedBy: (member) => cluster.host(nodeOf(member)).node?.chainVersionsReached,
-    nameOf: (node) => `n${node}`,
-  });
-}
+import { removeMembers } from "../src/admin/member-changes.ts";
+import { leaderAdmin } from "./leader-admin.ts";
 
 const votersOf = (cluster: TestCluster, number: number): number =>
   cluster.host(number).node?.metadataGroup?.inspect().configuration.voters.length ?? 0;
@@ -33,7 +21,7 @@ async function ended(cluster: TestCluster, action: Promise<unknown>): Promise<st
 }
 
 const takeOut = (cluster: TestCluster, node: number, timeoutMs = 30_000): Promise<string> =>
-  ended(cluster, changesOf(cluster).removeMembers(node, cluster.clock.nowMs + timeoutMs));
+  ended(cluster, removeMembers(leaderAdmin(cluster), node, cluster.clock.nowMs + timeoutMs));
 
 async function lead(cluster: TestCluster, number: number): Promise<void> {
   await cluster.until(() => {

@@ -74,4 +74,4 @@ export {
   resultItems,
   type ResultName,
 } from "./results.ts";
-export { sleep, withTimeout } from "./timing.ts";
+export { sleep, waitUntil, withTimeout } from "./timing.ts";

@@ -17,3 +17,20 @@ export function withTimeout<Result>(clock: Timers, ms: number, promise: Promise<
   const late = new Promise<undefined>((resolve) => (cancel = clock.setTimer(ms, () => resolve(undefined))));
   return Promise.race([promise, late]).finally(() => cancel());
 }
+
+/**
+ * Checks a condition at once and then every `pollMs`. Resolves to true when it holds, or to false if it does not hold
+ * after `timeoutMs`.
+ */
+export async function waitUntil(
+  clock: Pick<Clock, "setTimer" | "monotonicMs">,
+  { timeoutMs, pollMs }: { readonly timeoutMs: number; readonly pollMs: number },
+  holds: () => Promise<boolean> | boolean,
+): Promise<boolean> {
+  const endMs = clock.monotonicMs() + timeoutMs;
+  while (!(await holds())) {
+    if (clock.monotonicMs() >= endMs) return false;
+    await sleep(clock, pollMs);
+  }
+  return true;
+}

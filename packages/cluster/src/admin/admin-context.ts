@@ -1,16 +1,15 @@
 /** The services and the state that the admin operations on one node share. */
-import type { MemberId } from "@quipu/consensus";
-import { type Clock, invariant, QuipuError } from "@quipu/core";
+import { type CoreView, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { type Clock, invariant, QuipuError, sleep, waitUntil } from "@quipu/core";
+import type { ConsensusGroup } from "@quipu/log";
 import type { ClusterFailpoint } from "@quipu/shard";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { NodeReport } from "../peers/node-report.ts";
 import { nodeNamed, noRegistry, type RegisteredNode, unknownNodeText } from "../topology/node-registry.ts";
+import { ascending } from "../topology/placement.ts";
 import type { Topology } from "../topology/topology.ts";
 import type { ClusterAnswer } from "./answer.ts";
-import { Departures } from "./departures.ts";
-import { MemberChanges } from "./member-changes.ts";
 import { refuse } from "./refusal.ts";
-import { ShardMoves } from "./shard-moves.ts";
 
 /** The kind of a node: one with cluster settings, one without them, or one whose log is in an external service. */
 export type NodeKind = "cluster" | "single" | "external-log";
@@ -20,7 +19,7 @@ export interface AdminOptions {
   readonly kind: NodeKind;
   readonly clock: Clock;
   /** Returns the latest reports of the other nodes. */
-  readonly reports: () => Iterable<NodeReport>;
+  readonly reports: () => Iterable<Pick<NodeReport, "member" | "chainVersionsReached">>;
   /** Sends a request to the current leader. */
   readonly askLeader: (request: { readonly type: string }) => Promise<ClusterAnswer>;
   readonly peers: AdminPeers;
@@ -45,7 +44,14 @@ export interface AdminPeers {
 const followMsMax = 20_000;
 /** The longest time that a request waits for another change to end. */
 const turnMsMax = 5_000;
+/**
+ * The timeout of a leadership transfer, which takes a round trip and an election. The consensus core gives up after one
+ * election timeout.
+ */
+const transferMsMax = 5_000;
 const pollMs = 5;
+/** The interval of the checks that look at all shards. */
+const slowPollMs = 20;
 
 export class AdminContext {
   readonly node: ClusterNode;
@@ -54,9 +60,8 @@ export class AdminContext {
   readonly askLeader: AdminOptions["askLeader"];
   readonly waitingFor: AdminOptions["waitingFor"];
   readonly peers: AdminPeers;
-  readonly members: MemberChanges;
-  readonly moves: ShardMoves;
-  readonly departures: Departures;
+  readonly failpoint: ClusterFailpoint | undefined;
+  readonly #reports: AdminOptions["reports"];
   /** The times at which nodes were admitted, by node number. These nodes may still be starting. */
   readonly admittedMs: Map<number, number> = new Map();
   /** The numbers of the nodes that this node was asked to remove, by name. */
@@ -71,27 +76,40 @@ export class AdminContext {
     this.askLeader = askLeader;
     this.waitingFor = waitingFor;
     this.peers = peers;
-    const nameOf = (number: number): string =>
-      node.topology?.registry?.nodes.find((each) => each.node === number)?.name ?? `node ${number}`;
-    const common = { node, clock, nameOf, failpoint };
-    this.members = new MemberChanges({
-      ...common,
-      reachedBy: (member) => reachedBy([...reports()].find((report) => report.member === member)),
-    });
-    this.moves = new ShardMoves({ ...common, behind: (number) => this.members.behind(number) });
-    const decommission = async (number: number): Promise<void> => {
-      await this.topology.changeRegistry((present) => ({
-        ...present,
-        nodes: present.nodes.filter((each) => each.node !== number),
-      }));
-    };
-    this.departures = new Departures({ ...common, members: this.members, moves: this.moves, decommission });
+    this.failpoint = failpoint;
+    this.#reports = reports;
   }
 
   /** The topology of the cluster. Operations that run on external-log nodes must not read it. */
   get topology(): Topology {
     invariant(this.node.topology !== undefined, "an external-log node has no topology");
     return this.node.topology;
+  }
+
+  /** Returns a node's name, for messages. */
+  readonly nameOf = (number: number): string =>
+    this.topology.registry?.nodes.find(({ node }) => node === number)?.name ?? `node ${number}`;
+
+  /** Returns the metadata group and its state. Throws OVERLOADED or NOQUORUM if this node does not lead the cluster. */
+  requireLeader(): { readonly group: ConsensusGroup; readonly view: CoreView } {
+    const group = this.node.metadataGroup;
+    const view = group?.inspect();
+    if (group !== undefined && view?.role === "leader") return { group, view };
+    const isLeaderless = view !== undefined && view.leader === undefined;
+    throw new QuipuError(isLeaderless ? "NOQUORUM" : "OVERLOADED", "this node does not lead any more; retry");
+  }
+
+  /** The numbers of the nodes that are members, and of those that run. Throws like {@link requireLeader}. */
+  get nodes(): { readonly all: readonly number[]; readonly running: readonly number[] } {
+    const { view } = this.requireLeader();
+    const all = ascending([...new Set(membersOf(view.configuration).map(nodeOf))]);
+    const running = runningMembers(view).map(nodeOf);
+    return { all, running: all.filter((node) => running.includes(node)) };
+  }
+
+  /** Returns the last {@link ClusterNode.chainVersionsReached} that another member has reported, or 0. */
+  chainVersionsOf(member: MemberId): number {
+    return [...this.#reports()].find((report) => report.member === member)?.chainVersionsReached ?? 0;
   }
 
   /** Returns the monotonic time until which a request that begins now may wait for the cluster. */
@@ -112,7 +130,7 @@ export class AdminContext {
           "another change of the cluster is still in progress; retry when it has ended",
         );
       }
-      await this.pause();
+      await sleep(this.clock, pollMs);
     }
     this.#isChanging = true;
     try {
@@ -122,9 +140,31 @@ export class AdminContext {
     }
   }
 
-  /** Waits a moment, between two checks of a condition. */
-  pause(): Promise<void> {
-    return new Promise((resolve) => void this.clock.setTimer(pollMs, resolve));
+  /**
+   * Waits, as long as this node leads, until `reasonToWait` returns undefined. At `untilMs`, rejects with `code`, the `state`
+   * that the request has reached, and the last reason.
+   */
+  async waitFor(
+    untilMs: number,
+    code: "OVERLOADED" | "INDOUBT",
+    state: string,
+    reasonToWait: () => Promise<string | undefined> | string | undefined,
+  ): Promise<void> {
+    let reason: string | undefined;
+    await waitUntil(this.clock, { timeoutMs: untilMs - this.clock.monotonicMs(), pollMs: slowPollMs }, async () => {
+      this.requireLeader();
+      reason = await reasonToWait();
+      return reason === undefined;
+    });
+    if (reason !== undefined) throw new QuipuError(code, `${state}: ${reason}. Run the command again to go on waiting`);
+  }
+
+  /** Makes a voter the leader of a group that this node leads. Rejects with OVERLOADED if that takes too long. */
+  async transferLeadership(group: ConsensusGroup, to: MemberId): Promise<void> {
+    group.transferLeadership(to);
+    if (await waitUntil(this.clock, { timeoutMs: transferMsMax, pollMs }, () => group.leadership.leader === to)) return;
+    const what = `${this.nameOf(nodeOf(to))} did not become the leader within ${transferMsMax} ms`;
+    throw new QuipuError("OVERLOADED", `${what}. It may be behind; retry`);
   }
 
   /** Returns the entry of a node. Throws INVALID_ARGUMENT if there is none, and OVERLOADED if there is no registry yet. */
@@ -137,9 +177,7 @@ export class AdminContext {
   }
 }
 
-/** Returns `chainVersionsReached` of a report. If the report lacks it, a node that serves all shards counts as up to date. */
-function reachedBy(report: NodeReport | undefined): number | undefined {
-  if (report === undefined) return undefined;
-  const servesAll = report.ready && report.phase === "serving" && (report.unserved ?? []).length === 0;
-  return report.chainVersionsReached ?? (servesAll ? Number.POSITIVE_INFINITY : 0);
+/** Returns the leader of a group, whose view this is, and the members that it has heard from recently. */
+export function runningMembers({ member, progress }: CoreView): readonly MemberId[] {
+  return [member, ...progress.filter(({ active }) => active).map((each) => each.member)];
 }

@@ -40,7 +40,7 @@ export const admitNode: AdminOperation<AdmitRequest> = {
   },
   runsOn: ["cluster"],
   async run(request, admin) {
-    const { view } = admin.members.requireLeader();
+    const { view } = admin.requireLeader();
     // The feature level is part of the state.
     if (!admin.node.isServing) throw notReady(admin.waitingFor?.());
     const { featureLevel } = admin.node.machine;
@@ -51,10 +51,9 @@ export const admitNode: AdminOperation<AdmitRequest> = {
     }
     requireSameShards(request, admin.node.shards.map);
     const nowMs = admin.clock.monotonicMs();
-    const isActive = (node: number): boolean =>
-      node === nodeOf(view.member) || view.progress.some(({ member, active }) => active && nodeOf(member) === node);
+    const { running } = admin.nodes;
     const isRunning = ({ node }: RegisteredNode): boolean =>
-      isActive(node) || nowMs - (admin.admittedMs.get(node) ?? Number.NEGATIVE_INFINITY) < startMsMax;
+      running.includes(node) || nowMs - (admin.admittedMs.get(node) ?? Number.NEGATIVE_INFINITY) < startMsMax;
     let admission: Admission | undefined;
     const nodeRegistry = await admin.topology.changeRegistry((present) => {
       admission = admit(present, request, isRunning);

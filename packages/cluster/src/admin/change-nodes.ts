@@ -3,6 +3,8 @@ import { nodeNumberMax, nodeOf } from "@quipu/consensus";
 import { clusterNodesMax, formatAddress, isSameAddress, type PeerAddress } from "@quipu/core";
 import { z } from "zod";
 import { nodeNamed, type NodeRegistry, unknownNodeText } from "../topology/node-registry.ts";
+import { logsBehind } from "./followed-logs.ts";
+import { removeMembers, requireOthers } from "./member-changes.ts";
 import { addressField, type AdminOperation, nameField } from "./operation.ts";
 import { refuse } from "./refusal.ts";
 
@@ -18,7 +20,7 @@ export const addNode: AdminOperation<AddRequest> = {
   fields: { name: nameField, address: addressField },
   runsOn: ["cluster"],
   async run({ name, address }, admin) {
-    admin.members.requireLeader();
+    admin.requireLeader();
     const nodeRegistry = await admin.topology.changeRegistry((present) => {
       const known = nodeNamed(present, name);
       if (known !== undefined && !isSameAddress(known.address, address)) {
@@ -56,7 +58,7 @@ export const moveNode: AdminOperation<MoveRequest> = {
   fields: { name: nameField, address: addressField },
   runsOn: ["cluster"],
   async run({ name, address }, admin) {
-    admin.members.requireLeader();
+    admin.requireLeader();
     await admin.topology.changeRegistry((present) => {
       if (nodeNamed(present, name) === undefined) throw refuse(unknownNodeText(name));
       return moved(present, name, address);
@@ -79,7 +81,7 @@ export const promoteNode: AdminOperation<PromoteRequest> = {
   run: ({ name }, admin) =>
     admin.inTurn(async (untilMs) => {
       const { node } = admin.registered(name);
-      const { view } = admin.members.requireLeader();
+      const { group, view } = admin.requireLeader();
       const { voters, learners } = view.configuration;
       const voter = voters.find((each) => nodeOf(each) === node);
       const member = voter ?? learners.find((each) => nodeOf(each) === node);
@@ -92,7 +94,14 @@ export const promoteNode: AdminOperation<PromoteRequest> = {
       if (voter === undefined && (progress?.state !== "replicate" || !progress.active)) {
         throw refuse(`${name} is behind (${progress?.state ?? "unknown"}); as a voter now it would delay every write`);
       }
-      await admin.members.promote(member, untilMs);
+      if (voter === undefined)
+        await group.changeMembers(
+          [...voters, member],
+          learners.filter((each) => each !== member),
+        );
+      await admin.waitFor(untilMs, "INDOUBT", `${name} is a voter of the cluster, but not of all logs`, () =>
+        logsBehind(admin),
+      );
       return { text: voter === undefined ? `${name} is a voter` : `${name} is a voter already` };
     }),
 };
@@ -113,14 +122,13 @@ export const replaceNode: AdminOperation<ReplaceRequest> = {
   run: ({ name, address, force }, admin) =>
     admin.inTurn(async (untilMs) => {
       const { node } = admin.registered(name);
-      const { view } = admin.members.requireLeader();
+      const { view } = admin.requireLeader();
       if (nodeOf(view.member) === node) throw refuse(`${name} leads, so it is alive; it need not be replaced`);
-      const isAlive = view.progress.some(({ member, active }) => active && nodeOf(member) === node);
-      if (isAlive && !force) throw refuse(`${name} is alive; stop it first, or add --force`);
-      admin.departures.requireOthers(node);
+      if (admin.nodes.running.includes(node) && !force) throw refuse(`${name} is alive; stop it first, or add --force`);
+      requireOthers(admin, node);
       const nodeRegistry = admin.topology.registry;
       if (address !== undefined && nodeRegistry !== undefined) requireFree(nodeRegistry, name, address);
-      await admin.members.removeMembers(node, untilMs);
+      await removeMembers(admin, node, untilMs);
       // Change the node registry only after the old member is out, as `remove` does.
       if (address !== undefined) await admin.topology.changeRegistry((present) => moved(present, name, address));
       const where = address === undefined ? "" : ` at ${formatAddress(address)}`;

@@ -1,13 +1,13 @@
 /** Validates admin requests, and executes them with the operation of their type. */
-import { type ErrorCode, invariant, QuipuError } from "@quipu/core";
+import { type ErrorCode, invariant, QuipuError, sleep, waitUntil } from "@quipu/core";
 import { z } from "zod";
 import type { AdminContext } from "./admin-context.ts";
 import { admitNode, type AdmitRequest } from "./admit-node.ts";
 import type { ClusterAnswer } from "./answer.ts";
 import type { AdminOperation } from "./operation.ts";
-import * as exported from "./operations.ts";
 import { howToFormCluster, refuse } from "./refusal.ts";
 import { type ProgressRequest, replicaProgress } from "./void-command.ts";
+import * as exported from "./operations.ts";
 
 type AnyOperation = AdminOperation<{ readonly type: string }>;
 
@@ -37,7 +37,7 @@ export const clusterRequestSchema: z.ZodType<ClusterRequest, ClusterRequest> = s
 export const leaderRequestSchema: z.ZodType<LeaderRequest> = schemaOf<LeaderRequest>(all);
 
 /** The longest wait for a new leader. An election takes less time if there is a majority. */
-const electionMsMax = 2_000;
+const election = { timeoutMs: 2_000, pollMs: 5 };
 const lostLeadershipCodes: ReadonlySet<ErrorCode> = new Set(["OVERLOADED", "NOQUORUM"]);
 
 /**
@@ -67,13 +67,9 @@ export async function execute(request: LeaderRequest, admin: AdminContext): Prom
 }
 
 /** Waits for a leader to be known, and returns true if it is another node. */
-async function hasSuccessor(admin: AdminContext): Promise<boolean> {
-  const startMs = admin.clock.monotonicMs();
-  do {
-    // Pause before the first check too: for a moment, two nodes may each believe that the other one leads.
-    await admin.pause();
-    const { role, leader } = admin.node.metadataGroup?.leadership ?? {};
-    if (leader !== undefined) return role !== "leader";
-  } while (admin.clock.monotonicMs() - startMs < electionMsMax);
-  return false;
+async function hasSuccessor({ clock, node }: AdminContext): Promise<boolean> {
+  // Pause before the first check too: for a moment, two nodes may each believe that the other one leads.
+  await sleep(clock, election.pollMs);
+  const isKnown = await waitUntil(clock, election, () => node.metadataGroup?.leadership.leader !== undefined);
+  return isKnown && node.metadataGroup?.leadership.role !== "leader";
 }

@@ -2,6 +2,7 @@
 import { z } from "zod";
 import { replicasMax } from "../topology/placement.ts";
 import { type AdminOperation, nameField, shardField } from "./operation.ts";
+import { moveTo } from "./shard-moves.ts";
 
 /** Places the shard's replicas on exactly these nodes. The first one should lead. */
 export interface MoveShardRequest {
@@ -17,7 +18,7 @@ export const moveShard: AdminOperation<MoveShardRequest> = {
   isResumable: true,
   async run({ shard, to }, admin) {
     const nodes = to.map((name) => admin.registered(name).node);
-    await admin.moves.move(shard, nodes, admin.deadlineMs());
+    await moveTo(admin, shard, nodes, admin.deadlineMs());
     const wanted = admin.topology.replicas;
     const fewer = `. Shards of this cluster are to have ${wanted}, so the planner adds the others, unless it is off`;
     return { text: `shard ${shard} has its replicas on ${to.join(", ")}${to.length < wanted ? fewer : ""}` };

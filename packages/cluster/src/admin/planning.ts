@@ -20,9 +20,9 @@ export const pausePlanner: AdminOperation<PlannerRequest> = {
   type: "planner",
   fields: { isPaused: z.boolean() },
   runsOn: ["cluster"],
-  async run({ isPaused }, { topology, members }) {
-    members.requireLeader();
-    await topology.changePlanning((present) => ({ ...present, isPaused }));
+  async run({ isPaused }, admin) {
+    admin.requireLeader();
+    await admin.topology.changePlanning((present) => ({ ...present, isPaused }));
     return { text: isPaused ? "the planner moves and splits nothing from now on" : "the planner is at work" };
   },
 };
@@ -37,14 +37,14 @@ export const setReplicas: AdminOperation<ReplicasRequest> = {
   type: "replicas",
   fields: { count: z.number().int().min(1).max(replicasMax) },
   runsOn: ["cluster"],
-  async run({ count }, { topology, members }) {
-    members.requireLeader();
-    const { autoscale, isPaused } = topology.planning;
+  async run({ count }, admin) {
+    admin.requireLeader();
+    const { autoscale, isPaused } = admin.topology.planning;
     if (autoscale !== null && autoscale.min < count) {
       const advice = `quipu cluster autoscale --min ${count} --max ${Math.max(count, autoscale.max)}`;
       throw refuse(`the cluster may shrink to ${autoscale.min} nodes, too few for ${count} replicas. First: ${advice}`);
     }
-    await topology.setReplicas(count);
+    await admin.topology.setReplicas(count);
     const what = `each shard gets ${count} ${count === 1 ? "replica" : "replicas"}, or as many as there are nodes`;
     return {
       text: `${what}; ${isPaused ? "first: quipu cluster planner on" : "quipu shards shows what is in progress"}`,
@@ -69,17 +69,17 @@ export const autoscale: AdminOperation<AutoscaleRequest> = {
   type: "autoscale",
   fields: { limits: z.object({ min: nodeCount, max: nodeCount, calmSeconds: seconds }).nullable() },
   runsOn: ["cluster"],
-  async run({ limits }, { topology, members }) {
-    members.requireLeader();
+  async run({ limits }, admin) {
+    admin.requireLeader();
     if (limits === null) {
-      await topology.changePlanning((present) => ({ ...present, autoscale: null }));
+      await admin.topology.changePlanning((present) => ({ ...present, autoscale: null }));
       return { text: "the autoscaler is off" };
     }
     const { min, max, calmSeconds } = limits;
     if (min > max) throw refuse(`--min ${min} is above --max ${max}`);
-    const { replicas } = topology;
+    const { replicas } = admin.topology;
     if (min < replicas) throw refuse(`a shard has ${replicas} replicas, so --min has to be ${replicas} at least`);
-    await topology.changePlanning((present) => withLimits(present, { min, max, calmMs: calmSeconds * 1_000 }));
+    await admin.topology.changePlanning((present) => withLimits(present, { min, max, calmMs: calmSeconds * 1_000 }));
     return {
       text: `the cluster says how many nodes it wants, from ${min} to ${max}: quipu cluster autoscale, quipu_nodes_wanted`,
     };
@@ -97,9 +97,9 @@ export const recordMachine: AdminOperation<MachineRequest> = {
   type: "machine",
   fields: { machine: leftMachineSchema, isOwed: z.boolean() },
   runsOn: ["cluster"],
-  async run({ machine, isOwed }, { topology, members }) {
-    members.requireLeader();
-    await topology.changePlanning((present) => withMachine(present, machine, isOwed));
+  async run({ machine, isOwed }, admin) {
+    admin.requireLeader();
+    await admin.topology.changePlanning((present) => withMachine(present, machine, isOwed));
     return { text: `the machine of ${machine.name} ${isOwed ? "is to be given back" : "was given back"}` };
   },
 };
@@ -132,10 +132,10 @@ export const orderMachine: AdminOperation<MachineOrder> = {
     isOver: z.boolean(),
   },
   runsOn: ["cluster"],
-  async run(request, { topology, members, clock }) {
-    members.requireLeader();
-    const nodeRegistry = topology.registry ?? { nodes: [], nextNode: 0 };
-    await topology.changePlanning((present) => withOrder(present, request, nodeRegistry, clock.wallMs()));
+  async run(request, admin) {
+    admin.requireLeader();
+    const nodeRegistry = admin.topology.registry ?? { nodes: [], nextNode: 0 };
+    await admin.topology.changePlanning((present) => withOrder(present, request, nodeRegistry, admin.clock.wallMs()));
     return { text: request.isOver ? "no machine is expected" : "a machine may be asked for" };
   },
 };

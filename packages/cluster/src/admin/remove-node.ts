@@ -5,6 +5,8 @@
 import { z } from "zod";
 import { nodeNamed } from "../topology/node-registry.ts";
 import type { AdminContext } from "./admin-context.ts";
+import { hasVote } from "./followed-logs.ts";
+import { completeRemovals, decommission, drainFully, endDrain } from "./member-changes.ts";
 import { type AdminOperation, nameField } from "./operation.ts";
 
 /** Moves all replicas off a node, so that it can be removed. With `isCancelled`, the node may get replicas again. */
@@ -22,13 +24,13 @@ export const drainNode: AdminOperation<DrainRequest> = {
   async run(request, admin) {
     const { name } = request;
     if (request.isCancelled) {
-      await admin.moves.endDrain(admin.registered(name).node);
+      await endDrain(admin, admin.registered(name).node);
       return { text: `${name} may have replicas and leaders again; what was moved away stays where it is` };
     }
     const node = await leavingNode(name, admin);
-    const isDone = await admin.inTurn((untilMs) => admin.departures.drain(node, untilMs));
+    const isDone = await admin.inTurn((untilMs) => drainFully(admin, node, untilMs));
     if (!isDone) return await admin.askLeader(request);
-    const isNeeded = admin.members.votes(node);
+    const isNeeded = hasVote(admin, node);
     const how = `quipu cluster remove ${name}`;
     const text = isNeeded
       ? `${name} has no shard of its own any more, but it still votes, since no other node can take its place. Before you switch it off: ${how}`
@@ -52,7 +54,7 @@ export const removeNode: AdminOperation<RemoveRequest> = {
     const { name } = request;
     const node = await leavingNode(name, admin);
     admin.leaving.set(name, node);
-    const isDone = await admin.inTurn((untilMs) => admin.departures.remove(node, untilMs));
+    const isDone = await admin.inTurn((untilMs) => decommission(admin, node, untilMs));
     if (!isDone) return await admin.askLeader(request);
     return { text: `${name} is out of the cluster; its process can be stopped and its data directory removed` };
   },
@@ -67,9 +69,6 @@ async function leavingNode(name: string, admin: AdminContext): Promise<number> {
   if (known !== undefined) return known;
   // Whoever hears that the name is unknown switches the machine off. So the answer must not come from a stale copy of
   // the registry, nor while the last steps of a removal are missing.
-  await admin.topology.sync();
-  const { nodes = [], nextNode = 0 } = admin.topology.registry ?? {};
-  const isDecommissioned = (node: number): boolean => node < nextNode && nodes.every((each) => each.node !== node);
-  await admin.inTurn((untilMs) => admin.departures.completeRemovals(isDecommissioned, untilMs));
+  await admin.inTurn((untilMs) => completeRemovals(admin, untilMs));
   return admin.registered(name).node;
 }

@@ -1,5 +1,5 @@
 /** Implements `quipu shards split`: announces the split, and waits while {@link SplitController} carries it out. */
-import { type Clock, QuipuError } from "@quipu/core";
+import { QuipuError, waitUntil } from "@quipu/core";
 import { type ShardSplit, slotCount, SlotSet } from "@quipu/routing";
 import { z } from "zod";
 import type { ClusterNode } from "../node/cluster-node.ts";
@@ -7,6 +7,8 @@ import type { SlotSpan } from "../planner/planner-input.ts";
 import { upperHalf } from "../planner/splits.ts";
 import { isMoving } from "../topology/placement.ts";
 import { type AdminOperation, shardField } from "./operation.ts";
+
+const pollMs = 20;
 
 const slot = z
   .number()
@@ -43,7 +45,12 @@ export const splitShard: AdminOperation<SplitShardRequest> = {
       own.length === 0 ? [] : upperHalf({ slots: own, busiestSlots: [], commandsPerSecond: 0 }, "keys");
     const leaving = SlotSet.of((slots ?? half()).map(({ first, last }) => [first, last]));
     const split = await requestSplit(admin.node, shard, leaving);
-    await untilSplit(admin.node, split, admin.clock, untilMs);
+    const wait = { timeoutMs: untilMs - admin.clock.monotonicMs(), pollMs };
+    if (!(await waitUntil(admin.clock, wait, () => admin.node.shards.map.shards.includes(split.child)))) {
+      const isLeaderless = admin.node.shards.isLeaderless?.(shard) === true;
+      const why = isLeaderless ? "it has no leader at present" : "its replicas do not have the new shard yet";
+      throw new QuipuError("INDOUBT", `shard ${shard} is being split: ${why}; quipu shards shows when it is done`);
+    }
     const names = leaving.ranges.map(([first, last]) => (first === last ? `${first}` : `${first}-${last}`)).join(", ");
     return { text: `shard ${split.child} is new: it has the slots ${names} of shard ${shard}` };
   },
@@ -68,31 +75,4 @@ export async function requestSplit(node: ClusterNode, shard: number, leaving: Sl
     return present.announce(shard, leaving);
   });
   return map.splitOf(shard) as ShardSplit;
-}
-
-const pollMs = 20;
-
-/**
- * Resolves when the new shard has its slots. At `untilMs`, rejects with INDOUBT and the reason for the delay; the split
- * continues.
- */
-export async function untilSplit(
-  node: ClusterNode,
-  { shard, child }: ShardSplit,
-  clock: Pick<Clock, "setTimer" | "monotonicMs">,
-  untilMs: number,
-): Promise<void> {
-  while (!node.shards.map.shards.includes(child)) {
-    if (clock.monotonicMs() >= untilMs) {
-      const why = isLeaderless(node, shard)
-        ? "it has no leader at present"
-        : "its replicas do not have the new shard yet";
-      throw new QuipuError("INDOUBT", `shard ${shard} is being split: ${why}; quipu shards shows when it is done`);
-    }
-    await new Promise<void>((resolve) => void clock.setTimer(pollMs, resolve));
-  }
-}
-
-function isLeaderless(node: ClusterNode, shard: number): boolean {
-  return node.shards.isLeaderless?.(shard) === true;
 }

@@ -2,7 +2,7 @@
  * Implements `quipu engine switch`: moves the log to another engine while clients keep writing. A probe
  * writes continuously, and measures the longest time without a successful write.
  */
-import { type Clock, type EngineName, engineNames, isServiceEngine, QuipuError } from "@quipu/core";
+import { type Clock, type EngineName, engineNames, isServiceEngine, QuipuError, sleep, waitUntil } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { type RequestHandler, submit } from "@quipu/shard";
 import { systemDatabase } from "@quipu/state";
@@ -92,7 +92,7 @@ interface Switched {
 }
 
 async function switchCluster(request: SwitchRequest, admin: AdminContext): Promise<ClusterAnswer> {
-  admin.members.requireLeader();
+  admin.requireLeader();
   const { shards } = admin.node;
   const [split] = shards.map.splits;
   if (split !== undefined) {
@@ -177,16 +177,9 @@ async function switchLog({ log, handler, clock }: SwitchParts, request: SwitchRe
  * with one completes it within a second or two.
  */
 async function untilComplete(log: VirtualLog, clock: Clock): Promise<void> {
-  const endMs = clock.monotonicMs() + completeMsMax;
-  while (log.chain().next !== undefined) {
-    if (clock.monotonicMs() > endMs) {
-      throw new QuipuError(
-        "INDOUBT",
-        "the switch was begun, and the nodes that keep the log have not completed it yet",
-      );
-    }
-    await new Promise<void>((resolve) => void clock.setTimer(probeMs, resolve));
-  }
+  if (await waitUntil(clock, { timeoutMs: completeMsMax, pollMs: probeMs }, () => log.chain().next === undefined))
+    return;
+  throw new QuipuError("INDOUBT", "the switch was begun, and the nodes that keep the log have not completed it yet");
 }
 
 /** Writes to its own key, one write at a time, and records the longest time between two successes. */
@@ -214,8 +207,7 @@ class WriteProbe {
   /** Resolves after the next successful write, or after `probeMsMax`. */
   async untilWritten(): Promise<void> {
     const writes = this.#writes;
-    const startMs = this.#clock.monotonicMs();
-    while (this.#writes === writes && this.#clock.monotonicMs() - startMs < probeMsMax) await this.#pause();
+    await waitUntil(this.#clock, { timeoutMs: probeMsMax, pollMs: probeMs }, () => this.#writes > writes);
   }
 
   async stop(): Promise<void> {
@@ -242,11 +234,7 @@ class WriteProbe {
         this.#lastMs = nowMs;
         this.#writes++;
       }
-      await this.#pause();
+      await sleep(this.#clock, probeMs);
     }
-  }
-
-  #pause(): Promise<void> {
-    return new Promise((resolve) => void this.#clock.setTimer(probeMs, resolve));
   }
 }

@@ -4,12 +4,6 @@ import { QuipuError } from "@quipu/core";
 import { type AdminOperation, nameField } from "./operation.ts";
 import { refuse } from "./refusal.ts";
 
-/**
- * The timeout of a leadership transfer. A transfer takes a round trip and an election, and the consensus core gives up
- * after an election timeout.
- */
-const transferMsMax = 5_000;
-
 /** Makes the voter named `to` the leader. */
 export interface TransferRequest {
   readonly type: "transferLeadership";
@@ -22,7 +16,7 @@ export const transferLeadership: AdminOperation<TransferRequest> = {
   runsOn: ["cluster"],
   async run({ to: name }, admin) {
     const { node } = admin.registered(name);
-    const { group: cluster } = admin.members.requireLeader();
+    const { group: cluster } = admin.requireLeader();
     // If an external service stores the log, only the metadata group has a leader. With one shard, transfer the shard's
     // log: its leader soon leads the cluster too. With several shards, each node leads some, and hands them over by
     // itself when it leaves.
@@ -33,18 +27,8 @@ export const transferLeadership: AdminOperation<TransferRequest> = {
     const target = configuration.voters.find((member) => nodeOf(member) === node);
     if (target === undefined) throw refuse(`${name} is not a voter`);
     if (target === self) return { text: `${name} leads already` };
-    group.transferLeadership(target);
     const startMs = admin.clock.monotonicMs();
-    while (group.inspect().leader !== target) {
-      const elapsedMs = admin.clock.monotonicMs() - startMs;
-      if (elapsedMs > transferMsMax) {
-        throw new QuipuError(
-          "OVERLOADED",
-          `${name} did not become the leader within ${transferMsMax} ms; is it behind?`,
-        );
-      }
-      await admin.pause();
-    }
+    await admin.transferLeadership(group, target);
     return { text: `${name} leads (after ${Math.round(admin.clock.monotonicMs() - startMs)} ms)` };
   },
 };

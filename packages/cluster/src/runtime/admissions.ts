@@ -3,7 +3,16 @@
  * other nodes will have to, so that a wrong address or a closed port shows at once. Then it asks the leader to add the
  * node to the node registry.
  */
-import { type Clock, formatAddress, isLoopback, type PeerAddress, type PeerLinks, QuipuError } from "@quipu/core";
+import {
+  type Clock,
+  formatAddress,
+  isLoopback,
+  type PeerAddress,
+  type PeerLinks,
+  type PeerStatus,
+  QuipuError,
+  waitUntil,
+} from "@quipu/core";
 import type { AdmitRequest } from "../admin/admit-node.ts";
 import type { ClusterAnswer } from "../admin/answer.ts";
 import type { JoinReply, JoinRequest } from "../metadata/bootstrap-messages.ts";
@@ -80,15 +89,11 @@ export class Admissions {
   /** Tries to connect to the new node. Returns the reason for a failure, or undefined on success. */
   async #unreachable(name: string, address: PeerAddress): Promise<string | undefined> {
     const { nodeRegistry, transport, clock } = this.#options;
-    const endMs = clock.monotonicMs() + reachMsMax;
+    const peer = (): PeerStatus | undefined => transport.peers().find((each) => each.name === name);
     nodeRegistry.probe(name, address, transport);
     try {
-      for (;;) {
-        const peer = transport.peers().find((each) => each.name === name);
-        if (peer?.reachable === true) return undefined;
-        if (clock.monotonicMs() >= endMs) return (peer?.problem ?? "no answer").replaceAll(name, "this node");
-        await new Promise<void>((resolve) => void clock.setTimer(pollMs, resolve));
-      }
+      if (await waitUntil(clock, { timeoutMs: reachMsMax, pollMs }, () => peer()?.reachable === true)) return undefined;
+      return (peer()?.problem ?? "no answer").replaceAll(name, "this node");
     } finally {
       nodeRegistry.probe(name, undefined, transport);
     }
