@@ -13,7 +13,7 @@ export { type ClusterBootstrap, clusterMetadataDirectory, type ServiceOf } from 
 export {
   type ExternalLogBackend,
   type ExternalLogIdentity,
-  loadExternalLog,
+  ExternalLogRegister,
   requireSameService,
 } from "./backends/service-directory.ts";
 export type { ServiceBackendOptions } from "./backends/service-backend.ts";

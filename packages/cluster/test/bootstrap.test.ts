@@ -90,12 +90,12 @@ test("no message of another node causes an exception", () => {
   bad.push({ ...sound, proposal: { ...sound.proposal, names: ["b", "a"] } });
   bad.push({ ...sound, proposal: { ...sound.proposal, coordinator: "c" } });
   bad.push({ ...sound, expects: 2 ** 48 });
-  bad.push({ type: "answer", question: 1, names: ["a"], standing: { state: "member", cluster: 1, number: 0 } });
+  bad.push({ type: "answer", question: 1, names: ["a"], status: { state: "member", cluster: 1, number: 0 } });
   bad.push({
     type: "answer",
     question: 1,
     names: Array.from({ length: 99 }, (_, i) => `n${i}`),
-    standing: { state: "empty" },
+    status: { state: "empty" },
   });
   for (const value of bad) expect(parseBootstrapMessage(value)).toBeUndefined();
 });

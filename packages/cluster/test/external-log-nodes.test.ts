@@ -1,7 +1,8 @@
 /** External-log nodes share a log, a chain, node numbers and snapshots, and know nothing of each other. */
 import { QuipuError } from "@quipu/core";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { loadExternalLog, type ClusterNode, requireExternalLog } from "../src/mod.ts";
+import { ExternalLogRegister } from "../src/backends/service-directory.ts";
+import { type ClusterNode, requireExternalLog } from "../src/mod.ts";
 import { add, ExternalLogWorld, read } from "./external-log-world.ts";
 
 let world: ExternalLogWorld;
@@ -59,10 +60,10 @@ describe("numbers", () => {
   test("of a directory and its copy one goes on: they never write under the same id", async () => {
     const disk = world.disk();
     let original = await world.start(disk);
-    const identity = (await loadExternalLog(disk.metadata))?.identity;
+    const identity = await new ExternalLogRegister(disk.metadata).load();
     const copy = world.disk();
-    const file = await disk.metadata.get("front");
-    await copy.metadata.compareAndSet("front", 0, file?.value ?? new Uint8Array());
+    const file = await disk.metadata.get("external-log");
+    await copy.metadata.compareAndSet("external-log", 0, file?.value ?? new Uint8Array());
     await add(original, "x");
     await original.stop();
     original = await world.start(disk);
@@ -77,10 +78,10 @@ describe("numbers", () => {
   test("a node whose register is damaged ends, because it cannot know whether it was retired", async () => {
     await world.start(world.disk());
     const { registers } = world.cluster;
-    await registers.compareAndSet("front/1", (await registers.get("front/1"))?.version ?? 0, Uint8Array.of(0xff));
+    await registers.compareAndSet("node/1", (await registers.get("node/1"))?.version ?? 0, Uint8Array.of(0xff));
     const untilMs = world.clock.monotonicMs() + 10_000;
     await world.until("some checks", () => world.fatal.length > 0 || world.clock.monotonicMs() > untilMs);
-    expect(world.fatal[0]).toMatchObject({ code: "LOG_CORRUPT", message: expect.stringContaining("front/1") });
+    expect(world.fatal[0]).toMatchObject({ code: "LOG_CORRUPT", message: expect.stringContaining("node/1") });
     await world.stop();
     world.fatal.length = 0;
   });

@@ -20,8 +20,8 @@ test("simultaneous increases are all durable when they resolve, in any order", a
   const first = floor.raise(8);
   const lower = floor.raise(7).then(() => [...stored]);
   const higher = floor.raise(9).then(() => [...stored]);
-  expect(await lower).toContain("8");
-  expect(await higher).toContain("9");
+  expect(await lower).toContain('{"0":8}');
+  expect(await higher).toContain('{"0":9}');
   await first;
   expect(floor.of(0)).toBe(9);
 });

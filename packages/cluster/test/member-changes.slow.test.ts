@@ -57,7 +57,7 @@ describe("a removed node can be stopped at once", () => {
       for (const number of [4, 5]) void cluster.start(number, true);
       await cluster.until(() => votersOf(cluster, 1) === 5);
       await lead(cluster, 1);
-      expect(await takeOut(cluster, 3, 5_000)).toContain("n3 is still in the cluster");
+      expect(await takeOut(cluster, 3, 5_000)).toContain("node 3 is still in the cluster");
       cluster.passes = () => true;
       expect(await takeOut(cluster, 3)).toBe("done");
       cluster.crash(3);
@@ -114,7 +114,7 @@ test("a removal that takes too long reports what it waits for, and continues if 
   const cluster = await foundThree("multi-paxos");
   await lead(cluster, 1);
   expect(await takeOut(cluster, 3, 50)).toBe(
-    "QuipuError: n3 is out of the cluster, but do not stop it yet: the log of shard 0 still needs n3. Run the command again to go on waiting",
+    "QuipuError: node 3 is out of the cluster, but do not stop it yet: the log of shard 0 still needs node 3. Run the command again to go on waiting",
   );
   expect(await takeOut(cluster, 3)).toBe("done");
   cluster.crash(3);

@@ -269,7 +269,7 @@ describe("recovery", () => {
     const { disk } = empty.host(1);
     await disk.makeDirectory("metadata");
     const metadata = await fileMetadataStore(disk, "metadata");
-    await metadata.compareAndSet("front", 0, bytes("{}"));
+    await metadata.compareAndSet("external-log", 0, bytes("{}"));
     const noCluster = { ...refused, message: expect.stringContaining("no cluster") as unknown };
     await expect(recover(empty, empty.host(1))).rejects.toMatchObject(noCluster);
 

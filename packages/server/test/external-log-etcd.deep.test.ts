@@ -7,7 +7,7 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { ask, eventually, Load, startExternalLog, statusOf } from "./external-log-processes.ts";
 
-describe.skipIf(etcdMissing() !== undefined)("fronts of an etcd", () => {
+describe.skipIf(etcdMissing() !== undefined)("external-log nodes of an etcd", () => {
   const root = temporaryDirectory();
   const servers: ChildServer[] = [];
   let etcd: LocalService;
@@ -131,8 +131,8 @@ describe.skipIf(etcdMissing() !== undefined)("fronts of an etcd", () => {
   );
 
   test("a data directory cannot be used for another kind of node", { timeout: 120_000 }, async () => {
-    const front = path.join(root, "mixed-front");
-    const made = await startExternalLog(front, "etcd", etcd.endpoints);
+    const external = path.join(root, "mixed-external");
+    const made = await startExternalLog(external, "etcd", etcd.endpoints);
     await made.stop("SIGTERM");
     const single = path.join(root, "mixed-single");
     const alone = await ChildServer.start({ dataDirectory: single });
@@ -140,9 +140,9 @@ describe.skipIf(etcdMissing() !== undefined)("fronts of an etcd", () => {
     const ports = ["--resp-port", "0", "--http-port", "0"];
     const backend = ["--engine", "etcd", "--endpoints", etcd.endpoints.join(",")];
     const refusals: readonly (readonly [string, readonly string[], string])[] = [
-      [front, [], "external-log node on etcd"],
-      [front, [...backend, "--engine-prefix", "/other"], "external-log node on etcd, below /quipu"],
-      [front, ["--engine", "zookeeper", "--endpoints", "127.0.0.1:1"], "external-log node on etcd"],
+      [external, [], "external-log node on etcd"],
+      [external, [...backend, "--engine-prefix", "/other"], "external-log node on etcd, below /quipu"],
+      [external, ["--engine", "zookeeper", "--endpoints", "127.0.0.1:1"], "external-log node on etcd"],
       [single, backend, "which has a log of its own"],
     ];
     for (const [data, words, text] of refusals) {

@@ -10,7 +10,7 @@ import pg from "pg";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { ask, eventually, Load, startExternalLog, statusOf } from "./external-log-processes.ts";
 
-describe.skipIf(postgresMissing() !== undefined)("fronts of a PostgreSQL", { timeout: 120_000 }, () => {
+describe.skipIf(postgresMissing() !== undefined)("external-log nodes of a PostgreSQL", { timeout: 120_000 }, () => {
   const root = temporaryDirectory();
   const servers: ChildServer[] = [];
   let postgres: Postgres;

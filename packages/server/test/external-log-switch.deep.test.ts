@@ -48,7 +48,7 @@ describe.skipIf(etcdMissing() !== undefined || missing !== undefined)("engine sw
         ]),
       ),
     );
-    if (one === undefined || two === undefined) throw new Error("no fronts");
+    if (one === undefined || two === undefined) throw new Error("no external-log nodes");
     servers.push(one, two);
     const loads = [new Load(one.url, "moved"), new Load(two.url, "moved")];
     const more = (): Promise<unknown> => Promise.all(loads.map((load) => load.more(20)));

@@ -222,15 +222,15 @@ test.skipIf(etcdMissing() !== undefined)(
   async () => {
     const etcd = await startEtcd();
     onTestFinished(() => etcd.stop());
-    const front = { engine: "etcd", endpoints: etcd.endpoints.join(",") };
-    await start("f1", { ...front, ...login, "allow-flush": true });
-    await expect(start("f2", front)).rejects.toThrow("no --admin-secret-file");
-    const ask = await connectTo(await start("f2", { ...front, ...login }), token);
+    const external = { engine: "etcd", endpoints: etcd.endpoints.join(",") };
+    await start("f1", { ...external, ...login, "allow-flush": true });
+    await expect(start("f2", external)).rejects.toThrow("no --admin-secret-file");
+    const ask = await connectTo(await start("f2", { ...external, ...login }), token);
     expect(await ask("FLUSHALL")).toContain("OK");
 
     // No flag of the second one says that etcd may be compacted so soon.
     const third = await start("f3", {
-      ...front,
+      ...external,
       ...login,
       "etcd-history-seconds": 1,
       "change-settings": "etcd-history-seconds",

@@ -25,22 +25,22 @@ export async function benchmarkServices(options: BenchOptions): Promise<void> {
  */
 export async function benchmarkPostgresql(options: BenchOptions): Promise<void> {
   const peer = await startPostgresWithReplica();
-  const front = await startCluster(1, { name: "postgresql", ports: peer.ports });
+  const quipu = await startCluster(1, { name: "postgresql", ports: peer.ports });
   try {
-    heading(`SDK on ${front.name}, ${callers} callers, the same ${peer.name} below`, "a row for each counter");
+    heading(`SDK on ${quipu.name}, ${callers} callers, the same ${peer.name} below`, "a row for each counter");
     for (const [keys, target] of [
       [1, "≥ 10"],
       [1000, "–"],
     ] as const) {
       const summary = await interleaved(
         options.pairs,
-        () => perSecond("sdk", front, callers, keys, options),
+        () => perSecond("sdk", quipu, callers, keys, options),
         () => perSecond("postgres", peer, callers, keys, options),
       );
       row(countersText(keys), summary, target);
     }
   } finally {
-    await front.stop();
+    await quipu.stop();
     await peer.stop();
   }
 }

@@ -132,6 +132,8 @@ async function open(options: ClusterLogOptions, closers: Closers): Promise<OpenF
   await rollbackCheck.load();
   // Ignore a failed write, as on a full disk: the other nodes report their watermarks again.
   closers.push(() => rollbackCheck.close().catch(() => undefined));
+  const known = new KnownClusterRegister(metadata);
+  await known.load();
   const files = { identity, metadata, onlyVoter, rollbackCheck };
   let member = await openMember(options, files, closers);
   if (typeof member === "string") {
@@ -142,7 +144,7 @@ async function open(options: ClusterLogOptions, closers: Closers): Promise<OpenF
     member = await openMember(options, files, closers);
     invariant(typeof member !== "string", "a newly created log is damaged");
   }
-  return { identity, known: new KnownClusterRegister(metadata), ...member, damage };
+  return { identity, known, ...member, damage };
 }
 
 interface Files {

@@ -5,10 +5,7 @@
 import { type KeyValueStore, QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { stateRange } from "@quipu/shard";
-import { decodeOwnRegister } from "../metadata/own-register.ts";
-
-/** The key of the identity in the node's metadata file. */
-export const externalLogKey = "front";
+import { OwnRegister } from "../metadata/own-register.ts";
 
 /** Identifies the external service of an external-log node. Endpoints are not part of it, because they may change. */
 export interface ExternalLogBackend {
@@ -28,27 +25,11 @@ export interface ExternalLogIdentity extends ExternalLogBackend {
   readonly incarnation: number;
 }
 
-/**
- * Loads the identity of an external-log node. Undefined if the directory does not belong to one. Rejects with
- * STORE_CORRUPT if the register does not decode.
- */
-export async function loadExternalLog(
-  metadata: MetadataStore,
-): Promise<{ readonly version: number; readonly identity: ExternalLogIdentity } | undefined> {
-  const stored = await metadata.get(externalLogKey);
-  if (stored === undefined) return undefined;
-  return { version: stored.version, identity: decodeOwnRegister(externalLogKey, stored.value, isIdentity) };
-}
-
-/** Stores the identity durably. `version` is the version of the register that it replaces, or 0 if there is none. */
-export async function storeExternalLog(
-  metadata: MetadataStore,
-  version: number,
-  identity: ExternalLogIdentity,
-): Promise<void> {
-  const value = new TextEncoder().encode(JSON.stringify(identity));
-  if (await metadata.compareAndSet(externalLogKey, version, value)) return;
-  throw new QuipuError("DATA_DIRECTORY_IN_USE", "another process changed the node's identity at the same time");
+/** The register with the identity of an external-log node. The directories of other nodes do not have it. */
+export class ExternalLogRegister extends OwnRegister<ExternalLogIdentity> {
+  constructor(file: MetadataStore) {
+    super(file, "external-log", isIdentity);
+  }
 }
 
 /**
@@ -68,7 +49,7 @@ export async function requireSameService(
   store: KeyValueStore,
   backend: ExternalLogBackend,
 ): Promise<void> {
-  const identity = (await loadExternalLog(metadata))?.identity;
+  const identity = await new ExternalLogRegister(metadata).load();
   if (identity === undefined) {
     for await (const page of store.entries(...stateRange)) {
       if (page.length === 0) continue;

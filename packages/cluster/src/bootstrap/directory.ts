@@ -3,7 +3,7 @@ import { type Disk, type KeyValueStore, QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { loadLogStart, stateRange } from "@quipu/shard";
 import { clusterMetadataDirectory } from "../backends/node-log.ts";
-import { describeExternalLog, loadExternalLog } from "../backends/service-directory.ts";
+import { describeExternalLog, ExternalLogRegister } from "../backends/service-directory.ts";
 import { clusterWalDirectory, isUsed } from "../logs/node-wal.ts";
 import { IdentityRegister } from "../metadata/identity.ts";
 import { BootstrapRegister } from "./register.ts";
@@ -21,9 +21,9 @@ export async function kindOfDirectory(
   metadata: MetadataStore,
   metadataDamage: string | undefined,
 ): Promise<DirectoryKind> {
-  const externalLog = await loadExternalLog(metadata);
+  const externalLog = await new ExternalLogRegister(metadata).load();
   if (externalLog !== undefined) {
-    throw new QuipuError("INVALID_CONFIGURATION", `the data directory ${describeExternalLog(externalLog.identity)}`);
+    throw new QuipuError("INVALID_CONFIGURATION", `the data directory ${describeExternalLog(externalLog)}`);
   }
   const hasState = await holdsState(store);
   // A cluster's state records where its log continues. A state without that record would be mistaken for data of

@@ -27,6 +27,7 @@ export async function joinCluster(
   try {
     await kindOfDirectory(disk, store, metadata, damage);
     const register = new KnownClusterRegister(metadata);
+    await register.load();
     const result = await runProtocol(new Joining({ link, random, request, onWaiting }), options, ({ name, nodes }) =>
       register.store({ name, nodes }),
     );

@@ -114,8 +114,8 @@ export class Joining {
     if (seed === undefined) return Promise.resolve();
     switch (message.type) {
       case "answer": {
-        const { standing } = message;
-        const cluster = standing.state === "member" ? standing.cluster : undefined;
+        const { status } = message;
+        const cluster = status.state === "member" ? status.cluster : undefined;
         this.#heard.set(seed, { cluster, round: this.#round });
         break;
       }

@@ -40,12 +40,12 @@ export class PeerCheck {
   receive(from: string, value: unknown): Promise<void> {
     const message = parseBootstrapMessage(value);
     if (message?.type === "ask") {
-      const standing = { state: "member", cluster: this.#cluster, number: "unknown" } as const;
-      this.#link.send(from, { type: "answer", question: message.question, standing, names: this.#link.names });
+      const status = { state: "member", cluster: this.#cluster, number: "unknown" } as const;
+      this.#link.send(from, { type: "answer", question: message.question, status, names: this.#link.names });
     }
     if (message?.type !== "answer") return Promise.resolve();
-    const { standing } = message;
-    if (standing.state === "member" && standing.cluster !== this.#cluster)
+    const { status } = message;
+    if (status.state === "member" && status.cluster !== this.#cluster)
       return Promise.reject(twoClusters(this.#link.name, from));
     this.#silent.delete(from);
     return Promise.resolve();

@@ -5,7 +5,7 @@
 import type { Clock, Disk, KeyValueStore, Random } from "@quipu/core";
 import type { BootstrapFailpoint } from "@quipu/shard";
 import { openMetadata } from "../backends/node-log.ts";
-import { checkNames, type BootstrapLink, type Proposal } from "../metadata/bootstrap-messages.ts";
+import { type BootstrapLink, checkNames, type Proposal } from "../metadata/bootstrap-messages.ts";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { requireNoRecovery } from "../metadata/recovery-register.ts";
 import { isBootstrappedAlone } from "./alone.ts";
@@ -51,19 +51,19 @@ export async function prepareCluster(options: PrepareClusterOptions): Promise<Cl
     await register.load();
     if (present !== undefined) {
       await requireNoRecovery(metadata, present);
-      if (register.present === undefined && isBootstrappedAlone(present)) {
+      if (register.value === undefined && isBootstrappedAlone(present)) {
         const { cluster } = present;
         const { name: coordinator, names } = link;
         await runProtocol(new PeerCheck(link, cluster), options, () => register.store({ cluster, coordinator, names }));
       }
-      return membershipOf(present, "member", register.present);
+      return membershipOf(present, "member", register.value);
     }
     const kind = await kindOfDirectory(disk, store, metadata, damage);
     const protocol = new BootstrapProtocol({ link, random, register, kind, onWaiting, failpoint });
     const result = await runProtocol(protocol, options, async (reached) => {
       if (reached.type === "initialMember") await identity.store(initialMemberOf(reached.proposal, link.name));
     });
-    if (result.type === "initialMember") return membershipOf(identity.present, "bootstrapped", register.present);
+    if (result.type === "initialMember") return membershipOf(identity.present, "bootstrapped", register.value);
     const { cluster, node } = result;
     return { cluster, node, bootstrap: { type: "join" }, origin: "joined", bootstrappedWith: undefined };
   } finally {

@@ -17,10 +17,10 @@ import { QuipuError, type Random, unreachable } from "@quipu/core";
 import type { BootstrapFailpoint } from "@quipu/shard";
 import {
   type BootstrapLink,
+  type BootstrapState,
   isSameNames,
   parseBootstrapMessage,
   type Proposal,
-  type BootstrapState,
 } from "../metadata/bootstrap-messages.ts";
 import type { DirectoryKind } from "./directory.ts";
 import type { BootstrapRegister } from "./register.ts";
@@ -41,7 +41,7 @@ export interface BootstrapProtocolOptions {
 }
 
 interface Heard {
-  readonly standing: BootstrapState;
+  readonly status: BootstrapState;
   readonly names: readonly string[];
   readonly round: number;
 }
@@ -106,8 +106,8 @@ export class BootstrapProtocol {
     switch (message.type) {
       case "ask": {
         const { link } = this.#options;
-        const standing = this.#stateFor(from);
-        link.send(from, { type: "answer", question: message.question, standing, names: link.names });
+        const status = this.#stateFor(from);
+        link.send(from, { type: "answer", question: message.question, status, names: link.names });
         return;
       }
       case "answer": {
@@ -115,7 +115,7 @@ export class BootstrapProtocol {
         if (age < 0 || age >= freshRounds) return;
         const round = this.#round - age;
         if (round < (this.#heard.get(from)?.round ?? 0)) return;
-        this.#heard.set(from, { standing: message.standing, names: message.names, round });
+        this.#heard.set(from, { status: message.status, names: message.names, round });
         break;
       }
       case "propose":
@@ -155,7 +155,7 @@ export class BootstrapProtocol {
 
   /** The proposal that is on this node's disk. */
   get #accepted(): Proposal | undefined {
-    return this.#options.register.present;
+    return this.#options.register.value;
   }
 
   #stateFor(name: string): BootstrapState {
@@ -179,8 +179,8 @@ export class BootstrapProtocol {
   /** Takes the next step, based on the recent answers. */
   async #advance(isTick: boolean): Promise<void> {
     const fresh = new Map([...this.#heard].filter(([, { round }]) => this.#round - round < freshRounds));
-    const members = [...fresh].flatMap(([name, { standing }]) =>
-      standing.state === "member" ? [{ name, ...standing }] : [],
+    const members = [...fresh].flatMap(([name, { status }]) =>
+      status.state === "member" ? [{ name, ...status }] : [],
     );
     if (members.length > 0) this.#follow(members, isTick);
     else await this.#bootstrap(fresh, isTick);
@@ -234,7 +234,7 @@ export class BootstrapProtocol {
       return this.#wait(`the nodes list different peers: ${lists}`);
     }
     const isDamaged = (name: string): boolean =>
-      (name === this.#me ? kind : fresh.get(name)?.standing.state) === "damaged";
+      (name === this.#me ? kind : fresh.get(name)?.status.state) === "damaged";
     const damaged = names.filter(isDamaged);
     if (damaged.length > 0) {
       const lost = `the data directory of ${damaged.join(", ")} has lost the identity of its node`;
@@ -255,7 +255,7 @@ export class BootstrapProtocol {
     const { proposal, accepted, sent } = attempt;
     const isAgreed = (name: string): boolean => accepted.has(name);
     for (const name of this.#options.link.names.filter((each) => !isAgreed(each))) {
-      const before = name === this.#me ? this.#accepted : acceptedBy(fresh.get(name)?.standing);
+      const before = name === this.#me ? this.#accepted : acceptedBy(fresh.get(name)?.status);
       if (this.#mustWaitFor(before, name, attempt)) continue;
       if (name === this.#me) {
         if (before?.cluster !== proposal.cluster) await this.#accept(proposal);
@@ -313,13 +313,13 @@ export class BootstrapProtocol {
 
   async #accept(proposal: Proposal): Promise<void> {
     const { register, failpoint } = this.#options;
-    if (failpoint === "accept-not-durable") register.pretend(proposal);
+    if (failpoint === "accept-not-durable") register.value = proposal;
     else await register.store(proposal);
   }
 }
 
-function acceptedBy(standing: BootstrapState | undefined): Pick<Proposal, "cluster" | "coordinator"> | undefined {
-  return standing?.state === "bootstrap" ? standing : undefined;
+function acceptedBy(status: BootstrapState | undefined): Pick<Proposal, "cluster" | "coordinator"> | undefined {
+  return status?.state === "bootstrap" ? status : undefined;
 }
 
 /** Draws a random cluster id from 1 to 2^48 - 1, the range that fits into a network frame. */

@@ -44,8 +44,8 @@ export class BootstrapResponder {
     if (message?.type === "join") void this.#join(from, message.question, message.request);
     if (message?.type !== "ask") return;
     const number = numberOf(from) ?? null;
-    const standing = { state: "member", cluster, number } as const;
-    link.send(from, { type: "answer", question: message.question, standing, names: link.names });
+    const status = { state: "member", cluster, number } as const;
+    link.send(from, { type: "answer", question: message.question, status, names: link.names });
   }
 
   async #join(from: string, question: number, request: JoinRequest): Promise<void> {

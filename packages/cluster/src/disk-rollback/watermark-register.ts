@@ -3,9 +3,9 @@
  * disk watermark that each other member has reported.
  */
 import type { MemberId } from "@quipu/consensus";
-import { type Clock, QuipuError } from "@quipu/core";
+import type { Clock } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
-import { decodeOwnRegister } from "../metadata/own-register.ts";
+import { OwnRegister } from "../metadata/own-register.ts";
 
 // Disk watermarks: counters that only grow on a disk, and so reveal when it was rolled back to an earlier state.
 
@@ -48,7 +48,6 @@ export function isRolledBack({ starts, recent }: DiskHistory, framesNow: number,
   return start.tag !== seen.tag || seen.frames > (recent[at + 1]?.frames ?? framesNow);
 }
 
-const key = "disk-ages";
 /**
  * The maximum number of members whose watermarks are kept; the oldest entries are dropped first. A cluster has few
  * members, but each lost disk leaves an entry behind.
@@ -63,9 +62,8 @@ const recentMax = 256;
 const framesEveryMs = 60_000;
 
 export class WatermarkRegister {
-  readonly #metadata: MetadataStore;
+  readonly #register: OwnRegister<StoredWatermarks>;
   readonly #clock: Pick<Clock, "monotonicMs">;
-  #version = 0;
   #history: DiskHistory = { starts: 0, recent: [] };
   readonly #seen: Map<MemberId, DiskWatermark> = new Map();
   /** The watermarks as they are in the file. */
@@ -76,16 +74,15 @@ export class WatermarkRegister {
   #next: Promise<void> | undefined;
 
   constructor(metadata: MetadataStore, clock: Pick<Clock, "monotonicMs">) {
-    this.#metadata = metadata;
+    this.#register = new OwnRegister(metadata, "disk-watermarks", isStored);
     this.#clock = clock;
     this.#storedMs = clock.monotonicMs();
   }
 
   async load(): Promise<void> {
-    const found = await this.#metadata.get(key);
+    const found = await this.#register.load();
     if (found === undefined) return;
-    this.#version = found.version;
-    const { starts, recent, seen } = decodeOwnRegister(key, found.value, isStored);
+    const { starts, recent, seen } = found;
     this.#history = { starts, recent };
     for (const [member, watermark] of seen) this.#seen.set(member, watermark);
     this.#stored = new Map(this.#seen);
@@ -140,11 +137,7 @@ export class WatermarkRegister {
 
   async #replace(): Promise<void> {
     const seen = new Map(this.#seen);
-    const value = new TextEncoder().encode(JSON.stringify({ ...this.#history, seen: [...seen] }));
-    if (!(await this.#metadata.compareAndSet(key, this.#version, value))) {
-      throw new QuipuError("DATA_DIRECTORY_IN_USE", `another process changed the register ${key}`);
-    }
-    this.#version += 1;
+    await this.#register.store({ ...this.#history, seen: [...seen] });
     this.#stored = seen;
     this.#storedMs = this.#clock.monotonicMs();
   }

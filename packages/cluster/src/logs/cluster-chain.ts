@@ -144,7 +144,7 @@ export async function openClusterChain(
   const { identity, file } = files;
   const { generation, attempt } = identity.present;
   const floors = new GroupFloors(file, `group-floor/${generation}.${attempt}`);
-  const renounced = new GroupFloors(file, `group-given-up/${generation}.${attempt}`);
+  const renounced = new GroupFloors(file, `group-renounced/${generation}.${attempt}`);
   for (const register of [floors, renounced]) await register.load();
   const links = new ShardLinks(hub);
   const chain = new ClusterChain(options, hub, files, { floors, renounced }, links);

@@ -17,7 +17,7 @@ import { QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { onlyMemberOf } from "../metadata/group-numbers.ts";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
-import { decodeOwnRegister } from "../metadata/own-register.ts";
+import { OwnRegister } from "../metadata/own-register.ts";
 import { chainsIn, metadataKey } from "../metadata/register-names.ts";
 import { decodeState } from "../metadata/registers.ts";
 
@@ -31,26 +31,13 @@ function isStoredVoter({ member, isOnly }: Partial<StoredVoter>): boolean {
   return Number.isSafeInteger(member) && typeof isOnly === "boolean";
 }
 
-const onlyVoterKey = "only-voter";
-
-export class OnlyVoterRegister {
-  readonly #metadata: MetadataStore;
-  #stored: StoredVoter | undefined;
-  #version = 0;
+export class OnlyVoterRegister extends OwnRegister<StoredVoter> {
   #wanted: StoredVoter | undefined;
-  #isWriting = false;
   /** The groups in which this member is the only voter. */
   readonly #alone: Set<number> = new Set();
 
   constructor(metadata: MetadataStore) {
-    this.#metadata = metadata;
-  }
-
-  async load(): Promise<void> {
-    const stored = await this.#metadata.get(onlyVoterKey);
-    if (stored === undefined) return;
-    this.#version = stored.version;
-    this.#stored = decodeOwnRegister(onlyVoterKey, stored.value, isStoredVoter);
+    super(metadata, "only-voter", isStoredVoter);
   }
 
   /**
@@ -59,7 +46,7 @@ export class OnlyVoterRegister {
    */
   isOnlyVoter(identity: ClusterIdentity): boolean {
     const member = memberOf(identity.node, identity.generation);
-    if (this.#stored?.member === member) return this.#stored.isOnly;
+    if (this.value?.member === member) return this.value.isOnly;
     return identity.initialMembers.length === 1 && identity.initialMembers[0] === identity.node;
   }
 
@@ -76,26 +63,12 @@ export class OnlyVoterRegister {
     const isOnly = this.#alone.size > 0;
     const known = this.#wanted?.member === member ? this.#wanted.isOnly : this.isOnlyVoter(identity);
     if (isOnly === known) return;
-    this.#wanted = { member, isOnly };
-    if (!this.#isWriting) void this.#write();
-  }
-
-  async #write(): Promise<void> {
-    this.#isWriting = true;
-    try {
-      for (let next = this.#wanted; next !== undefined && next !== this.#stored; next = this.#wanted) {
-        const value = new TextEncoder().encode(JSON.stringify(next));
-        if (!(await this.#metadata.compareAndSet(onlyVoterKey, this.#version, value))) return;
-        this.#version += 1;
-        this.#stored = next;
-      }
-    } catch {
-      // After a full disk, the next configuration or the next start writes the value again. The store itself reports
-      // worse errors.
-      this.#wanted = undefined;
-    } finally {
-      this.#isWriting = false;
-    }
+    const wanted = (this.#wanted = { member, isOnly });
+    // After a full disk, the next configuration or the next start writes the value again. The store itself reports
+    // worse errors.
+    this.update(() => this.#wanted ?? wanted).catch(() => {
+      if (this.#wanted === wanted) this.#wanted = undefined;
+    });
   }
 }
 

@@ -88,7 +88,7 @@ export type BootstrapMessage =
   | {
       readonly type: "answer";
       readonly question: number;
-      readonly standing: BootstrapState;
+      readonly status: BootstrapState;
       readonly names: readonly string[];
     }
   /**
@@ -160,7 +160,7 @@ const joinRequestSchema = z.object({
 
 const messageSchema: z.ZodType<BootstrapMessage> = z.discriminatedUnion("type", [
   z.object({ type: z.literal("ask"), question: count }),
-  z.object({ type: z.literal("answer"), question: count, standing: stateSchema, names: namesSchema }),
+  z.object({ type: z.literal("answer"), question: count, status: stateSchema, names: namesSchema }),
   z.object({ type: z.literal("propose"), proposal: proposalSchema, expects: count.max(clusterMax) }),
   z.object({ type: z.literal("accepted"), cluster }),
   z.object({ type: z.literal("join"), question: count, request: joinRequestSchema }),

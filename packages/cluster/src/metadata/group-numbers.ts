@@ -17,6 +17,7 @@ import {
 } from "@quipu/log";
 import { shardsMax } from "@quipu/routing";
 import { z } from "zod";
+import { OwnRegister } from "./own-register.ts";
 import { SharedRegister } from "./shared-register.ts";
 
 /** The number of the group that stores the cluster's metadata. */
@@ -122,31 +123,14 @@ function namesIn({ segments, next }: Chain): readonly LogletName[] {
  * For each shard, the highest group that this node is finished with and must never create again. Stored in a register
  * of its metadata file.
  */
-export class GroupFloors {
-  readonly #file: MetadataStore;
-  readonly #key: string;
-  #version = 0;
-  #floors: ReadonlyMap<number, number> = new Map();
-  /** The last write. Writes run one at a time. */
-  #raising: Promise<void> = Promise.resolve();
-
+export class GroupFloors extends OwnRegister<Readonly<Record<number, number>>> {
   constructor(file: MetadataStore, key: string) {
-    this.#file = file;
-    this.#key = key;
-  }
-
-  async load(): Promise<void> {
-    const stored = await this.#file.get(this.#key);
-    if (stored === undefined) return;
-    this.#version = stored.version;
-    const floors = new TextDecoder().decode(stored.value).split(" ").map(Number);
-    if (!floors.every(Number.isSafeInteger)) throw new QuipuError("STORE_CORRUPT", `${this.#key} does not decode`);
-    this.#floors = new Map(floors.map((floor) => [shardOfGroup(floor), floor]));
+    super(file, key, (floors) => Object.values(floors).every(Number.isSafeInteger));
   }
 
   /** Returns the shard's floor, or 0 if it has none. */
   of(shard: number): number {
-    return this.#floors.get(shard) ?? 0;
+    return this.value?.[shard] ?? 0;
   }
 
   /**
@@ -154,20 +138,7 @@ export class GroupFloors {
    * `group`.
    */
   raise(group: number): Promise<void> {
-    const raised = this.#raising.then(() => this.#raise(group));
-    this.#raising = raised.catch(() => undefined);
-    return raised;
-  }
-
-  async #raise(group: number): Promise<void> {
     const shard = shardOfGroup(group);
-    if (group <= this.of(shard)) return;
-    const floors = new Map(this.#floors).set(shard, group);
-    const value = new TextEncoder().encode([...floors.values()].join(" "));
-    if (!(await this.#file.compareAndSet(this.#key, this.#version, value))) {
-      throw new QuipuError("DATA_DIRECTORY_IN_USE", `another process changed the register ${this.#key}`);
-    }
-    this.#version += 1;
-    this.#floors = floors;
+    return this.update((floors) => ({ ...floors, [shard]: Math.max(group, this.of(shard)) }));
   }
 }

@@ -2,9 +2,11 @@
  * The register in a node's metadata file with its own name and the last known addresses of all nodes. With it, a
  * restart needs neither a list of nodes nor a join address.
  */
+import { QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { z } from "zod";
 import { type KnownNode, knownNodeSchema } from "./bootstrap-messages.ts";
+import { OwnRegister } from "./own-register.ts";
 
 export interface KnownCluster {
   /** The name of this node. */
@@ -13,42 +15,18 @@ export interface KnownCluster {
   readonly nodes: readonly KnownNode[];
 }
 
-const key = "neighbours";
 const schema = z.object({ name: z.string(), nodes: z.array(knownNodeSchema) });
 
-export class KnownClusterRegister {
-  readonly #metadata: MetadataStore;
-  /** The last write. Writes run one at a time. */
-  #storing: Promise<void> = Promise.resolve();
-
-  constructor(metadata: MetadataStore) {
-    this.#metadata = metadata;
+export class KnownClusterRegister extends OwnRegister<KnownCluster> {
+  constructor(file: MetadataStore) {
+    super(file, "known-cluster", (value) => schema.safeParse(value).success);
   }
 
-  async load(): Promise<KnownCluster | undefined> {
-    const stored = await this.#metadata.get(key);
-    return stored === undefined ? undefined : decode(stored.value);
-  }
-
-  /** Stores the name and addresses. They are durable when the promise resolves. */
-  store(cluster: KnownCluster): Promise<void> {
-    const stored = this.#storing.then(async () => {
-      const present = await this.#metadata.get(key);
-      const value = new TextEncoder().encode(JSON.stringify(cluster));
-      await this.#metadata.compareAndSet(key, present?.version ?? 0, value);
+  /** An invalid value counts as none, because the node can learn everything again from any peer. */
+  override load(): Promise<KnownCluster | undefined> {
+    return super.load().catch((error: unknown) => {
+      if (error instanceof QuipuError && error.code === "STORE_CORRUPT") return undefined;
+      throw error;
     });
-    this.#storing = stored.catch(() => undefined);
-    return stored;
-  }
-}
-
-/**
- * Returns undefined for an invalid value. That is harmless, because the node can learn everything again from any peer.
- */
-function decode(value: Uint8Array): KnownCluster | undefined {
-  try {
-    return schema.parse(JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(value)));
-  } catch {
-    return undefined;
   }
 }

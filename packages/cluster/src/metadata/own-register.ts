@@ -7,8 +7,10 @@ export class OwnRegister<Value> {
   readonly #key: string;
   readonly #isValid: (value: Partial<Value>) => boolean;
   #version = 0;
+  /** The last write. Writes run one at a time. */
+  #writing: Promise<unknown> = Promise.resolve();
   /** The value that was last loaded or stored. */
-  protected value: Value | undefined;
+  value: Value | undefined;
 
   constructor(file: MetadataStore, key: string, isValid: (value: Partial<Value>) => boolean) {
     this.#file = file;
@@ -16,38 +18,42 @@ export class OwnRegister<Value> {
     this.#isValid = isValid;
   }
 
-  /** Loads the value. Resolves to undefined if the file has none, and rejects with STORE_CORRUPT if it is invalid. */
+  /**
+   * Loads the value; call it before the first write. Resolves to undefined if the file has none, and rejects with
+   * STORE_CORRUPT if it is invalid.
+   */
   async load(): Promise<Value | undefined> {
     const stored = await this.#file.get(this.#key);
     if (stored === undefined) return undefined;
     this.#version = stored.version;
-    this.value = decodeOwnRegister(this.#key, stored.value, this.#isValid);
-    return this.value;
-  }
-
-  /** Stores the value. It is durable when the promise resolves. */
-  async store(value: Value): Promise<void> {
-    const bytes = new TextEncoder().encode(JSON.stringify(value));
-    if (!(await this.#file.compareAndSet(this.#key, this.#version, bytes))) {
-      throw new QuipuError("DATA_DIRECTORY_IN_USE", `another process changed the register ${this.#key}`);
+    let value: unknown;
+    try {
+      value = JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(stored.value));
+    } catch (cause) {
+      throw new QuipuError("STORE_CORRUPT", `the register ${this.#key} of this node does not decode`, { cause });
     }
-    this.#version += 1;
-    this.value = value;
+    if (typeof value === "object" && value !== null && this.#isValid(value)) return (this.value = value as Value);
+    throw new QuipuError("STORE_CORRUPT", `the register ${this.#key} of this node is invalid`);
   }
-}
 
-/** Decodes the register `key`. Throws STORE_CORRUPT if it is not a JSON object that `isValid` accepts. */
-export function decodeOwnRegister<Value>(
-  key: string,
-  bytes: Uint8Array,
-  isValid: (value: Partial<Value>) => boolean,
-): Value {
-  let value: unknown;
-  try {
-    value = JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(bytes));
-  } catch (cause) {
-    throw new QuipuError("STORE_CORRUPT", `the register ${key} of this node does not decode`, { cause });
+  /** Stores the value. It is durable when the promise resolves. Rejects with DISK_FULL if there is no room. */
+  store(value: Value): Promise<void> {
+    return this.update(() => value);
   }
-  if (typeof value === "object" && value !== null && isValid(value)) return value as Value;
-  throw new QuipuError("STORE_CORRUPT", `the register ${key} of this node is invalid`);
+
+  /** Like {@link store}, but computes the value once earlier writes have ended. An unchanged value is not written. */
+  update(next: (present: Value | undefined) => Value): Promise<void> {
+    const written = this.#writing.then(async () => {
+      const value = next(this.value);
+      const text = JSON.stringify(value);
+      if (text === JSON.stringify(this.value)) return;
+      if (!(await this.#file.compareAndSet(this.#key, this.#version, new TextEncoder().encode(text)))) {
+        throw new QuipuError("DATA_DIRECTORY_IN_USE", `another process changed the register ${this.#key}`);
+      }
+      this.#version += 1;
+      this.value = value;
+    });
+    this.#writing = written.catch(() => undefined);
+    return written;
+  }
 }

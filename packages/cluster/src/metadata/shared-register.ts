@@ -1,4 +1,4 @@
-/** Reads and changes one register of the cluster's metadata as a typed value, which is stored as JSON. */
+/** Reads and changes a register that nodes share, in the metadata group or in an external service, as a typed value, which is stored as JSON. */
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore, Register } from "@quipu/log";
 
@@ -10,15 +10,15 @@ export interface RegisterFormat<Value> {
   toJson?(value: Value): unknown;
 }
 
-/** The limit on compare-and-set attempts while other nodes also change the register. */
-const attemptsMax = 20;
+/** The limit on compare-and-set attempts while other nodes also change the register. One node succeeds in each. */
+const attemptsMax = 100;
 
 /** A typed register. All of its members throw LOG_CORRUPT if the stored value does not decode. */
 export class SharedRegister<Value> {
   readonly #metadata: MetadataStore;
   readonly #key: string;
   readonly #format: RegisterFormat<Value>;
-  #decoded: { readonly version: number; readonly value: Value } | undefined;
+  #decoded: { readonly stored: Register; readonly value: Value } | undefined;
 
   constructor(metadata: MetadataStore, key: string, format: RegisterFormat<Value>) {
     this.#metadata = metadata;
@@ -29,6 +29,11 @@ export class SharedRegister<Value> {
   /** This node's copy of the value, which may be stale. It is the same object until the register changes. */
   get known(): Value | undefined {
     return this.#decode(this.#metadata.known?.(this.#key));
+  }
+
+  /** Reads the current value, through a quorum. */
+  async get(): Promise<Value | undefined> {
+    return this.#decode(await this.#metadata.get(this.#key));
   }
 
   /**
@@ -46,7 +51,7 @@ export class SharedRegister<Value> {
       if (await this.#metadata.compareAndSet(this.#key, stored?.version ?? 0, bytes)) return next;
     }
     const why = "too many nodes change it at once, or the metadata is full";
-    throw new QuipuError("OVERLOADED", `the register "${this.#key}" of the cluster was not changed: ${why}; retry`);
+    throw new QuipuError("OVERLOADED", `the register ${this.#key} was not changed: ${why}; retry`);
   }
 
   /** Stores `value` unless the register has one. It needs no quorum if this node knows that it has. */
@@ -56,10 +61,10 @@ export class SharedRegister<Value> {
 
   #decode(stored: Register | undefined): Value | undefined {
     if (stored === undefined) return undefined;
-    if (this.#decoded?.version === stored.version) return this.#decoded.value;
+    if (this.#decoded?.stored === stored) return this.#decoded.value;
     try {
       const value = this.#format.parse(JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(stored.value)));
-      this.#decoded = { version: stored.version, value };
+      this.#decoded = { stored, value };
       return value;
     } catch (cause) {
       throw new QuipuError("LOG_CORRUPT", `the register ${this.#key} does not decode`, { cause });

@@ -68,7 +68,7 @@ export class Topology {
 
   /** Resolves when this node's copy has every change that was acknowledged before the call. It needs a quorum. */
   async sync(): Promise<void> {
-    await this.#metadata.get("nodes");
+    await this.#registry.get();
   }
 
   /** Stores those values that the cluster does not have yet. If the initial members disagree, the first one wins. */

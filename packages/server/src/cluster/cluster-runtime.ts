@@ -18,9 +18,9 @@ import {
   type ClusterStatus,
   clusterStatus,
   ControlPlane,
+  ExternalLogRegister,
   leaderlessText,
   leadershipOf,
-  loadExternalLog,
   type MachinePort,
   mayRefetch,
   type NodeEndpoints,
@@ -477,7 +477,7 @@ async function isStoreReplaceable(disk: Disk): Promise<boolean> {
   if (!(await disk.exists(clusterMetadataDirectory))) return false;
   const metadata = await fileMetadataStore(disk, clusterMetadataDirectory);
   try {
-    return (await loadExternalLog(metadata)) !== undefined || (await mayRefetch(metadata));
+    return (await new ExternalLogRegister(metadata).load()) !== undefined || (await mayRefetch(metadata));
   } finally {
     await metadata.close?.();
   }

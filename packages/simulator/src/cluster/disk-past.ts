@@ -82,6 +82,6 @@ export class DiskPast {
 }
 
 function watermarksOn(disk: SimulatedDisk): StoredWatermarks | undefined {
-  const value = storedRegister(disk, "disk-ages");
+  const value = storedRegister(disk, "disk-watermarks");
   return value === undefined ? undefined : (JSON.parse(new TextDecoder().decode(value)) as StoredWatermarks);
 }
