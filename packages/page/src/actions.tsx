@@ -1,18 +1,12 @@
 /** The changes that this page can make, each shown with its equivalent command line. */
-import type { ComponentChildren, JSX } from "preact";
-import { useEffect, useRef, useState } from "preact/hooks";
-import { DialogButton, titleId } from "./dialogs.tsx";
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { Action } from "./action.tsx";
+import { DialogButton } from "./dialogs.tsx";
+import { clusterEngines, enginesOfNodes } from "./engines.ts";
 import { quipuCommand, reachable, redisCommand } from "./format.ts";
 import type { OpenHold, Overview, UserSection } from "./overview.ts";
-import { Command } from "./parts.tsx";
 import { ask, hasToken } from "./server.ts";
-
-// Engines to which the log of a cluster can move.
-
-export const clusterEngines = ["raft", "multi-paxos", "etcd", "zookeeper", "postgresql"] as const;
-
-/** The engines with which the nodes of a cluster store the log themselves. */
-const enginesOfNodes: ReadonlySet<string> = new Set(["raft", "multi-paxos"]);
 
 export function mayChange({ isAdmin, write }: UserSection, key: string): boolean {
   return isAdmin || write.some((prefix) => key.startsWith(prefix));
@@ -132,67 +126,5 @@ function EngineDialog({ present, isCluster }: SwitchEngineProps): JSX.Element {
         </select>
       </label>
     </Action>
-  );
-}
-
-// A form for one change: it shows the equivalent command line, a button to confirm, and then the result.
-
-export interface ActionProps {
-  /** The label of the button. */
-  readonly name: string;
-  readonly title: string;
-  /** The equivalent command line. Undefined while a required field is not filled in. */
-  readonly command: string | undefined;
-  /** Makes the change. Resolves to a description of the result, or rejects with the server's error. */
-  readonly run: () => Promise<string>;
-  /** Input fields, or an explanation of the change. */
-  readonly children?: ComponentChildren;
-}
-
-/** The content of a dialog that confirms and makes one change. */
-export function Action({ name, title, command, run, children }: ActionProps): JSX.Element {
-  const [state, setState] = useState<"asking" | "running" | { readonly text: string; readonly isError: boolean }>(
-    "asking",
-  );
-  const close = useRef<HTMLButtonElement>(null);
-  const send = (event: SubmitEvent): void => {
-    event.preventDefault();
-    if (state === "running") return;
-    setState("running");
-    run().then(
-      (text) => setState({ text, isError: false }),
-      (error: unknown) => setState({ text: (error as Error).message, isError: true }),
-    );
-  };
-  const isDone = typeof state === "object" && !state.isError;
-  // The button that had the focus is gone.
-  useEffect(() => {
-    if (isDone) close.current?.focus();
-  }, [isDone]);
-  return (
-    <form onSubmit={send}>
-      <h2 id={titleId}>{title}</h2>
-      {!isDone && children}
-      {command !== undefined && (
-        <p>
-          <Command text={command} />
-        </p>
-      )}
-      {typeof state === "object" && (
-        <p role={state.isError ? "alert" : "status"} class={state.isError ? "empty" : undefined}>
-          {state.text}
-        </p>
-      )}
-      <div class="buttons">
-        <button ref={close} type="button" onClick={(event) => event.currentTarget.closest("dialog")?.close()}>
-          {isDone ? "Close" : "Cancel"}
-        </button>
-        {!isDone && (
-          <button type="submit" aria-disabled={state === "running"} disabled={command === undefined}>
-            {name}
-          </button>
-        )}
-      </div>
-    </form>
   );
 }

@@ -1,7 +1,7 @@
 /** The dialog that changes the bounds of a counter. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { Action } from "./actions.tsx";
+import { Action } from "./action.tsx";
 import { type BoundChoice, type BoundsChange, boundsChange, type BoundsChoice } from "./bound-change.ts";
 import { DialogButton } from "./dialogs.tsx";
 import { ask } from "./server.ts";

@@ -1,6 +1,6 @@
 /** The web page that every node serves. It exports the types of the overview, helpers to read and show it, and the page `/docs`. */
 export { docsPage, type OpenApiDocument } from "./docs-page.ts";
-export { clusterEngines } from "./actions.tsx";
+export { clusterEngines } from "./engines.ts";
 export { readEvent } from "./event-text.ts";
 export { withEndpoint } from "./format.ts";
 export type {
