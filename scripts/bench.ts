@@ -39,99 +39,129 @@ import { benchmarkTransactionCosts } from "./bench/groups/transaction-costs.ts";
 import { benchmarkTransfers } from "./bench/groups/transfers.ts";
 import { startCluster } from "./bench/peers/quipu-cluster.ts";
 import { type Peer, startRedisWithReplicas } from "./bench/peers/services.ts";
-import type { BenchOptions } from "./bench/report.ts";
+import { refusalOfPage, untilQuiet, writePage } from "./bench/page.ts";
+import { type BenchOptions, print } from "./bench/report.ts";
 
-/** The groups that share one server of each kind, so that a long run starts each only once. */
-const singleGroups: Readonly<Record<string, (servers: SingleServers) => Promise<void>>> = {
-  incr: benchmarkIncrements,
-  get: benchmarkReads,
-  bounded: benchmarkBounds,
-  scripts: benchmarkScripts,
-  once: benchmarkOnce,
-  clients: benchmarkClients,
-  latency: benchmarkLatency,
-  cpu: benchmarkCpu,
+type Benchmark = (options: BenchOptions) => Promise<void> | void;
+
+/** Each group of measurements, with its description. */
+const groups = {
+  incr: [besideRedis(benchmarkIncrements), "INCR on a single server, beside Redis"],
+  get: [besideRedis(benchmarkReads), "GET on a single server, beside Redis"],
+  bounded: [besideRedis(benchmarkBounds), "the cost of bounds"],
+  once: [besideRedis(benchmarkOnce), "the cost of idempotency keys"],
+  scripts: [besideRedis(benchmarkScripts), "a rate limiter in Lua, beside Redis"],
+  clients: [besideRedis(benchmarkClients), "ioredis and the SDK (a target was missed when last measured)"],
+  latency: [besideRedis(benchmarkLatency), "one caller of a single server"],
+  cpu: [besideRedis(benchmarkCpu), "processor time of a single server for each increment"],
+  sizes: [
+    benchmarkSizes,
+    "memory, restart and pauses with a million counters (targets were missed when last measured)",
+  ],
+  start: [
+    benchmarkStart,
+    "start of the packed server, and sizes of the packages (targets were missed when last measured)",
+  ],
+  tls: [benchmarkTls, "INCR over TLS, beside Redis"],
+  cluster: [benchmarkClusterProtocols, "redis-benchmark on a cluster, beside a single Redis"],
+  "cluster-sdk": [benchmarkClusterSdk, "the SDK on a cluster, beside etcd, ZooKeeper and Redis with replicas"],
+  "cluster-postgres": [benchmarkClusterPostgres, "the SDK on a cluster, beside rows in PostgreSQL"],
+  "cluster-cpu": [benchmarkClusterCpu, "processor time of a cluster for each increment"],
+  "cluster-failover": [benchmarkClusterFailover, "time without a write when a node is killed"],
+  forwarding: [benchmarkForwarding, "increments through a node without a replica of the shard"],
+  "shard-steps": [benchmarkShardSteps, "time without a write while a shard is split or moved"],
+  "large-split": [benchmarkLargeSplit, "the split of a shard with two million counters"],
+  growth: [benchmarkGrowth, "a million counters move; a node joins and gets its share"],
+  join: [benchmarkJoin, "memory of a node that joins a cluster with two million counters"],
+  scale: [benchmarkScale, "1, 3 and 5 nodes, beside what the cost model predicts"],
+  "engine-paxos": [benchmarkPaxos, "Multi-Paxos beside Raft"],
+  "engine-postgresql": [benchmarkPostgresql, "a log in PostgreSQL, beside rows there"],
+  "engine-services": [
+    benchmarkServices,
+    "logs in etcd and ZooKeeper, beside a lock per key there (a target was missed when last measured)",
+  ],
+  "engine-switch": [benchmarkEngineSwitch, "time without a write while the log switches its engine"],
+  transfers: [benchmarkTransfers, "transactions, beside etcd, PostgreSQL and Redis' MULTI"],
+  holds: [
+    benchmarkHolds,
+    "hold and settle, beside Lua in Redis and statements in PostgreSQL (a target was missed when last measured)",
+  ],
+  locks: [
+    benchmarkLocks,
+    "lock and unlock, beside etcd's lock service and ZooKeeper's recipe (a target was missed when last measured)",
+  ],
+  "transaction-costs": [benchmarkTransactionCosts, "the commit protocols, one shard, and a hot counter"],
+  raft: [benchmarkCores, "the consensus cores alone, in memory"],
+  groups: [
+    benchmarkGroups,
+    "1,000 idle consensus groups; twelve busy ones beside one (a target was missed when last measured)",
+  ],
+  "open-holds": [benchmarkOpenHolds, "memory of a million holds, and additions beside them"],
+  steps: [
+    benchmarkSteps,
+    "how long other clients wait for the largest requests (the target was missed when last measured)",
+  ],
+  backup: [benchmarkBackup, "create, verify and restore ten million counters (a target was missed when last measured)"],
+  "standby-lag": [benchmarkStandbyLag, "the lag of a standby cluster"],
+  import: [benchmarkImport, "a million counters from Redis (the target was missed when last measured)"],
+  history: [benchmarkHistory, "the history of one counter, among 100 million additions"],
+  outbox: [benchmarkOutbox, "how soon counters follow transactions in PostgreSQL"],
+} satisfies Record<string, readonly [Benchmark, string]>;
+
+type GroupName = keyof typeof groups;
+
+/** The sections of docs/benchmarks.md. The other groups together take hours. */
+const sections: Readonly<Record<string, readonly GroupName[]>> = {
+  "Single server": ["incr", "get", "bounded", "once", "scripts"],
+  Cluster: ["cluster", "cluster-sdk"],
+  PostgreSQL: ["cluster-postgres"],
+  Failover: ["cluster-failover"],
+  Engines: ["engine-paxos", "engine-postgresql"],
+  Transactions: ["transfers"],
 };
 
-/** The groups that start their own servers. */
-const otherGroups: Readonly<Record<string, (options: BenchOptions) => Promise<void> | void>> = {
-  sizes: benchmarkSizes,
-  start: benchmarkStart,
-  tls: benchmarkTls,
-  cluster: benchmarkClusterProtocols,
-  "cluster-sdk": benchmarkClusterSdk,
-  "cluster-postgres": benchmarkClusterPostgres,
-  "cluster-cpu": benchmarkClusterCpu,
-  "cluster-failover": benchmarkClusterFailover,
-  forwarding: benchmarkForwarding,
-  "shard-steps": benchmarkShardSteps,
-  "large-split": benchmarkLargeSplit,
-  growth: benchmarkGrowth,
-  join: benchmarkJoin,
-  scale: benchmarkScale,
-  "engine-paxos": benchmarkPaxos,
-  "engine-postgresql": benchmarkPostgresql,
-  "engine-services": benchmarkServices,
-  "engine-switch": benchmarkEngineSwitch,
-  transfers: benchmarkTransfers,
-  holds: benchmarkHolds,
-  locks: benchmarkLocks,
-  "transaction-costs": benchmarkTransactionCosts,
-  raft: benchmarkCores,
-  groups: benchmarkGroups,
-  "open-holds": benchmarkOpenHolds,
-  steps: benchmarkSteps,
-  backup: benchmarkBackup,
-  "standby-lag": benchmarkStandbyLag,
-  import: benchmarkImport,
-  history: benchmarkHistory,
-  outbox: benchmarkOutbox,
-};
+const described = Object.entries(groups).map(([name, [, what]]) => [name, what] as const);
 
-const allGroups = [...Object.keys(singleGroups), ...Object.keys(otherGroups)];
-
-const help = `Usage: npm run bench -- [--only NAME[,NAME]] [--pairs N] [--scale F] [--nodes N]
+const help = `Usage: npm run bench -- [--only NAME[,NAME] | --write] [--pairs N] [--scale F] [--nodes N]
 
   --only   which groups (default: all)
-             single process   incr, get, bounded, once, scripts (a rate limiter in Lua), clients, latency, cpu, sizes, start (of the
-                              packed server, and sizes of the packages), tls
-             cluster             cluster (redis-benchmark through its ports, beside a single redis), cluster-sdk (beside etcd,
-                              ZooKeeper, redis with replicas), cluster-postgres (beside a row in PostgreSQL with a
-                              synchronous replica), cluster-cpu, cluster-failover (30 kills; --scale 0.1: 3), forwarding
-                              (through a node without a replica of the shard), shard-steps (time without a write while
-                              a shard is split or moved), growth (a million counters move; a node joins and gets its
-                              share), join (memory of a node that joins a cluster with 2,000,000 counters), scale (1, 3
-                              and 5 nodes beside what the model of docs/design/scale.md predicts)
-             engines          engine-paxos (beside Raft), engine-services (logs on etcd and ZooKeeper beside a lock
-                              per key there), engine-postgresql (a log in PostgreSQL beside a row there), engine-switch (100 live switches, time without a write)
-             transactions     transfers (beside etcd, PostgreSQL with a synchronous replica, redis' MULTI),
-                              transaction-costs (the commit protocols, one shard, a hot counter), holds (hold and
-                              settle, beside Lua in redis and statements in PostgreSQL), outbox (how soon
-                              counters follow transactions in PostgreSQL)
-             locks            lock and unlock, beside etcd's lock service and ZooKeeper's recipe
-             copies           backup (create, verify and restore 10 million counters), standby-lag (of a cluster that
-                              follows another one), import (a million counters from redis)
-             no server        raft, groups (1,000 idle consensus groups on three nodes; twelve busy ones beside one),
-                              open-holds (memory of a million holds, additions beside them), history (of one counter,
-                              among 100 million additions to others), steps (searches for the requests whose
-                              steps take longest, and how long others wait for large ones)
+${described.map(([name, what]) => `             ${name.padEnd(18)} ${what}`).join("\n")}
+  --write  runs the groups of docs/benchmarks.md, and writes that page; needs an idle machine
   --pairs  interleaved pairs per figure (default 7)
   --scale  multiplies requests, seconds and repetitions (default 1)
   --nodes  of our cluster: 3, 5, or 1 for a single process in its place (default 3)
 
-Needs Linux' /proc and what scripts/install-peers.sh installs: redis, for cluster-sdk and cluster-cpu etcd and ZooKeeper, for
-cluster-postgres, engine-postgresql, transfers and holds PostgreSQL.
+Needs Linux' /proc and what scripts/install-peers.sh installs: Redis, etcd, ZooKeeper and PostgreSQL.
 `;
+
+/** Gives a group a new single server and a new Redis. */
+function besideRedis(benchmark: (servers: SingleServers) => Promise<void>): Benchmark {
+  return async (given) => {
+    const [quipu, redis] = [await startCluster(1), await startRedisWithReplicas(0)];
+    const single = (peer: Peer): BenchServer => ({
+      name: peer.name,
+      port: peer.ports[0] ?? 0,
+      pid: peer.pids()[0] ?? 0,
+    });
+    try {
+      await benchmark({ ...given, quipu: single(quipu), redis: single(redis) });
+    } finally {
+      await quipu.stop();
+      await redis.stop();
+    }
+  };
+}
 
 function usage(problem: string): never {
   process.stderr.write(`${problem}\n\n${help}`);
   process.exit(2);
 }
 
-function readArguments(): BenchOptions & { readonly groups: ReadonlySet<string> } {
+function readArguments(): BenchOptions & { readonly only: readonly GroupName[]; readonly writes: boolean } {
   const { values } = parseArgs({
     options: {
-      only: { type: "string", default: allGroups.join(",") },
+      only: { type: "string" },
+      write: { type: "boolean", default: false },
       pairs: { type: "string", default: "7" },
       scale: { type: "string", default: "1" },
       nodes: { type: "string", default: "3" },
@@ -142,33 +172,36 @@ function readArguments(): BenchOptions & { readonly groups: ReadonlySet<string> 
     process.stdout.write(help);
     process.exit(0);
   }
-  const groups = new Set(values.only.split(","));
-  const strange = [...groups].filter((name) => !allGroups.includes(name));
+  if (values.write && values.only !== undefined) usage("--write runs all groups of the page: leave out --only");
+  const only = values.only?.split(",") ?? Object.keys(groups);
+  const strange = only.filter((name) => !Object.hasOwn(groups, name));
   if (strange.length > 0) usage(`no such group: ${strange.join(", ")}`);
   const [pairs, scale, nodes] = [Number(values.pairs), Number(values.scale), Number(values.nodes)];
   if (!Number.isSafeInteger(pairs) || pairs < 1) usage("--pairs: a whole number, 1 or more");
   if (!(scale > 0)) usage("--scale: a number above 0");
   if (![1, 3, 5].includes(nodes)) usage("--nodes: 1, 3 or 5");
-  return { groups, pairs, scale, nodes };
+  return { only: only as GroupName[], writes: values.write, pairs, scale, nodes };
 }
 
-const { groups, ...options } = readArguments();
+const { only, writes, ...options } = readArguments();
 // Exit normally on a signal, so that the servers that this process started end with it.
 for (const signal of ["SIGINT", "SIGTERM"] as const) process.once(signal, () => process.exit(130));
 
-if (Object.keys(singleGroups).some((name) => groups.has(name))) {
-  const quipu = await startCluster(1);
-  const redis = await startRedisWithReplicas(0);
-  const single = (peer: Peer): BenchServer => ({ name: peer.name, port: peer.ports[0] ?? 0, pid: peer.pids()[0] ?? 0 });
-  try {
-    for (const [name, benchmark] of Object.entries(singleGroups)) {
-      if (groups.has(name)) await benchmark({ ...options, quipu: single(quipu), redis: single(redis) });
+if (writes) {
+  const refusal = refusalOfPage(options);
+  if (refusal !== undefined) usage(refusal);
+  for (const [title, names] of Object.entries(sections)) {
+    print(`\n## ${title}`);
+    for (const name of names) {
+      await untilQuiet();
+      await groups[name][0](options);
     }
-  } finally {
-    await quipu.stop();
-    await redis.stop();
   }
-}
-for (const [name, benchmark] of Object.entries(otherGroups)) {
-  if (groups.has(name)) await benchmark(options);
+  const measured = new Set<string>(Object.values(sections).flat());
+  writePage(
+    options,
+    described.filter(([name]) => !measured.has(name)),
+  );
+} else {
+  for (const name of only) await groups[name][0](options);
 }

@@ -10,7 +10,11 @@ export interface BenchOptions {
   readonly nodes: number;
 }
 
+/** Everything that {@link print} has printed. */
+export const printed: string[] = [];
+
 export function print(text: string): void {
+  printed.push(text);
   process.stdout.write(`${text}\n`);
 }
 
@@ -30,11 +34,14 @@ export function heading(title: string, theirs: string): void {
   print(`\n### ${title}\n\n| what | ours, per s: median (range) | ${theirs} | ratio | target |\n|---|--:|--:|--:|--:|`);
 }
 
+/** Prints a comparison. `target` is the lowest ratio, as "0.8" or "≥ 5", or the lowest rate, as "≥ 30k/s". */
 export function row(name: string, summary: PairSummary, target: string): void {
   const { minimum, median, maximum } = summary.ratio;
   const digits = median >= 10 ? 0 : 2;
+  const [, goal, isRate] = /^(?:≥ )?([\d.]+)(k\/s)?$/.exec(target) ?? [];
+  const isMissed = (isRate === undefined ? median : summary.ours.median / 1_000) < Number(goal);
   print(
     `| ${name} | ${thousands(summary.ours)} | ${thousands(summary.theirs)} | ` +
-      `**${median.toFixed(digits)}** (${minimum.toFixed(digits)}–${maximum.toFixed(digits)}) | ${target} |`,
+      `**${median.toFixed(digits)}** (${minimum.toFixed(digits)}–${maximum.toFixed(digits)}) | ${target}${isMissed ? ": **missed**" : ""} |`,
   );
 }

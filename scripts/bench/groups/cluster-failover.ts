@@ -9,7 +9,8 @@ import { spread } from "../pairs.ts";
 import { type QuipuCluster, startCluster } from "../peers/quipu-cluster.ts";
 import { type BenchOptions, print } from "../report.ts";
 
-const repetitions = 30;
+/** The number of times that each event happens, for each of `--pairs`. */
+const repetitions = 4;
 /** Pause before each event, so that the gap belongs to this event. */
 const quietMs = 1_000;
 /** Measured time after an event, longer than the longest acceptable gap. */
@@ -50,9 +51,9 @@ const events: readonly Event[] = [
   },
 ];
 
-export async function benchmarkClusterFailover({ nodes, scale }: BenchOptions): Promise<void> {
+export async function benchmarkClusterFailover({ nodes, pairs, scale }: BenchOptions): Promise<void> {
   if (nodes < 3) throw new Error("cluster-failover needs a cluster: --nodes 3 or 5");
-  const times = Math.max(1, Math.round(repetitions * scale));
+  const times = Math.max(1, Math.round(repetitions * pairs * scale));
   const cluster = await startCluster(nodes);
   try {
     print(`\n### ${cluster.name}: time without a successful write, ms (one SDK client, ${times} times each)\n`);

@@ -4,7 +4,7 @@
  * with every step that it adds.
  */
 import { invariant } from "@quipu/core";
-import { type PlannerInput, type PlannedNode, type PlannedShard, type SlotSpan, systemShard } from "./planner-input.ts";
+import { type PlannedNode, type PlannedShard, type PlannerInput, type SlotSpan, systemShard } from "./planner-input.ts";
 import type { PlannerSettings } from "./planner-settings.ts";
 
 /** The planner's output. A step may safely be repeated or dropped, because each plan starts from the actual state. */
@@ -219,7 +219,7 @@ function availabilityOf(
 // moves.
 
 /**
- * The commands per second that a node of size 1 can handle, measured on one core (docs/benchmarks.md). Only the ratios
+ * The commands per second that a node of size 1 can handle, measured on one core. Only the ratios
  * of these constants matter.
  */
 const commandsPerNode = 100_000;

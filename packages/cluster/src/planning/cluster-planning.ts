@@ -25,7 +25,7 @@ export interface ClusterPlanningOptions extends Omit<NodeContext, "node"> {
   readonly reports: () => ReadonlyMap<string, NodeReport>;
 }
 
-/** The memory that a counter needs in addition to its key and value (docs/benchmarks.md). */
+/** The memory that a counter needs in addition to its key and value. */
 const bytesPerCounter = 73;
 
 const kibibyte = 1024;

@@ -48,7 +48,7 @@ export interface RuntimeOptions {
 
 /**
  * The longest wait for more commands when clients send them one after another (`ReplicaLimits`). It makes a cluster on
- * ZooKeeper count 1.7 times as fast (docs/benchmarks.md). A log on Quipu's own nodes is too fast for the wait to pay
+ * ZooKeeper count faster. A log on Quipu's own nodes is too fast for the wait to pay
  * off.
  */
 export const gatherMsMax = 5;

@@ -12,7 +12,7 @@ import type { Clock } from "@quipu/core";
  */
 const siblingsMin = 4;
 /**
- * The delay in turns. Three turns give half of the gain, and twelve no more than six (docs/benchmarks.md, "Shards").
+ * The delay in turns. Three turns give half of the gain, and twelve no more than six.
  */
 const delayTurns = 6;
 
