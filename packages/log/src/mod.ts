@@ -41,6 +41,9 @@ export {
   type PeerHubStatistics,
   type PeerMessageType,
 } from "./peer/peer-hub.ts";
+export { RpcClient } from "./rpc/client.ts";
+export type { IndependentCalls, OrderedStream } from "./rpc/mode.ts";
+export { type Declined, RpcServer } from "./rpc/server.ts";
 export { groupEngines, type GroupEngines, startTicks, type TickSettings } from "./engines/group/engine.ts";
 export type { NewGroup } from "./engines/group/options.ts";
 export type { GroupEnginesOptions } from "./engines/group/options.ts";

@@ -51,3 +51,4 @@ export {
   stateHashesMax,
 } from "./peer/peer-limits.ts";
 export type * from "./peer/peer-message.ts";
+export type { RpcRequest, RpcResponse } from "./peer/rpc-message.ts";
