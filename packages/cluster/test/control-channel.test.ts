@@ -1,5 +1,6 @@
 /** Tests requests between nodes when the receiver may die before it answers. */
-import type { PeerStatus, QuipuError } from "@quipu/core";
+import { type PeerStatus, type QuipuError, SeededRandom } from "@quipu/core";
+import { ManualClock } from "@quipu/shard/testing";
 import { expect, test } from "vitest";
 import { ControlChannel } from "../src/peers/control-channel.ts";
 import type { NodeReport } from "../src/peers/node-report.ts";
@@ -11,7 +12,7 @@ const idleClock = {
   setTimer: () => () => undefined,
 };
 
-const random = { uint32: () => 7 };
+const random = new SeededRandom(7);
 
 const handler = { host: "127.0.0.1", port: 1 };
 const report: NodeReport = {
@@ -30,7 +31,7 @@ const report: NodeReport = {
   http: handler,
 };
 
-/** One node has sent a request to another. The test controls the link and the other process. */
+/** One node has sent a request to another. The test controls the link. */
 function asked() {
   let timer = (): void => undefined;
   let nowMs = 0;
@@ -46,15 +47,14 @@ function asked() {
       return () => undefined;
     },
   };
-  const peer = { name: "n2", reachable: true, process: 1 };
+  const peer = { name: "n2", reachable: true };
   const channel = new ControlChannel("n1", { clock, random });
   channel.attach({ peers: () => [peer as PeerStatus], sendControl: () => undefined });
   const outcome: { error?: QuipuError } = {};
   channel.request("n2", {}).catch((error: QuipuError) => (outcome.error = error));
   const passes = async (seconds: number): Promise<string | undefined> => {
     for (let second = 0; second < seconds; second++) timer();
-    await Promise.resolve();
-    await Promise.resolve();
+    await new Promise((resolve) => setImmediate(resolve));
     return outcome.error?.message;
   };
   return { peer, passes, outcome };
@@ -67,17 +67,14 @@ test("the node waits for a slow answer, and through a short interruption of the 
   expect(await passes(1)).toBeUndefined();
   peer.reachable = true;
   expect(await passes(13)).toBeUndefined();
-  expect(await passes(1)).toContain("n2 did not answer within 25000 ms");
+  expect(await passes(1)).toContain("n2 did not answer in time");
   expect(outcome.error).toMatchObject({ code: "INDOUBT", outcome: "unknown" });
 });
 
-test("the node stops waiting if the other one is unreachable or has restarted", async () => {
+test("the node stops waiting if the other one is unreachable", async () => {
   const away = asked();
   away.peer.reachable = false;
   expect(await away.passes(2)).toContain("n2 went away before it answered");
-  const restarted = asked();
-  restarted.peer.process = 2;
-  expect(await restarted.passes(1)).toContain("n2 went away before it answered");
 });
 
 test("nodes without a direct link send requests, answers and reports through a third one", async () => {
@@ -110,34 +107,47 @@ test("nodes without a direct link send requests, answers and reports through a t
   expect(reported).toEqual(["n3", "n1"]);
 });
 
-test("a request is executed once and answered although the first requests and answers are lost", async () => {
-  const timers: (() => void)[] = [];
-  const clock = {
-    ...idleClock,
-    setTimer: (_: number, callback: () => void) => (timers.push(callback), () => undefined),
-  };
-  const [n1, n2] = ["n1", "n2"].map((name) => new ControlChannel(name, { clock, random })) as [
-    ControlChannel,
-    ControlChannel,
-  ];
-  let lost = 3;
-  for (const [from, name, to, other] of [
-    [n1, "n1", n2, "n2"],
-    [n2, "n2", n1, "n1"],
-  ] as const) {
-    from.attach({
-      peers: () => [{ name: other, reachable: true } as PeerStatus],
-      sendControl: (_, message) => void (lost-- > 0 || to.receive(name, message)),
+/** Two linked nodes. `start` begins a process of one, and `isLost` decides about each message by its kind. */
+function pair(isLost: (kind: string) => boolean) {
+  const clock = new ManualClock();
+  const channels = new Map<string, ControlChannel>();
+  const start = (name: string): ControlChannel => {
+    const channel = new ControlChannel(name, { clock, random });
+    channel.attach({
+      peers: () => [{ name: name === "n1" ? "n2" : "n1", reachable: true } as PeerStatus],
+      sendControl: (to, message) => {
+        if (!isLost((message as { rpc: { kind: string } }).rpc.kind)) channels.get(to)?.receive(name, message);
+      },
     });
-  }
-  let carriedOut = 0;
-  n2.onRequest = () => Promise.resolve(++carriedOut);
+    channels.set(name, channel);
+    return channel;
+  };
+  const pass = async (seconds: number): Promise<void> => {
+    for (let second = 0; second < seconds; second++) {
+      await clock.settle();
+      clock.advance(1_000);
+    }
+  };
+  return { n1: start("n1"), n2: start("n2"), start, pass };
+}
+
+test("a request is executed once and answered although the first requests and answers are lost", async () => {
+  const lost = ["open", "opened", "call", "reply", "reply"];
+  const { n1, n2, pass } = pair((kind) => kind === lost[0] && lost.shift() !== undefined);
+  let executed = 0;
+  n2.onRequest = () => Promise.resolve(++executed);
   const answer = n1.request("n2", "transfer");
-  // The first request is lost, then the answers to the second and the third.
-  for (let second = 0; second < 3; second++) {
-    await new Promise((resolve) => setImmediate(resolve));
-    timers.shift()?.();
-  }
-  expect(await answer).toBe(1);
-  expect(carriedOut).toBe(1);
+  await pass(5);
+  expect([await answer, executed, lost]).toEqual([1, 1, []]);
+});
+
+test("a restarted node does not execute a request again, and the sender stops waiting", async () => {
+  const { n1, n2, start, pass } = pair((kind) => kind === "reply");
+  let executed = 0;
+  n2.onRequest = () => Promise.resolve(++executed);
+  const answer = n1.request("n2", "transfer").catch((error: unknown) => error);
+  start("n2").onRequest = n2.onRequest;
+  await pass(1);
+  expect(await answer).toMatchObject({ code: "INDOUBT", outcome: "unknown" });
+  expect(executed).toBe(1);
 });

@@ -31,7 +31,6 @@ export interface PeerStatus extends Readonly<Traffic> {
   readonly node: number | undefined;
   readonly member: number | undefined;
   readonly cluster: number | undefined;
-  readonly process: number | undefined;
   readonly queuedBytes: number;
   readonly roundTripMs: number | undefined;
   /** Time since the last bytes from the node arrived. Undefined if there is no link in either direction. */

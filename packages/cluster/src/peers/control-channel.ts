@@ -13,18 +13,36 @@ import {
   QuipuError,
   type Random,
 } from "@quipu/core";
+import { type IndependentCalls, RpcClient, RpcServer } from "@quipu/log";
 import { encodeControl } from "@quipu/protocol";
 import { z } from "zod";
 import { type NodeReport, nodeReportSchema } from "./node-report.ts";
 
-const requestId = z.number().int().min(0);
+const natural = z.number().int().min(0);
+
+const answerSchema = z.discriminatedUnion("kind", [
+  z.object({ kind: z.literal("result"), result: z.unknown() }),
+  z.object({ kind: z.literal("error"), code: z.string(), text: z.string(), outcome: z.string() }),
+]);
+type Answer = z.infer<typeof answerSchema>;
+
+const rpcRequestSchema = z.discriminatedUnion("kind", [
+  z.object({ kind: z.literal("open"), nonce: natural }),
+  z.object({ kind: z.literal("call"), ticket: natural, sequence: natural, body: z.unknown() }),
+]);
+
+const rpcResponseSchema = z.discriminatedUnion("kind", [
+  z.object({ kind: z.literal("opened"), nonce: natural, ticket: natural }),
+  z.object({ kind: z.literal("reply"), ticket: natural, sequence: natural, body: answerSchema }),
+  z.object({ kind: z.literal("expired"), ticket: natural }),
+  z.object({ kind: z.literal(["missing", "refused"]), ticket: natural, sequence: natural }),
+]);
 
 const controlMessageSchema = z.discriminatedUnion("kind", [
   z.object({ kind: z.literal("bootstrap"), message: z.unknown() }),
   z.object({ kind: z.literal("report"), report: nodeReportSchema }),
-  z.object({ kind: z.literal("request"), id: requestId, request: z.unknown() }),
-  z.object({ kind: z.literal("answer"), id: requestId, result: z.unknown() }),
-  z.object({ kind: z.literal("refusal"), id: requestId, code: z.string(), text: z.string(), outcome: z.string() }),
+  z.object({ kind: z.literal("request"), id: natural, rpc: rpcRequestSchema }),
+  z.object({ kind: z.literal("response"), id: natural, rpc: rpcResponseSchema }),
   z.object({ kind: z.literal("onward"), from: z.string(), to: z.string(), message: z.unknown() }),
 ]);
 type ControlMessage = z.infer<typeof controlMessageSchema>;
@@ -35,24 +53,23 @@ type Onward = Extract<ControlMessage, { readonly kind: "onward" }>;
  * `changeDeadlineTicks` of the raft engine).
  */
 const answerMsMax = 25_000;
-/**
- * The interval at which an unanswered request is resent, as long as the receiver has not restarted. A request or its
- * answer is lost when a link breaks.
- */
+/** The interval at which an unanswered request is resent. A request or its answer is lost when a link breaks. */
 const repeatMs = 1_000;
 /** The maximum number of open requests, in each direction. Only operators cause them, so there are few. */
 const requestsOpenMax = 64;
+/** The maximum number of answers that are kept for repeated requests. Operators send only a few per minute. */
+const answersKeptMax = 1_024;
+
+/**
+ * Each request has its own client, which repeats it at every tick. So no request fails because of a ticket from before
+ * a restart of the receiver.
+ */
+const mode: IndependentCalls = { type: "calls", window: 1, resendMs: 0 };
 
 interface OpenRequest {
   readonly to: string;
-  readonly request: unknown;
-  /** Identifies the receiver's process. After a restart, the receiver knows nothing of the request. */
-  readonly process: number | undefined;
-  readonly untilMs: number;
-  readonly resolve: (result: unknown) => void;
-  readonly reject: (error: QuipuError) => void;
-  wasGone: boolean;
-  cancel: () => void;
+  readonly client: RpcClient<number, unknown, Answer>;
+  cancelTick?: () => void;
 }
 
 /** The status of a peer, including the relay that reaches it. */
@@ -64,12 +81,16 @@ export interface ReachedPeer extends PeerStatus {
 export class ControlChannel {
   readonly #name: string;
   readonly #clock: Clock;
+  readonly #random: Pick<Random, "uint32">;
   /** The names of the peers to which each node has links, according to its latest report. */
   readonly #linksOf: Map<string, readonly string[]> = new Map();
   readonly #open: Map<number, OpenRequest> = new Map();
   #transport: Pick<PeerLinks, "peers" | "sendControl"> | undefined;
-  #nextRequest: number;
-  readonly #answered: AnsweredRequests<ControlMessage>;
+  #nextRequest = 0;
+  readonly #server: RpcServer<unknown, Answer>;
+  /** The number of requests of other nodes that are in progress. */
+  #executing = 0;
+  #isClosed = false;
   onBootstrap: (from: string, message: unknown) => void = () => undefined;
   onReport: (from: string, report: NodeReport) => void = () => undefined;
   /** Answers a request of another node. If it rejects, the error is sent to that node. */
@@ -80,9 +101,8 @@ export class ControlChannel {
   constructor(name: string, ports: { readonly clock: Clock; readonly random: Pick<Random, "uint32"> }) {
     this.#name = name;
     this.#clock = ports.clock;
-    this.#answered = new AnsweredRequests(ports.clock);
-    // Start at a random id, so that peers do not mistake a request for one of this node's previous process.
-    this.#nextRequest = ports.random.uint32() * 0x10_0000;
+    this.#random = ports.random;
+    this.#server = new RpcServer({ mode, random: ports.random, clientsMax: answersKeptMax });
   }
 
   /** Returns the other nodes. A peer that can only be reached through a relay also counts as `reachable`. */
@@ -124,32 +144,35 @@ export class ControlChannel {
     }
     const id = this.#nextRequest++;
     return new Promise((resolve, reject) => {
-      const untilMs = this.#clock.monotonicMs() + answerMsMax;
-      const { process } = this.#peer(to) ?? {};
-      const cancel = (): void => undefined;
-      const open: OpenRequest = { to, request, process, untilMs, resolve, reject, wasGone: false, cancel };
+      const client = new RpcClient<number, unknown, Answer>({
+        mode,
+        random: this.#random,
+        nowMs: () => this.#clock.monotonicMs(),
+        send: (rpc) => this.#send(to, { kind: "request", id, rpc }),
+        onReply: (_, answer) => (answer.kind === "result" ? resolve(answer.result) : reject(errorOf(answer))),
+        onLost: (_, why) => {
+          if (this.#isClosed) reject(new QuipuError("SHUTTING_DOWN", "the node is stopping", { outcome: "unknown" }));
+          else reject(new QuipuError("INDOUBT", `${to} ${why}; look at quipu status`));
+        },
+      });
+      const open = { to, client };
       this.#open.set(id, open);
-      this.#ask(id, open);
-    });
-  }
-
-  #ask(id: number, open: OpenRequest): void {
-    this.#send(open.to, { kind: "request", id, request: open.request });
-    open.cancel = this.#clock.setTimer(repeatMs, () => {
-      const why = this.#reasonToGiveUp(open);
-      if (why === undefined) return this.#ask(id, open);
+      this.#tickLater(open, false);
+      client.call(id, request, answerMsMax);
+    }).finally(() => {
+      this.#open.get(id)?.cancelTick?.();
       this.#open.delete(id);
-      open.reject(new QuipuError("INDOUBT", `${open.to} ${why}; look at quipu status`));
     });
   }
 
-  #reasonToGiveUp(open: OpenRequest): string | undefined {
-    if (this.#clock.monotonicMs() >= open.untilMs) return `did not answer within ${answerMsMax} ms`;
-    const peer = this.#peer(open.to);
-    // Any link may be down for a moment, so give up only after two failed checks in a row.
-    const isGone = peer?.reachable !== true && open.wasGone;
-    open.wasGone = peer?.reachable !== true;
-    return isGone || peer?.process !== open.process ? "went away before it answered" : undefined;
+  #tickLater(open: OpenRequest, wasGone: boolean): void {
+    open.cancelTick = this.#clock.setTimer(repeatMs, () => {
+      const isGone = this.#peer(open.to)?.reachable !== true;
+      this.#tickLater(open, isGone);
+      // Any link may be down for a moment, so give up only after two failed checks in a row.
+      if (isGone && wasGone) open.client.end("went away before it answered");
+      else open.client.tick();
+    });
   }
 
   #peer(name: string): ReachedPeer | undefined {
@@ -163,11 +186,8 @@ export class ControlChannel {
   }
 
   close(): void {
-    for (const { reject, cancel } of this.#open.values()) {
-      cancel();
-      reject(new QuipuError("SHUTTING_DOWN", "the node is stopping", { outcome: "unknown" }));
-    }
-    this.#open.clear();
+    this.#isClosed = true;
+    for (const { client } of this.#open.values()) client.end("has not answered yet");
   }
 
   #take(from: string, message: ControlMessage): void {
@@ -183,34 +203,30 @@ export class ControlChannel {
         this.#takeOnward(from, message);
         return;
       case "request":
-        void this.#answer(from, message.id, message.request);
+        this.#server.receive(`${from} ${message.id}`, message.rpc, {
+          send: (rpc) => this.#send(from, { kind: "response", id: message.id, rpc }),
+          execute: (request, reply) => void this.#execute(from, request).then(reply),
+        });
         return;
-      case "answer":
-        this.#settle(from, message.id)?.resolve(message.result);
+      case "response": {
+        const open = this.#open.get(message.id);
+        if (open?.to === from) open.client.receive(message.rpc);
         return;
-      case "refusal":
-        this.#settle(from, message.id)?.reject(refusalOf(message));
-        return;
+      }
     }
   }
 
-  async #answer(from: string, id: number, request: unknown): Promise<void> {
-    const refuse = (error: unknown): ControlMessage => {
+  async #execute(from: string, request: unknown): Promise<Answer> {
+    this.#executing++;
+    try {
+      if (this.#executing > requestsOpenMax) throw new QuipuError("OVERLOADED", "too many requests at the same time");
+      return { kind: "result", result: await this.onRequest(from, request) };
+    } catch (error) {
       const { code, message, outcome } = asQuipuError(error);
-      return { kind: "refusal", id, code, text: message, outcome };
-    };
-    const carryOut = (): Promise<ControlMessage> =>
-      this.onRequest(from, request).then((result) => ({ kind: "answer", id, result }), refuse);
-    const answer = await this.#answered.once(`${from} ${id}`, carryOut).catch(refuse);
-    if (answer !== undefined) this.#send(from, answer);
-  }
-
-  #settle(from: string, id: number): OpenRequest | undefined {
-    const request = this.#open.get(id);
-    if (request === undefined || request.to !== from) return undefined;
-    this.#open.delete(id);
-    request.cancel();
-    return request;
+      return { kind: "error", code, text: message, outcome };
+    } finally {
+      this.#executing--;
+    }
   }
 
   #send(to: string, message: ControlMessage): void {
@@ -239,7 +255,7 @@ export class ControlChannel {
   }
 }
 
-function refusalOf({ code, text, outcome }: Extract<ControlMessage, { kind: "refusal" }>): QuipuError {
+function errorOf({ code, text, outcome }: Extract<Answer, { kind: "error" }>): QuipuError {
   const known = code in errorCatalogue ? (code as ErrorCode) : "INDOUBT";
   return new QuipuError(known, text, { outcome: outcome === "definite" ? "definite" : "unknown" });
 }
@@ -247,64 +263,4 @@ function refusalOf({ code, text, outcome }: Extract<ControlMessage, { kind: "ref
 function asQuipuError(error: unknown): QuipuError {
   if (error instanceof QuipuError) return error;
   return new QuipuError("INDOUBT", error instanceof Error ? error.message : String(error), { cause: error });
-}
-
-interface Known<Answer> {
-  readonly answer: Promise<Answer>;
-  isOpen: boolean;
-  /** The time at which the entry is forgotten, long after the sender has given up. */
-  readonly untilMs: number;
-}
-
-/** The maximum number of answers that are kept. Operators send only a few requests per minute. */
-const keptMax = 1_024;
-
-/** The time for which an answer is kept. It must be longer than the sender repeats its request. */
-const keptMs = 2 * answerMsMax;
-
-/**
- * Deduplicates requests that other nodes repeat until they get an answer. Each request is executed once, and its
- * repetitions get the same answer.
- */
-class AnsweredRequests<Answer> {
-  readonly #clock: Clock;
-  /** The known requests by id, oldest first. */
-  readonly #known: Map<string, Known<Answer>> = new Map();
-  #open = 0;
-
-  constructor(clock: Clock) {
-    this.#clock = clock;
-  }
-
-  /**
-   * Executes a request unless it is known, and resolves to the answer to send. Resolves to undefined for a repetition
-   * of a request that is still in progress.
-   *
-   * @throws {QuipuError} OVERLOADED if there are too many requests. The request is then not executed.
-   */
-  async once(request: string, carryOut: () => Promise<Answer>): Promise<Answer | undefined> {
-    this.#forget();
-    const known = this.#known.get(request);
-    if (known !== undefined) return known.isOpen ? undefined : known.answer;
-    if (this.#open >= requestsOpenMax || this.#known.size >= keptMax) {
-      throw new QuipuError("OVERLOADED", "too many requests at the same time");
-    }
-    this.#open++;
-    const answer = carryOut();
-    const entry = { answer, isOpen: true, untilMs: this.#clock.monotonicMs() + keptMs };
-    this.#known.set(request, entry);
-    try {
-      return await answer;
-    } finally {
-      entry.isOpen = false;
-      this.#open--;
-    }
-  }
-
-  #forget(): void {
-    for (const [request, { isOpen, untilMs }] of this.#known) {
-      if (untilMs > this.#clock.monotonicMs()) return;
-      if (!isOpen) this.#known.delete(request);
-    }
-  }
 }

@@ -356,7 +356,6 @@ export class PeerTransport implements PeerLinks {
       node: hello?.node,
       member: hello?.member,
       cluster: hello?.cluster,
-      process: hello?.process,
       queuedBytes: connection?.queuedBytes ?? 0,
       roundTripMs: connection?.roundTripMs,
       lastHeardMsAgo: heardMs === -Infinity ? undefined : this.#options.clock.monotonicMs() - heardMs,

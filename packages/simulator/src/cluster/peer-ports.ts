@@ -53,7 +53,6 @@ export class PeerPorts {
   readonly scheduler: Scheduler;
   readonly network: SimulatedNetwork;
   #ports: readonly PeerPort[] = [];
-  #opened = 0;
 
   constructor(scheduler: Scheduler, network: SimulatedNetwork) {
     this.scheduler = scheduler;
@@ -61,7 +60,7 @@ export class PeerPorts {
   }
 
   open(owner: PortOwner, options: PeerLinksOptions): PeerLinks {
-    const port = new PeerPort(this, owner, options, ++this.#opened);
+    const port = new PeerPort(this, owner, options);
     this.#ports = [...this.#ports, port];
     port.setPeers(options.peers);
     return port;
@@ -84,7 +83,6 @@ class PeerPort implements PeerLinks {
   readonly #all: PeerPorts;
   readonly #owner: PortOwner;
   readonly #options: PeerLinksOptions;
-  readonly #process: number;
   /** The links that this node opens, by name. */
   readonly #links = new Map<string, Link>();
   /** The nodes to which a link is open. */
@@ -93,11 +91,10 @@ class PeerPort implements PeerLinks {
   #isClosed = false;
   #isCheckDue = false;
 
-  constructor(all: PeerPorts, owner: PortOwner, options: PeerLinksOptions, process: number) {
+  constructor(all: PeerPorts, owner: PortOwner, options: PeerLinksOptions) {
     this.#all = all;
     this.#owner = owner;
     this.#options = options;
-    this.#process = process;
     this.#self = options.self;
     this.network = all.network.port(owner.node, owner.incarnation, owner.beforeSend, this.#linked);
     this.#beat();
@@ -115,7 +112,6 @@ class PeerPort implements PeerLinks {
       reachable: isReachable,
       node: known && known.#self.node,
       cluster: known && known.#self.cluster,
-      process: known && known.#process,
       // Only the status shows the rest.
       member: undefined,
       roundTripMs: undefined,
