@@ -11,7 +11,7 @@ import { OneWriter } from "../src/logs/one-writer.ts";
 
 type Handler = (from: MemberId, message: PeerMessage) => void;
 
-/** Two nodes that receive each other's messages at once, unless a message is lost. */
+/** Two nodes that receive each other's messages at once, unless a message is lost. Tickets always arrive. */
 class World {
   readonly clock = new ManualClock();
   readonly sent: string[] = [];
@@ -19,6 +19,7 @@ class World {
   passes: (message: PeerMessage) => boolean = () => true;
   /** Messages that were held back; the test delivers them later or never. */
   readonly held: (() => void)[] = [];
+  readonly #random = new SeededRandom(1);
   readonly #engine = memoryEngine();
   readonly #handlers: Map<string, Handler> = new Map();
   readonly #parameters = this.#engine.prepare();
@@ -28,7 +29,7 @@ class World {
     const writer = new OneWriter({
       hub: this.#hub(memberId(member)),
       clock: this.clock,
-      random: new SeededRandom(member),
+      random: this.#random,
       leader: () => this.leader,
     });
     const parameters = await this.#parameters;
@@ -51,9 +52,10 @@ class World {
       near: () => [],
       keepNear: () => undefined,
       send: (to, message) => {
-        this.sent.push(`${member} to ${to}: ${message.type}`);
+        const isHandshake = "rpc" in message && "nonce" in message.rpc;
+        if (!isHandshake) this.sent.push(`${member} to ${to}: ${message.type}`);
         const deliver = (): void => this.#handlers.get(`${to} ${message.type}`)?.(member, message);
-        if (this.passes(message)) queueMicrotask(deliver);
+        if (isHandshake || this.passes(message)) queueMicrotask(deliver);
         else this.held.push(deliver);
       },
       handle: (type, handler) => void this.#handlers.set(`${member} ${type}`, handler as Handler),
@@ -118,14 +120,41 @@ describe("one writer", () => {
   test("records are in the order of the calls, although their messages are reordered and duplicated", async () => {
     world.passes = ({ type }) => type !== "serviceAppend";
     const appended = [two.log.append([record]), two.log.append([record]), two.log.append([record])];
+    await world.clock.settle();
     const [first, second, third] = world.held;
     for (const deliver of [first, third, first, second, third]) deliver?.();
     expect(await Promise.all(appended)).toEqual([1, 2, 3].map((at) => ({ first: at, last: at })));
-    expect([one.appends(), two.appends()]).toEqual([1, 2]);
-    // The next appends go to the leader again.
+    expect([one.appends(), two.appends()]).toEqual([3, 0]);
     world.passes = () => true;
     expect(await two.log.append([record])).toEqual({ first: 4, last: 4 });
-    expect(one.appends()).toBe(2);
+    expect(one.appends()).toBe(4);
+  });
+
+  test("a restarted leader neither repeats nor refuses an append that its earlier process has written", async () => {
+    await two.log.append([record]);
+    world.passes = ({ type }) => type !== "serviceAppendReply";
+    const heard = expect(two.log.append([record])).rejects.toMatchObject({ outcome: "unknown" });
+    await world.clock.settle();
+    const restarted = await world.open(1);
+    world.passes = () => true;
+    world.clock.advance(500);
+    await heard;
+    expect([one.appends(), restarted.appends(), two.appends()]).toEqual([2, 0, 0]);
+    expect(await two.log.append([record])).toEqual({ first: 3, last: 3 });
+  });
+
+  test("after a refusal, the node writes that append and the later ones in order, and then asks the leader again", async () => {
+    world.passes = ({ type }) => type !== "serviceAppend";
+    const appended = [two.log.append([record]), two.log.append([record]), two.log.append([record])];
+    await world.clock.settle();
+    for (const [at, deliver] of world.held.entries()) {
+      world.leader = at === 1 ? undefined : memberId(1);
+      deliver();
+    }
+    expect(await Promise.all(appended)).toEqual([1, 2, 3].map((at) => ({ first: at, last: at })));
+    world.passes = () => true;
+    await two.log.append([record]);
+    expect([one.appends(), two.appends()]).toEqual([2, 2]);
   });
 
   test("a replaced leader gets no new appends, and the outcome of those in progress is unknown at once", async () => {

@@ -17,6 +17,8 @@ import {
   stateHashesMax,
   type GroupState,
   type JournalRecord,
+  type RpcRequest,
+  type RpcResponse,
 } from "@quipu/protocol";
 import fc from "fast-check";
 
@@ -270,6 +272,22 @@ const snapshotChunk = fc
   })
   .map((message) => ({ ...message, totalBytes: message.offset + message.data.length + message.totalBytes }));
 
+function rpcRequest<Body>(body: fc.Arbitrary<Body>): fc.Arbitrary<RpcRequest<Body>> {
+  return fc.oneof(
+    fc.record({ kind: fc.constant("open"), nonce: randomId }),
+    fc.record({ kind: fc.constant("call"), ticket: randomId, sequence: positive, body }),
+  );
+}
+
+function rpcResponse<Body>(body: fc.Arbitrary<Body>): fc.Arbitrary<RpcResponse<Body>> {
+  return fc.oneof(
+    fc.record({ kind: fc.constant("opened"), nonce: randomId, ticket: randomId }),
+    fc.record({ kind: fc.constant("reply"), ticket: randomId, sequence: positive, body }),
+    fc.record({ kind: fc.constant("expired"), ticket: randomId }),
+    fc.record({ kind: fc.constantFrom("missing", "refused"), ticket: randomId, sequence: positive }),
+  );
+}
+
 const otherMessages: readonly fc.Arbitrary<PeerMessage>[] = [
   fc.record({
     type: fc.constant("forward"),
@@ -312,31 +330,35 @@ const otherMessages: readonly fc.Arbitrary<PeerMessage>[] = [
   fc.record({
     type: fc.constant("serviceAppend"),
     log: u32,
-    request: randomId,
-    records: fc.array(fc.uint8Array({ maxLength: 40 }), { minLength: 1, maxLength: 5 }),
+    rpc: rpcRequest(fc.array(fc.uint8Array({ maxLength: 40 }), { minLength: 1, maxLength: 5 })),
   }),
   fc.record({
     type: fc.constant("serviceAppendReply"),
-    request: randomId,
-    outcome: fc.oneof(
-      fc.record({ kind: fc.constantFrom("sealed", "refused", "unknown") }),
-      fc.tuple(positive, fc.nat(5)).map(([first, more]) => ({ kind: "appended" as const, first, last: first + more })),
+    log: u32,
+    rpc: rpcResponse(
+      fc.oneof(
+        fc.record({ kind: fc.constantFrom("sealed", "failed", "unknown") }),
+        fc
+          .tuple(positive, fc.nat(5))
+          .map(([first, more]) => ({ kind: "appended" as const, first, last: first + more })),
+      ),
     ),
   }),
   fc.record({ type: fc.constant("stored"), shard: u32, upTo: fc.maxSafeNat(), isServing: fc.boolean() }),
   fc.record({
     type: fc.constant("shardRequest"),
     shard: u32,
-    ticket: randomId,
-    request: positive,
-    body: fc.uint8Array({ maxLength: 40 }),
+    rpc: rpcRequest(fc.uint8Array({ maxLength: 40 })),
   }),
-  fc
-    .tuple(u32, positive, fc.nat(1000), fc.nat(1000), fc.uint8Array({ maxLength: 40 }))
-    .map(([shard, request, offset, behind, data]) => {
-      const totalBytes = offset + data.length + behind;
-      return { type: "shardReply" as const, shard, request, totalBytes, offset, data };
-    }),
+  fc.record({
+    type: fc.constant("shardReply"),
+    shard: u32,
+    rpc: rpcResponse(
+      fc
+        .tuple(fc.nat(1000), fc.nat(1000), fc.uint8Array({ maxLength: 40 }))
+        .map(([offset, behind, data]) => ({ totalBytes: offset + data.length + behind, offset, data })),
+    ),
+  }),
   fc.record({
     type: fc.constant("diskWatermark"),
     starts: positive,

@@ -297,23 +297,51 @@ const sampleMessages: readonly (readonly [name: string, message: PeerMessage, he
   ],
   [
     "serviceAppend",
-    { type: "serviceAppend", log: 7, request: 5, records: [Uint8Array.of(1, 2)] },
-    "51504601 8f36ad38 29000000 ffeeddccbbaa 01000000 03040000 3d 0700000005000000000001020102",
+    { type: "serviceAppend", log: 7, rpc: { kind: "call", ticket: 5, sequence: 2, body: [Uint8Array.of(1, 2)] } },
+    "51504601 6b062d38 2b000000 ffeeddccbbaa 01000000 03040000 3d 07000000010500000000000201020102",
   ],
   [
     "serviceAppendReply",
-    { type: "serviceAppendReply", request: 5, outcome: { kind: "appended", first: 3, last: 4 } },
-    "51504601 169b8456 24000000 ffeeddccbbaa 01000000 03040000 3e 050000000000000304",
+    {
+      type: "serviceAppendReply",
+      log: 7,
+      rpc: { kind: "reply", ticket: 5, sequence: 2, body: { kind: "appended", first: 3, last: 4 } },
+    },
+    "51504601 bb95579f 2a000000 ffeeddccbbaa 01000000 03040000 3e 070000000105000000000002000304",
+  ],
+  [
+    "serviceAppendReply, refused",
+    { type: "serviceAppendReply", log: 7, rpc: { kind: "refused", ticket: 5, sequence: 2 } },
+    "51504601 74182790 27000000 ffeeddccbbaa 01000000 03040000 3e 070000000405000000000002",
+  ],
+  [
+    "shardRequest, open",
+    { type: "shardRequest", shard: 7, rpc: { kind: "open", nonce: 9 } },
+    "51504601 5fb6f5e3 26000000 ffeeddccbbaa 01000000 03040000 48 0700000000090000000000",
   ],
   [
     "shardRequest",
-    { type: "shardRequest", shard: 7, ticket: 5, request: 300, body: Uint8Array.of(1, 2) },
-    "51504601 6d3ddaf3 2a000000 ffeeddccbbaa 01000000 03040000 48 07000000ac02050000000000020102",
+    { type: "shardRequest", shard: 7, rpc: { kind: "call", ticket: 5, sequence: 300, body: Uint8Array.of(1, 2) } },
+    "51504601 8daa9575 2b000000 ffeeddccbbaa 01000000 03040000 48 0700000001050000000000ac02020102",
+  ],
+  [
+    "shardReply, opened",
+    { type: "shardReply", shard: 7, rpc: { kind: "opened", nonce: 9, ticket: 5 } },
+    "51504601 4e572ef7 2c000000 ffeeddccbbaa 01000000 03040000 49 0700000000090000000000050000000000",
+  ],
+  [
+    "shardReply, expired",
+    { type: "shardReply", shard: 7, rpc: { kind: "expired", ticket: 5 } },
+    "51504601 622b0d98 26000000 ffeeddccbbaa 01000000 03040000 49 0700000002050000000000",
   ],
   [
     "shardReply",
-    { type: "shardReply", shard: 7, request: 300, totalBytes: 9, offset: 4, data: Uint8Array.of(1, 2) },
-    "51504601 ccc27fe4 26000000 ffeeddccbbaa 01000000 03040000 49 07000000ac020904020102",
+    {
+      type: "shardReply",
+      shard: 7,
+      rpc: { kind: "reply", ticket: 5, sequence: 300, body: { totalBytes: 9, offset: 4, data: Uint8Array.of(1, 2) } },
+    },
+    "51504601 4ca4cc2d 2d000000 ffeeddccbbaa 01000000 03040000 49 0700000001050000000000ac020904020102",
   ],
   [
     "stored",

@@ -7,10 +7,18 @@
  */
 import type { MemberId } from "@quipu/consensus";
 import { type Clock, type Lsn, QuipuError, type Random } from "@quipu/core";
-import type { Appended, Loglet, LogletEngine, PeerHub, Subscription, Tail } from "@quipu/log";
-import type { ServiceAppend, ServiceAppendReply } from "@quipu/protocol";
+import {
+  type Appended,
+  type Loglet,
+  type LogletEngine,
+  type PeerHub,
+  RpcServer,
+  type Subscription,
+  type Tail,
+} from "@quipu/log";
+import type { ServiceAppend, ServiceAppendOutcome } from "@quipu/protocol";
 import { crc32 } from "node:zlib";
-import { SendersInOrder, ServiceAppends } from "./service-appends.ts";
+import { appendStream, ServiceAppends } from "./service-appends.ts";
 
 export interface OneWriterOptions {
   readonly hub: PeerHub;
@@ -20,18 +28,22 @@ export interface OneWriterOptions {
   readonly leader: () => MemberId | undefined;
 }
 
+/** The maximum number of streams that the writer remembers. Each node has one for each log to which it appends. */
+const streamsMax = 4096;
+
 /** Sends appends to external services through the cluster's leader, and performs them if this node is the leader. */
 export class OneWriter {
   readonly #options: OneWriterOptions;
   readonly #logs: Map<number, SingleWriterLoglet> = new Map();
-  readonly #senders: SendersInOrder = new SendersInOrder();
+  readonly #server: RpcServer<readonly Uint8Array[], ServiceAppendOutcome>;
 
   constructor(options: OneWriterOptions) {
     this.#options = options;
+    this.#server = new RpcServer({ mode: appendStream, random: options.random, clientsMax: streamsMax });
     options.hub.handle("serviceAppend", (from, message) => this.#onAppend(from, message));
-    options.hub.handle("serviceAppendReply", (from, message) => {
-      for (const { appends } of this.#logs.values()) appends.onReply(from, message);
-    });
+    options.hub.handle("serviceAppendReply", (from, message) =>
+      this.#logs.get(message.log)?.appends.onReply(from, message),
+    );
   }
 
   /** Wraps `engine` so that every node reads its loglets directly, but only the leader writes to them. */
@@ -63,25 +75,25 @@ export class OneWriter {
     });
   }
 
-  #onAppend(from: MemberId, message: ServiceAppend): void {
+  #onAppend(from: MemberId, { log, rpc }: ServiceAppend): void {
     const { hub, leader } = this.#options;
-    const { log, request, records } = message;
-    const reply = (outcome: ServiceAppendReply["outcome"]): void => {
-      hub.send(from, { type: "serviceAppendReply", request, outcome });
-    };
-    const opened = this.#logs.get(log);
-    const taken = this.#senders.take(from, message, opened !== undefined && leader() === hub.member);
-    if (taken === "refused") reply({ kind: "refused" });
-    if (taken !== "taken" || opened === undefined) return;
-    opened.inner.append(records).then(
-      ({ first, last }) => reply({ kind: "appended", first, last }),
-      (error: unknown) => {
-        const isSealed = error instanceof QuipuError && error.code === "LOG_SEALED";
-        const isDefinite = error instanceof QuipuError && error.outcome === "definite";
-        reply({ kind: isSealed ? "sealed" : isDefinite ? "refused" : "unknown" });
+    this.#server.receive(`${log}/${from}`, rpc, {
+      send: (response) => hub.send(from, { type: "serviceAppendReply", log, rpc: response }),
+      execute: (records, reply) => {
+        const opened = this.#logs.get(log);
+        if (opened === undefined || leader() !== hub.member) return "refused";
+        return void opened.inner.append(records).then(
+          ({ first, last }) => reply({ kind: "appended", first, last }),
+          (error: unknown) => reply(outcomeOf(error)),
+        );
       },
-    );
+    });
   }
+}
+
+function outcomeOf(error: unknown): ServiceAppendOutcome {
+  if (!(error instanceof QuipuError)) return { kind: "unknown" };
+  return { kind: error.code === "LOG_SEALED" ? "sealed" : error.outcome === "definite" ? "failed" : "unknown" };
 }
 
 /**

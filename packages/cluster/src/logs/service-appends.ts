@@ -2,14 +2,13 @@
  * Sends this node's appends to a log in an external service, either through the shared writer (the cluster's leader) or
  * directly. Appends reach the log in the order of the calls.
  *
- * Requests to the writer are numbered within a stream, and the writer accepts them only in sequence. So lost,
- * duplicated or delayed messages cannot reorder them. The node changes between the two routes only when all appends on
- * the old route have an outcome.
+ * Appends go to the writer in an ordered stream of calls. The node changes between the two routes only when all appends
+ * on the old route have an outcome.
  */
 import type { MemberId } from "@quipu/consensus";
 import { type Clock, lsn, QuipuError, type Random } from "@quipu/core";
-import type { Appended, Loglet } from "@quipu/log";
-import type { ServiceAppend, ServiceAppendReply } from "@quipu/protocol";
+import { type Appended, type Loglet, type OrderedStream, RpcClient } from "@quipu/log";
+import type { ServiceAppend, ServiceAppendOutcome, ServiceAppendReply } from "@quipu/protocol";
 
 export interface ServiceAppendsOptions {
   readonly inner: Loglet;
@@ -29,13 +28,23 @@ const answerMsMax = 3_000;
 const checkIntervalMs = 100;
 /** The maximum number of appends without an outcome. A replica has only a few records in flight. */
 const appendsMax = 1024;
-/** The number of requests in one stream. A request's number encodes its stream and its index in the stream. */
-const requestsPerStream = 0x1_0000;
-const streamsMax = 2 ** 32;
-/** The maximum number of senders that the writer remembers: more than any cluster has, counting replaced members. */
-const sendersMax = 256;
+
+/** The stream of one node's appends to the writer. */
+export const appendStream: OrderedStream<readonly Uint8Array[]> = {
+  type: "stream",
+  // Far more than a replica has in flight.
+  window: 64,
+  windowBytesMax: 8 * 1024 * 1024,
+  // Longer than a service usually takes, and short enough for several attempts.
+  resendMs: 500,
+  // 5 MB/s: repeated appends must not fill a slow link.
+  resendBytesMax: 512 * 1024,
+  bytesOf: (records) => records.reduce((sum, record) => sum + record.length, 0),
+};
 
 interface Append {
+  /** The number of this call of `append`, from 1. */
+  readonly order: number;
   readonly records: readonly Uint8Array[];
   readonly resolve: (appended: Appended) => void;
   readonly reject: (error: unknown) => void;
@@ -43,96 +52,87 @@ interface Append {
   readonly isRefused: boolean;
 }
 
-interface Sent {
-  readonly append: Append;
-  readonly request: number;
-  readonly atMs: number;
-  isRefused: boolean;
+interface Stream {
+  readonly writer: MemberId;
+  readonly client: RpcClient<Append, readonly Uint8Array[], ServiceAppendOutcome>;
 }
 
 export class ServiceAppends {
   readonly #options: ServiceAppendsOptions;
   /** The appends that were not sent yet, in the order of the calls. */
   #waiting: Append[] = [];
-  /** The appends that were sent to the writer and have no outcome yet, or were refused. */
-  #sent: Sent[] = [];
+  #stream: Stream | undefined;
+  /** The appends that the writer has certainly not written. Nothing is sent until all others have an outcome. */
+  readonly #refused: Append[] = [];
   /** The number of direct appends to the service that are in flight. */
   #own = 0;
-  #writer: MemberId | undefined;
-  #stream: number;
-  #nextRequest = 0;
-  /**
-   * True after an append was refused or timed out. The stream then ends, and later appends wait until all its requests
-   * have an outcome.
-   */
-  #isBroken = false;
-  /** The number of the latest request that is known to be in the log, or -1. */
-  #appended = -1;
+  #calls = 0;
+  /** The `order` of the latest append that the writer has put into the log. */
+  #appended = 0;
   #cancelCheck: (() => void) | undefined;
 
   constructor(options: ServiceAppendsOptions) {
     this.#options = options;
-    this.#stream = options.random.uint32();
   }
 
   append(records: readonly Uint8Array[]): Promise<Appended> {
-    const count = this.#waiting.length + this.#sent.length + this.#own;
+    const count = this.#waiting.length + this.#sent.length + this.#refused.length + this.#own;
     if (count >= appendsMax) return Promise.reject(new QuipuError("OVERLOADED", `${count} appends are in progress`));
     return new Promise((resolve, reject) => {
-      this.#waiting.push({ records, resolve, reject, isRefused: false });
+      this.#waiting.push({ order: ++this.#calls, records, resolve, reject, isRefused: false });
       this.#pump();
     });
   }
 
-  onReply(from: MemberId, { request, outcome }: ServiceAppendReply): void {
-    const sent = this.#sent.find((other) => other.request === request);
-    if (sent === undefined || from !== this.#writer) return;
-    if (outcome.kind === "refused") {
-      sent.isRefused = true;
-      this.#isBroken = true;
-    } else {
-      this.#sent.splice(this.#sent.indexOf(sent), 1);
-      this.#end(sent, outcome);
-    }
-    this.#settle();
+  onReply(from: MemberId, { rpc }: ServiceAppendReply): void {
+    if (from === this.#stream?.writer) this.#stream.client.receive(rpc);
+    this.#pump();
   }
 
   close(): void {
     this.#cancelCheck?.();
     const closed = (outcome: "definite" | "unknown"): QuipuError =>
       new QuipuError("SHUTTING_DOWN", "the log is closed", { outcome });
-    for (const { append, isRefused } of this.#sent.splice(0)) append.reject(closed(isRefused ? "definite" : "unknown"));
-    for (const { reject } of this.#waiting.splice(0)) reject(closed("definite"));
+    for (const { reject } of this.#sent) reject(closed("unknown"));
+    for (const { reject } of [...this.#refused.splice(0), ...this.#waiting.splice(0)]) reject(closed("definite"));
+    this.#stream = undefined;
   }
 
-  #end({ append, request }: Sent, outcome: Exclude<ServiceAppendReply["outcome"], { readonly kind: "refused" }>): void {
-    if (outcome.kind === "appended") {
-      this.#appended = Math.max(this.#appended, request);
-      append.resolve({ first: lsn(outcome.first), last: lsn(outcome.last) });
-    } else if (outcome.kind === "sealed") append.reject(new QuipuError("LOG_SEALED", "the log is sealed"));
-    else append.reject(unknown("the node that writes to the log does not know the outcome"));
+  /** The appends that wait for the writer's reply. */
+  get #sent(): readonly Append[] {
+    return this.#stream?.client.calls ?? [];
   }
 
-  /**
-   * Once all requests of a broken stream have an outcome, puts the refused ones back at the head of the queue. Then
-   * sends what it can.
-   */
-  #settle(): void {
-    if (this.#isBroken && this.#sent.every(({ isRefused }) => isRefused)) {
-      const again: Append[] = [];
-      for (const { append, request } of this.#sent.splice(0)) {
-        // If a later request is already in the log, a retry would break the order.
-        if (request < this.#appended) append.reject(new QuipuError("OVERLOADED", "the leader refused the append"));
-        else again.push({ ...append, isRefused: true });
-      }
-      this.#waiting = [...again, ...this.#waiting];
-      this.#isBroken = false;
-      this.#writer = undefined;
+  #onOutcome(append: Append, outcome: ServiceAppendOutcome): void {
+    switch (outcome.kind) {
+      case "appended":
+        this.#appended = Math.max(this.#appended, append.order);
+        return append.resolve({ first: lsn(outcome.first), last: lsn(outcome.last) });
+      case "sealed":
+        return append.reject(new QuipuError("LOG_SEALED", "the log is sealed"));
+      case "failed":
+        return void this.#refused.push(append);
+      case "unknown":
+        return append.reject(unknown("does not know the outcome"));
     }
-    this.#pump();
+  }
+
+  /** Puts the refused appends back at the head of the queue. */
+  #requeueRefused(): void {
+    const again: Append[] = [];
+    for (const append of this.#refused.splice(0).sort((left, right) => left.order - right.order)) {
+      // If a later append is already in the log, a retry would break the order.
+      if (append.order < this.#appended) append.reject(new QuipuError("OVERLOADED", "the leader refused the append"));
+      else again.push({ ...append, isRefused: true });
+    }
+    this.#waiting = [...again, ...this.#waiting];
   }
 
   #pump(): void {
+    if (this.#refused.length > 0) {
+      if (this.#sent.length > 0) return;
+      this.#requeueRefused();
+    }
     for (let next = this.#waiting[0]; next !== undefined; next = this.#waiting[0]) {
       const { leader, member } = this.#options;
       const writer = next.isRefused || leader() === member ? undefined : leader();
@@ -145,8 +145,7 @@ export class ServiceAppends {
   }
 
   #mayAsk(writer: MemberId): boolean {
-    if (this.#sent.length === 0) return true;
-    return !this.#isBroken && writer === this.#writer && this.#nextRequest % requestsPerStream !== 0;
+    return (writer === this.#stream?.writer && this.#stream.client.hasRoom) || this.#sent.length === 0;
   }
 
   #write({ records, resolve, reject }: Append): void {
@@ -161,95 +160,40 @@ export class ServiceAppends {
   }
 
   #ask(writer: MemberId, append: Append): void {
-    const { send, log, clock } = this.#options;
-    if (writer !== this.#writer || this.#nextRequest % requestsPerStream === 0) {
-      this.#writer = writer;
-      this.#stream = (this.#stream + 1) % streamsMax;
-      this.#nextRequest = this.#stream * requestsPerStream;
-      this.#appended = -1;
-    }
-    const request = this.#nextRequest++;
-    this.#sent.push({ append, request, atMs: clock.monotonicMs(), isRefused: false });
+    if (writer !== this.#stream?.writer || this.#stream.client.hasEnded) this.#stream = this.#streamTo(writer);
+    this.#stream.client.call(append, append.records, answerMsMax);
     this.#checkLater();
-    send(writer, { type: "serviceAppend", log, request, records: append.records });
+  }
+
+  #streamTo(writer: MemberId): Stream {
+    const { send, log, clock, random } = this.#options;
+    const client: Stream["client"] = new RpcClient({
+      mode: appendStream,
+      random,
+      nowMs: () => clock.monotonicMs(),
+      send: (rpc) => send(writer, { type: "serviceAppend", log, rpc }),
+      onReply: (append, outcome) => this.#onOutcome(append, outcome),
+      onLost: (append, why) => append.reject(unknown(why)),
+      onRefused: (appends) => this.#refused.push(...appends),
+    });
+    return { writer, client };
   }
 
   #checkLater(): void {
     this.#cancelCheck ??= this.#options.clock.setTimer(checkIntervalMs, () => {
       this.#cancelCheck = undefined;
-      this.#failLost();
+      const leader = this.#options.leader();
+      if (leader !== undefined && leader !== this.#stream?.writer) this.#stream?.client.end("was replaced");
+      else this.#stream?.client.tick();
+      this.#pump();
       if (this.#sent.length > 0) this.#checkLater();
     });
-  }
-
-  /**
-   * Fails appends with an unknown outcome if the writer has not answered them in time, or if another member has become
-   * the writer.
-   */
-  #failLost(): void {
-    const { clock } = this.#options;
-    const leader = this.#options.leader();
-    const isReplaced = leader !== undefined && leader !== this.#writer;
-    const isLost = ({ isRefused, atMs }: Sent): boolean =>
-      !isRefused && (isReplaced || clock.monotonicMs() - atMs >= answerMsMax);
-    const lost = this.#sent.filter(isLost);
-    if (lost.length === 0) return;
-    this.#isBroken = true;
-    this.#sent = this.#sent.filter((sent) => !lost.includes(sent));
-    for (const { append } of lost) append.reject(unknown("the node that writes to the log did not answer"));
-    this.#settle();
-  }
-}
-
-/** A sender's position in its stream. */
-interface Place {
-  readonly stream: number;
-  /** The next expected index. All requests below it were accepted. */
-  next: number;
-  /**
-   * True once a request was refused. All later ones are refused too, because the sender may have written that one by
-   * another route.
-   */
-  isEnded: boolean;
-}
-
-/**
- * A message from a stream that is at most this far below the known one is late. A lower stream may be from a new
- * incarnation of the sender.
- */
-const lateStreamsMax = 4096;
-
-/** The writer's record of its senders. It ensures that requests are accepted only once, and only in order. */
-export class SendersInOrder {
-  /** The positions by log and sender, most recently heard last. */
-  readonly #places: Map<string, Place> = new Map();
-
-  /**
-   * Decides whether to accept a request. `leads` is true if this member is the writer and has the log open. A
-   * "repeated" request needs no reply.
-   */
-  take(from: MemberId, { log, request }: ServiceAppend, leads: boolean): "taken" | "refused" | "repeated" {
-    const [stream, number] = [Math.floor(request / requestsPerStream), request % requestsPerStream];
-    const key = `${log}/${from}`;
-    const known = this.#places.get(key);
-    if (known !== undefined && known.stream > stream && known.stream - stream <= lateStreamsMax) return "refused";
-    const place = known?.stream === stream ? known : { stream, next: 0, isEnded: false };
-    if (number < place.next) return "repeated";
-    this.#remember(key, place);
-    place.isEnded ||= !leads || number !== place.next;
-    if (place.isEnded) return "refused";
-    place.next += 1;
-    return "taken";
-  }
-
-  #remember(key: string, place: Place): void {
-    this.#places.delete(key);
-    this.#places.set(key, place);
-    const [oldest] = this.#places.keys();
-    if (this.#places.size > sendersMax && oldest !== undefined) this.#places.delete(oldest);
   }
 }
 
 function unknown(why: string): QuipuError {
-  return new QuipuError("LOG_APPEND_UNKNOWN", `the append may still appear in the log: ${why}`);
+  return new QuipuError(
+    "LOG_APPEND_UNKNOWN",
+    `the append may still appear in the log: the node that writes to it ${why}`,
+  );
 }

@@ -29,12 +29,13 @@ import type {
   PaxosPeerMessage,
   PeerMessage,
   RaftPeerMessage,
-  ServiceAppendReply,
-  ShardReply,
+  ReplyPart,
+  ServiceAppendOutcome,
   SnapshotChunk,
   SnapshotRequest,
   StateHash,
 } from "./peer-message.ts";
+import { rpcRequest, rpcResponse } from "./rpc-message.ts";
 
 export type NodeMessage = Exclude<PeerMessage, RaftPeerMessage | PaxosPeerMessage>;
 
@@ -83,10 +84,10 @@ const forwardOutcome = codec.union<ForwardReply["outcome"], "kind">("kind", {
 });
 
 const serviceOutcome = checked(
-  codec.union<ServiceAppendReply["outcome"], "kind">("kind", {
+  codec.union<ServiceAppendOutcome, "kind">("kind", {
     appended: [0, { first: positive, last: positive }],
     sealed: [1, {}],
-    refused: [2, {}],
+    failed: [2, {}],
     unknown: [3, {}],
   }),
   (outcome) => outcome.kind === "appended" && outcome.last < outcome.first && "an append that ends before it begins",
@@ -131,9 +132,8 @@ const snapshotChunk = checkedMessage<SnapshotChunk>(
   ({ offset, data, totalBytes }) => offset + data.length > totalBytes && "a chunk beyond the end of its snapshot",
 );
 
-const shardReply = checkedMessage<ShardReply>(
-  "shardReply",
-  { shard: u32, request: positive, totalBytes: varint, offset: varint, data: bytesUpTo(forwardedBytesMax) },
+const replyPart = checked(
+  codec.struct<ReplyPart>({ totalBytes: varint, offset: varint, data: bytesUpTo(forwardedBytesMax) }),
   ({ offset, data, totalBytes }) => offset + data.length > totalBytes && "data beyond the end of the reply",
 );
 
@@ -188,11 +188,11 @@ export const nodeCodec: codec.Union<NodeMessage> = codec.union<NodeMessage>("typ
   nodeHeartbeat: [48, { incarnation: randomId }],
   links: [49, { hears: members, reaches: members }],
   stored: [60, { shard: u32, upTo: varint, isServing: flag }],
-  serviceAppend: [61, { log: u32, request: randomId, records }],
-  serviceAppendReply: [62, { request: randomId, outcome: serviceOutcome }],
+  serviceAppend: [61, { log: u32, rpc: rpcRequest(records) }],
+  serviceAppendReply: [62, { log: u32, rpc: rpcResponse(serviceOutcome) }],
   diskWatermark: [63, { ...diskAge, follows: randomId }],
   diskWatermarkSeen: [64, { ...diskAge, alone: flag }],
   wallTime: [65, { wallMs: varint }],
-  shardRequest: [72, { shard: u32, request: positive, ticket: randomId, body: bytesUpTo(forwardedBytesMax) }],
-  shardReply: [73, shardReply],
+  shardRequest: [72, { shard: u32, rpc: rpcRequest(bytesUpTo(forwardedBytesMax)) }],
+  shardReply: [73, { shard: u32, rpc: rpcResponse(replyPart) }],
 });

@@ -49,14 +49,14 @@ function frameBytesBound(message: PeerMessage): number {
     for (const entry of inner.entries) bytes += entryBytesBound(entry) + 8;
   } else if (message.type === "forward" && message.operation.kind === "append") {
     for (const record of message.operation.records) bytes += record.length + 8;
-  } else if (message.type === "serviceAppend") {
-    for (const record of message.records) bytes += record.length + 8;
+  } else if (message.type === "serviceAppend" && message.rpc.kind === "call") {
+    for (const record of message.rpc.body) bytes += record.length + 8;
   } else if (message.type === "snapshotChunk") {
     bytes += message.logStart.length + message.data.length;
-  } else if (message.type === "shardRequest") {
-    bytes += message.body.length;
-  } else if (message.type === "shardReply") {
-    bytes += message.data.length;
+  } else if (message.type === "shardRequest" && message.rpc.kind === "call") {
+    bytes += message.rpc.body.length;
+  } else if (message.type === "shardReply" && message.rpc.kind === "reply") {
+    bytes += message.rpc.body.data.length;
   } else if (message.type === "stateHash") {
     bytes += message.hashes.length * stateHashBytesMax;
   } else if (message.type === "groupMade") {

@@ -4,6 +4,7 @@
  */
 import type { LogIndex, MemberId, PaxosMessage, RaftMessage, ReplyReason, Term } from "@quipu/consensus";
 import type { GroupEngine } from "./group-state.ts";
+import type { RpcRequest, RpcResponse } from "./rpc-message.ts";
 
 export type PeerMessage =
   | RaftPeerMessage
@@ -300,45 +301,41 @@ export interface ServiceAppend {
   readonly type: "serviceAppend";
   /** Identifies one of the node's logs: a checksum of the segment's parameters. */
   readonly log: number;
-  /** Below 2^48, new for each append. */
-  readonly request: number;
-  /** At least one. */
-  readonly records: readonly Uint8Array[];
+  /** An ordered stream. Each call has at least one record. */
+  readonly rpc: RpcRequest<readonly Uint8Array[]>;
 }
 
 export interface ServiceAppendReply {
   readonly type: "serviceAppendReply";
-  readonly request: number;
-  readonly outcome:
-    | { readonly kind: "appended"; readonly first: number; readonly last: number }
-    /** Certainly not in the log, which is sealed. */
-    | { readonly kind: "sealed" }
-    /** Certainly not in the log: the sender may write to the service itself. */
-    | { readonly kind: "refused" }
-    /** It may be in the log. */
-    | { readonly kind: "unknown" };
+  readonly log: number;
+  readonly rpc: RpcResponse<ServiceAppendOutcome>;
 }
 
-/**
- * A request from a node without a replica of the shard to a node that has one. The receiver handles each request at
- * most once.
- */
+export type ServiceAppendOutcome =
+  | { readonly kind: "appended"; readonly first: number; readonly last: number }
+  /** Certainly not in the log, which is sealed. */
+  | { readonly kind: "sealed" }
+  /** Certainly not in the log: the sender may write to the service itself. */
+  | { readonly kind: "failed" }
+  /** It may be in the log. */
+  | { readonly kind: "unknown" };
+
+/** A request from a node without a replica of the shard to a node that has one. */
 export interface ShardRequest {
   readonly type: "shardRequest";
   readonly shard: number;
-  /** Issued by the receiver, so that it can ignore requests meant for an earlier process. 0 asks for a ticket. */
-  readonly ticket: number;
-  /** From 1, new for each request of the sender's process. */
-  readonly request: number;
-  /** The encoded request; opaque to this package. */
-  readonly body: Uint8Array;
+  /** Independent calls. Their bodies are opaque to this package. */
+  readonly rpc: RpcRequest<Uint8Array>;
 }
 
-/** A part of the reply to a request. The reply is complete when all its bytes have arrived. */
 export interface ShardReply {
   readonly type: "shardReply";
   readonly shard: number;
-  readonly request: number;
+  readonly rpc: RpcResponse<ReplyPart>;
+}
+
+/** A part of the reply to a request. The reply is complete when all its bytes have arrived. */
+export interface ReplyPart {
   readonly totalBytes: number;
   readonly offset: number;
   readonly data: Uint8Array;

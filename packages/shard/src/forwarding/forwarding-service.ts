@@ -7,8 +7,8 @@
  */
 import type { MemberId } from "@quipu/consensus";
 import { ByteReader, type Clock, DecodeError, type Int64, type Lsn, QuipuError, type Random } from "@quipu/core";
-import type { VirtualLog } from "@quipu/log";
-import { forwardedBytesMax, randomIdEnd, type ShardRequest } from "@quipu/protocol";
+import { RpcServer, type VirtualLog } from "@quipu/log";
+import { forwardedBytesMax, type RpcResponse } from "@quipu/protocol";
 import { commandPlaceText, type Operation, type OutcomeValue, readRecordId, type RecordId } from "@quipu/state";
 import type { ForwardingFailpoint } from "../common/failpoint.ts";
 import { ReplyRoom } from "../replica/forwarded-results.ts";
@@ -17,7 +17,13 @@ import type { RememberedListener, RememberedRecords } from "../replica/remembere
 import type { Caller, HandlerRequest, ReplicaHandler } from "../requests/caller.ts";
 import { searchShard, type ShardSearch } from "../requests/shard-search.ts";
 import type { SnapshotLink } from "../snapshot/settings.ts";
-import { decodeRequest, encodeAnswer, type ForwardedAnswer, type ForwardedRequest } from "./requests.ts";
+import {
+  decodeRequest,
+  encodeAnswer,
+  type ForwardedAnswer,
+  forwardedCalls,
+  type ForwardedRequest,
+} from "./requests.ts";
 
 /** The parts of a shard that its forwarding service needs. */
 export interface ForwardingServiceOptions {
@@ -32,10 +38,10 @@ export interface ForwardingServiceOptions {
   readonly forwardingFailpoint?: ForwardingFailpoint;
 }
 
-/** The address of a reply: the forwarding node and the number of its request. */
+/** A request that waits for its reply. */
 interface Asker {
   readonly forwarder: MemberId;
-  readonly request: number;
+  readonly reply: (bytes: Uint8Array) => void;
 }
 
 /** The time for which reads share one room for their replies: about as long as it takes to send a full one. */
@@ -46,7 +52,7 @@ export class ForwardingService implements RememberedListener {
   readonly #handler: ReplicaHandler;
   readonly #remembered: () => RememberedRecords | undefined;
   readonly #limits: ForwardingLimits;
-  readonly #forwarders: KnownForwarders;
+  readonly #server: RpcServer<Uint8Array, Uint8Array>;
   readonly #reader = new ByteReader();
   /** Records that are being appended, by record id. */
   readonly #appending = new Map<string, Asker>();
@@ -66,8 +72,18 @@ export class ForwardingService implements RememberedListener {
     this.#handler = handler;
     this.#remembered = remembered;
     this.#limits = { ...defaultForwardingLimits, ...options.forwardingLimits };
-    this.#forwarders = new KnownForwarders(options.random, this.#limits.forwardersMax);
-    options.link.handle("shardRequest", (from, message) => this.#onRequest(from, message));
+    this.#server = new RpcServer({
+      mode: forwardedCalls,
+      random: options.random,
+      clientsMax: this.#limits.forwardersMax,
+      executesDuplicates: options.forwardingFailpoint === "forwarded-request-handled-twice",
+    });
+    options.link.handle("shardRequest", (forwarder, { rpc }) => {
+      this.#server.receive(forwarder, rpc, {
+        send: (response) => this.#send(forwarder, response),
+        execute: (body, reply) => this.#onRequest({ forwarder, reply }, body),
+      });
+    });
   }
 
   /** Called when the replica has stopped. Tells the forwarding nodes to switch to another service at once. */
@@ -78,8 +94,7 @@ export class ForwardingService implements RememberedListener {
     this.#awaited.clear();
   }
 
-  #onRequest(forwarder: MemberId, { ticket, request, body }: ShardRequest): void {
-    const asker = { forwarder, request };
+  #onRequest(asker: Asker, body: Uint8Array): void {
     let asked: ForwardedRequest;
     try {
       this.#reader.reset(body);
@@ -95,25 +110,15 @@ export class ForwardingService implements RememberedListener {
       );
       return;
     }
-    if (asked.type === "open") {
-      if (this.#remembered() === undefined) this.#refuse(asker, notServing(), true);
-      else this.#answer(asker, { type: "opened", ticket: this.#forwarders.open(forwarder, request) });
-      return;
-    }
-    const admission = this.#forwarders.admit(forwarder, ticket, request);
-    if (admission === "repeated" && this.#options.forwardingFailpoint !== "forwarded-request-handled-twice") return;
-    if (admission === "unknown") {
-      // An earlier process of this node may have handled it.
-      this.#refuse(asker, new QuipuError("LOG_APPEND_UNKNOWN", "the node that serves this shard was restarted"), true);
-      return;
-    }
     this.#handle(asker, asked);
   }
 
-  #handle(asker: Asker, asked: Exclude<ForwardedRequest, { readonly type: "open" }>): void {
+  #handle(asker: Asker, asked: ForwardedRequest): void {
     const remembered = this.#remembered();
     if (remembered === undefined) return this.#refuse(asker, notServing(), true);
     switch (asked.type) {
+      case "probe":
+        return this.#answer(asker, { type: "serving" });
       case "record":
         return this.#append(asker, asked.record, remembered);
       case "reads":
@@ -261,8 +266,8 @@ export class ForwardingService implements RememberedListener {
     this.#answer(asker, { type: "refused", error, isElsewhere });
   }
 
-  #answer({ forwarder, request }: Asker, answer: ForwardedAnswer): void {
-    const { shard, link, log, leaderOf } = this.#options;
+  #answer({ reply }: Asker, answer: ForwardedAnswer): void {
+    const { shard, log, leaderOf } = this.#options;
     const { machine, overloaded } = this.#handler;
     const report = {
       logTimeMs: machine.logTimeMs,
@@ -273,10 +278,17 @@ export class ForwardingService implements RememberedListener {
       isOverloaded: overloaded,
       leader: leaderOf?.(shard),
     };
-    const bytes = encodeAnswer(report, answer);
+    reply(encodeAnswer(report, answer));
+  }
+
+  /** Sends a response. A reply may take several messages. */
+  #send(forwarder: MemberId, rpc: RpcResponse<Uint8Array>): void {
+    const { shard, link } = this.#options;
+    if (rpc.kind !== "reply") return link.send(forwarder, { type: "shardReply", shard, rpc });
+    const { kind, ticket, sequence, body: bytes } = rpc;
     for (let offset = 0; offset < bytes.length; offset += forwardedBytesMax) {
-      const data = bytes.subarray(offset, offset + forwardedBytesMax);
-      link.send(forwarder, { type: "shardReply", shard, request, totalBytes: bytes.length, offset, data });
+      const body = { totalBytes: bytes.length, offset, data: bytes.subarray(offset, offset + forwardedBytesMax) };
+      link.send(forwarder, { type: "shardReply", shard, rpc: { kind, ticket, sequence, body } });
     }
   }
 }
@@ -331,68 +343,4 @@ function busy(): QuipuError {
     "OVERLOADED",
     "the node that serves this shard is overloaded; nothing was changed, retry later",
   );
-}
-
-/**
- * The number of requests that may overtake one request. A request that arrives even later is treated as a duplicate.
- */
-const windowMax = 4096;
-
-interface KnownForwarder {
-  readonly ticket: number;
-  /** The number of the request with which the forwarding node asked for the ticket. */
-  readonly openedBy: number;
-  /** Requests up to this number are treated as duplicates. */
-  floor: number;
-  /** Requests above the floor that were handled. */
-  readonly handled: Set<number>;
-}
-
-/**
- * Lets a forwarding service handle each request at most once, although the network may repeat and reorder messages: a
- * refusal is final only if no copy of the request can be accepted later. A ticket is valid for one process of the
- * service's node, so that a new process accepts no request meant for an earlier one.
- */
-class KnownForwarders {
-  readonly #max: number;
-  #lastTicket: number;
-  /** The forwarding nodes, in the order of their last request. */
-  readonly #forwarders = new Map<MemberId, KnownForwarder>();
-
-  constructor(random: Random, max: number) {
-    this.#max = max;
-    // 0 means "no ticket".
-    this.#lastTicket = random.uint32() * 0x8000 + 1;
-  }
-
-  open(member: MemberId, request: number): number {
-    const known = this.#forwarders.get(member);
-    if (known?.openedBy === request) return known.ticket;
-    this.#lastTicket = (this.#lastTicket % (randomIdEnd - 1)) + 1;
-    this.#keep(member, { ticket: this.#lastTicket, openedBy: request, floor: request, handled: new Set() });
-    return this.#lastTicket;
-  }
-
-  /** Checks and records a request. Returns "unknown" if this process has not issued the ticket, or has forgotten it. */
-  admit(member: MemberId, ticket: number, request: number): "new" | "repeated" | "unknown" {
-    const forwarder = this.#forwarders.get(member);
-    if (forwarder === undefined || forwarder.ticket !== ticket) return "unknown";
-    if (request <= forwarder.floor || forwarder.handled.has(request)) return "repeated";
-    forwarder.handled.add(request);
-    if (forwarder.handled.size > windowMax) {
-      // Sets keep the order of insertion, which is nearly that of the numbers.
-      const [oldest] = forwarder.handled;
-      forwarder.handled.delete(oldest as number);
-      forwarder.floor = Math.max(forwarder.floor, oldest as number);
-    }
-    this.#keep(member, forwarder);
-    return "new";
-  }
-
-  #keep(member: MemberId, forwarder: KnownForwarder): void {
-    this.#forwarders.delete(member);
-    this.#forwarders.set(member, forwarder);
-    const [oldest] = this.#forwarders.keys();
-    if (this.#forwarders.size > this.#max && oldest !== undefined) this.#forwarders.delete(oldest);
-  }
 }

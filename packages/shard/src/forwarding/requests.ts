@@ -4,6 +4,7 @@
  */
 import type { MemberId } from "@quipu/consensus";
 import { type ByteReader, ByteWriter, type Codec, codec, DecodeError, lsn, type Lsn, QuipuError } from "@quipu/core";
+import type { IndependentCalls } from "@quipu/log";
 import {
   type CommandPlace,
   commandPlaceCodec,
@@ -20,9 +21,15 @@ import {
 import type { SearchResult, ShardSearch } from "../requests/shard-search.ts";
 import { searchCodec, searchResultCodec, textCodec } from "./search-codec.ts";
 
+/**
+ * The calls to a service are not repeated, because their replies may be too large to keep. The remote shard asks again
+ * instead, and the id of a record makes that safe. The window is far more than a remote shard has in flight.
+ */
+export const forwardedCalls: IndependentCalls = { type: "calls", window: 4096, resendMs: undefined };
+
 export type ForwardedRequest =
-  /** The first request to a service. The reply has the ticket for all further requests. */
-  | { readonly type: "open" }
+  /** The first request to a service. It asks whether a replica serves there. */
+  | { readonly type: "probe" }
   /** A record to append unchanged, unless the service knows its outcomes already. */
   | { readonly type: "record"; readonly record: Uint8Array }
   /**
@@ -68,7 +75,7 @@ export interface ShardTotals {
 }
 
 export type ForwardedAnswer =
-  | { readonly type: "opened"; readonly ticket: number }
+  | { readonly type: "serving" }
   /** The record was applied. For the encoding of `results`, see results.ts. */
   | { readonly type: "applied"; readonly results: Uint8Array }
   /** The record was applied, but this service does not remember its outcomes. */
@@ -111,7 +118,7 @@ const after = codec.mapped(
 );
 
 const requestCodec = codec.union<ForwardedRequest>("type", {
-  open: [1, {}],
+  probe: [1, {}],
   record: [2, { record: codec.bytes }],
   reads: [3, { after, epoch: varint, waits: flag, operations: codec.list(read, itemsMax) }],
   waiting: [4, { places: codec.list(commandPlaceCodec, itemsMax) }],
@@ -195,7 +202,7 @@ const figures = codec.struct<ShardTotals>({
 });
 
 const answerCodec = codec.union<ForwardedAnswer>("type", {
-  opened: [1, { ticket: codec.f64 }],
+  serving: [1, {}],
   applied: [2, { results: codec.bytes }],
   forgotten: [3, {}],
   refused: [4, { error: failure, isElsewhere: flag }],

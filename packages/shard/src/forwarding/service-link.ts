@@ -7,13 +7,15 @@
  */
 import type { MemberId } from "@quipu/consensus";
 import { ByteReader, type Clock, DecodeError, QuipuError, type Random } from "@quipu/core";
-import { forwardedBytesMax, type ShardReply } from "@quipu/protocol";
+import { RpcClient } from "@quipu/log";
+import { forwardedBytesMax, type ReplyPart, type ShardReply } from "@quipu/protocol";
 import type { RemoteShardLimits } from "../replica/forwarding-limits.ts";
 import type { SnapshotLink } from "../snapshot/settings.ts";
 import {
   decodeAnswer,
   encodeRequest,
   type ForwardedAnswer,
+  forwardedCalls,
   type ForwardedRequest,
   type ShardReport,
 } from "./requests.ts";
@@ -30,7 +32,7 @@ export interface ServiceLinkOptions {
   readonly onReport: (report: ShardReport) => void;
 }
 
-type Answer = Exclude<ForwardedAnswer, { readonly type: "refused" | "opened" }>;
+type Answer = Exclude<ForwardedAnswer, { readonly type: "refused" }>;
 
 interface Answered {
   readonly answer: Answer;
@@ -49,15 +51,18 @@ interface Call {
   readonly reject: (error: QuipuError) => void;
 }
 
-interface SentCall extends Call {
-  readonly service: MemberId;
+interface SentCall {
+  /** Undefined for the probe with which the link begins to use a service. */
+  readonly call: Call | undefined;
   readonly sentMs: number;
+  parts?: ReplyParts;
 }
 
 interface ChosenService {
   readonly member: MemberId;
-  /** Undefined until the service has issued a ticket. */
-  ticket: number | undefined;
+  readonly client: RpcClient<SentCall, Uint8Array, Uint8Array>;
+  /** False until the service has answered the probe. */
+  isServing: boolean;
   /** The time of the last message from the service, or of the first request to it. */
   heardMs: number;
   /** The time since which the service's log has had no leader. Undefined if it has one. */
@@ -74,9 +79,9 @@ export class ServiceLink {
   readonly #reader = new ByteReader();
   /** Requests that are not sent yet. */
   #waiting: Call[] = [];
-  readonly #sent = new Map<number, SentCall>();
-  readonly #parts = new ReplyParts();
   #service: ChosenService | undefined;
+  /** The present service, and earlier ones that may still owe replies to reads. */
+  #services: readonly ChosenService[] = [];
   /** A better service. The link switches to it when no record is in flight. */
   #wanted: MemberId | undefined;
   /** Nodes whose service has failed, each with the time until which it is avoided. */
@@ -85,15 +90,12 @@ export class ServiceLink {
   #unservedSinceMs: number | undefined;
   /** The time at which a service was last chosen. */
   #chosenMs = Number.NEGATIVE_INFINITY;
-  #lastRequest: number;
   #calls = 0;
   #cancelCheck: (() => void) | undefined;
   #closedBecause: QuipuError | undefined;
 
   constructor(options: ServiceLinkOptions) {
     this.#options = options;
-    // Start at a random number, so that the requests of an earlier process of this node have other numbers.
-    this.#lastRequest = options.random.uint32() * 0x10_0000;
     options.link.handle("shardReply", (from, message) => this.#onReply(from, message));
   }
 
@@ -120,20 +122,24 @@ export class ServiceLink {
     });
   }
 
-  /** Avoids the service of `member` for a while, and switches to another one if there is one. */
+  /**
+   * Avoids the service of `member` for a while, and switches to another one if there is one. The requests that the
+   * present service has not answered then fail with an unknown outcome.
+   */
   avoid(member: MemberId): void {
     this.#avoided.set(member, this.#options.clock.monotonicMs() + this.#options.limits.avoidMs);
-    if (this.#service?.member === member) this.#leave("the node that serves this shard has failed");
+    if (this.#service?.member === member) {
+      this.#service = undefined;
+      for (const service of this.#services) if (service.member === member) service.client.end("has failed");
+    }
     this.#pump();
   }
 
   close(error: QuipuError): void {
     this.#closedBecause = error;
     this.#cancelCheck?.();
-    const unknown = new QuipuError("LOG_APPEND_UNKNOWN", error.message);
-    for (const call of this.#sent.values()) call.reject(unknown);
+    for (const { client } of this.#services) client.end(`has not answered yet: ${error.message}`);
     for (const call of this.#waiting.splice(0)) call.reject(error);
-    this.#sent.clear();
   }
 
   // Choosing a service
@@ -156,20 +162,23 @@ export class ServiceLink {
     if (member === undefined || (isAvoided && nowMs - this.#chosenMs < checkMs)) return;
     this.#chosenMs = nowMs;
     this.#wanted = undefined;
-    this.#service = { member, ticket: undefined, heardMs: nowMs, leaderlessSinceMs: undefined };
-    this.#send(member, 0, encodeRequest({ type: "open" }), ++this.#lastRequest);
+    const client = this.#connect(member);
+    this.#service = { member, client, isServing: false, heardMs: nowMs, leaderlessSinceMs: undefined };
+    this.#services = [...this.#services.filter(owesReplies), this.#service];
+    // The probe needs no timeout, because a silent service is replaced.
+    client.call({ call: undefined, sentMs: nowMs }, encodeRequest({ type: "probe" }), Infinity);
   }
 
-  /** Stops using the present service. The requests that it has not answered fail with an unknown outcome. */
-  #leave(why: string): void {
-    const { member } = this.#service as ChosenService;
-    this.#service = undefined;
-    for (const [request, call] of this.#sent) {
-      if (call.service !== member) continue;
-      this.#sent.delete(request);
-      this.#parts.drop(request);
-      call.reject(new QuipuError("LOG_APPEND_UNKNOWN", why));
-    }
+  #connect(member: MemberId): ChosenService["client"] {
+    const { link, shard, clock, random } = this.#options;
+    return new RpcClient({
+      mode: forwardedCalls,
+      random,
+      nowMs: () => clock.monotonicMs(),
+      send: (rpc) => link.send(member, { type: "shardRequest", shard, rpc }),
+      onReply: ({ call }, bytes) => this.#onAnswer(member, call, bytes),
+      onLost: ({ call }, why) => call?.reject(unknown(why)),
+    });
   }
 
   // Requests
@@ -179,9 +188,9 @@ export class ServiceLink {
     if (this.#waiting.length > 0 && this.#service === undefined) this.#open();
     this.#checkLater();
     const service = this.#service;
-    if (service?.ticket === undefined) return;
+    if (service?.isServing !== true) return;
     const isLeaving = this.#wanted !== undefined && this.#wanted !== service.member;
-    if (isLeaving && !this.#hasRecords) {
+    if (isLeaving && !service.client.calls.some(({ call }) => call?.isOrdered === true)) {
       // Reads in flight at the old service continue.
       this.#service = undefined;
       return this.#open();
@@ -189,71 +198,63 @@ export class ServiceLink {
     const { clock } = this.#options;
     const held: Call[] = [];
     for (const call of this.#waiting.splice(0)) {
-      if (isLeaving && call.isOrdered) {
-        held.push(call);
-        continue;
-      }
-      const request = ++this.#lastRequest;
-      this.#sent.set(request, { ...call, service: service.member, sentMs: clock.monotonicMs() });
-      this.#send(service.member, service.ticket, call.body, request);
+      if (isLeaving && call.isOrdered) held.push(call);
+      else service.client.call({ call, sentMs: clock.monotonicMs() }, call.body, call.replyMsMax);
     }
     this.#waiting.push(...held);
   }
 
-  get #hasRecords(): boolean {
-    for (const { isOrdered } of this.#sent.values()) if (isOrdered) return true;
-    return false;
-  }
-
-  #send(to: MemberId, ticket: number, body: Uint8Array, request: number): void {
-    const { link, shard } = this.#options;
-    link.send(to, { type: "shardRequest", shard, ticket, request, body });
-  }
-
   // Replies
 
-  #onReply(from: MemberId, reply: ShardReply): void {
-    const nowMs = this.#options.clock.monotonicMs();
-    if (this.#service?.member === from) this.#service.heardMs = nowMs;
-    const call = this.#sent.get(reply.request);
-    const isOpening = this.#service?.member === from && this.#service.ticket === undefined;
-    if (call === undefined ? !isOpening : call.service !== from) return;
-    const bytes = this.#parts.add(reply);
-    if (bytes === undefined) return;
+  #onReply(from: MemberId, { rpc }: ShardReply): void {
+    if (this.#service?.member === from) this.#service.heardMs = this.#options.clock.monotonicMs();
+    for (const { member, client } of this.#services) {
+      if (member !== from) continue;
+      if (rpc.kind === "reply") {
+        const sent = client.callOf(rpc);
+        const body = sent === undefined ? undefined : addPart(sent, rpc.body);
+        if (body !== undefined) client.receive({ ...rpc, body });
+      } else client.receive(rpc);
+    }
+    // The client ends if the service no longer knows its ticket.
+    if (this.#service?.client.hasEnded === true) this.avoid(this.#service.member);
+    this.#pump();
+  }
+
+  #onAnswer(from: MemberId, call: Call | undefined, bytes: Uint8Array): void {
     try {
       this.#reader.reset(bytes);
       const { report, answer } = decodeAnswer(this.#reader);
       this.#options.onReport(report);
       if (this.#service?.member === from) {
-        this.#service.leaderlessSinceMs = report.isLeaderless ? (this.#service.leaderlessSinceMs ?? nowMs) : undefined;
+        const sinceMs = this.#service.leaderlessSinceMs ?? this.#options.clock.monotonicMs();
+        this.#service.leaderlessSinceMs = report.isLeaderless ? sinceMs : undefined;
       }
-      if (call === undefined) this.#opened(from, answer);
-      else this.#answered(reply.request, call, answer, report);
+      if (call === undefined) this.#probed(from, answer);
+      else this.#answered(from, call, answer, report);
       this.#prefer(report.leader);
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error;
+      call?.reject(unknown("has sent a reply that cannot be read"));
       this.avoid(from);
     }
-    this.#pump();
   }
 
-  #opened(from: MemberId, answer: ForwardedAnswer): void {
-    if (answer.type !== "opened") return this.avoid(from);
-    (this.#service as ChosenService).ticket = answer.ticket;
+  #probed(from: MemberId, answer: ForwardedAnswer): void {
+    if (answer.type !== "serving") return this.avoid(from);
+    (this.#service as ChosenService).isServing = true;
     this.#unservedSinceMs = undefined;
   }
 
-  #answered(request: number, call: SentCall, answer: ForwardedAnswer, report: ShardReport): void {
-    if (answer.type === "opened") return;
-    this.#sent.delete(request);
-    if (answer.type !== "refused") return call.resolve({ answer, report, service: call.service });
+  #answered(service: MemberId, call: Call, answer: ForwardedAnswer, report: ShardReport): void {
+    if (answer.type !== "refused") return call.resolve({ answer, report, service });
     const { error, isElsewhere } = answer;
     if (isElsewhere && error.outcome === "definite") {
       // This service has not handled the request, so another one may.
       this.#waiting.push(call);
       this.#waiting.sort((left, right) => left.order - right.order);
     } else call.reject(error);
-    if (isElsewhere) this.avoid(call.service);
+    if (isElsewhere) this.avoid(service);
   }
 
   /** Prefers the service on the shard's leader, which saves each record a network hop. */
@@ -269,9 +270,8 @@ export class ServiceLink {
   // Timeouts
 
   #checkLater(): void {
-    const isOpening = this.#service !== undefined && this.#service.ticket === undefined;
-    if (this.#waiting.length === 0 && this.#sent.size === 0 && !isOpening) return;
-    this.#cancelCheck ??= this.#options.clock.setTimer(checkMs, () => {
+    if (this.#cancelCheck !== undefined || (this.#waiting.length === 0 && !this.#services.some(owesReplies))) return;
+    this.#cancelCheck = this.#options.clock.setTimer(checkMs, () => {
       this.#cancelCheck = undefined;
       this.#check();
       this.#pump();
@@ -285,26 +285,26 @@ export class ServiceLink {
     // An election ends soon, but a node that is cut off from the others stays without a leader.
     const isCutOff = nowMs - (service?.leaderlessSinceMs ?? nowMs) >= limits.serviceSilentMsMax;
     if (service !== undefined && (isCutOff || this.#isSilent(service, nowMs))) this.avoid(service.member);
-    else if (service?.ticket !== undefined && nowMs - service.heardMs >= limits.pingMs) {
-      // A ping: any reply shows that the service is alive and merely has no outcome yet. Nothing waits for the reply.
-      this.#send(service.member, service.ticket, encodeRequest({ type: "figures" }), ++this.#lastRequest);
-    }
-    for (const [request, call] of this.#sent) {
-      if (nowMs - call.sentMs < call.replyMsMax) continue;
-      this.#sent.delete(request);
-      this.#parts.drop(request);
-      call.reject(new QuipuError("LOG_APPEND_UNKNOWN", "the node that serves this shard did not reply"));
-    }
+    // The response to a ping shows that the service is alive and merely has no outcome yet.
+    else if (service?.isServing === true && nowMs - service.heardMs >= limits.pingMs) service.client.ping();
+    for (const { client } of this.#services) client.tick();
     if (this.#unservedSinceMs === undefined || nowMs - this.#unservedSinceMs < limits.unservedMsMax) return;
     this.#unservedSinceMs = undefined;
     for (const call of this.#waiting.splice(0)) call.reject(noService());
   }
 
-  #isSilent({ member, ticket, heardMs }: ChosenService, nowMs: number): boolean {
-    let sinceMs = ticket === undefined ? heardMs : Infinity;
-    for (const call of this.#sent.values()) if (call.service === member) sinceMs = Math.min(sinceMs, call.sentMs);
+  #isSilent({ client, heardMs }: ChosenService, nowMs: number): boolean {
+    const sinceMs = client.calls[0]?.sentMs ?? Infinity;
     return nowMs - Math.max(sinceMs, heardMs) >= this.#options.limits.serviceSilentMsMax;
   }
+}
+
+function owesReplies({ client }: ChosenService): boolean {
+  return client.calls.length > 0;
+}
+
+function unknown(why: string): QuipuError {
+  return new QuipuError("LOG_APPEND_UNKNOWN", `the node that serves this shard ${why}`);
 }
 
 /** The definite error for a request that was sent to no service. */
@@ -315,38 +315,22 @@ function noService(): QuipuError {
 /** More than a service sends (`ReplyRoom`). A larger reply comes from a faulty node. */
 const replyBytesMax = 128 * 1024 * 1024;
 
-interface Partial {
+/** A reply that takes several messages, such as the reply to KEYS on a large database. */
+interface ReplyParts {
   readonly bytes: Uint8Array;
   /** Offsets of the parts that have arrived: the network may repeat them. */
   readonly offsets: Set<number>;
   missingBytes: number;
 }
 
-/** Reassembles replies that take several messages, such as the reply to KEYS on a large database. */
-class ReplyParts {
-  readonly #partial = new Map<number, Partial>();
-
-  /** Adds a part. Returns the whole reply once its last part has arrived, otherwise undefined. */
-  add({ request, totalBytes, offset, data }: ShardReply): Uint8Array | undefined {
-    if (data.length === totalBytes) return data;
-    if (totalBytes > replyBytesMax) return undefined;
-    const partial = this.#partial.get(request) ?? {
-      bytes: new Uint8Array(totalBytes),
-      offsets: new Set(),
-      missingBytes: totalBytes,
-    };
-    if (partial.bytes.length !== totalBytes || partial.offsets.has(offset)) return undefined;
-    this.#partial.set(request, partial);
-    partial.bytes.set(data, offset);
-    partial.offsets.add(offset);
-    partial.missingBytes -= data.length;
-    if (partial.missingBytes > 0) return undefined;
-    this.#partial.delete(request);
-    return partial.bytes;
-  }
-
-  /** Discards the parts of a request whose reply is no longer expected. */
-  drop(request: number): void {
-    this.#partial.delete(request);
-  }
+/** Adds a part to the reply to a call. Returns the whole reply once its last part has arrived, otherwise undefined. */
+function addPart(sent: SentCall, { totalBytes, offset, data }: ReplyPart): Uint8Array | undefined {
+  if (data.length === totalBytes) return data;
+  if (totalBytes > replyBytesMax) return undefined;
+  const parts = (sent.parts ??= { bytes: new Uint8Array(totalBytes), offsets: new Set(), missingBytes: totalBytes });
+  if (parts.bytes.length !== totalBytes || parts.offsets.has(offset)) return undefined;
+  parts.bytes.set(data, offset);
+  parts.offsets.add(offset);
+  parts.missingBytes -= data.length;
+  return parts.missingBytes > 0 ? undefined : parts.bytes;
 }

@@ -5,7 +5,7 @@
 import { expect, test } from "vitest";
 import { runForwarding } from "./run-forwarding.ts";
 
-test.each([1, 2, 3])("every addition counts once, whatever fails (seed %i)", async (seed) => {
+test.each([1, 3, 5])("every addition counts once, whatever fails (seed %i)", async (seed) => {
   const { problems, answered } = await runForwarding(seed);
   expect(problems).toEqual([]);
   expect(answered).toBeGreaterThan(200);

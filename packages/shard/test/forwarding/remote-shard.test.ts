@@ -79,8 +79,8 @@ test("if no replica remembers an outcome, its caller hears INDOUBT, and others g
   // The services' replies with outcomes are lost.
   const reader = new ByteReader();
   world.filter = (_from, _to, message) => {
-    if (message.type !== "shardReply") return true;
-    reader.reset(message.data);
+    if (message.type !== "shardReply" || message.rpc.kind !== "reply") return true;
+    reader.reset(message.rpc.body.data);
     return decodeAnswer(reader).answer.type !== "applied";
   };
   add(remoteShard, first, 1, "a");
