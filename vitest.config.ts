@@ -67,6 +67,9 @@ export default defineConfig({
       "--max-semi-space-size=64",
       // Tests change their code paths all the time, so V8 compiles again and again. With less inlining, simulations need a fifth less CPU.
       "--max-inlined-bytecode-size-cumulative=200",
+      // Most code is hot only for one file. If V8 waits ten times as long before it optimizes, tests need a tenth less CPU.
+      // Later versions of V8 do not have this option.
+      ...(process.versions.node.startsWith("20.") ? ["--interrupt-budget=700000"] : []),
     ],
     // The files of a worker share its modules. Otherwise each would load the 500 modules of the product again, which
     // takes four times as long as its tests. So a test leaves no global state behind.

@@ -3,7 +3,7 @@
  * `npm run fix` repairs what the tools can repair. Each step prints one line with its time, and the output of its tool
  * if it fails. `npm run check -- lint types` runs only these steps.
  */
-import { spawnSync } from "node:child_process";
+import { execFile } from "node:child_process";
 import path from "node:path";
 
 interface Step {
@@ -13,30 +13,35 @@ interface Step {
 
 const root = path.resolve(import.meta.dirname, "..");
 
-/** Types come before lint, because some lint rules read the declarations in dist. */
-const steps: readonly Step[] = [
-  { name: "format", command: ["oxfmt", "--check"] },
-  { name: "tidy", command: ["tsx", "scripts/tidy.ts"] },
-  { name: "reference", command: ["tsx", "--conditions=@quipu/source", "scripts/reference.ts", "--check"] },
-  { name: "types", command: ["tsc", "-b"] },
-  { name: "lint", command: ["oxlint", "--type-aware", "--deny-warnings", "--report-unused-disable-directives"] },
-  { name: "dead code", command: ["knip"] },
+/** The steps of a stage run side by side. Types come first, because the second stage reads the declarations in dist. */
+const stages: readonly (readonly Step[])[] = [
+  [
+    { name: "format", command: ["oxfmt", "--check"] },
+    { name: "tidy", command: ["tsx", "scripts/tidy.ts"] },
+    { name: "reference", command: ["tsx", "--conditions=@quipu/source", "scripts/reference.ts", "--check"] },
+    { name: "types", command: ["tsc", "-b"] },
+  ],
+  [
+    { name: "lint", command: ["oxlint", "--type-aware", "--deny-warnings", "--report-unused-disable-directives"] },
+    { name: "dead code", command: ["knip"] },
+  ],
 ];
+const steps = stages.flat();
 
 /** Runs one step; true if it passed. */
-function run(step: Step): boolean {
+function run(step: Step): Promise<boolean> {
   const [tool = "", ...args] = step.command;
   const started = performance.now();
-  const result = spawnSync(path.join(root, "node_modules", ".bin", tool), args, {
-    cwd: root,
-    encoding: "utf8",
-    maxBuffer: 64 * 1024 * 1024, // A failing lint can print tens of thousands of lines.
+  // A failing lint can print tens of thousands of lines.
+  const options = { cwd: root, maxBuffer: 64 * 1024 * 1024 };
+  return new Promise((resolve) => {
+    execFile(path.join(root, "node_modules", ".bin", tool), args, options, (error, stdout, stderr) => {
+      const seconds = ((performance.now() - started) / 1000).toFixed(1);
+      console.log(`${error === null ? "ok    " : "FAILED"} ${step.name.padEnd(10)} ${seconds.padStart(5)} s`);
+      if (error !== null) console.log(`${stdout}${stderr}`.trimEnd() || error.message);
+      resolve(error === null);
+    });
   });
-  const seconds = ((performance.now() - started) / 1000).toFixed(1);
-  const passed = result.status === 0;
-  console.log(`${passed ? "ok    " : "FAILED"} ${step.name.padEnd(10)} ${seconds.padStart(5)} s`);
-  if (!passed) console.log(`${result.error?.message ?? ""}${result.stdout ?? ""}${result.stderr ?? ""}`.trimEnd());
-  return passed;
 }
 
 const wanted = process.argv.slice(2);
@@ -45,7 +50,12 @@ if (unknown.length > 0) {
   console.error(`no such step: ${unknown.join(", ")}; there are: ${steps.map((step) => step.name).join(", ")}`);
   process.exit(2);
 }
-const failed = steps.filter((step) => wanted.length === 0 || wanted.includes(step.name)).filter((step) => !run(step));
+const failed: Step[] = [];
+for (const stage of stages) {
+  const chosen = stage.filter((step) => wanted.length === 0 || wanted.includes(step.name));
+  const passed = await Promise.all(chosen.map(run));
+  failed.push(...chosen.filter((_, at) => !passed[at]));
+}
 if (failed.length > 0) {
   console.log(
     `check failed: ${failed.map((step) => step.name).join(", ")} (npm run fix repairs format, reference and some lint)`,

@@ -18,7 +18,7 @@ import { constants, setPriority, tmpdir } from "node:os";
 import path from "node:path";
 import { freshSeed, runSeed } from "../packages/processes/src/testing/seeds.ts";
 import { longTermNode, nodeDirectory } from "./test/node-versions.ts";
-import { deepFiles, filesOfTurn, turnCount } from "./test/plan.ts";
+import { deepFiles, filesOfTurn, testFiles, turnCount } from "./test/plan.ts";
 import { type FileTime, overBudget, timeTable } from "./test/times.ts";
 
 /** The part of vitest's JSON report that we count. */
@@ -144,8 +144,9 @@ function chooseRuns(depth: string, args: readonly string[]): readonly (readonly 
   }
   if (depth === "--quick") return [[{ args: quick }]];
   const files = filesOfTurn(deepFiles(root), chooseTurn());
+  const otherSlowFiles = testFiles(root).filter((file) => file.endsWith(".slow.test.ts") && !files.includes(file));
   return [
-    [{ args: ["--project=slow"], effort: "0.1" }],
+    [{ args: ["--project=slow", ...otherSlowFiles], effort: "0.1" }],
     [
       { args: ["--project=processes", ...files] },
       { args: ["--project=simulations", "--project=slow", ...quick, ...files], isInBackground: true },

@@ -7,7 +7,7 @@ import path from "node:path";
 import { importsOf } from "../tidy-layers.ts";
 
 /** Each file outside the core runs in one of this many turns. Raise it if `.ci/run` takes more than 20 minutes. */
-export const turnCount = 6;
+export const turnCount = 10;
 
 /** The files that run at full effort in every turn. */
 export const core: readonly RegExp[] = [
@@ -23,6 +23,11 @@ export const core: readonly RegExp[] = [
  * file that scales its effort.
  */
 export function deepFiles(root: string): string[] {
+  return testFiles(root).filter((file) => isDeep(file) || usesEffort(path.join(root, file), new Set()));
+}
+
+/** Lists the test files of all packages, as sorted paths from `root`. */
+export function testFiles(root: string): string[] {
   return readdirSync(path.join(root, "packages"))
     .map((name) => path.join("packages", name, "test"))
     .filter((folder) => existsSync(path.join(root, folder)))
@@ -31,7 +36,7 @@ export function deepFiles(root: string): string[] {
         path.join(folder, file),
       ),
     )
-    .filter((file) => isDeep(file) || (file.endsWith(".test.ts") && usesEffort(path.join(root, file), new Set())))
+    .filter((file) => file.endsWith(".test.ts"))
     .sort();
 }
 

@@ -8,10 +8,11 @@ import {
   ClusterSimulation,
   type ClusterState,
   type ClusterSwarm,
+  type EffectSummary,
 } from "../src/mod.ts";
 
 /** The factor by which `npm run test:all` runs more fresh seeds. */
-const allFactor = env["TEST_ALL"] === "1" ? 20 : 1;
+const allFactor = env["TEST_ALL"] === "1" ? 40 : 1;
 
 export async function expectClusterToHold(
   seed: number,
@@ -29,6 +30,8 @@ export interface FreshSeries {
   readonly name: string;
   readonly seeds: number;
   readonly swarm?: Partial<ClusterSwarm>;
+  /** Gets the effects of each run. */
+  readonly summary?: EffectSummary;
   /** The faults that the series must inject, each with the state in which it must hit a node. */
   readonly faults: readonly (readonly [fault: string, state: ClusterState])[];
 }
@@ -37,12 +40,13 @@ export interface FreshSeries {
  * Runs a series of fresh seeds, all of which must pass. It continues until all its faults have hit, for at most ten
  * times as many seeds.
  */
-export async function expectFreshSeedsToHold({ name, seeds, swarm, faults }: FreshSeries): Promise<void> {
+export async function expectFreshSeedsToHold({ name, seeds, swarm, summary, faults }: FreshSeries): Promise<void> {
   const coverage = new ClusterCoverage();
   const missing = (): FreshSeries["faults"] => faults.filter(([fault, state]) => coverage.get(fault, state) === 0);
   const first = freshSeed(name);
   for (let run = 0; run < effort(seeds) * allFactor || (missing().length > 0 && run < 10 * seeds); run++) {
-    await expectClusterToHold(first + run, swarm, coverage);
+    const result = await expectClusterToHold(first + run, swarm, coverage);
+    summary?.add(result);
   }
   expect(missing(), `faults that no seed from ${first} on has met`).toEqual([]);
 }

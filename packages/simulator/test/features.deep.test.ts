@@ -1,26 +1,57 @@
-/** Every feature still takes effect in the runs that draw it. The seeds are fresh, and no check may fail in them. */
+/** Clusters on fresh seeds: no check fails, and every feature takes effect in the runs that draw it. */
 import { freshSeed } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
-import { isPossible } from "../src/cluster/features.ts";
+import { type EffectRow, isPossible } from "../src/cluster/features.ts";
 import { EffectSummary, settingsOfSeed } from "../src/mod.ts";
-import { expectClusterToHold } from "./cluster-runs.ts";
+import { expectClusterToHold, expectFreshSeedsToHold } from "./cluster-runs.ts";
 
 const runsMin = 3;
 /** A feature that happens in a smaller share of the runs that draw it is hardly tested. */
 const shareMin = 1 / 3;
 /** The limit on runs: enough that bad luck does not fail the test. A few runs nearly always suffice. */
 const runsMax = 60;
-const drawsMax = 10_000;
+/** The number of seeds among which each further run is chosen. */
+const candidates = 200;
 
 // Each run counts for all effects that it allows, so later tests seldom need runs of their own.
 const summary = new EffectSummary();
 const first = freshSeed("features");
-let seed = first;
+let next = first;
+
+function isEnough({ runs, possibleRuns }: EffectRow): boolean {
+  return runs >= Math.max(runsMin, shareMin * possibleRuns);
+}
+
+/** Returns a new seed that allows the effect of `row`, and as many others as possible that still need runs. */
+function seedFor(row: EffectRow): number {
+  const lacking = summary.rows.filter((other) => !isEnough(other));
+  let best = { seed: 0, effects: 0 };
+  for (const last = next + candidates; next < last; next++) {
+    const swarm = settingsOfSeed(next);
+    const effects = lacking.filter(({ effect }) => isPossible[effect](swarm)).length;
+    if (isPossible[row.effect](swarm) && effects > best.effects) best = { seed: next, effects };
+  }
+  return best.effects > 0 ? best.seed : seedFor(row);
+}
+
+test("no check fails, and faults meet nodes where they hurt", async () => {
+  await expectFreshSeedsToHold({
+    name: "clusters",
+    seeds: 20,
+    summary,
+    faults: [
+      ["crash at a send", "leader"],
+      ["crash at an event", "between persist and send"],
+      ["crash at an event", "coordinating transactions"],
+      ["frame lost", "in a joint configuration"],
+      ["frame lost", "candidate"],
+      ["frame lost", "coordinating transactions"],
+      ["killed", "leader"],
+    ],
+  });
+});
 
 test.each(summary.rows)("$effect", async (row) => {
-  const isEnough = (): boolean => row.runs >= Math.max(runsMin, shareMin * row.possibleRuns);
-  for (const last = seed + drawsMax; !isEnough() && row.possibleRuns < runsMax && seed < last; seed++) {
-    if (isPossible[row.effect](settingsOfSeed(seed))) summary.add(await expectClusterToHold(seed));
-  }
-  expect(isEnough(), `seeds from ${first} on:\n${summary.table()}`).toBe(true);
+  while (!isEnough(row) && row.possibleRuns < runsMax) summary.add(await expectClusterToHold(seedFor(row)));
+  expect(isEnough(row), `seeds from ${first} on:\n${summary.table()}`).toBe(true);
 });

@@ -4,7 +4,8 @@ import type { Clock } from "@quipu/core";
 export class ManualClock implements Clock {
   nowMs = 1_000;
   wallOffsetMs = 1_700_000_000_000;
-  #timers: { atMs: number; callback: () => void }[] = [];
+  /** Sorted by time, and by the order in which they were set. */
+  readonly #timers: { atMs: number; callback: () => void }[] = [];
   #turns: (() => void)[] = [];
 
   monotonicMs(): number {
@@ -17,9 +18,10 @@ export class ManualClock implements Clock {
 
   setTimer(delayMs: number, callback: () => void): () => void {
     const timer = { atMs: this.nowMs + delayMs, callback };
-    this.#timers.push(timer);
+    this.#timers.splice(this.#timers.findLastIndex(({ atMs }) => atMs <= timer.atMs) + 1, 0, timer);
     return () => {
-      this.#timers = this.#timers.filter((other) => other !== timer);
+      const at = this.#timers.indexOf(timer);
+      if (at >= 0) this.#timers.splice(at, 1);
     };
   }
 
@@ -30,12 +32,7 @@ export class ManualClock implements Clock {
   /** Advances the time and runs the timers that are due, in order. */
   advance(ms: number): void {
     this.nowMs += ms;
-    for (;;) {
-      const due = this.#timers.filter((timer) => timer.atMs <= this.nowMs).toSorted((a, b) => a.atMs - b.atMs)[0];
-      if (due === undefined) return;
-      this.#timers = this.#timers.filter((other) => other !== due);
-      due.callback();
-    }
+    while ((this.#timers[0]?.atMs ?? Infinity) <= this.nowMs) this.#timers.shift()?.callback();
   }
 
   /** Ends turns and runs promises until no work is left (except timers). */

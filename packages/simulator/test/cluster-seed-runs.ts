@@ -1,7 +1,7 @@
 /** The simulated cluster over stored seeds: no check fails, and the same seed is the same run, byte for byte. */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
-import { ClusterSimulation, parseStoredSeeds, Trace } from "../src/mod.ts";
+import { parseStoredSeeds } from "../src/mod.ts";
 import { expectClusterToHold } from "./cluster-runs.ts";
 
 const text = readFileSync(new URL("../testdata/cluster-seeds.txt", import.meta.url), "utf8");
@@ -12,18 +12,14 @@ const text = readFileSync(new URL("../testdata/cluster-seeds.txt", import.meta.u
  */
 const runTwice = 3;
 
-test.each(parseStoredSeeds(text).map((stored, index) => ({ ...stored, index })))(
-  "$seed: $name",
-  async ({ seed, swarm, index }) => {
+/** The seeds are divided among this many files, which run in different turns. */
+const files = 4;
+
+/** Defines a test for every fourth seed, starting at `file` (0 to 3). */
+export function storedSeedTests(file: number): void {
+  const seeds = parseStoredSeeds(text).map((stored, index) => ({ ...stored, index }));
+  test.each(seeds.filter(({ index }) => index % files === file))("$seed: $name", async ({ seed, swarm, index }) => {
     const { traceHash } = await expectClusterToHold(seed, swarm);
     if (index < runTwice) expect((await expectClusterToHold(seed, swarm)).traceHash).toBe(traceHash);
-  },
-);
-
-test("a trace is the same whether somebody reads it or not", async () => {
-  const [silent, read] = [new Trace(), new Trace({ keepLines: true })];
-  await new ClusterSimulation({ seed: 7, trace: silent }).run();
-  await new ClusterSimulation({ seed: 7, trace: read }).run();
-  expect(read.hash()).toBe(silent.hash());
-  expect(read.lines.length).toBe(silent.lineCount);
-});
+  });
+}

@@ -1,23 +1,7 @@
-/** Clusters on fresh seeds, with whatever features the seeds draw. */
+/** Bootstraps under heavy faults, on fresh seeds. */
 import { test } from "vitest";
 import { noFeatures } from "../src/mod.ts";
 import { expectFreshSeedsToHold } from "./cluster-runs.ts";
-
-test("no check fails, and faults meet nodes where they hurt", async () => {
-  await expectFreshSeedsToHold({
-    name: "clusters",
-    seeds: 40,
-    faults: [
-      ["crash at a send", "leader"],
-      ["crash at an event", "between persist and send"],
-      ["crash at an event", "coordinating transactions"],
-      ["frame lost", "in a joint configuration"],
-      ["frame lost", "candidate"],
-      ["frame lost", "coordinating transactions"],
-      ["killed", "leader"],
-    ],
-  });
-});
 
 test("three nodes create one cluster, although they lose power, messages and a disk meanwhile", async () => {
   await expectFreshSeedsToHold({
