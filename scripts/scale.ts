@@ -4,16 +4,12 @@
  */
 import { writeFileSync } from "node:fs";
 import path from "node:path";
-import {
-  backgroundCosts,
-  evenOutAfterLoss,
-  freeShareOf,
-  type ModelClusterResult,
-  placeEvenly,
-  runModelCluster,
-  scaleCosts,
-} from "@quipu/simulator";
+import { freeShareOf } from "./scale/background.ts";
 import { drawChart, type Line } from "./scale/chart.ts";
+import { backgroundCosts, scaleCosts } from "./scale/costs.ts";
+import { evenOutAfterLoss } from "./scale/evening-out.ts";
+import { type ModelClusterResult, runModelCluster } from "./scale/model-cluster.ts";
+import { placeEvenly } from "./scale/placement.ts";
 
 const nodeCounts = [3, 10, 30, 100];
 const shardsPerNode = 10;

@@ -12,6 +12,7 @@ export {
   type SimulatedKeyValueStoreOptions,
 } from "./key-value-store.ts";
 export { type CheckName, SimulationFailure } from "./failure.ts";
+export { Scheduler } from "./scheduler.ts";
 export { Trace } from "./trace.ts";
 export { parseStoredSeeds, type StoredSeed, storedSeedLine } from "./run/stored-seeds.ts";
 export { ClusterCoverage, type ClusterState } from "./cluster/cluster-state.ts";
@@ -24,13 +25,6 @@ export { settingsOfSeed } from "./cluster/draw-settings.ts";
 export { EffectSummary } from "./cluster/features.ts";
 export type { Effect } from "./effects.ts";
 export { type ClusterSwarm, noFeatures } from "./cluster/swarm.ts";
-export {
-  type Decision,
-  runTextbook,
-  type TextbookFault,
-  type TextbookProtocol,
-  type TextbookResult,
-} from "./commit/textbook.ts";
 export { findContradiction, type RegisterTransaction } from "./workloads/serializability.ts";
 export { checkAddAndGet, type CounterCheckOptions } from "./linearizability/add-and-get.ts";
 export { type Break, findBreak } from "./linearizability/beginnings.ts";
@@ -61,8 +55,3 @@ export {
   type ExternalSimulationResult,
   runExternalSimulation,
 } from "./external/simulation.ts";
-export { freeShareOf } from "./scale/background.ts";
-export { type BackgroundCosts, backgroundCosts, type ScaleCosts, scaleCosts } from "./scale/costs.ts";
-export { type EveningOutOptions, type EveningOutResult, evenOutAfterLoss } from "./scale/evening-out.ts";
-export { type ModelClusterOptions, type ModelClusterResult, runModelCluster } from "./scale/model-cluster.ts";
-export { placeEvenly } from "./scale/placement.ts";

@@ -7,7 +7,7 @@
  * nodes are not used for that.
  */
 import { tmpdir } from "node:os";
-import { runModelCluster } from "@quipu/simulator";
+import { runModelCluster } from "../../scale/model-cluster.ts";
 import { type Spread, spread } from "../pairs.ts";
 import { type QuipuCluster, startCluster } from "../peers/quipu-cluster.ts";
 import { type BenchOptions, print, thousands, withRange } from "../report.ts";

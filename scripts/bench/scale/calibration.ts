@@ -2,7 +2,7 @@
  * Calibrates the costs of the model of docs/design/scale.md from measurements of real nodes: their processor time, and their
  * counts of commands, records and syncs.
  */
-import { type ScaleCosts, scaleCosts } from "@quipu/simulator";
+import { type ScaleCosts, scaleCosts } from "../../scale/costs.ts";
 import { spread } from "../pairs.ts";
 import { leastSquares } from "./least-squares.ts";
 import type { Window } from "./window.ts";

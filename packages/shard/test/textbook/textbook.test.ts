@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { SeededRandom } from "@quipu/core";
-import { runTextbook } from "@quipu/simulator";
+import { runTextbook } from "./textbook.ts";
 
 describe("textbook commit protocols", () => {
   it.each(["two-phase", "three-phase"] as const)("%s commits everywhere where nothing fails", (protocol) => {

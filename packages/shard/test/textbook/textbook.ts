@@ -9,7 +9,7 @@
  * fail. A site that hears nothing more decides by its own state: voted → abort; pre-committed → commit.
  */
 import type { Random } from "@quipu/core";
-import { Scheduler } from "../scheduler.ts";
+import { Scheduler } from "@quipu/simulator";
 import { drawColumns, type TimelineEvent } from "./timeline.ts";
 
 export type TextbookProtocol = "two-phase" | "three-phase";

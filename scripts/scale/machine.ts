@@ -3,7 +3,7 @@
  * everything that has arrived since its last turn. So records grow when a node is busy, as they do in a real one.
  */
 import { invariant } from "@quipu/core";
-import type { Scheduler } from "../scheduler.ts";
+import type { Scheduler } from "@quipu/simulator";
 
 export interface Turn {
   readonly cpuUs: number;

@@ -1,6 +1,6 @@
 /** Models a cluster under a closed loop of callers that add to single counters, and measures throughput and latency. */
 import { invariant, type Random, SeededRandom } from "@quipu/core";
-import { Scheduler } from "../scheduler.ts";
+import { Scheduler } from "@quipu/simulator";
 import type { ScaleCosts } from "./costs.ts";
 import { Machine, ModelProcess, type Turn } from "./machine.ts";
 import { ModelNode, type Replicas } from "./model-node.ts";

@@ -3,10 +3,10 @@
  * real one.
  */
 import { describe, expect, test } from "vitest";
-import type { ScaleCosts } from "../src/scale/costs.ts";
-import { evenOutAfterLoss } from "../src/scale/evening-out.ts";
-import { runModelCluster } from "../src/scale/model-cluster.ts";
-import { placeEvenly } from "../src/scale/placement.ts";
+import type { ScaleCosts } from "../scale/costs.ts";
+import { evenOutAfterLoss } from "../scale/evening-out.ts";
+import { runModelCluster } from "../scale/model-cluster.ts";
+import { placeEvenly } from "../scale/placement.ts";
 
 /** Powers of two: the bits of each sum say which parts are in it. */
 const costs: ScaleCosts = {
