@@ -7,6 +7,7 @@ import { keySlot } from "@quipu/routing";
 import { commandsOf, CounterMachine, eachKey, type MachineOptions, operationsOf, systemDatabase } from "@quipu/state";
 import { check } from "../failure.ts";
 import { isSameBytes } from "../text.ts";
+import type { CommitTimes } from "./commit-times.ts";
 import type { NaiveHeader } from "./naive-model.ts";
 
 interface KnownRecord {
@@ -19,6 +20,8 @@ export interface RecordHistoryOptions {
   readonly latestStampMs: () => number;
   /** The options of the nodes' state machines, on which the state depends. */
   readonly machine?: MachineOptions;
+  /** The checker that the shards of a cluster share. */
+  readonly commitTimes?: CommitTimes;
   /** Called when a record has split the shard, with the initial state of the split child. */
   readonly onSplit?: (child: number, state: CounterMachine) => void;
 }
@@ -29,6 +32,7 @@ export class RecordHistory {
   readonly #records = new Map<number, KnownRecord>();
   readonly #latestStampMs: () => number;
   readonly #onSplit: RecordHistoryOptions["onSplit"];
+  readonly #commitTimes: CommitTimes | undefined;
   readonly #emptyHash: string;
   /** The hash of the state before the first record. */
   #firstHash: string;
@@ -37,8 +41,9 @@ export class RecordHistory {
   /** Shards that were split off, with the position of the record that did it. */
   readonly #children: { readonly child: number; readonly at: number }[] = [];
 
-  constructor({ latestStampMs, machine = {}, onSplit }: RecordHistoryOptions) {
+  constructor({ latestStampMs, machine = {}, commitTimes, onSplit }: RecordHistoryOptions) {
     this.#latestStampMs = latestStampMs;
+    this.#commitTimes = commitTimes;
     this.#onSplit = onSplit;
     this.reference = new CounterMachine(machine);
     this.#emptyHash = this.#firstHash = this.reference.stateHash();
@@ -136,7 +141,9 @@ export class RecordHistory {
 
   protected replay(lsn: number, bytes: Uint8Array, _header: NaiveHeader): void {
     const { slots } = this.reference;
-    if (this.reference.apply(toLsn(lsn), bytes) !== "apply" || slots === undefined) return;
+    if (this.reference.apply(toLsn(lsn), bytes) !== "apply") return;
+    this.#commitTimes?.applied(bytes);
+    if (slots === undefined) return;
     for (const slot of slotsOf(bytes)) {
       check(
         slots.has(slot),

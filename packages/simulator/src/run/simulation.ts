@@ -35,6 +35,7 @@ import { Effects } from "../effects.ts";
 import { Epilogue } from "../epilogue.ts";
 import { check, SimulationFailure } from "../failure.ts";
 import { allMicrotasks } from "../microtasks.ts";
+import { CommitTimes } from "../model/commit-times.ts";
 import { History } from "../model/history.ts";
 import { RecordHistory } from "../model/record-history.ts";
 import { Scheduler } from "../scheduler.ts";
@@ -86,6 +87,7 @@ export class ClusterSimulation {
   readonly #scheduler: Scheduler;
   /** The history of each shard, indexed by shard. */
   readonly #histories: RecordHistory[];
+  readonly #commitTimes = new CommitTimes();
   readonly #effects = new Effects();
   readonly #epilogue = new Epilogue();
   readonly #isBlind: boolean;
@@ -421,6 +423,7 @@ export class ClusterSimulation {
     return new RecordHistory({
       ...this.#stamps,
       machine: { idempotencyRefusalRetentionMs: this.#swarm.refusalRetentionMs },
+      commitTimes: this.#commitTimes,
       onSplit: (child, state) => {
         this.#effects.count("shard split");
         this.#histories[child]?.begin(state);

@@ -1,0 +1,92 @@
+/** Other nodes finish the transactions of a coordinator that dies after any of its steps. */
+import { SeededRandom } from "@quipu/core";
+import type { CommitProtocol, TransactionCommand } from "@quipu/state";
+import { describe, expect, test } from "vitest";
+import { Coordinator, type ShardHandler, type ShardSet } from "../../src/mod.ts";
+import { bytes } from "./random-commands.ts";
+import { type TestShards, testShards } from "./test-shards.ts";
+
+const nodes = 3;
+/** One key on each of three shards, in their order. */
+const keys = ["b", "c", "a"];
+const addToAll: TransactionCommand = {
+  type: "transaction",
+  watches: [],
+  conditions: [],
+  atomicity: "all",
+  operations: keys.map((key) => ({ type: "add", database: 0, key: bytes(key), delta: 1 })),
+};
+
+/** Returns the shards as a node sees them that dies after it has sent `steps` commands. */
+function dyingAfter(shards: TestShards, steps: number): ShardSet {
+  let stepsLeft = steps;
+  const handler = (shard: number): ShardHandler => {
+    const inner = shards.handler(shard);
+    const submit: ShardHandler["submit"] = (...request) => {
+      if (stepsLeft-- > 0) inner.submit(...request);
+    };
+    return { submit, machine: inner.machine, stampNowMs: () => inner.stampNowMs() } as ShardHandler;
+  };
+  return { map: shards.map, handler };
+}
+
+/** Starts three coordinators. The first begins a transaction, and dies after `steps` commands. */
+function begin(protocol: CommitProtocol, steps: number): TestShards {
+  const shards = testShards(keys.length);
+  const [first] = Array.from({ length: nodes }, (_, node) => {
+    return new Coordinator({
+      shards: node === 0 ? dyingAfter(shards, steps) : shards,
+      clock: shards.clock,
+      random: new SeededRandom(steps * nodes + node),
+      identity: { node: node + 1, incarnation: 1 },
+      protocol,
+      rankOf: (shard) => (shard + node) % nodes,
+    });
+  });
+  const ignore = (): void => undefined;
+  first?.run(addToAll, ignore, ignore);
+  return shards;
+}
+
+async function pass({ clock }: TestShards, ms: number): Promise<void> {
+  for (let passedMs = 0; passedMs < ms; passedMs += 10) {
+    clock.advance(10);
+    await clock.settle();
+  }
+}
+
+const prepared = (shards: TestShards) => shards.inProgress().filter(({ state }) => state === "prepared");
+const values = (shards: TestShards): string => keys.map((key) => shards.read(key)).join();
+const allOrNothing = ["1,1,1", "nil,nil,nil"];
+
+describe.each(["two", "three"] as const)("%s phases", (protocol) => {
+  test("if a coordinator dies after any of its steps, all reservations end within 2 s after the deadline", async () => {
+    const ends = new Set<string>();
+    for (let steps = 0; steps <= 12; steps++) {
+      const shards = begin(protocol, steps);
+      for (let passedMs = 0; passedMs < 8_000; passedMs += 50) {
+        await pass(shards, 50);
+        for (const { deadlineMs } of prepared(shards)) {
+          expect(shards.clock.wallMs() - deadlineMs, `after ${steps} steps`).toBeLessThan(2_000);
+        }
+      }
+      expect(shards.inProgress(), `after ${steps} steps`).toEqual([]);
+      ends.add(values(shards));
+    }
+    expect(ends).toEqual(new Set(allOrNothing));
+  });
+
+  test("if the primary shard is unavailable after the votes, three-phase transactions are decided without it", async () => {
+    // All votes are sent: three with three phases, or two of the participants beside the primary.
+    const shards = begin(protocol, protocol === "three" ? 3 : 2);
+    await pass(shards, 20);
+    const primary = shards.machines[0];
+    if (primary !== undefined) primary.isAway = true;
+    await pass(shards, 6_000);
+    expect(prepared(shards)).toHaveLength(protocol === "three" ? 1 : 2);
+    if (primary !== undefined) primary.isAway = false;
+    await pass(shards, 3_000);
+    expect(shards.inProgress()).toEqual([]);
+    expect(allOrNothing).toContain(values(shards));
+  });
+});
