@@ -143,6 +143,10 @@ class ChainedLog implements VirtualLog {
         const tail = await last.tail();
         if (!tail.sealed) return tail;
       } catch (error) {
+        if (this.#mayBeDropped(error)) {
+          await this.#unlessDropped(last, error);
+          continue;
+        }
         // This node left the segment during the request, so there is a successor.
         if (this.#closed || last === this.#last()) throw error;
         continue;
@@ -184,7 +188,7 @@ class ChainedLog implements VirtualLog {
   }
 
   /**
-   * Rethrows the error of a trim unless a newer chain may have dropped the segment: then another node has discarded its
+   * Rethrows the error of a call unless a newer chain may have dropped the segment: then another node has discarded its
    * loglet, or this one has closed it.
    */
   async #unlessDropped(segment: OpenSegment, error: unknown): Promise<void> {
@@ -197,6 +201,16 @@ class ChainedLog implements VirtualLog {
       isKnown = false;
     });
     if (isKnown && this.#segments.includes(segment)) throw error;
+  }
+
+  /**
+   * True if `error` may only mean that another node has switched the log and dropped the segment. Nodes that share a
+   * metadata store without a watch are not told of that.
+   */
+  #mayBeDropped(error: unknown): error is QuipuError {
+    const { members, metadata } = this.#options;
+    const isUntold = members !== undefined && metadata.watch === undefined;
+    return isUntold && !this.#closed && error instanceof QuipuError && error.code === "LOG_CORRUPT";
   }
 
   replication(): LogReplication | undefined {
@@ -300,10 +314,18 @@ class ChainedLog implements VirtualLog {
         // Pause before the segment counts as idle, so that no later append overtakes this one.
         const again = sealed && request.attempt < attemptsMax ? this.#appendToSuccessor(segment, request) : undefined;
         segment.appendEnded();
+        if (this.#mayBeDropped(error)) return this.#failAppend(segment, error);
         if (again === undefined) throw error;
         return again;
       },
     );
+  }
+
+  /** Rejects with `error` if the segment is damaged, and otherwise with a temporary error of the same outcome. */
+  async #failAppend(segment: OpenSegment, error: QuipuError): Promise<never> {
+    await this.#unlessDropped(segment, error);
+    const code = error.outcome === "definite" ? "OVERLOADED" : "LOG_APPEND_UNKNOWN";
+    throw new QuipuError(code, "another node may have switched the log; retry");
   }
 
   #appendToSuccessor(sealed: OpenSegment, request: AppendRequest): Promise<Appended> {
