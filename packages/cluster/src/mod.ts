@@ -14,11 +14,10 @@ export {
   type ExternalLogBackend,
   type ExternalLogIdentity,
   ExternalLogRegister,
-  requireSameService,
 } from "./backends/service-directory.ts";
 export type { ServiceBackendOptions } from "./backends/service-backend.ts";
 export { prepareAlone, type PrepareAloneOptions } from "./bootstrap/alone.ts";
-export { requireExternalLog } from "./bootstrap/directory.ts";
+export { openExternalLogDirectory, requireExternalLog } from "./bootstrap/directory.ts";
 export { joinCluster, type JoinClusterOptions } from "./bootstrap/join.ts";
 export type { JoiningLink } from "./bootstrap/joining.ts";
 export { type KnownDirectory, readKnownDirectory } from "./bootstrap/known-directory.ts";

@@ -1,14 +1,15 @@
 /** A fixture of nodes that bootstrap or join a cluster, with simulated disks and a clock that the test controls. */
-import { type Clock, type Random, SeededRandom } from "@quipu/core";
+import { type Random, SeededRandom } from "@quipu/core";
 import { ManualClock } from "@quipu/shard/testing";
 import { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
+import { clockOfProcess } from "@quipu/simulator/testing";
 import { type ClusterMembership, type BootstrapLink, BootstrapResponder, prepareCluster } from "../src/mod.ts";
 
 const delayMsMax = 50;
 const complete = (action: () => void): void => queueMicrotask(action);
 
 interface Incarnation {
-  isAlive: boolean;
+  alive: boolean;
   handler: ((from: string, message: unknown) => void) | undefined;
 }
 
@@ -52,7 +53,7 @@ export class BootstrapWorld {
   }
 
   start(host: BootstrapHost, names: readonly string[] = this.#options.names): void {
-    const incarnation: Incarnation = { isAlive: true, handler: undefined };
+    const incarnation: Incarnation = { alive: true, handler: undefined };
     host.incarnation = incarnation;
     host.membership = undefined;
     host.error = undefined;
@@ -60,14 +61,14 @@ export class BootstrapWorld {
     void prepareCluster({
       disk: host.disk,
       store: host.store,
-      clock: livingClock(this.clock, incarnation),
+      clock: clockOfProcess(this.clock, incarnation),
       random: new SeededRandom(this.#seed++),
       link,
       onFatal: (error) => (host.error = error),
       onWaiting: (text) => (host.waiting = text),
     }).then(
       (membership) => {
-        if (!incarnation.isAlive) return;
+        if (!incarnation.alive) return;
         host.membership = membership;
         const numberOf = (name: string): number | undefined => {
           const place = this.#options.names.indexOf(name);
@@ -77,13 +78,13 @@ export class BootstrapWorld {
         if (membership.origin !== "joined") new BootstrapResponder({ link, cluster: membership.cluster, numberOf });
       },
       (error: unknown) => {
-        if (incarnation.isAlive) host.error = error;
+        if (incarnation.alive) host.error = error;
       },
     );
   }
 
   crash(host: BootstrapHost): void {
-    if (host.incarnation !== undefined) host.incarnation.isAlive = false;
+    if (host.incarnation !== undefined) host.incarnation.alive = false;
     host.incarnation = undefined;
     host.membership = undefined;
     host.disk = host.disk.crash("random");
@@ -118,7 +119,7 @@ export class BootstrapWorld {
       names,
       onMessage: (handler) => void (incarnation.handler = handler),
       send: (to, message) => {
-        if (!incarnation.isAlive) return;
+        if (!incarnation.alive) return;
         const text = JSON.stringify(message);
         this.clock.setTimer(this.random.below(delayMsMax), () => {
           this.host(to)?.incarnation?.handler?.(host.name, JSON.parse(text));
@@ -126,17 +127,4 @@ export class BootstrapWorld {
       },
     };
   }
-}
-
-/** Returns a clock for one process, whose timers stop firing when the process dies. */
-function livingClock(clock: ManualClock, incarnation: Incarnation): Clock {
-  const alive = (callback: () => void) => (): void => {
-    if (incarnation.isAlive) callback();
-  };
-  return {
-    monotonicMs: () => clock.monotonicMs(),
-    wallMs: () => clock.wallMs(),
-    setTimer: (delayMs, callback) => clock.setTimer(delayMs, alive(callback)),
-    endOfTurn: (callback) => clock.endOfTurn(alive(callback)),
-  };
 }

@@ -2,54 +2,14 @@
  * External-log nodes on a model service, in real turns of the event loop. Time advances only from one timer to the
  * next.
  */
-import { type Clock, type Int64, type QuipuError, SeededRandom } from "@quipu/core";
+import { type Int64, type QuipuError, sleep, SeededRandom } from "@quipu/core";
 import { externalEngine, memoryMetadataStore, type MetadataStore } from "@quipu/log";
 import type { Caller } from "@quipu/shard";
 import { text } from "@quipu/shard/testing";
 import { ModelEnsemble, SimulatedKeyValueStore } from "@quipu/simulator";
+import { RunningClock } from "@quipu/simulator/testing";
 import type { OutcomeValue } from "@quipu/state";
 import { ClusterNode, type ClusterNodeSettings } from "../src/mod.ts";
-
-export class TimerClock implements Clock {
-  #nowMs = 1_000;
-  #timers: { readonly atMs: number; readonly callback: () => void }[] = [];
-  #isTurning = false;
-
-  monotonicMs(): number {
-    return this.#nowMs;
-  }
-
-  wallMs(): number {
-    return 1_700_000_000_000 + this.#nowMs;
-  }
-
-  setTimer(delayMs: number, callback: () => void): () => void {
-    const timer = { atMs: this.#nowMs + delayMs, callback };
-    this.#timers.push(timer);
-    this.#turn();
-    return () => {
-      this.#timers = this.#timers.filter((other) => other !== timer);
-    };
-  }
-
-  endOfTurn(callback: () => void): void {
-    setImmediate(callback);
-  }
-
-  #turn(): void {
-    if (this.#isTurning) return;
-    this.#isTurning = true;
-    setImmediate(() => {
-      this.#isTurning = false;
-      const [next] = this.#timers.toSorted((left, right) => left.atMs - right.atMs);
-      if (next === undefined) return;
-      this.#timers = this.#timers.filter((other) => other !== next);
-      this.#nowMs = Math.max(this.#nowMs, next.atMs);
-      this.#turn();
-      next.callback();
-    });
-  }
-}
 
 export class ExternalLogDisk {
   metadata: MetadataStore = memoryMetadataStore();
@@ -61,7 +21,7 @@ export class ExternalLogDisk {
 }
 
 export class ExternalLogWorld {
-  readonly clock: TimerClock = new TimerClock();
+  readonly clock = new RunningClock();
   readonly cluster: ModelEnsemble;
   readonly fatal: unknown[] = [];
   readonly waiting: string[] = [];
@@ -116,7 +76,7 @@ export class ExternalLogWorld {
     const deadlineMs = performance.now() + 20_000;
     while (!isSo()) {
       if (performance.now() > deadlineMs) throw new Error(`waited in vain for ${what}`);
-      await new Promise((resolve) => setImmediate(resolve));
+      await sleep(this.clock, 5);
     }
   }
 

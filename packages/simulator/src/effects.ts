@@ -21,6 +21,7 @@ export type Effect =
   | "standby switched over"
   | "lost majority recovered"
   | "healed cluster recovered"
+  | "published snapshot installed"
   | "lost batches refused"
   | "rules changed"
   | "addition refused by a rule"

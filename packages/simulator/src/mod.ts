@@ -50,8 +50,3 @@ export {
   type ModelServiceOptions,
   noFaults,
 } from "./external/model-service.ts";
-export {
-  type ExternalSimulationOptions,
-  type ExternalSimulationResult,
-  runExternalSimulation,
-} from "./external/simulation.ts";

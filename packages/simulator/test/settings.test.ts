@@ -12,7 +12,8 @@ test.each(Object.entries(isPossible))("at least one seed in thirty allows: %s", 
 });
 
 test("every two features meet in some seed, except that a service loses batches only where logs stay and nobody archives", () => {
-  const effects = Object.entries(isPossible);
+  // External-log nodes lack many features of a cluster (external-log-swarm.ts).
+  const effects = Object.entries(isPossible).filter(([name]) => name !== "published snapshot installed");
   const apart = effects.flatMap(([name, allows], at) => {
     const others = effects.slice(at + 1).filter(([, also]) => !drawn.some((swarm) => allows(swarm) && also(swarm)));
     return others.map(([other]) => `${name} / ${other}`);

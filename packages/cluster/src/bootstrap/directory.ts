@@ -1,9 +1,14 @@
 /** Classifies a data directory before a node bootstraps or joins a cluster. */
 import { type Disk, type KeyValueStore, QuipuError } from "@quipu/core";
-import type { MetadataStore } from "@quipu/log";
+import { fileMetadataStore, type MetadataStore } from "@quipu/log";
 import { loadLogStart, stateRange } from "@quipu/shard";
 import { clusterMetadataDirectory } from "../backends/node-log.ts";
-import { describeExternalLog, ExternalLogRegister } from "../backends/service-directory.ts";
+import {
+  describeExternalLog,
+  type ExternalLogBackend,
+  ExternalLogRegister,
+  requireSameService,
+} from "../backends/service-directory.ts";
 import { clusterWalDirectory, isUsed } from "../logs/node-wal.ts";
 import { IdentityRegister } from "../metadata/identity.ts";
 import { BootstrapRegister } from "./register.ts";
@@ -61,4 +66,28 @@ export async function requireExternalLog(metadata: MetadataStore): Promise<void>
       : `is that of node ${identity.node} of cluster ${identity.cluster}, which has a log of its own`;
   const how = "Start it without --engine (its log can be moved: quipu engine switch), or use another --data.";
   throw new QuipuError("INVALID_CONFIGURATION", `the data directory ${what}. ${how}`);
+}
+
+/**
+ * Prepares the data directory of an external-log node, and opens its metadata file, which the caller must close. Rejects
+ * with INVALID_CONFIGURATION if the directory belongs to another kind of node, or to another service.
+ */
+export async function openExternalLogDirectory(
+  disk: Disk,
+  store: KeyValueStore,
+  backend: ExternalLogBackend,
+  onFatal: (error: unknown) => void,
+): Promise<MetadataStore> {
+  if (!(await disk.exists(clusterMetadataDirectory))) await disk.makeDirectory(clusterMetadataDirectory);
+  // Make the names of all directories so far, including the store's, durable before relying on their contents.
+  await disk.syncDirectory(".");
+  const metadata = await fileMetadataStore(disk, clusterMetadataDirectory, onFatal);
+  try {
+    await requireExternalLog(metadata);
+    await requireSameService(metadata, store, backend);
+    return metadata;
+  } catch (error) {
+    await metadata.close?.();
+    throw error;
+  }
 }

@@ -2,9 +2,9 @@
  * The log backend of an external-log node, which stores its log in etcd, ZooKeeper or PostgreSQL. It prepares the data
  * directory, and connects to the service.
  */
-import { clusterMetadataDirectory, requireExternalLog, requireSameService, type ServiceMember } from "@quipu/cluster";
+import { openExternalLogDirectory, type ServiceMember } from "@quipu/cluster";
 import { type Disk, isServiceEngine, type KeyValueStore, type ServiceEngineName } from "@quipu/core";
-import { fileMetadataStore, type MetadataStore } from "@quipu/log";
+import type { MetadataStore } from "@quipu/log";
 import type { Configuration } from "../config/settings.ts";
 import { type ServiceEngines, servicePrefix } from "./service-engines.ts";
 
@@ -40,15 +40,9 @@ export class ExternalLogBackend {
     services: ServiceEngines,
     onFatal: (error: unknown) => void,
   ): Promise<ServiceMember> {
-    if (!(await disk.exists(clusterMetadataDirectory))) await disk.makeDirectory(clusterMetadataDirectory);
-    // Make the names of all directories created so far durable, including the store's, before anything in them is
-    // relied on.
-    await disk.syncDirectory(".");
-    const metadata = await fileMetadataStore(disk, clusterMetadataDirectory, onFatal);
-    this.#metadata = metadata;
     const backend = { engine: this.#engine, prefix: servicePrefix(this.#service) };
-    await requireExternalLog(metadata);
-    await requireSameService(metadata, store, backend);
+    const metadata = await openExternalLogDirectory(disk, store, backend, onFatal);
+    this.#metadata = metadata;
     return { backend: { ...backend, metadata, service: await services.service(this.#engine) } };
   }
 

@@ -35,6 +35,15 @@ export class ManualClock implements Clock {
     while ((this.#timers[0]?.atMs ?? Infinity) <= this.nowMs) this.#timers.shift()?.callback();
   }
 
+  /** Advances the time to the next timer, and runs only that one. Returns false if there is none. */
+  step(): boolean {
+    const timer = this.#timers.shift();
+    if (timer === undefined) return false;
+    this.nowMs = Math.max(this.nowMs, timer.atMs);
+    timer.callback();
+    return true;
+  }
+
   /** Ends turns and runs promises until no work is left (except timers). */
   async settle(): Promise<void> {
     for (let quiet = 0; quiet < 5;) {

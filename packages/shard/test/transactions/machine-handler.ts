@@ -13,7 +13,6 @@ import {
   RecordBuilder,
   type Resumed,
   type RunOutcome,
-  type SplitCommand,
 } from "@quipu/state";
 import type { Caller, HandlerRequest, ReplicaHandler } from "../../src/mod.ts";
 import { SentBack } from "../../src/requests/caller.ts";
@@ -34,21 +33,6 @@ export class MachineHandler {
   constructor(clock: Clock, machine: CounterMachine = new CounterMachine()) {
     this.#clock = clock;
     this.machine = machine;
-  }
-
-  /** Moves some slots to a new shard, and returns it. Commands in flight are sent back. */
-  split(command: SplitCommand): MachineHandler {
-    const { machine } = this;
-    this.#number = machine.lastNumber(1, 1);
-    this.#builder.command(command);
-    const { epoch } = machine;
-    const record = this.#builder.finish({ node: 1, incarnation: 1, number: ++this.#number, epoch }, this.stampNowMs());
-    let outcome: OutcomeValue | undefined;
-    this.#apply(record, (answer) => (outcome = answer instanceof SentBack ? undefined : answer));
-    if (outcome?.type !== "ok") throw new SplitRefused();
-    const { stateSplit } = machine;
-    while (stateSplit?.next(100) === true);
-    return new MachineHandler(this.#clock, stateSplit?.child);
   }
 
   get handler(): ReplicaHandler {
@@ -115,9 +99,6 @@ export class MachineHandler {
     for (const tell of told) tell();
   }
 }
-
-/** A transaction changes a hold that would get parts. */
-export class SplitRefused extends Error {}
 
 type Answer = (outcome: OutcomeValue | SentBack) => void;
 

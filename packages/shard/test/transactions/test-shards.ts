@@ -1,5 +1,5 @@
 /** Shards for tests of coordinators: real state machines whose content the test can read. */
-import { keySlot, ShardMap, type SlotSet } from "@quipu/routing";
+import { keySlot, ShardMap } from "@quipu/routing";
 import type { TransactionInProgress } from "@quipu/state";
 import type { ShardSet } from "../../src/mod.ts";
 import { ManualClock } from "../../src/testing/manual-clock.ts";
@@ -13,13 +13,11 @@ export interface TestShards extends ShardSet {
   read(key: string): string;
   /** Sum over all shards. */
   inProgress(): readonly TransactionInProgress[];
-  /** These slots of the shard get a shard of their own. */
-  split(shard: number, leaving: SlotSet): void;
 }
 
 export function testShards(count: number): TestShards {
   const clock = new ManualClock();
-  let map = ShardMap.even(count);
+  const map = ShardMap.even(count);
   const machines = Array.from({ length: count }, () => new MachineHandler(clock));
   const tick = (): void => {
     for (const machine of machines) machine.tick();
@@ -29,21 +27,11 @@ export function testShards(count: number): TestShards {
   const at = (shard: number): MachineHandler => machines[shard] as MachineHandler;
   return {
     clock,
-    get map() {
-      return map;
-    },
+    map,
     machines,
     handler: (shard) => at(shard).handler,
     read: (name) =>
       describe(at(map.shardOf(keySlot(bytes(name)))).machine.read({ type: "get", database: 0, key: bytes(name) })),
     inProgress: () => machines.flatMap(({ machine }) => [...machine.transactions]),
-    split(shard, leaving) {
-      const { nextShard: child } = map;
-      const staying = map.slotsOf(shard).without(leaving);
-      const { machine } = at(shard);
-      const base = machine.appliedLsn + 2 ** 36;
-      machines.push(at(shard).split({ type: "split", child, epoch: machine.epoch + 1, base, leaving, staying }));
-      map = map.announce(shard, leaving).divide(child);
-    },
   };
 }

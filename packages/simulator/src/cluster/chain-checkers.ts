@@ -48,15 +48,18 @@ export class ChainCheckers {
       const upTo = member === undefined ? nodeUpTo(node, shard) : stateUpTo(member, shard);
       return upTo >= (segment?.base ?? 1) - 1;
     });
-    this.metadata = new MetadataChecker((key, version, value) => {
-      if (key.startsWith(placementKeys)) this.placements.stored(Number(key.slice(placementKeys.length)), value);
-      if (key === drainingKey) this.draining = JSON.parse(new TextDecoder().decode(value)) as number[];
-      if (!key.startsWith(chainKeys)) return;
-      const chain = this.of(Number(key.slice(chainKeys.length)));
-      const segments = chain.segments.length;
-      chain.stored(version, value);
-      if (segments > 0 && chain.segments.length > segments) effects.count("log switched");
-    });
+    this.metadata = new MetadataChecker((key, version, value) => this.stored(key, version, value));
+  }
+
+  /** Takes a changed register: of the metadata group, or of the service if the nodes are external-log nodes. */
+  stored(key: string, version: number, value: Uint8Array): void {
+    if (key.startsWith(placementKeys)) this.placements.stored(Number(key.slice(placementKeys.length)), value);
+    if (key === drainingKey) this.draining = JSON.parse(new TextDecoder().decode(value)) as number[];
+    if (!key.startsWith(chainKeys)) return;
+    const chain = this.of(Number(key.slice(chainKeys.length)));
+    const segments = chain.segments.length;
+    chain.stored(version, value);
+    if (segments > 0 && chain.segments.length > segments) this.#options.effects.count("log switched");
   }
 
   /**

@@ -442,10 +442,11 @@ export class Chaos {
   }
 
   #outage(): void {
-    const { service, scheduler, random } = this.#options;
+    const { service, scheduler, random, swarm } = this.#options;
     if (service === undefined) return;
-    service.isDown = true;
-    scheduler.schedule(random.below(outageUsMax), undefined, () => (service.isDown = false));
+    const fault = swarm.isExternalLog && random.chance(1, 3) ? "isFull" : "isDown";
+    service[fault] = true;
+    scheduler.schedule(random.below(outageUsMax), undefined, () => (service[fault] = false));
   }
 
   #orderlyStop(host: ClusterHost): void {

@@ -1,6 +1,7 @@
 /** Draws all settings of a run from its seed: first the features, then the sizes and faults that suit them. */
 import { type Random, SeededRandom } from "@quipu/core";
 import { defaultLimits } from "@quipu/state";
+import { drawExternalLogSwarm } from "./external-log-swarm.ts";
 import { drawFeatures } from "./features.ts";
 import { drawLoneSwarm } from "./lone-swarm.ts";
 import { drawGrowingSwarm, drawPlacedSwarm } from "./placed-swarm.ts";
@@ -10,13 +11,15 @@ import { type ClusterSwarm, drawClusterSwarm, type Features } from "./swarm.ts";
 /** Arbitrary constants that derive separate random streams from a run's seed. */
 const featureSeed = 0xfea7;
 const laterSeed = 0xa2c1;
+const externalLogSeed = 0xe871;
 
 /**
- * Draws the settings of a run. `fixed` overrides what is drawn. `split` returns a new source of randomness. The number
+ * Draws the settings of a run. `given` overrides what is drawn. `split` returns a new source of randomness. The number
  * of calls to it depends only on the resulting settings, so a seed whose settings are all fixed gives the same run
  * whatever would have been drawn.
  */
-export function drawSettings(seed: number, split: () => Random, fixed: Partial<ClusterSwarm>): ClusterSwarm {
+export function drawSettings(seed: number, split: () => Random, given: Partial<ClusterSwarm>): ClusterSwarm {
+  const fixed = { ...drawExternalLogSwarm(new SeededRandom((seed ^ externalLogSeed) >>> 0), given), ...given };
   const random = new SeededRandom((seed ^ featureSeed) >>> 0);
   const others = drawFeatures(random, fixed);
   // If a service loses batches, the run ends early, and the archive may have records that the log no longer has.
@@ -28,6 +31,7 @@ export function drawSettings(seed: number, split: () => Random, fixed: Partial<C
   const features: Features = {
     ...others,
     archives,
+    isExternalLog: false,
     separatesHashes: later.chance(9, 10),
     disturbsBootstrap: later.chance(1, 4),
     adminRequests: later.chance(1, 3) ? 2_000 : 0,

@@ -39,10 +39,10 @@ export class Enrolment {
     return node <= this.#swarm.initialMembers + 1 || this.#entered.has(node - 1);
   }
 
-  /** Returns --cluster-peers for an initial member, --join for another node, and undefined for a single node. */
+  /** Returns --cluster-peers for an initial member, --join for another node, and undefined for one without a cluster. */
   settingsOf({ node, hasLostDisk }: EnrolledHost): ClusterOptions | undefined {
-    const { nodes, initialMembers, grows } = this.#swarm;
-    if (nodes === 1) return undefined;
+    const { nodes, initialMembers, grows, isExternalLog } = this.#swarm;
+    if (nodes === 1 || isExternalLog) return undefined;
     const all = Array.from({ length: nodes }, (_, i) => i + 1);
     const isInitial = node <= initialMembers;
     // After a lost disk, the operator lists all nodes: the other initial members may be gone. And with --join, a node

@@ -22,6 +22,7 @@ import type {
   TransactionFailpoint,
 } from "@quipu/state";
 import type { CheckName } from "../failure.ts";
+import { externalLogSwarm } from "./external-log-swarm.ts";
 import { loneFailpoints } from "./lone-failpoints.ts";
 import type { ClusterFailpointSet, LinkFailpoint, RecoveryFailpoint } from "./failpoint-set.ts";
 import {
@@ -232,7 +233,7 @@ const onService: Favours = {
   goes: 500,
 };
 
-/** `hole-passed` needs damage to the service's data, which only ../external/simulation.ts does. */
+/** `hole-passed` needs damage to the service's data: see packages/log/test/external-driver.test.ts. */
 const external: Readonly<Record<Exclude<ExternalFailpoint, "hole-passed">, Trap>> = {
   "unknown-taken-for-failure": ["applied-too-often", onService],
   "unknown-taken-for-success": ["fatal-without-fault", onService],
@@ -244,6 +245,14 @@ const external: Readonly<Record<Exclude<ExternalFailpoint, "hole-passed">, Trap>
   "lost-batches-accepted": ["record-changed", { ...onService, ...losingSwarm, losesBatches: true }],
   "tail-from-cache": ["read-stale", onService],
   "seal-ignored-in-append-condition": ["log-order", { ...onService, switches: 3_000 }],
+};
+
+/** External-log nodes all write to the service themselves, so their appends race. */
+const racing: Favours = { ...onService, ...externalLogSwarm };
+
+const externalLog: Readonly<Partial<Record<ExternalFailpoint, Trap>>> = {
+  "unknown-taken-for-failure": ["applied-too-often", racing],
+  "tail-from-cache": ["read-stale", racing],
 };
 
 /** Shards move without faults, so that many moves are completed. */
@@ -591,6 +600,7 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(multiPaxos, (name) => ({ multiPaxos: name }), "multi-paxos: "),
   ...casesOf(chain, (name) => ({ chain: name })),
   ...casesOf(external, (name) => ({ external: name }), "service: "),
+  ...casesOf(externalLog, (name) => ({ external: name }), "external-log nodes: "),
   ...casesOf(cluster, (name) => ({ cluster: name })),
   ...casesOf(bootstrap, (name) => ({ bootstrap: name }), "bootstrap: "),
   ...casesOf(log, (name) => ({ log: name })),

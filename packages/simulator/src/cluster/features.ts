@@ -26,7 +26,14 @@ export function drawFeatures(
   fixed: Partial<ClusterSwarm>,
 ): Omit<
   Features,
-  "archives" | "recovers" | "separatesHashes" | "tidyMs" | "keysPerTurn" | "disturbsBootstrap" | "adminRequests"
+  | "archives"
+  | "isExternalLog"
+  | "recovers"
+  | "separatesHashes"
+  | "tidyMs"
+  | "keysPerTurn"
+  | "disturbsBootstrap"
+  | "adminRequests"
 > {
   const percent = (chance: number): boolean => random.chance(chance, 100);
   const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
@@ -71,7 +78,7 @@ const hasRequests = ({
 
 /** For each effect, the settings under which it can happen. */
 export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolean>> = {
-  "cluster bootstrapped": ({ nodes }) => nodes > 1,
+  "cluster bootstrapped": ({ nodes, isExternalLog }) => nodes > 1 && !isExternalLog,
   "node joined": ({ nodes, initialMembers }) => nodes > initialMembers,
   // Faults at bad moments and competing switches interrupt most requests to switch.
   "operator switched the engine": (swarm) => hasRequests(swarm) && swarm.opportunism === 0 && swarm.switches <= 500,
@@ -90,6 +97,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "standby switched over": ({ isFollowed }) => isFollowed,
   "lost majority recovered": ({ recovers }) => recovers,
   "healed cluster recovered": ({ recovers }) => recovers,
+  "published snapshot installed": ({ isExternalLog, losesBatches }) => isExternalLog && !losesBatches,
   "lost batches refused": ({ losesBatches }) => losesBatches,
   "rules changed": (swarm) => swarm.changesRules || runs("quotas")(swarm),
   "addition refused by a rule": runs("quotas"),

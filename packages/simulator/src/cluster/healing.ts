@@ -170,6 +170,8 @@ export class Healing {
         if (living.some((host) => host.phase !== "down")) return;
         note("all start again");
         this.#step = "restarting";
+        // The service alone must have everything that an external-log node needs.
+        if (swarm.isExternalLog) living[0]?.wipe();
         for (const host of living) host.start();
         return;
       case "restarting":
@@ -184,7 +186,7 @@ export class Healing {
 
   /** True if all nodes serve, have applied everything and are voters again, and nothing is in progress. */
   #isConverged(): boolean {
-    const { histories, load, standing, chains, growth } = this.#options;
+    const { histories, load, standing, chains, growth, swarm } = this.#options;
     const isUpToDate = (host: ClusterHost): boolean => {
       const machines = host.process?.machines ?? [];
       if (!host.isReachable || machines.length !== histories.length) return false;
@@ -193,7 +195,8 @@ export class Healing {
       });
       return isPlacedRight && load.isQuiet(machines.filter((machine) => machine !== undefined));
     };
-    const isSettled = growth.isOver && chains.placements.areSettled && standing.isFull(this.#living);
+    const isFull = swarm.isExternalLog || standing.isFull(this.#living);
+    const isSettled = growth.isOver && chains.placements.areSettled && isFull;
     if (!isSettled || !this.#areNodesThere()) return false;
     return this.#living.every(isUpToDate) && this.#areChainsWhole();
   }

@@ -251,7 +251,7 @@ export class ClusterHost {
       openLinks: (options) => Promise.resolve(ports.open(owner, options)),
       clock,
       random: split(),
-      engines: this.#service === undefined ? {} : { external: this.#service.engine },
+      service: this.#service,
       archive: this.#around.archive?.connect(this.node, clock),
       cluster: enrolment.settingsOf(this),
       ...{ swarm, failpoints },
@@ -336,6 +336,9 @@ export class ClusterHost {
   #started(): void {
     if (this.#phase === "starting") this.#phase = "serving";
     this.#loneDisk?.accept();
+    const { swarm, effects } = this.#around;
+    if (swarm.isExternalLog && this.#process?.hasInstalledSnapshot === true)
+      effects.count("published snapshot installed");
     this.#around.started();
   }
 
@@ -511,6 +514,8 @@ export class ClusterHost {
 
   #damaged(): void {
     this.hasLostDisk = true;
+    // An external-log node is no member, so nothing has to be replaced.
+    if (this.#around.swarm.isExternalLog) return;
     this.hasIdentity = false;
     if (this.member !== undefined) this.#stores.metadataUpTo(this.member as MemberId);
     this.#damagedMember = this.member ?? 0;

@@ -3,13 +3,14 @@ import type { FollowedCluster, PromotionWatch } from "@quipu/backup";
 import type { ClusterAnswer, ClusterMember, ClusterOptions, ClusterRequest, MachinePort } from "@quipu/cluster";
 import type { MemberId } from "@quipu/consensus";
 import type { Clock, Disk, KeyValueStore, Random } from "@quipu/core";
-import type { LogletEngine, VirtualLog } from "@quipu/log";
+import type { VirtualLog } from "@quipu/log";
 import type { SlotSet } from "@quipu/routing";
 import type { RequestHandler, KeyEvents, ReplicaHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { ArchiveAccess } from "./archive-place.ts";
 import type { ObservedGroup } from "./checker.ts";
 import type { ClusterFailpointSet } from "./failpoint-set.ts";
+import type { ServiceHandle } from "./service.ts";
 import type { ClusterSwarm } from "./swarm.ts";
 
 export interface GroupUnderTest extends ObservedGroup {
@@ -43,6 +44,8 @@ export interface NodeUnderTest {
   /** The number of cross-shard transactions that this node coordinates at the moment. */
   readonly transactionsInFlight: number;
   readonly isServing: boolean;
+  /** True if the first shard has got its state from a snapshot since this start. */
+  readonly hasInstalledSnapshot: boolean;
   /** The source from which backups read this node. Undefined before the logs are open. */
   readonly backup: FollowedCluster | undefined;
   /** Takes the notice of a promoted standby. Undefined until the node serves, and in runs without a standby. */
@@ -64,14 +67,14 @@ export interface IncarnationOptions {
   readonly openLinks: MachinePort["openLinks"];
   readonly clock: Clock;
   readonly random: Random;
-  /** Undefined for a single node. */
+  /** Undefined for a single node, and for an external-log node. */
   readonly cluster: ClusterOptions | undefined;
   readonly swarm: ClusterSwarm;
   readonly failpoints: ClusterFailpointSet;
   /** Undefined if the cluster has no archive. */
   readonly archive: ArchiveAccess | undefined;
-  /** Engines in addition to those that every cluster has. */
-  readonly engines: Readonly<Record<string, LogletEngine>>;
+  /** Undefined if the run has no external service. */
+  readonly service: ServiceHandle | undefined;
   readonly onFatal: (error: unknown) => void;
   /** Adds a line to the trace. */
   readonly note: (text: string) => void;

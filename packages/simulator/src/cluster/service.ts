@@ -3,7 +3,7 @@
  * delays, loses and repeats their requests, and has outages.
  */
 import type { Clock, QuipuError, Random } from "@quipu/core";
-import { externalEngine, type ExternalFailpoint, type LogletEngine } from "@quipu/log";
+import { externalEngine, type ExternalFailpoint, type ExternalService, type LogletEngine } from "@quipu/log";
 import { SimulatedClock, WallClock } from "../clock.ts";
 import { ModelEnsemble, noFaults } from "../external/model-service.ts";
 import { NodeMarks } from "../external/node-marks.ts";
@@ -15,6 +15,10 @@ export interface ClusterServiceOptions {
   /** Called when the service does not have the data that was written to it. */
   readonly onDamage: (error: QuipuError) => void;
   readonly failpoint: ExternalFailpoint | undefined;
+  /** Called when a register has changed. */
+  readonly onRegister: (key: string, version: number, value: Uint8Array) => void;
+  /** True if the drivers have small limits, so that they often read old batches again. */
+  readonly hasSmallLimits: boolean;
   readonly isHarsh: boolean;
   /** True if the service, like PostgreSQL, can lose acknowledged writes: see {@link ClusterService.failOver}. */
   readonly hasStandby: boolean;
@@ -22,12 +26,14 @@ export interface ClusterServiceOptions {
 
 export interface ServiceHandle {
   readonly engine: LogletEngine;
+  readonly service: ExternalService;
   /** Called when the node dies. It gets no more answers. */
   close(): void;
 }
 
 const healedDelayMsMax = 2;
 const deadlineMs = 3_000;
+const smallLimits = { batchRecordsMax: 2, windowBytesMax: 300, indexMax: 8 };
 
 export class ClusterService {
   readonly #options: ClusterServiceOptions;
@@ -61,13 +67,14 @@ export class ClusterService {
         readsOld: seldom(1_000),
       },
       ...(failpoint === undefined ? {} : { failpoint }),
+      onRegister: options.onRegister,
       hasStandby: options.hasStandby,
     });
   }
 
   /** Connects one incarnation of a node. */
   connect(node: number, clock: Clock, random: Random): ServiceHandle {
-    const { failpoint, onDamage } = this.#options;
+    const { failpoint, onDamage, hasSmallLimits } = this.#options;
     const marks = this.#marks.get(node) ?? new NodeMarks();
     this.#marks.set(node, marks);
     const service = this.#ensemble.connect(marks);
@@ -75,15 +82,19 @@ export class ClusterService {
       service,
       clock,
       random,
-      settings: { deadlineMs },
+      settings: { deadlineMs, ...(hasSmallLimits ? smallLimits : {}) },
       onDamage,
       ...(failpoint === undefined ? {} : { failpoint }),
     });
-    return { engine, close: () => void service.close() };
+    return { engine, service, close: () => void service.close() };
   }
 
   set isDown(isDown: boolean) {
     this.#ensemble.isDown = isDown;
+  }
+
+  set isFull(isFull: boolean) {
+    this.#ensemble.isFull = isFull;
   }
 
   get hasLost(): boolean {
@@ -118,6 +129,7 @@ export class ClusterService {
 
   heal(): void {
     this.#ensemble.isDown = false;
+    this.#ensemble.isFull = false;
     this.#ensemble.faults = { ...noFaults, delayMsMax: healedDelayMsMax };
   }
 }

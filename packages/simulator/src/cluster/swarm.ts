@@ -72,6 +72,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly isFollowed: boolean;
   /** True if copies of some disks are recovered after the run, as if all other nodes were lost. */
   readonly recovers: boolean;
+  /** True if the nodes are external-log nodes: they share a log on the service, and know nothing of each other. */
+  readonly isExternalLog: boolean;
   /** The number of nodes. 1 means a single node with a log on its own disk ({@link drawLoneSwarm}). */
   readonly nodes: number;
   /** The number of nodes that bootstrap the cluster. The others join. */
@@ -211,6 +213,7 @@ export type Features = Pick<
   | "archives"
   | "isFollowed"
   | "recovers"
+  | "isExternalLog"
   | "grows"
   | "losesBatches"
   | "changesRules"
@@ -231,6 +234,7 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans"> = {
   archives: false,
   isFollowed: false,
   recovers: false,
+  isExternalLog: false,
   plans: false,
   grows: false,
   losesBatches: false,

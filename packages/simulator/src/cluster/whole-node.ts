@@ -6,12 +6,15 @@ import { NodeBackupSource } from "@quipu/backup";
 import {
   type ClusterAnswer,
   ClusterHandler,
+  type ClusterMember,
   ClusterNode,
   type ClusterNodeSettings,
   type ClusterRequest,
   type ControlPaces,
   ControlPlane,
   defaultPlannerSettings,
+  openExternalLogDirectory,
+  type ServiceMember,
   watchedShards,
 } from "@quipu/cluster";
 import { invariant, QuipuError } from "@quipu/core";
@@ -53,7 +56,7 @@ export class WholeNode implements NodeUnderTest {
       shards: swarm.shards,
       paces: pacesOf(swarm),
       version: "simulated",
-      isExternalLog: false,
+      isExternalLog: swarm.isExternalLog,
       hasLostFiles: () => false,
       onWaiting: (text) => note(`waits for ${text}`),
     });
@@ -65,14 +68,13 @@ export class WholeNode implements NodeUnderTest {
   }
 
   async start(): Promise<void> {
-    const { disk, store, clock, random, swarm, failpoints, engines } = this.#options;
-    const { onFatal, observeLog, observeGroup, recovered, diverged, entered, archive } = this.#options;
+    const { disk, store, clock, random, swarm, failpoints, service } = this.#options;
+    const { onFatal, observeLog, observeGroup, recovered, diverged, archive } = this.#options;
     const control = this.#control;
-    await control.startMode.begin(disk);
+    if (!swarm.isExternalLog) await control.startMode.begin(disk);
     control.start();
     control.announce(endpoints, false);
-    const member = await control.enter(disk, store);
-    entered(member);
+    const member = await this.#enter();
     const gate = new WriteGate();
     const gated = swarm.isFollowed ? { gate } : {};
     this.#node = new ClusterNode({
@@ -85,7 +87,7 @@ export class WholeNode implements NodeUnderTest {
       initialEngine: swarm.initialEngine,
       shards: swarm.shards,
       isArchived: () => archive !== undefined,
-      engines,
+      engines: service === undefined ? {} : { external: service.engine },
       failpoints,
       onFatal,
       observeLog,
@@ -104,8 +106,20 @@ export class WholeNode implements NodeUnderTest {
       onHandler,
       ...gated,
     });
-    this.#copies = new NodeCopies(this.#options, this, gate, () => this.#node?.leads(0) === true);
+    this.#copies = new NodeCopies(this.#options, this, gate, () => this.#leads(0));
     control.announce(endpoints, true);
+  }
+
+  async #enter(): Promise<ClusterMember | ServiceMember> {
+    const { disk, store, swarm, service, onFatal, entered } = this.#options;
+    if (swarm.isExternalLog && service !== undefined) {
+      const backend = { engine: "external", prefix: "/quipu" };
+      const metadata = await openExternalLogDirectory(disk, store, backend, onFatal);
+      return { backend: { ...backend, metadata, service: service.service } };
+    }
+    const member = await this.#control.enter(disk, store);
+    entered(member);
+    return member;
   }
 
   operate(request: ClusterRequest): Promise<ClusterAnswer> {
@@ -148,12 +162,21 @@ export class WholeNode implements NodeUnderTest {
     return !this.#isStopping && this.#node?.isServing === true;
   }
 
+  get hasInstalledSnapshot(): boolean {
+    return (this.#node?.openShard?.status.snapshotsInstalled ?? 0) > 0;
+  }
+
+  /** As in a server, an external-log node counts as the leader. */
+  #leads(shard: number): boolean {
+    return this.#options.swarm.isExternalLog || this.#node?.leads(shard) === true;
+  }
+
   get backup(): NodeBackupSource | undefined {
     const node = this.#node;
     const shards = node?.openShards;
     if (node === undefined || shards === undefined) return undefined;
     const { clock } = this.#options;
-    const leads = (shard: number): boolean => node.leads(shard);
+    const leads = (shard: number): boolean => this.#leads(shard);
     return new NodeBackupSource({
       cluster: "simulated",
       shards,
@@ -222,6 +245,7 @@ export class WholeNode implements NodeUnderTest {
       );
       return open.length === 0 ? status : { ...status, open };
     });
+    if (this.#options.swarm.isExternalLog) return JSON.stringify({ shards });
     return shards === undefined ? "its log is not open" : JSON.stringify({ damage: this.#node?.status.damage, shards });
   }
 }
@@ -265,6 +289,7 @@ function settingsOf(swarm: ClusterSwarm): ClusterNodeSettings {
     machine: { idempotencyRefusalRetentionMs: swarm.refusalRetentionMs },
     replica: { recordsInFlightMax, recordBytesTarget, queuedItemsMax },
     checkpoints: { intervalMs: swarm.checkpointIntervalMs, sliceMs: swarm.sliceMs, pauseMs: 0.5 },
+    publisher: { logRecordsMin: 10, checkIntervalMs: 300 },
     snapshots: {
       chunkBytes: swarm.snapshotChunkBytes,
       windowChunks: 2,

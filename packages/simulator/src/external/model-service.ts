@@ -55,6 +55,8 @@ export interface ModelServiceOptions {
   readonly valueBytesMax?: number;
   /** The capacity of all logs together. Appends beyond it fail with LOG_FULL. */
   readonly bytesMax?: number;
+  /** Called when a register has changed. */
+  readonly onRegister?: (key: string, version: number, value: Uint8Array) => void;
   readonly failpoint?: ExternalFailpoint;
   /**
    * True if the service is like PostgreSQL: one server, and standbys that may be behind when one is promoted. See
@@ -72,6 +74,8 @@ export class ModelEnsemble {
   faults: ModelServiceFaults;
   /** True during an outage: no request reaches the service. */
   isDown = false;
+  /** True while the service refuses all appends for lack of space. */
+  isFull = false;
   /** The number of failovers. A request that was sent before a failover is not executed after it. */
   takeovers = 0;
 
@@ -107,7 +111,7 @@ export class ModelEnsemble {
   checkSpace(more: number): void {
     let bytes = more;
     for (const log of this.logs.values()) bytes += log.bytes;
-    if (bytes > (this.options.bytesMax ?? Infinity)) throw new QuipuError("LOG_FULL", "model: no space");
+    if (this.isFull || bytes > (this.options.bytesMax ?? Infinity)) throw new QuipuError("LOG_FULL", "model: no space");
   }
 }
 
@@ -129,7 +133,11 @@ class ModelService implements ExternalService {
     this.registers = {
       get: (key) => this.call("read", () => ensemble.registers.get(key)),
       compareAndSet: (key, version, value) =>
-        this.call("write", () => ensemble.registers.compareAndSet(key, version, value)),
+        this.call("write", async () => {
+          const isSet = await ensemble.registers.compareAndSet(key, version, value);
+          if (isSet) ensemble.options.onRegister?.(key, version + 1, value);
+          return isSet;
+        }),
     };
     this.blobs = {
       put: (name, bytes) => this.call("write", () => void ensemble.blobs.set(name, bytes.slice())),

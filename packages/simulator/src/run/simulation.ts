@@ -157,7 +157,7 @@ export class ClusterSimulation {
       belongs: (group, node) => this.#chains.isOn(group, node),
       service: this.#service,
       isAhead: (group) => this.#chains.isAhead(group),
-      mayDamage: (host) => this.#standing.mayDamage(host),
+      mayDamage: (host) => this.#swarm.isExternalLog || this.#standing.mayDamage(host),
       mayWipeEarly: (host) =>
         !this.#enrolment.hasCluster && this.#standing.mayWipeEarly(host, this.#swarm.initialMembers),
       isOn: () => this.#hasFaults,
@@ -341,6 +341,8 @@ export class ClusterSimulation {
       scheduler: this.#scheduler,
       split: () => new SeededRandom(random.uint32()),
       failpoint,
+      hasSmallLimits: this.#swarm.isExternalLog,
+      onRegister: (key, version, value) => this.#guard(() => this.#chains.stored(key, version, value)),
       isHarsh: this.#swarm.isServiceHarsh,
       hasStandby: this.#swarm.losesBatches,
       // A log is deleted once it leaves the chain. A node that does not know that yet finds it damaged.
