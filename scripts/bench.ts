@@ -92,10 +92,7 @@ const groups = {
   ],
   "transaction-costs": [benchmarkTransactionCosts, "the commit protocols, one shard, and a hot counter"],
   raft: [benchmarkCores, "the consensus cores alone, in memory"],
-  groups: [
-    benchmarkGroups,
-    "1,000 idle consensus groups; twelve busy ones beside one (a target was missed when last measured)",
-  ],
+  groups: [benchmarkGroups, "1,000 idle consensus groups; twelve busy ones beside one"],
   "open-holds": [benchmarkOpenHolds, "memory of a million holds, and additions beside them"],
   steps: [
     benchmarkSteps,
