@@ -212,7 +212,7 @@ export class LogArchiver {
    * True if the replica may be removed, because the archive has what it had applied at the first call. Otherwise this
    * starts archiving, and the caller asks again later.
    */
-  mayLeave(shard: number): boolean {
+  requestLeave(shard: number): boolean {
     const { clock, shards, failpoint } = this.#options;
     if (failpoint === "only-leaders-archive" || shards.find(shard) === undefined) return true;
     const progress = this.#progressOf(shard);

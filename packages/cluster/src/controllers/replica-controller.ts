@@ -88,7 +88,7 @@ export class ReplicaController {
     if (!isWanted) {
       // The move may have ended while this node was down. Its start must not wait for a replica that gets no more records.
       if (shards.find(shard) !== undefined) shards.serveElsewhere(shard);
-      if (!this.#isRemoved(chain, placement) || !shards.mayLeave(shard)) return false;
+      if (!this.#isRemoved(chain, placement) || !shards.requestLeave(shard)) return false;
       return await this.#removeUnlessNeeded(shard, chain, placement);
     }
     const { blockedBy } = chain;
@@ -154,7 +154,7 @@ export class ReplicaController {
     await shards.find(shard)?.drain();
     // The new replicas started from a snapshot, so this may be the last one with earlier records that the archive
     // needs.
-    if (!shards.mayLeave(shard)) return;
+    if (!shards.requestLeave(shard)) return;
     await topology.changePlacement(shard, (present) => drain(present, [this.#node]));
   }
 

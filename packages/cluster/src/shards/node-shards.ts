@@ -370,8 +370,8 @@ export class NodeShards implements ShardSet {
    * Announces that the replica is about to be removed. Returns true if the archive no longer needs it. If false, ask again
    * within a second.
    */
-  mayLeave(shard: number): boolean {
-    if (this.#archiver !== undefined) return this.#archiver.mayLeave(shard);
+  requestLeave(shard: number): boolean {
+    if (this.#archiver !== undefined) return this.#archiver.requestLeave(shard);
     if (!this.#awaitsArchiver) return true;
     // The archiver comes when the node has started. The start must not wait for a split that this replica may never get.
     this.#splits.releaseChildren(shard);
@@ -450,7 +450,7 @@ export function watchedShards(shards: NodeShards, cluster?: string): WatchedShar
  */
 interface ArchiveNeeds {
   mayDrop(shard: number, upTo: number): boolean;
-  mayLeave(shard: number): boolean;
+  requestLeave(shard: number): boolean;
 }
 
 interface KeptLog {
