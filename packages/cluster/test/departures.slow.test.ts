@@ -35,9 +35,13 @@ class ShrinkingCluster extends PlacedCluster {
   }
 
   async ask(what: "drain" | "remove", node: number): Promise<string> {
-    return await this.ended(
+    const outcome = await this.ended(
       (what === "drain" ? drainFully : decommission)(leaderAdmin(this), node, this.clock.monotonicMs() + 30_000),
     );
+    if (!outcome.includes("does not lead any more")) return outcome;
+    // A server passes the request on to the next leader.
+    await this.until(() => this.leader !== 0);
+    return await this.ask(what, node);
   }
 }
 
@@ -62,6 +66,7 @@ describe("a node that leaves", () => {
     const key = cluster.keyOf(1);
     expect(await cluster.count(1, key)).toBe("1:1");
     await cluster.until(() => {
+      if (cluster.leader === 0) return false;
       const { metadataGroup } = cluster.host(cluster.leader).up;
       if (cluster.leader !== 4) metadataGroup?.transferLeadership(cluster.host(4).up.member);
       return cluster.leader === 4;
@@ -122,8 +127,6 @@ describe("a node that leaves", () => {
     await cluster.until(() => cluster.leader !== 0);
     void cluster.start(4, true);
     await cluster.until(() => cluster.host(cluster.leader).up.metadataGroup?.configuration.learners.length === 1);
-    // The leader of the only log soon leads the cluster too.
-    await cluster.until(() => cluster.leader > 0 && cluster.host(cluster.leader).up.leads(0));
     const leaving = cluster.members.find((number) => number !== cluster.leader) as number;
     expect(await cluster.ask("drain", leaving)).toBe("true");
     const staying = [1, 2, 3, 4].filter((number) => number !== leaving);

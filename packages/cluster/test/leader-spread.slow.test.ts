@@ -52,7 +52,7 @@ test("leaders are spread evenly: over all nodes, over the remaining ones after a
   cluster.crash(2);
   await cluster.until(() => leads(cluster).join() === "3,0,3");
   // The remaining leaders keep their shards, although the nodes briefly disagree about which ones are alive.
-  expect(reigns().filter((reign) => others.includes(reign))).toEqual(others.filter((reign) => reign !== "of 2"));
+  expect(reigns().map((reign, shard) => (others[shard] === "of 2" ? "of 2" : reign))).toEqual(others);
   void cluster.start(2);
   await cluster.until(() => leads(cluster).join() === "2,2,2");
   // The leadership stays there.

@@ -26,7 +26,7 @@ const placements: fc.Arbitrary<Placement> = fc.record({
   leaving: fc.oneof(fc.constant([]), nodes),
   drained: fc.oneof(fc.constant([]), nodes),
   isCopied: fc.boolean(),
-  isPinned: fc.constant(false),
+  pinnedFor: count,
   renewAbove: count,
   settled: fc.record({ group: fc.integer({ min: 1 }), index: count }),
   reason: fc.string(),

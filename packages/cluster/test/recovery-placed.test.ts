@@ -87,6 +87,28 @@ test("the new cluster has the newest node registry of the survivors, and the pla
   expect(cluster.host(2).up.topology?.inherited).toEqual(inherited);
 });
 
+test("a recovery keeps a change of the topology that the survivor has only in its log, and drops its old copy", async () => {
+  const cluster = new PlacedCluster(3, { shards: 1 });
+  await cluster.startAll();
+  await cluster.add(1, "key");
+  await cluster.run(3_000);
+  const leader = cluster.host(cluster.leader);
+  const [survivor, other] = cluster.hosts.filter((host) => host !== leader) as [TestHost, TestHost];
+  cluster.crash(other.number);
+  const lastOf = (): number | undefined => survivor.node?.metadataGroup?.inspect().last;
+  const last = lastOf();
+  // The survivor acknowledges the change, and never hears that it is committed.
+  cluster.passes = (_from, to) => to !== survivor.number || lastOf() === last;
+  await cluster.result(leader.up.topology?.setReplicas(5));
+  for (const { number } of [leader, survivor]) cluster.crash(number);
+  const { toCluster } = (await recover(cluster, survivor, true)) as RecoveryReport;
+  await cluster.result(cluster.start(survivor.number, false, { cluster: toCluster as number }));
+  expect.soft(survivor.up.topology?.replicas).toBe(5);
+  expect(new TextDecoder().decode(survivor.disk.durable("metadata/metadata")).match(/cluster-metadata/g)).toHaveLength(
+    1,
+  );
+});
+
 test("a recovery that fails while it replaces a shard by the newer copy of another node can be repeated", async () => {
   const cluster = new PlacedCluster(3, { shards: 1 });
   await cluster.startAll();

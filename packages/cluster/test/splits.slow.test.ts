@@ -238,7 +238,7 @@ test("clients of nodes without a replica notice nothing either", async () => {
   await splitUnder(cluster, 1, SlotSet.of([[12_000, 16_383]]), clients);
   for (const client of clients) client.check();
   expect(cluster.placement(2)?.nodes).toEqual([1, 2, 3]);
-  await cluster.until(() => cluster.placement(1)?.isPinned === false);
+  await cluster.until(() => cluster.placement(1).pinnedFor === 0);
   await cluster.place(2, [3, 4, 5]);
   await cluster.untilMoved(2, [3, 4, 5]);
   cluster.allFine();

@@ -261,6 +261,8 @@ export interface MetadataStore {
   known?(key: string): Register | undefined;
   /** Calls `onChange` when a register may have changed. Only a hint. */
   watch?(onChange: () => void): Subscription;
+  /** Durably deletes the registers whose key matches. These keys must never be used again. Only a node's own file has it. */
+  remove?(matches: (key: string) => boolean): Promise<void>;
   close?(): Promise<void>;
 }
 

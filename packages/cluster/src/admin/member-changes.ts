@@ -7,6 +7,7 @@
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
+import { bestSuccessor } from "../controllers/leader-spread.ts";
 import { type AdminContext, runningMembers } from "./admin-context.ts";
 import { logsBehind, logsNeeding, votesLeft } from "./followed-logs.ts";
 import { refuse } from "./refusal.ts";
@@ -139,15 +140,14 @@ export function requireOthers(admin: AdminContext, node: number): void {
 async function handOver(admin: AdminContext, node: number): Promise<boolean> {
   const { group, view } = admin.requireLeader();
   if (nodeOf(view.member) !== node) return false;
-  const able = view.progress.filter(({ member, active }) => active && view.configuration.voters.includes(member));
-  const [best] = able.toSorted((left, right) => right.match - left.match);
+  const best = bestSuccessor(view);
   if (best === undefined) throw refuse(`${admin.nameOf(node)} leads the cluster, and no other voter can be reached`);
   // With a single shard, the leader of its log soon becomes the cluster's leader too, so transfer both.
   const log = admin.node.shards.map.shards.length === 1 ? admin.node.logGroup : undefined;
-  if (log?.leadership.role === "leader" && log.configuration.voters.includes(best.member)) {
-    await admin.transferLeadership(log, best.member);
+  if (log?.leadership.role === "leader" && log.configuration.voters.includes(best)) {
+    await admin.transferLeadership(log, best);
   }
-  await admin.transferLeadership(group, best.member);
+  await admin.transferLeadership(group, best);
   return true;
 }
 

@@ -12,11 +12,13 @@ import { type CoreView, isJoint, isVoter, type MemberId, membersOf, nodeOf } fro
 import type { PeerHub } from "@quipu/log";
 import { Controller } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
+import { type ClusterMetadata, metadataShard } from "../metadata/cluster-metadata.ts";
 import { metadataGroup, onlyMemberOf } from "../metadata/group-numbers.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 
 export interface LeaderSpreadOptions extends ClusterControllerContext {
   readonly hub: Pick<PeerHub, "member" | "peers" | "isLinkedWithAll">;
+  readonly metadata: Pick<ClusterMetadata, "isStalled">;
 }
 
 const checkIntervalMs = 1_000;
@@ -78,9 +80,10 @@ export class LeaderSpread {
 
   #reconcile(): void {
     const { logs, member } = this.#options;
-    if (logs.size === 1) this.#alignLeaders(logs.get(0) as LogView);
-    // With a single log there is nothing to spread, so its leader stays unless it is being drained.
-    if (logs.size === 1 && !this.#isDraining(member)) return;
+    if (this.#options.metadata.isStalled) this.#leaveMetadata();
+    else if (logs.size === 1) this.#alignLeaders(logs.get(0) as LogView);
+    // With a single log there is nothing to spread, so its leader stays unless it must not lead.
+    if (logs.size === 1 && !this.#mustNotLead(member)) return;
     const led = [...logs].flatMap(([shard, { group }]) => {
       return group?.leadership.role === "leader" ? [{ shard, group, view: group.inspect() }] : [];
     });
@@ -105,17 +108,17 @@ export class LeaderSpread {
       progress.some((each) => each.member === member && each.state === "replicate" && committed - each.match <= lagMax);
     const isAble = (member: MemberId): boolean =>
       member === self ? !this.#isPartitioned(self) : this.#isHealthy(member) && keepsUp(member);
-    const mayLead = (member: MemberId): boolean => isAble(member) && !this.#isDraining(member);
+    const mayLead = (member: MemberId): boolean => isAble(member) && !this.#mustNotLead(member);
     // A member that has left the cluster gets no leadership.
     const voters = membersOf(cluster).filter((member) => configuration.voters.includes(member));
     const { nodes } = this.#options.topology.placementOf(shard);
     const order = nodes.flatMap((node) => voters.filter((member) => nodeOf(member) === node));
     const best = order.find(mayLead);
-    if (best !== undefined || !this.#isDraining(self)) return best;
+    if (best !== undefined || !this.#mustNotLead(self)) return best;
     // A leader that lacks a link is better than one that is about to be shut down.
     const peers = this.#options.hub.peers();
     const mayReplace = (member: MemberId): boolean =>
-      member !== self && !this.#isDraining(member) && peers.includes(member) && keepsUp(member);
+      member !== self && !this.#mustNotLead(member) && peers.includes(member) && keepsUp(member);
     return order.find(mayReplace);
   }
 
@@ -125,10 +128,19 @@ export class LeaderSpread {
     // If the log is on a single node, that node counts as its leader.
     const leader = (segment && onlyMemberOf(segment)) ?? group?.leadership.leader;
     if (leader === undefined || metadata?.leadership.role !== "leader" || leader === this.#options.member) return;
-    if (isVoter(metadata.configuration, leader) && !this.#isDraining(leader)) metadata.transferLeadership(leader);
+    if (isVoter(metadata.configuration, leader) && !this.#mustNotLead(leader)) metadata.transferLeadership(leader);
   }
 
-  #isDraining(member: MemberId): boolean {
+  /** Hands the metadata group to the running voter with the longest log. */
+  #leaveMetadata(): void {
+    const group = this.#options.groups.group(metadataGroup);
+    const best = group?.leadership.role === "leader" ? bestSuccessor(group.inspect()) : undefined;
+    if (best !== undefined && this.#mayTransfer(metadataShard)) group?.transferLeadership(best);
+  }
+
+  /** True if the member is being drained, or is this one and cannot follow the topology because its disk is full. */
+  #mustNotLead(member: MemberId): boolean {
+    if (member === this.#options.member && this.#options.metadata.isStalled) return true;
     return this.#options.topology.draining.includes(nodeOf(member));
   }
 
@@ -183,4 +195,10 @@ export class LeaderSpread {
     if (health?.isHealthy !== true) return false;
     return this.#options.clock.monotonicMs() - health.sinceMs >= health.neededMs;
   }
+}
+
+/** Returns the running voter with the longest log, other than the leader, whose view this is. */
+export function bestSuccessor({ progress, configuration }: CoreView): MemberId | undefined {
+  const able = progress.filter(({ member, active }) => active && configuration.voters.includes(member));
+  return able.toSorted((left, right) => right.match - left.match)[0]?.member;
 }

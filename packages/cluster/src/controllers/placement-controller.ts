@@ -84,6 +84,8 @@ export class PlacementController {
    * yet.
    */
   readonly #leadsSinceMs: Map<number, number> = new Map();
+  /** The segment that was found to have the right members for a placement. Each change of members gives a new placement. */
+  readonly #checked: WeakMap<Placement, LogView["segment"]> = new WeakMap();
   /** The cluster's members and the time since which they have been known as committed. Undefined during a change. */
   #members: { readonly configuration: Configuration; readonly sinceMs: number } | undefined;
 
@@ -105,8 +107,10 @@ export class PlacementController {
     const { logs, chainOf, topology } = this.#options;
     this.#watchMembers();
     for (const [shard, view] of logs) {
-      if (!chainOf(shard).isLeader) this.#leadsSinceMs.delete(shard);
-      else await this.#loop.attempt(() => this.#advance(shard, topology.placementOf(shard), view), shard);
+      const placement = topology.placementOf(shard);
+      const isInPlace = placement.isEverywhere && this.#checked.get(placement) === view.segment;
+      if (isInPlace || !chainOf(shard).isLeader) this.#leadsSinceMs.delete(shard);
+      else await this.#loop.attempt(() => this.#advance(shard, placement, view), shard);
       if (this.#loop.isClosed) return;
     }
   }
@@ -181,5 +185,6 @@ export class PlacementController {
     const needsOtherMembers = areFixed && !hasThem;
     const next = needsOtherMembers && engine === "local" ? this.#options.replicatedEngine : engine;
     if (mustRenew || needsOtherMembers) await log.reconfigure(next, undefined, segment);
+    else this.#checked.set(placement, segment);
   }
 }

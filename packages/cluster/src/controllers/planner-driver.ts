@@ -133,7 +133,7 @@ export class PlannerDriver {
           isBusy:
             known.isBusy ||
             map.splitOf(shard) !== undefined ||
-            placement.isPinned ||
+            placement.pinnedFor > 0 ||
             (memory !== undefined && nowMs < memory.pausedUntilMs),
           movedAgoMs: nowMs - (memory?.movedMs ?? Number.NEGATIVE_INFINITY),
           ledAgoMs: nowMs - (memory?.ledMs ?? Number.NEGATIVE_INFINITY),

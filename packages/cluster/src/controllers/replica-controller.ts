@@ -52,9 +52,12 @@ export class ReplicaController {
 
   #reconcile(): void {
     if (this.#loop?.isClosed === true) return;
-    const { shards, logs } = this.#options;
-    // Skip a shard that was just created and whose log is not open yet.
-    for (const shard of shards.map.shards) if (logs.has(shard)) this.#follow(shard);
+    const { shards, logs, topology } = this.#options;
+    for (const shard of shards.map.shards) {
+      const isInPlace = shards.hasReplica(shard) && topology.placementOf(shard).isEverywhere;
+      // The log of a shard that was just created may not be open yet.
+      if (logs.has(shard) && !isInPlace) this.#follow(shard);
+    }
   }
 
   #follow(shard: number): void {

@@ -116,8 +116,11 @@ export class SplitController {
       if (this.#leads(split.shard)) await this.#loop.attempt(() => this.#advance(register, split), split.shard);
     }
     for (const shard of register.shards) {
-      const isLeft = this.#options.topology.placementOf(shard).isPinned && register.splitOf(shard) === undefined;
-      if (isLeft && this.#leads(shard)) await this.#loop.attempt(() => this.#pin(shard, false), shard);
+      const { topology } = this.#options;
+      const { pinnedFor } = topology.placementOf(shard);
+      if (pinnedFor === 0 || !register.shards.includes(pinnedFor) || !this.#leads(shard)) continue;
+      const unpin = (now: Placement): Placement => (now.pinnedFor === pinnedFor ? { ...now, pinnedFor: 0 } : now);
+      await this.#loop.attempt(() => topology.changePlacement(shard, unpin), shard);
     }
   }
 
@@ -147,8 +150,8 @@ export class SplitController {
     }
     const placement = topology.placementOf(shard);
     if (isMoving(placement)) return;
-    if (!placement.isPinned || !this.#hasLog(child)) {
-      const inherited = childPlacement(await this.#pin(shard, true), shard);
+    if (placement.pinnedFor !== child || !this.#hasLog(child)) {
+      const inherited = childPlacement(await this.#pin(shard, child), shard);
       // Another node may have completed the split meanwhile, and the new shard may have moved.
       await topology.changePlacement(child, (present) => (this.#hasLog(child) ? present : inherited));
     }
@@ -179,13 +182,13 @@ export class SplitController {
     });
   }
 
-  /** Pins or unpins the shard, and resolves to its placement. Rejects with OVERLOADED if a move has begun first. */
-  #pin(shard: number, isPinned: boolean): Promise<Placement> {
+  /** Pins the shard for a split, and resolves to its placement. Rejects with OVERLOADED if a move has begun first. */
+  #pin(shard: number, child: number): Promise<Placement> {
     const { topology } = this.#options;
     return topology.changePlacement(shard, (present) => {
-      // The shard's next split may have been announced meanwhile, and rely on the pin.
-      if (present.isPinned === isPinned || (!isPinned && topology.map?.splitOf(shard) !== undefined)) return present;
-      if (!isMoving(present)) return { ...present, isPinned };
+      // Another node may have completed this split meanwhile.
+      if (topology.map?.splitOf(shard)?.child !== child) return present;
+      if (!isMoving(present)) return { ...present, pinnedFor: child };
       throw new QuipuError("OVERLOADED", `shard ${shard} is being moved, and is split afterwards`);
     });
   }

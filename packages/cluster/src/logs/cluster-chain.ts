@@ -43,11 +43,18 @@ import {
   type WriteAheadLog,
 } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
-import { type ClusterFailpoint, isTemporary, ShardLinks, type SnapshotLink } from "@quipu/shard";
+import {
+  type ClusterFailpoint,
+  type ControllerMonitor,
+  isTemporary,
+  ShardLinks,
+  type SnapshotLink,
+} from "@quipu/shard";
 import { ClusterMetadata, metadataShard } from "../metadata/cluster-metadata.ts";
 import { GroupFloors, metadataGroup, shardOfGroup, takeGroupNumber } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
-import { chainKey, metadataKey } from "../metadata/register-names.ts";
+import { chainKey, isOfEarlierMember, metadataKey, registryKey } from "../metadata/register-names.ts";
+import { decodeCommand } from "../metadata/registers.ts";
 import { fromStoredMap } from "../metadata/stored-map.ts";
 import { hasReplicaOn, staysOn } from "../topology/placement.ts";
 import { type InitialTopology, Topology } from "../topology/topology.ts";
@@ -75,6 +82,7 @@ export interface ClusterChainOptions {
   /** The engines of external services, by name. */
   readonly engines?: Readonly<Record<string, LogletEngine>>;
   readonly onFatal: (error: unknown) => void;
+  readonly monitor?: ControllerMonitor | undefined;
   /** Called before each retry while an external service that stores a log is unreachable. */
   readonly onWaiting?: (cause: QuipuError) => void;
   /** Returns true when the node is stopping, which ends all waiting. */
@@ -140,12 +148,18 @@ export async function openClusterChain(
   hub: PeerHub,
   files: ChainFiles,
 ): Promise<OpeningChain> {
-  const { clock, random, onFatal } = options;
+  const { clock, random, onFatal, monitor } = options;
   const { identity, file } = files;
   const { generation, attempt } = identity.present;
   const floors = new GroupFloors(file, `group-floor/${generation}.${attempt}`);
   const renounced = new GroupFloors(file, `group-renounced/${generation}.${attempt}`);
   for (const register of [floors, renounced]) await register.load();
+  // Each earlier member has left a whole copy of the metadata. On a full disk, the next start removes it.
+  await file
+    .remove?.((key) => isOfEarlierMember(key, identity.present))
+    .catch((error: unknown) => {
+      if (!(error instanceof QuipuError && error.code === "DISK_FULL")) throw error;
+    });
   const links = new ShardLinks(hub);
   const chain = new ClusterChain(options, hub, files, { floors, renounced }, links);
   const { engines } = chain;
@@ -155,7 +169,7 @@ export async function openClusterChain(
     invariant(log !== undefined, "every member has a replica of the metadata group");
     const key = metadataKey(identity.present);
     const link = links.of(metadataShard);
-    const metadata = await ClusterMetadata.open({ log, file, key, link, clock, random, onFatal });
+    const metadata = await ClusterMetadata.open({ log, file, key, link, clock, random, onFatal, monitor });
     const topology = new Topology(metadata, () => chain.configuration);
     chain.attach(metadata, topology);
     const { map } = topology;
@@ -330,14 +344,15 @@ class ClusterChain {
   }
 
   /**
-   * True if the leader of the metadata group may make this node a member. Any record in its log that it has not applied
+   * True if the leader of the metadata group may make this node a member. A change of the registry that it has not applied
    * yet may be the node's removal, and the node then has to ask again. Without a registry, no node was ever removed.
    */
   #isRegistered(node: number): boolean {
     const group = this.engines.group(metadataGroup);
     if (group === undefined || this.#stores === undefined) return false;
     for (let index: number = group.inspect().last; index > this.#stores.metadata.position; index--) {
-      if (group.entry(logIndex(index))?.kind === "record") return false;
+      const entry = group.entry(logIndex(index));
+      if (entry?.kind === "record" && decodeCommand(index, entry.data).key === registryKey) return false;
     }
     return this.#stores.topology.registry?.nodes.some((each) => each.node === node) ?? true;
   }

@@ -131,8 +131,8 @@ export class ShardChain {
 
   /**
    * True if this node runs the shard's maintenance tasks, such as moves and splits: it leads the log's group, or is its only
-   * member. A log in an external service has no leader. Its first serving replica stands in, or the leader of the cluster
-   * if that always has a replica.
+   * member. A log in an external service has no leader. Its first serving replica stands in. If the shard is on all
+   * nodes, the leader of the cluster comes first, so that a node without a majority does nothing.
    */
   get isLeader(): boolean {
     if (this.#view === undefined || !this.#hasReplica) return false;
@@ -143,9 +143,11 @@ export class ShardChain {
     if (segmentMembers !== "service")
       return segmentMembers?.voters.length === 1 && segmentMembers.voters[0] === link.member;
     const { isEverywhere, nodes, leaving } = this.#placement;
-    if (isEverywhere) return clusterLeader() === link.member;
+    const leader = clusterLeader();
+    const isFailing = leader !== undefined && this.isAlive(leader) && !this.#stored.serves(leader, 0);
+    if (isEverywhere && !isFailing) return leader === link.member;
     const serving = membersOf(topology.members)
-      .filter((member) => this.serves(member))
+      .filter((member) => this.#stored.serves(member, 0))
       .map(nodeOf);
     return [...nodes, ...leaving].find((node) => serving.includes(node)) === this.#node;
   }

@@ -11,7 +11,7 @@ import type { MemberId } from "@quipu/consensus";
 import { type Clock, lsn, QuipuError, type Random, sleep } from "@quipu/core";
 import type { LogDelivery, Loglet, MetadataStore, Register, Subscription } from "@quipu/log";
 import type { SnapshotChunk, SnapshotRequest } from "@quipu/protocol";
-import type { SnapshotLink } from "@quipu/shard";
+import type { ControllerMonitor, SnapshotLink } from "@quipu/shard";
 import {
   applyCommand,
   decodeCommand,
@@ -32,6 +32,8 @@ export interface ClusterMetadataOptions {
   readonly link: Pick<SnapshotLink, "send" | "handle">;
   readonly clock: Pick<Clock, "setTimer">;
   readonly random: Random;
+  /** Gets the failures of writes to a full disk. */
+  readonly monitor?: ControllerMonitor | undefined;
   /** Called if a record does not decode or the disk fails. The owner must end the process. */
   readonly onFatal: (error: unknown) => void;
 }
@@ -60,6 +62,8 @@ export class ClusterMetadata implements MetadataStore {
   #stored: MetadataState;
   #fileVersion: number;
   #isStoring = false;
+  /** True while a full disk keeps this node from storing a change, and so from seeing it or any later one. */
+  isStalled: boolean = false;
   /**
    * The outcomes of this node's commands in flight, by id: true if any copy of the command took effect, undefined if
    * none was applied yet.
@@ -233,9 +237,12 @@ export class ClusterMetadata implements MetadataStore {
           onFatal(error);
           return false;
         }
+        this.isStalled = true;
+        this.#options.monitor?.healthOf("metadata file").failed(error.message, 0);
         await sleep(this.#options.clock, retryMs);
       }
     }
+    this.isStalled = false;
     this.#fileVersion += 1;
     this.#show(state);
     return true;

@@ -14,6 +14,8 @@ import type { StoredMap } from "./stored-map.ts";
 
 /** The durable identity of a cluster node. */
 export interface ClusterIdentity {
+  /** The format of the data directory. {@link IdentityRegister} sets it. */
+  readonly format?: number;
   readonly cluster: number;
   readonly node: number;
   /** Distinguishes the members that this node has been: 0 for an initial member on its first disk, otherwise random. */
@@ -47,6 +49,8 @@ export function startOf({ startsAfter, shards }: ClusterIdentity, shard: number)
   return shard === 0 ? startsAfter : (shards?.startAfter.find(([of]) => of === shard)?.[1] ?? 0);
 }
 
+/** Raise it when a stored name or layout changes. A node would otherwise take the old data for damaged or absent. */
+const format = 2;
 const incarnationMax = 0xffff_ffff;
 
 export class IdentityRegister extends OwnRegister<ClusterIdentity> {
@@ -54,6 +58,18 @@ export class IdentityRegister extends OwnRegister<ClusterIdentity> {
 
   constructor(file: MetadataStore) {
     super(file, "identity", isIdentity);
+  }
+
+  /** Also rejects with DATA_DIRECTORY_UNUSABLE if a version with another format has written the directory. */
+  override async load(): Promise<ClusterIdentity | undefined> {
+    const identity = await super.load();
+    if (identity === undefined || identity.format === format) return identity;
+    const what = `the data directory has format ${identity.format ?? 1}, and this version of Quipu reads only format ${format}`;
+    throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `${what}. Start the version that wrote it, or use another --data`);
+  }
+
+  override store(identity: ClusterIdentity): Promise<void> {
+    return super.store({ ...identity, format });
   }
 
   get present(): ClusterIdentity {

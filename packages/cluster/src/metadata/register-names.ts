@@ -7,6 +7,14 @@ export function metadataKey({ generation, attempt }: ClusterIdentity): string {
   return `cluster-metadata/${generation}.${attempt}`;
 }
 
+/** True if a key of the node's own file belongs to another member or log than that of `identity`. */
+export function isOfEarlierMember(key: string, { generation, attempt }: ClusterIdentity): boolean {
+  return /\/\d+\.\d+$/.test(key) && !key.endsWith(`/${generation}.${attempt}`);
+}
+
+/** The key of the node registry. */
+export const registryKey = "nodes";
+
 const chainKeys = "chain/";
 
 /** Returns the key of a shard's chain in the cluster's metadata. */

@@ -39,19 +39,30 @@ export class SharedRegister<Value> {
   /**
    * Changes the value by compare-and-set, and resolves to the result. `step` gets the current value, and returns it or
    * undefined if there is nothing to do. It may be called several times, also with its own result. Rejects with the
-   * metadata store's error if there is no quorum.
+   * metadata store's error if there is no quorum, and with VALUE_TOO_LARGE if the store is full.
    */
   async change<Next extends Value | undefined>(step: (present: Value | undefined) => Next): Promise<Next> {
-    for (let attempt = 0; attempt < attemptsMax; attempt++) {
+    const unchanged = `the register ${this.#key} was not changed`;
+    for (let [attempt, tried] = [0, -1]; attempt < attemptsMax; attempt++) {
       const stored = await this.#metadata.get(this.#key);
+      const version = stored?.version ?? 0;
+      // No other node was first, so the store has refused the size.
+      if (version === tried) throw new QuipuError("VALUE_TOO_LARGE", `${unchanged}: the cluster's metadata is full`);
+      tried = version;
       const present = this.#decode(stored);
       const next = step(present);
       if (next === undefined || next === present) return next;
-      const bytes = new TextEncoder().encode(JSON.stringify(this.#format.toJson?.(next) ?? next));
-      if (await this.#metadata.compareAndSet(this.#key, stored?.version ?? 0, bytes)) return next;
+      const text = JSON.stringify(this.#format.toJson?.(next) ?? next);
+      if (text === new TextDecoder().decode(stored?.value)) return next;
+      try {
+        // A value that does not decode would make every node fail, and nobody could replace it.
+        this.#format.parse(JSON.parse(text));
+      } catch (cause) {
+        throw new QuipuError("INVALID_ARGUMENT", `${unchanged}: the new value is invalid`, { cause });
+      }
+      if (await this.#metadata.compareAndSet(this.#key, version, new TextEncoder().encode(text))) return next;
     }
-    const why = "too many nodes change it at once, or the metadata is full";
-    throw new QuipuError("OVERLOADED", `the register ${this.#key} was not changed: ${why}; retry`);
+    throw new QuipuError("OVERLOADED", `${unchanged}: too many nodes change it at once; retry`);
   }
 
   /** Stores `value` unless the register has one. It needs no quorum if this node knows that it has. */

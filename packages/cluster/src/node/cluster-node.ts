@@ -262,7 +262,7 @@ export class ClusterNode {
     const context = { ...this.#context, member, topology, groups, chainOf, shards };
     const replicatedEngine = this.#options.initialEngine === "multi-paxos" ? "multi-paxos" : "raft";
     this.#controllers.push(
-      new LeaderSpread({ ...context, hub }),
+      new LeaderSpread({ ...context, hub, metadata: opening.metadata }),
       new PlacementController({ ...context, replicatedEngine }),
       new ReplicaController(context),
       this.#followSplits(opening, context),
@@ -402,7 +402,8 @@ export class ClusterNode {
 
   /**
    * Like {@link chainVersions}, but only of the shards that this node serves and whose state has reached the log's
-   * current segment. A node that has reached the leader's sum needs no earlier segment any more.
+   * current segment. Versions only grow, and no node knows a newer one than the leader. So a node that has reached the
+   * leader's sum has reached the current segment of every log, and needs no earlier segment any more.
    */
   get chainVersionsReached(): number {
     let sum = 0;

@@ -4,7 +4,7 @@
  */
 import { emptyConfiguration, type LogIndex, type MemberId, memberOf, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, type Disk, type KeyValueStore, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
-import { type MetadataStore, restoreGroup, WriteAheadLog, type WriteAheadLogLimits } from "@quipu/log";
+import { type MetadataStore, type Register, restoreGroup, WriteAheadLog, type WriteAheadLogLimits } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
 import { loadMachine, recordNotUnderstood, ShardStores, VoidedCommands } from "@quipu/shard";
 import { CounterMachine, readRecordId } from "@quipu/state";
@@ -14,7 +14,7 @@ import { groupOf, metadataGroup, onlyMemberOf } from "../metadata/group-numbers.
 import type { ClusterIdentity } from "../metadata/identity.ts";
 import type { Recovery } from "../metadata/recovery-register.ts";
 import { chainsIn, metadataKey } from "../metadata/register-names.ts";
-import { decodeState, emptyState } from "../metadata/registers.ts";
+import { applyCommand, decodeCommand, decodeState, emptyState, type MetadataState } from "../metadata/registers.ts";
 import { fromStoredMap } from "../metadata/stored-map.ts";
 import { hasReplicaOn, type Placement, replicaNodes, staysOn } from "../topology/placement.ts";
 import { type InitialTopology, Topology } from "../topology/topology.ts";
@@ -65,7 +65,7 @@ export interface SurvivingShard {
 export interface ShardCopy extends SurvivingShard {
   /** The state hash after each record above `storedPosition`. */
   readonly hashes: ReadonlyMap<Lsn, string>;
-  /** The latest leader whose entries this copy has: the base of its segment, and its term or ballot there. */
+  /** The latest leader whose entries this copy has: the first position of its segment, and its term or ballot there. */
   readonly leader: { readonly base: number; readonly term: number };
 }
 
@@ -90,7 +90,7 @@ export interface SurvivingLogs {
   readonly metadataPosition: number;
 }
 
-/** Returns a function that gives each shard its part of the state store. An only shard has the whole store. */
+/** Returns a function that gives each shard its part of the state store. A single shard has the whole store. */
 export function storesOf(store: KeyValueStore, { shards }: ShardMap): (shard: number) => KeyValueStore {
   if (shards.length === 1 && shards[0] === 0) return () => store;
   const stores = new ShardStores(store);
@@ -109,7 +109,8 @@ export async function replaySurvivingLogs(
   interrupted?: Recovery,
 ): Promise<SurvivingLogs> {
   if (!(await isUsed(options.disk, clusterWalDirectory))) throw damaged(`${clusterWalDirectory}/ is gone`);
-  const { topology, metadataPosition, segmentsOf, voided } = await chainsOf(metadata, present);
+  const { state, segmentsOf } = await chainsOf(metadata, present);
+  const [topology, voided] = [topologyOf(state.registers), new VoidedCommands(readOnly(state.registers))];
   const wal = await WriteAheadLog.open(clusterWal(options));
   try {
     const { voters, isMember, isAlone } = await votersOf(wal, present);
@@ -165,7 +166,7 @@ export async function replaySurvivingLogs(
     if (interrupted === undefined && shards.every(({ position }) => position === 0)) {
       throw nothing("holds no record: start its node empty instead");
     }
-    return { map, shards, elsewhere, voters, inherited: topology.inherited, metadataPosition };
+    return { map, shards, elsewhere, voters, ...(await inheritedFrom(wal, state)) };
   } finally {
     await wal.close();
   }
@@ -320,9 +321,7 @@ interface RecoverableSegment {
 }
 
 interface SurvivingChains {
-  readonly voided: VoidedCommands;
-  readonly topology: Topology;
-  readonly metadataPosition: number;
+  readonly state: MetadataState;
   /** Returns the shard's segments, or undefined if this node never learned its chain. */
   readonly segmentsOf: (shard: number) => readonly RecoverableSegment[] | undefined;
 }
@@ -330,8 +329,8 @@ interface SurvivingChains {
 async function chainsOf(metadata: MetadataStore, present: ClusterIdentity): Promise<SurvivingChains> {
   const key = metadataKey(present);
   const stored = await metadata.get(key);
-  const { registers, position } = stored === undefined ? emptyState : decodeState(`the register ${key}`, stored.value);
-  const chains = chainsIn(registers);
+  const state = stored === undefined ? emptyState : decodeState(`the register ${key}`, stored.value);
+  const chains = chainsIn(state.registers);
   const self = memberOf(present.node, present.generation);
   const segmentsOf = (shard: number): readonly RecoverableSegment[] | undefined =>
     chains.get(shard)?.segments.map((segment) => {
@@ -339,17 +338,34 @@ async function chainsOf(metadata: MetadataStore, present: ClusterIdentity): Prom
       const isElsewhere = engine === "local" && onlyMemberOf(segment) !== self;
       return { base, end, engine, group: isElsewhere ? undefined : groupOf(segment) };
     });
-  const copy: MetadataStore = {
-    known: (name) => registers.get(name),
-    get: (name) => Promise.resolve(registers.get(name)),
-    compareAndSet: () => Promise.resolve(false),
-  };
-  return {
-    topology: new Topology(copy, () => emptyConfiguration),
-    metadataPosition: position,
-    segmentsOf,
-    voided: new VoidedCommands(copy),
-  };
+  return { state, segmentsOf };
+}
+
+/**
+ * Returns the topology for the new cluster. Like the shards, it includes the end of the log, which may have been
+ * acknowledged. The chains and placements must not: this node has not acted on those changes.
+ */
+async function inheritedFrom(
+  wal: WriteAheadLog,
+  stored: MetadataState,
+): Promise<Pick<SurvivingLogs, "inherited" | "metadataPosition">> {
+  const registers = new Map(stored.registers);
+  let metadataPosition = stored.position;
+  for (const entry of (await restoreGroup(wal, metadataGroup)).entries) {
+    if (entry.kind !== "record" || entry.index <= stored.position) continue;
+    applyCommand(registers, decodeCommand(entry.index, entry.data));
+    metadataPosition = entry.index;
+  }
+  return { inherited: topologyOf(registers).inherited, metadataPosition };
+}
+
+function topologyOf(registers: MetadataState["registers"]): Topology {
+  return new Topology(readOnly(registers), () => emptyConfiguration);
+}
+
+function readOnly(registers: MetadataState["registers"]): MetadataStore {
+  const known = (key: string): Register | undefined => registers.get(key);
+  return { known, get: (key) => Promise.resolve(known(key)), compareAndSet: () => Promise.resolve(false) };
 }
 
 function damaged(what: string): QuipuError {

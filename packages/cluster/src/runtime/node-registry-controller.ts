@@ -114,7 +114,8 @@ export class NodeRegistryController {
     if (registry !== undefined) this.#remember(node, registry);
     if (!node.isServing || node.metadataGroup?.leadership.role !== "leader" || this.#isBeingWritten) return;
     if (registry === undefined) this.#create(node, topology);
-    else this.#writeChanges(topology, registry, peers);
+    // Labels come last, because a full registry refuses them.
+    else if (!this.#writeChange(topology, registry, peers, false)) this.#writeChange(topology, registry, peers, true);
   }
 
   #connect(transport: PeerLinks): readonly PeerStatus[] {
@@ -137,7 +138,10 @@ export class NodeRegistryController {
     if (text === this.#remembered) return;
     this.#remembered = text;
     // If this fails, for example on a full disk, the next pass tries again.
-    node.remember(cluster).catch(() => (this.#remembered = ""));
+    node.remember(cluster).catch((error: unknown) => {
+      this.#remembered = "";
+      this.#loop?.failed(error);
+    });
   }
 
   /**
@@ -204,16 +208,21 @@ export class NodeRegistryController {
 
   /**
    * On the leader, writes to the node registry that a node has a new address or new labels, or has served for the first
-   * time.
+   * time. Returns false if there is no such node.
    */
-  #writeChanges(topology: Topology, nodeRegistry: NodeRegistry, peers: readonly PeerStatus[]): void {
+  #writeChange(
+    topology: Topology,
+    nodeRegistry: NodeRegistry,
+    peers: readonly PeerStatus[],
+    withLabels: boolean,
+  ): boolean {
     for (const known of nodeRegistry.nodes) {
       const peer = peers.find(({ name, reachable }) => name === known.name && reachable);
       const found = peer?.node === known.node ? peer.address : undefined;
       const address = (known.name === this.name ? this.#address : found) ?? known.address;
       // A node that is started without labels keeps its previous ones, just as it keeps its name.
       const reported = this.#labels.get(known.name) ?? [];
-      const labels = reported.length > 0 ? reported : (known.labels ?? []);
+      const labels = withLabels && reported.length > 0 ? reported : (known.labels ?? []);
       const hasServed = known.isNew === true && this.#served.has(known.name);
       const isSame = isSameAddress(address, known.address) && labels.join() === (known.labels ?? []).join();
       if (isSame && !hasServed) continue;
@@ -221,8 +230,9 @@ export class NodeRegistryController {
       const what = isSame ? "a new node serves" : "a node has another address or other labels";
       this.#context.log.info({ peer: known.name, address: formatAddress(address), labels }, what);
       this.#write(topology.changeRegistry((present) => withChange(present, known, changed)));
-      return;
+      return true;
     }
+    return false;
   }
 
   /** The pass does not wait for the write: without a majority, it is the connections that have to change. */

@@ -37,10 +37,10 @@ export interface Placement {
    */
   readonly renewAbove: number;
   /**
-   * True while the shard is being split. It must not move meanwhile, because its replicas create those of the new
-   * shard.
+   * The number of the new shard while this one is being split, otherwise 0. It must not move meanwhile, because its
+   * replicas create those of the new shard.
    */
-  readonly isPinned: boolean;
+  readonly pinnedFor: number;
   /** The configuration from which the log's group has had no members outside `nodes`. */
   readonly settled: SettledAt;
   /** The reason for the last change, for operators. */
@@ -69,7 +69,7 @@ export const everywhere: Placement = {
   leaving: [],
   drained: [],
   isCopied: true,
-  isPinned: false,
+  pinnedFor: 0,
   renewAbove: 0,
   settled: { group: 0, index: 0 },
   reason: "",
@@ -108,7 +108,7 @@ export function place(present: Placement, { nodes, reason, nowMs }: PlaceRequest
     throw new QuipuError("INVALID_ARGUMENT", `${what}; asked for nodes ${nodes.join(", ")}`);
   }
   if (!present.isEverywhere && present.nodes.join() === nodes.join()) return present;
-  if (present.isPinned) {
+  if (present.pinnedFor > 0) {
     throw new QuipuError(
       "OVERLOADED",
       "the shard is being split, and cannot move before that is done; retry in a moment",
@@ -174,7 +174,7 @@ const storedSchema = z.object({
   leaving: nodeList.default([]),
   drained: nodeList.default([]),
   isCopied: z.boolean().default(false),
-  isPinned: z.boolean().default(false),
+  pinnedFor: count.default(0),
   renewAbove: count.default(0),
   reason: z.string(),
   sinceMs: count,
@@ -187,13 +187,13 @@ export const placementFormat: Required<RegisterFormat<Placement>> = {
     const { settled, ...rest } = storedSchema.parse(json);
     return { ...rest, settled: { group: settled[0], index: settled[1] } };
   },
-  toJson: ({ isEverywhere, leaving, drained, isCopied, isPinned, renewAbove, settled, ...always }) => ({
+  toJson: ({ isEverywhere, leaving, drained, isCopied, pinnedFor, renewAbove, settled, ...always }) => ({
     ...always,
     ...(isEverywhere && { isEverywhere, nodes: [] }),
     ...(leaving.length > 0 && { leaving }),
     ...(drained.length > 0 && { drained }),
     ...(isCopied && { isCopied }),
-    ...(isPinned && { isPinned }),
+    ...(pinnedFor > 0 && { pinnedFor }),
     ...(renewAbove > 0 && { renewAbove }),
     ...(settled.group > 0 && { settled: [settled.group, settled.index] }),
   }),

@@ -1,14 +1,13 @@
 /**
- * The topology of a cluster: its nodes, its shards, the nodes of each shard, and the settings by which the planner changes
- * them. All of it is in registers of the metadata group, so it has one order with the changes of the cluster's members,
- * and no part of it depends on a shard.
+ * The topology of a cluster: its nodes, its shards, the nodes of each shard, and what operators have asked
+ * of the planner. All of it is in registers of the metadata group, so it has one order with the changes of the cluster's members.
  */
 import type { Configuration } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore, Subscription } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
 import { z } from "zod";
-import { placementKey } from "../metadata/register-names.ts";
+import { placementKey, registryKey } from "../metadata/register-names.ts";
 import { type RegisterFormat, SharedRegister } from "../metadata/shared-register.ts";
 import { fromStoredMap, type StoredMap, toStoredMap } from "../metadata/stored-map.ts";
 import { type NodeRegistry, noRegistry, registrySchema } from "./node-registry.ts";
@@ -54,7 +53,7 @@ export class Topology {
   constructor(metadata: MetadataStore, members: () => Configuration) {
     this.#members = members;
     this.#metadata = metadata;
-    this.#registry = new SharedRegister(metadata, "nodes", registrySchema);
+    this.#registry = new SharedRegister(metadata, registryKey, registrySchema);
     this.#draining = new SharedRegister<readonly number[]>(metadata, "draining", numbersSchema);
     this.#map = new SharedRegister(metadata, "shards", mapFormat);
     this.#replicas = new SharedRegister(metadata, "replicas", numbersSchema.element);
@@ -112,10 +111,7 @@ export class Topology {
   }
 
   async changeDraining(step: (present: readonly number[]) => readonly number[]): Promise<void> {
-    await this.#draining.change((present = []) => {
-      const next = step(present);
-      return next.join() === present.join() ? undefined : next;
-    });
+    await this.#draining.change((present = []) => step(present));
   }
 
   // Shards
@@ -178,7 +174,7 @@ export class Topology {
     return register;
   }
 
-  // The planner's settings
+  // What operators have asked of the planner
 
   /** The default number of replicas of a shard, used unless an operator places it by hand. */
   get replicas(): number {

@@ -62,6 +62,14 @@ class FileMetadataStore implements MetadataStore {
     });
   }
 
+  remove(matches: (key: string) => boolean): Promise<void> {
+    return this.#next(async () => {
+      const registers = new Map([...this.#registers].filter(([key]) => !matches(key)));
+      if (registers.size < this.#registers.size) await this.#replace(encode(registers));
+      this.#registers = registers;
+    });
+  }
+
   async close(): Promise<void> {
     await this.#queue.catch(() => undefined);
   }
