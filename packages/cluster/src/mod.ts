@@ -63,7 +63,7 @@ export type { PlannerStep } from "./planner/draft.ts";
 export type { SurvivingShard } from "./recovery/surviving-logs.ts";
 export { recoverCluster, type RecoverClusterOptions, type RecoveryReport } from "./recovery/recovery.ts";
 export { type RegisteredNode, unknownNodeText } from "./topology/node-registry.ts";
-export { type LeftMachine, noPlanning, type Planning } from "./topology/planning.ts";
+export { type ReleasedMachine, noPlanning, type Planning } from "./topology/planning.ts";
 export { SystemEntry } from "./metadata/system-entry.ts";
 export { ClusterPeers } from "./runtime/cluster-peers.ts";
 export { ControlPlane } from "./runtime/control-plane.ts";

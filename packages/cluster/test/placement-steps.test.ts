@@ -6,7 +6,7 @@ import { describe, expect, test } from "vitest";
 import { nextPlacement } from "../src/controllers/placement-controller.ts";
 import { nextInitialMembers } from "../src/logs/placed-members.ts";
 import {
-  drain,
+  markDrained,
   drainPlan,
   everywhere,
   isMoving,
@@ -27,7 +27,7 @@ const placements: fc.Arbitrary<Placement> = fc.record({
   drained: fc.oneof(fc.constant([]), nodes),
   isCopied: fc.boolean(),
   pinnedFor: count,
-  renewAbove: count,
+  highestUnusableGroup: count,
   settled: fc.record({ group: fc.integer({ min: 1 }), index: count }),
   reason: fc.string(),
   sinceMs: count,
@@ -54,8 +54,8 @@ describe("a placement", () => {
   test("that is changed twice forgets no node that has a replica", () => {
     const first = place(onAll, { ...request, nodes: [3, 4] });
     expect(first).toMatchObject({ nodes: [3, 4], leaving: [1, 2], drained: [], isCopied: false });
-    expect(drain(first, [1])).toBe(first);
-    const half = drain({ ...first, isCopied: true }, [1]);
+    expect(markDrained(first, [1])).toBe(first);
+    const half = markDrained({ ...first, isCopied: true }, [1]);
     expect(half).toMatchObject({ leaving: [2], drained: [1] });
     const second = place(half, { ...request, nodes: [1, 5] });
     expect(second).toMatchObject({ nodes: [1, 5], leaving: [2, 3, 4], drained: [], isCopied: false });
@@ -131,9 +131,9 @@ test("a node that keeps the log, and had left the cluster when the shard was pla
     ...{ cluster: [1, 2, 3] as MemberId[], at: { group: 9, index: 5 }, hasOneSegment: true },
     ...{ serves: () => true, isGone: () => false },
   };
-  const copied = nextPlacement(placement, { ...log, segmentMembers: { voters: members, members, isSettled: true } });
+  const copied = nextPlacement(placement, { ...log, segmentMembers: { voters: members, members, isCommitted: true } });
   expect(copied).toMatchObject({ isCopied: true, leaving: [3, 4] });
   expect(
-    nextPlacement(copied, { ...log, segmentMembers: { voters: members, members, isSettled: true } }).drained,
+    nextPlacement(copied, { ...log, segmentMembers: { voters: members, members, isCommitted: true } }).drained,
   ).toEqual([4]);
 });

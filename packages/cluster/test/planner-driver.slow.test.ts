@@ -2,7 +2,7 @@
 import { SeededRandom } from "@quipu/core";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { afterEach, describe, expect, test } from "vitest";
-import { PlannerDriver, type ObservedCluster } from "../src/controllers/planner-driver.ts";
+import { PlannerDriver, type ObservedCluster } from "../src/planning/planner-driver.ts";
 import { defaultPlannerSettings } from "../src/planner/planner-settings.ts";
 import type { PlannerStep } from "../src/planner/draft.ts";
 

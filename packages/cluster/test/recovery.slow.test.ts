@@ -289,9 +289,9 @@ describe("recovery", () => {
     await apart.until(() => apart.host(number).node?.metadataGroup !== undefined);
     await apart.run(100);
     apart.crash(number);
-    const outsider = { code: "INVALID_CONFIGURATION", message: expect.stringContaining("wal.damaged-") as unknown };
+    const notAMember = { code: "INVALID_CONFIGURATION", message: expect.stringContaining("wal.damaged-") as unknown };
     for (const isConfirmed of [false, true]) {
-      await expect(recover(apart, apart.host(number), isConfirmed)).rejects.toMatchObject(outsider);
+      await expect(recover(apart, apart.host(number), isConfirmed)).rejects.toMatchObject(notAMember);
     }
 
     const gone = copyOf(left);

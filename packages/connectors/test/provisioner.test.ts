@@ -3,7 +3,7 @@ import {
   type ClusterPeerStatus,
   type ClusterRequest,
   type ClusterStatus,
-  type LeftMachine,
+  type ReleasedMachine,
   noPlanning,
   type Planning,
   withOrder,
@@ -20,7 +20,7 @@ class PaperCluster implements NodeProvider {
   readonly nodes: Map<string, { readonly node: number; isReachable: boolean }> = new Map();
   readonly draining: string[] = [];
   /** The machines that the cluster has recorded as not yet returned. */
-  owed: readonly LeftMachine[] = [];
+  owed: readonly ReleasedMachine[] = [];
   #planning: Planning = noPlanning;
   readonly told: string[] = [];
   readonly calls: string[] = [];

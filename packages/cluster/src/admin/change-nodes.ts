@@ -3,8 +3,8 @@ import { nodeNumberMax, nodeOf } from "@quipu/consensus";
 import { clusterNodesMax, formatAddress, isSameAddress, type PeerAddress } from "@quipu/core";
 import { z } from "zod";
 import { nodeNamed, type NodeRegistry, unknownNodeText } from "../topology/node-registry.ts";
-import { logsBehind } from "./followed-logs.ts";
 import { removeMembers, requireOthers } from "./member-changes.ts";
+import { whyLogsLag } from "./membership-checks.ts";
 import { addressField, type AdminOperation, nameField } from "./operation.ts";
 import { refuse } from "./refusal.ts";
 
@@ -100,7 +100,7 @@ export const promoteNode: AdminOperation<PromoteRequest> = {
           learners.filter((each) => each !== member),
         );
       await admin.waitFor(untilMs, "INDOUBT", `${name} is a voter of the cluster, but not of all logs`, () =>
-        logsBehind(admin),
+        whyLogsLag(admin),
       );
       return { text: voter === undefined ? `${name} is a voter` : `${name} is a voter already` };
     }),

@@ -9,9 +9,9 @@ import { type MemberId, nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { bestSuccessor } from "../controllers/leader-spread.ts";
 import { type AdminContext, runningMembers } from "./admin-context.ts";
-import { logsBehind, logsNeeding, votesLeft } from "./followed-logs.ts";
+import { whyLogsLag, whyStillNeeded, whyStillVoting } from "./membership-checks.ts";
 import { refuse } from "./refusal.ts";
-import { moveAway, placedOn, replicasLeft, requireTargets } from "./shard-moves.ts";
+import { moveAway, placedOn, requireTargets, whyStillPlaced } from "./shard-moves.ts";
 
 /**
  * Moves all replicas and leaders off the node, and also its vote if another node can take it. The node stays a member.
@@ -27,7 +27,12 @@ export async function drainFully(admin: AdminContext, node: number, untilMs: num
   await beginDrain(admin, node);
   await admin.waitFor(untilMs, "INDOUBT", `${admin.nameOf(node)} is being drained`, async () => {
     await moveAway(admin, node);
-    return replicasLeft(admin, node) ?? leadersLeft(admin, node) ?? logsBehind(admin, node) ?? votesLeft(admin, node);
+    return (
+      whyStillPlaced(admin, node) ??
+      whyStillLeading(admin, node) ??
+      whyLogsLag(admin, node) ??
+      whyStillVoting(admin, node)
+    );
   });
   return true;
 }
@@ -90,7 +95,7 @@ export async function removeMembers(admin: AdminContext, node: number, untilMs: 
   const waits = admin.failpoint !== "leaves-while-a-log-needs-it";
   if (waits && admin.nodes.all.includes(node)) {
     await admin.waitFor(untilMs, "OVERLOADED", `${admin.nameOf(node)} is still in the cluster`, () =>
-      logsBehind(admin, node),
+      whyLogsLag(admin, node),
     );
   }
   if (admin.nodes.all.includes(node)) {
@@ -98,7 +103,7 @@ export async function removeMembers(admin: AdminContext, node: number, untilMs: 
     const stays = (member: MemberId): boolean => nodeOf(member) !== node;
     await group.changeMembers(view.configuration.voters.filter(stays), view.configuration.learners.filter(stays));
   }
-  if (waits) await admin.waitFor(untilMs, "INDOUBT", outText(admin, node), () => logsNeeding(admin, node));
+  if (waits) await admin.waitFor(untilMs, "INDOUBT", outText(admin, node), () => whyStillNeeded(admin, node));
 }
 
 /** Removes the node's members. Resolves when no log of any shard needs the node any more. */
@@ -108,7 +113,7 @@ async function removeEverywhere(admin: AdminContext, node: number, untilMs: numb
   // chosen this node for a shard.
   await admin.waitFor(untilMs, "INDOUBT", outText(admin, node), async () => {
     await moveAway(admin, node);
-    return replicasLeft(admin, node);
+    return whyStillPlaced(admin, node);
   });
 }
 
@@ -117,7 +122,7 @@ function outText(admin: AdminContext, node: number): string {
 }
 
 /** Describes a shard that the node still leads. Undefined if there is none. */
-function leadersLeft(admin: AdminContext, node: number): string | undefined {
+function whyStillLeading(admin: AdminContext, node: number): string | undefined {
   const led = admin.node.shards.map.shards.find((shard) => {
     const { leader } = admin.node.leadershipOf(shard);
     return leader !== undefined && nodeOf(leader) === node;

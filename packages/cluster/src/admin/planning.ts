@@ -3,7 +3,7 @@ import { nodeNumberMax } from "@quipu/consensus";
 import { clusterNodesMax, QuipuError } from "@quipu/core";
 import { z } from "zod";
 import { replicasMax } from "../topology/placement.ts";
-import { type LeftMachine, leftMachineSchema, type Planning } from "../topology/planning.ts";
+import { type Planning, type ReleasedMachine, releasedMachineSchema } from "../topology/planning.ts";
 import type { AdminOperation } from "./operation.ts";
 import { refuse } from "./refusal.ts";
 
@@ -89,13 +89,13 @@ export const autoscale: AdminOperation<AutoscaleRequest> = {
 /** Sent by the provisioner: records whether a provider still has to take back the machine of a node that leaves. */
 export interface MachineRequest {
   readonly type: "machine";
-  readonly machine: LeftMachine;
+  readonly machine: ReleasedMachine;
   readonly isOwed: boolean;
 }
 
 export const recordMachine: AdminOperation<MachineRequest> = {
   type: "machine",
-  fields: { machine: leftMachineSchema, isOwed: z.boolean() },
+  fields: { machine: releasedMachineSchema, isOwed: z.boolean() },
   runsOn: ["cluster"],
   async run({ machine, isOwed }, admin) {
     admin.requireLeader();
@@ -144,7 +144,7 @@ function withLimits(present: Planning, order: Omit<NonNullable<Planning["autosca
   return { ...present, autoscale: { ...order, recommendation: present.autoscale?.recommendation ?? null } };
 }
 
-function withMachine(present: Planning, machine: LeftMachine, isOwed: boolean): Planning {
+function withMachine(present: Planning, machine: ReleasedMachine, isOwed: boolean): Planning {
   const others = (present.machines ?? []).filter(({ name }) => name !== machine.name);
   if (isOwed && others.length >= clusterNodesMax) {
     throw refuse(`the provider has not taken back ${others.length} machines, and the cluster remembers no more`);

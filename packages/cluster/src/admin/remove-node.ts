@@ -5,8 +5,8 @@
 import { z } from "zod";
 import { nodeNamed } from "../topology/node-registry.ts";
 import type { AdminContext } from "./admin-context.ts";
-import { hasVote } from "./followed-logs.ts";
 import { completeRemovals, decommission, drainFully, endDrain } from "./member-changes.ts";
+import { hasVote } from "./membership-checks.ts";
 import { type AdminOperation, nameField } from "./operation.ts";
 
 /** Moves all replicas off a node, so that it can be removed. With `isCancelled`, the node may get replicas again. */

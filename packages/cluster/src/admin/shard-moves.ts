@@ -5,7 +5,7 @@
 import { drainPlan, hasReplicaOn, isMoving, place, type Placement } from "../topology/placement.ts";
 import { onEveryNode } from "../topology/topology.ts";
 import type { AdminContext } from "./admin-context.ts";
-import { splitText } from "./followed-logs.ts";
+import { splitText } from "./membership-checks.ts";
 import { refuse } from "./refusal.ts";
 
 /** Moves the shard's replicas to `nodes`, the first of which becomes its leader. Resolves when the move is complete. */
@@ -68,7 +68,7 @@ export function placedOn(admin: AdminContext, node: number): readonly number[] {
 }
 
 /** Describes a move or a split that has to end before the node can be stopped. Undefined if there is none. */
-export function replicasLeft(admin: AdminContext, node: number): string | undefined {
+export function whyStillPlaced(admin: AdminContext, node: number): string | undefined {
   // Also wait for the first move of a shard: it begins without a check of its log, which may still need a removed node.
   const first = listedPlacements(admin).find(([, placement]) => placement.settled.group === 0 && isMoving(placement));
   const left = placedOn(admin, node)[0] ?? first?.[0];

@@ -1,6 +1,6 @@
 /**
- * The register in a node's metadata file for the bootstrap proposal that it has accepted, or for the cluster that it
- * has opened to others. Storing the node's identity commits the bootstrap.
+ * The register in a node's metadata file for the bootstrap proposal that it has accepted. A single server that is
+ * restarted with `--cluster-peers` stores that list here. Storing the node's identity commits the bootstrap.
  */
 import type { MetadataStore } from "@quipu/log";
 import { parseProposal, type Proposal } from "../metadata/bootstrap-messages.ts";

@@ -14,7 +14,7 @@ export interface BootstrapResponderOptions {
   readonly cluster: number;
   /**
    * Looks a name up in the node registry. Returns undefined if it is not listed, and "unknown" if this node does not
-   * know the registry yet; the other node then asks again. Only existing members get their number from their own disk.
+   * know the registry yet; the other node then asks again. A node with an empty disk has to ask for its number.
    */
   readonly numberOf: (name: string) => number | "unknown" | undefined;
   /** Admits a new node. Must not reject. Absent if this node cannot admit others. */

@@ -12,7 +12,7 @@ import type { LogView, SegmentMembers } from "../logs/log-view.ts";
 import { nextInitialMembers } from "../logs/placed-members.ts";
 import type { ShardChain } from "../logs/shard-chain.ts";
 import { groupOf, isClusterEngine, metadataGroup, staticLearnersOf } from "../metadata/group-numbers.ts";
-import { ascending, drain, type Placement, replicaNodes, type SettledAt } from "../topology/placement.ts";
+import { ascending, markDrained, type Placement, replicaNodes, type SettledAt } from "../topology/placement.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 
 export interface PlacementControllerOptions extends ClusterControllerContext {
@@ -65,9 +65,10 @@ export function nextPlacement(placement: Placement, log: PlacedLog): Placement {
     const member = memberOn(node);
     return member === undefined || isGone(member);
   });
-  if (gone.length > 0) return drain(placement, gone);
+  if (gone.length > 0) return markDrained(placement, gone);
   const hasOtherMembers = segmentMembers?.members.some((member) => !nodes.includes(nodeOf(member))) === true;
-  if (leaving.length > 0 || !hasOneSegment || segmentMembers?.isSettled === false || hasOtherMembers) return placement;
+  if (leaving.length > 0 || !hasOneSegment || segmentMembers?.isCommitted === false || hasOtherMembers)
+    return placement;
   // The log may have switched to a new segment since the copy. The old replicas stay until the new ones have the
   // records of the previous segment.
   if (!nodes.every(isReady)) return placement;
@@ -174,7 +175,7 @@ export class PlacementController {
     const cluster = this.#options.topology.members;
     if (segment === undefined || (placement.isEverywhere && !this.#areMembersSteady)) return;
     const { engine } = segment;
-    const mustRenew = isClusterEngine(engine) && at.group <= placement.renewAbove;
+    const mustRenew = isClusterEngine(engine) && at.group <= placement.highestUnusableGroup;
     const chain = this.#options.chainOf(shard);
     const serves = (member: MemberId): boolean => this.#serves(chain, member);
     const areFixed = engine === "multi-paxos" || engine === "local";

@@ -12,7 +12,7 @@ import { Controller } from "@quipu/shard";
 import type { ShardChain } from "../logs/shard-chain.ts";
 import { storedUpTo } from "../logs/stored-positions.ts";
 import { staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
-import { drain, hasReplicaOn, isMoving, type Placement, staysOn } from "../topology/placement.ts";
+import { hasReplicaOn, isMoving, markDrained, type Placement, staysOn } from "../topology/placement.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 
 /** The interval at which failed steps are retried. A change of a placement is handled immediately. */
@@ -95,9 +95,9 @@ export class ReplicaController {
       return await this.#removeUnlessNeeded(shard, chain, placement);
     }
     const { blockedBy } = chain;
-    if (blockedBy > placement.renewAbove) {
+    if (blockedBy > placement.highestUnusableGroup) {
       await topology.changePlacement(shard, (present) =>
-        present.renewAbove < blockedBy ? { ...present, renewAbove: blockedBy } : present,
+        present.highestUnusableGroup < blockedBy ? { ...present, highestUnusableGroup: blockedBy } : present,
       );
     }
     if (isMoving(placement)) {
@@ -158,7 +158,7 @@ export class ReplicaController {
     // The new replicas started from a snapshot, so this may be the last one with earlier records that the archive
     // needs.
     if (!shards.requestLeave(shard)) return;
-    await topology.changePlacement(shard, (present) => drain(present, [this.#node]));
+    await topology.changePlacement(shard, (present) => markDrained(present, [this.#node]));
   }
 
   /**
@@ -187,14 +187,14 @@ export class ReplicaController {
   async #removeUnlessNeeded(shard: number, chain: ShardChain, { settled }: Placement): Promise<boolean> {
     // If the shard is placed here again from this point on, the group must not add this node while it is erasing its
     // vote.
-    chain.isForgetting = true;
+    chain.isRemovingReplica = true;
     try {
       const skipsChecks = this.#options.failpoint === "forgets-while-it-votes";
       if (!skipsChecks && !(await chain.confirmRemoval(settled.group))) return false;
       if (!this.#isWanted(this.#options.topology.placementOf(shard))) await this.#removeReplica(shard, chain);
       return true;
     } finally {
-      chain.isForgetting = false;
+      chain.isRemovingReplica = false;
     }
   }
 

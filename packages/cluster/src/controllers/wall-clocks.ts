@@ -1,6 +1,6 @@
 /**
- * Tracks the wall clocks of a cluster's voters. Each node sends its time to the others once a second, outside the log,
- * even if it writes nothing. Log time can then follow the majority of clocks, and a minority of wrong clocks does not
+ * Tracks the wall clocks of a cluster's voters. Each node sends its time once a second to the nodes that
+ * share a group with it, outside the log. Log time, by which keys expire, can then follow the majority of clocks, and a minority of wrong clocks does not
  * move it (docs/design/state-machine.md#clocks).
  */
 import { type Configuration, isVoter, type MemberId, membersOf } from "@quipu/consensus";
@@ -24,7 +24,7 @@ const heardMsMax = 5_000;
 export class WallClocks implements VotersClocks {
   readonly #options: WallClocksOptions;
   /**
-   * For each member that the network admits: its wall clock minus our monotonic clock, and the time of that reading.
+   * For each connected member: its wall clock minus our monotonic clock, and the time of that reading.
    */
   readonly #heard: Map<MemberId, { readonly offsetMs: number; readonly atMs: number }> = new Map();
   /** The cluster's voters, updated once a second. */
@@ -47,17 +47,17 @@ export class WallClocks implements VotersClocks {
 
   /**
    * Returns the median clock offset of the voters. A silent voter counts as agreeing with the current offset,
-   * `presentMs`. So log time moves only as far as more than half of all voters say: both of two, or three of five.
+   * `currentOffsetMs`. So log time moves only as far as more than half of all voters say: both of two, or three of five.
    */
-  medianOffsetMs(presentMs: number, ownMs: number): number {
+  medianOffsetMs(currentOffsetMs: number, ownOffsetMs: number): number {
     const { member } = this.#options.hub;
     const offsets = this.#voters
-      .map((voter) => (voter === member ? ownMs : (this.#heard.get(voter)?.offsetMs ?? presentMs)))
+      .map((voter) => (voter === member ? ownOffsetMs : (this.#heard.get(voter)?.offsetMs ?? currentOffsetMs)))
       .sort((left, right) => left - right);
-    if (offsets.length === 0) return presentMs;
+    if (offsets.length === 0) return currentOffsetMs;
     const lower = offsets[(offsets.length - 1) >>> 1] as number;
     const upper = offsets[offsets.length >>> 1] as number;
-    return Math.min(Math.max(presentMs, lower), upper);
+    return Math.min(Math.max(currentOffsetMs, lower), upper);
   }
 
   #broadcast(): void {

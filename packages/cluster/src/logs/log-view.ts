@@ -15,7 +15,7 @@ export interface SegmentMembers {
   /** The voters and learners. During a change, this includes the members that are about to leave. */
   readonly members: readonly MemberId[];
   /** True if the last change of members is committed. */
-  readonly isSettled: boolean;
+  readonly isCommitted: boolean;
 }
 
 export class LogView {
@@ -56,7 +56,7 @@ export class LogView {
   }
 
   /**
-   * The members that store the current segment. Undefined if no consensus group stores it, or if this node does not
+   * The ids of the members of the current segment's Raft or Multi-Paxos group. Undefined if no consensus group stores it, or if this node does not
    * know them.
    */
   get members(): readonly MemberId[] | undefined {
@@ -66,22 +66,23 @@ export class LogView {
   }
 
   /**
-   * The members that store the current segment, or "service" if an external service such as etcd does. Undefined if
+   * The voters and learners of the current segment on any engine, or "service" if an external service stores it. Undefined if
    * this node does not know yet.
    */
   get segmentMembers(): SegmentMembers | "service" | undefined {
     const { segment, group } = this;
     if (segment === undefined) return undefined;
     if (groupOf(segment) === undefined) return "service";
+    // The engines `local` and Multi-Paxos have fixed members, which the chain names.
     const only = onlyMemberOf(segment);
     const fixed = only === undefined ? staticMembersOf(segment) : [only];
     if (fixed !== undefined) {
-      return { voters: fixed, members: [...fixed, ...staticLearnersOf(segment)], isSettled: true };
+      return { voters: fixed, members: [...fixed, ...staticLearnersOf(segment)], isCommitted: true };
     }
     if (group === undefined) return undefined;
     const { configuration, configurationIndex, committed } = group.inspect();
-    const isSettled = !isJoint(configuration) && configurationIndex <= committed;
-    return { voters: configuration.voters, members: membersOf(configuration), isSettled };
+    const isCommitted = !isJoint(configuration) && configurationIndex <= committed;
+    return { voters: configuration.voters, members: membersOf(configuration), isCommitted };
   }
 
   /** The last committed position of the log. Undefined if no group on this node stores the current segment. */

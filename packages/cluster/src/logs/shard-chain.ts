@@ -89,7 +89,7 @@ export class ShardChain {
   /** The highest group that was on the disk and ahead of the chain at the time `sinceMs`. */
   #ahead: { readonly group: number; readonly sinceMs: number } | undefined;
   /** True while this node is giving up its replica. It must not ask to join the log's groups meanwhile. */
-  isForgetting = false;
+  isRemovingReplica = false;
 
   constructor(options: ShardChainOptions) {
     this.#options = options;
@@ -201,7 +201,8 @@ export class ShardChain {
     if (isEverywhere) return undefined;
     return {
       voters: nodes.length,
-      stays: (member) => nodes.includes(nodeOf(member)) && !(this.isForgetting && member === this.#options.link.member),
+      stays: (member) =>
+        nodes.includes(nodeOf(member)) && !(this.isRemovingReplica && member === this.#options.link.member),
       mayGo: (member) => !nodes.includes(nodeOf(member)) && !leaving.includes(nodeOf(member)),
       hasState: (member) => this.serves(member),
     };

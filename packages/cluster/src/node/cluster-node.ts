@@ -85,7 +85,7 @@ export class ClusterNode {
   #log: ClusterLog | undefined;
   #opening: Promise<LogBackend> | undefined;
   #logs: Map<number, LogView> = new Map();
-  /** The running controllers, in the order in which they were started. */
+  /** The background tasks, in the order in which they were started. */
   readonly #controllers: { close(): Promise<void> | void }[] = [];
   #shards: NodeShards | undefined;
   /** The request handlers for shards whose replicas are on other nodes. */

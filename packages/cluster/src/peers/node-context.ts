@@ -1,9 +1,9 @@
 /** The ports and settings that the parts of the control plane share. */
 import type { Clock, Logger, PeerAddress, PeerLinks, PeerLinksOptions, Random } from "@quipu/core";
 import { Controller, type ControllerContext, type ControllerMonitor } from "@quipu/shard";
-import type { PlannerDriverOptions } from "../controllers/planner-driver.ts";
-import type { ClusterNode } from "../node/cluster-node.ts";
 import type { ClusterFailpoints } from "../node/cluster-node-options.ts";
+import type { ClusterNode } from "../node/cluster-node.ts";
+import type { PlannerDriverOptions } from "../planning/planner-driver.ts";
 import type { ProcessUsage } from "./node-report.ts";
 
 /** The cluster settings that a process was started with. */

@@ -14,8 +14,8 @@ export type PlannerStep =
       readonly type: "place";
       readonly shard: number;
       readonly nodes: readonly number[];
-      /** The placement that this step replaces. If the placement has changed meanwhile, the step is skipped. */
-      readonly was: readonly number[] | undefined;
+      /** The nodes that this step replaces, or undefined for all nodes. If the placement has changed meanwhile, the step is skipped. */
+      readonly expectedNodes: readonly number[] | undefined;
       /** True if the move is only for balance, so that the shard is not moved again soon. */
       readonly isForBalance: boolean;
       readonly reason: string;
@@ -40,13 +40,14 @@ export type Availability = "healthy" | "new" | "draining" | "away" | "lost";
 
 export interface DraftNode extends PlannedNode {
   readonly availability: Availability;
+  /** The capacity relative to other nodes, from the label `size`. */
   readonly size: number;
   /** The node's failure domain. Undefined if zones are not considered. */
   readonly zone: string | undefined;
   /** The total load of the replicas that the node will have: see {@link replicaWork}. */
   work: number;
   /** The total load of the shards that the node will lead: see {@link leaderWork}. */
-  leading: number;
+  leaderLoad: number;
   bytes: number;
   /** The number of replicas that are being copied to the node. */
   copies: number;
@@ -57,7 +58,7 @@ export interface DraftShard extends PlannedShard {
   nodes: readonly number[];
   leader: number | undefined;
   /** True if the shard gets no further step in this plan, because it has one or something else is in progress. */
-  isTaken: boolean;
+  hasStepOrIsBusy: boolean;
 }
 
 /** A plan in the making: the steps so far, and the cluster as it will be after them. */
@@ -82,7 +83,7 @@ export class Draft {
     this.replicas = Math.min(input.replicas, this.nodes.length);
     this.shards = input.shards
       .toSorted((left, right) => left.shard - right.shard)
-      .map((shard) => ({ ...shard, nodes: this.#placementOf(shard), isTaken: shard.isBusy }));
+      .map((shard) => ({ ...shard, nodes: this.#placementOf(shard), hasStepOrIsBusy: shard.isBusy }));
     for (const shard of this.shards) this.#count(shard);
   }
 
@@ -107,16 +108,16 @@ export class Draft {
 
   /** Adds a step to the plan. The shard gets no other step in this plan. */
   add(shard: DraftShard, step: PlannerStep): void {
-    invariant(!shard.isTaken, `shard ${shard.shard} gets a second step`);
-    shard.isTaken = true;
+    invariant(!shard.hasStepOrIsBusy, `shard ${shard.shard} gets a second step`);
+    shard.hasStepOrIsBusy = true;
     this.steps.push(step);
   }
 
   /** Moves the shard and its load to `nodes` in the model. If its leader is not among them, the first one leads. */
   place(shard: DraftShard, nodes: readonly number[]): void {
     const work = replicaWork(shard);
-    for (const number of shard.nodes) this.#carry(number, -work, -shard.bytes);
-    for (const number of nodes) this.#carry(number, work, shard.bytes);
+    for (const number of shard.nodes) this.#addLoad(number, -work, -shard.bytes);
+    for (const number of nodes) this.#addLoad(number, work, shard.bytes);
     shard.nodes = nodes;
     const [first] = nodes;
     if (first !== undefined && shard.leader !== undefined && !nodes.includes(shard.leader)) this.lead(shard, first);
@@ -125,9 +126,9 @@ export class Draft {
   lead(shard: DraftShard, number: number): void {
     const work = leaderWork(shard);
     const before = shard.leader === undefined ? undefined : this.find(shard.leader);
-    if (before !== undefined) before.leading -= work;
+    if (before !== undefined) before.leaderLoad -= work;
     const next = this.find(number);
-    if (next !== undefined) next.leading += work;
+    if (next !== undefined) next.leaderLoad += work;
     shard.leader = number;
   }
 
@@ -145,7 +146,7 @@ export class Draft {
     return pairs;
   }
 
-  #carry(number: number, work: number, bytes: number): void {
+  #addLoad(number: number, work: number, bytes: number): void {
     const node = this.find(number);
     if (node === undefined) return;
     node.work += work;
@@ -160,9 +161,9 @@ export class Draft {
   }
 
   #count(shard: DraftShard): void {
-    for (const number of shard.nodes) this.#carry(number, replicaWork(shard), shard.bytes);
+    for (const number of shard.nodes) this.#addLoad(number, replicaWork(shard), shard.bytes);
     const leader = shard.leader === undefined ? undefined : this.find(shard.leader);
-    if (leader !== undefined) leader.leading += leaderWork(shard);
+    if (leader !== undefined) leader.leaderLoad += leaderWork(shard);
     if (shard.placement === undefined) return;
     for (const number of shard.nodes) {
       const node = this.find(number);
@@ -201,7 +202,7 @@ export function relativeLoad({ work, size }: DraftNode): number {
 function draftNode(node: PlannedNode, zones: ReadonlyMap<number, string>, settings: PlannerSettings): DraftNode {
   const availability = availabilityOf(node, settings);
   const own = { availability, size: sizeLabel(node) ?? 1, zone: zones.get(node.node) };
-  return { ...node, ...own, work: 0, leading: 0, bytes: 0, copies: 0 };
+  return { ...node, ...own, work: 0, leaderLoad: 0, bytes: 0, copies: 0 };
 }
 
 function availabilityOf(

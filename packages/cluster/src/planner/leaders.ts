@@ -27,7 +27,8 @@ const shareAtOnce = 8;
 
 /** Adds the steps that move leaders off draining nodes and balance them. */
 export function planLeaders(draft: Draft): void {
-  for (const shard of draft.shards) if (!shard.isTaken && shard.placement !== undefined) leaveDraining(draft, shard);
+  for (const shard of draft.shards)
+    if (!shard.hasStepOrIsBusy && shard.placement !== undefined) leaveDraining(draft, shard);
   const atOnce = Math.ceil(draft.shards.length / shareAtOnce);
   for (let handed = 0; handed < atOnce && evenOut(draft); handed++);
 }
@@ -38,14 +39,16 @@ export function planLeaders(draft: Draft): void {
  */
 function leaveDraining(draft: Draft, shard: DraftShard): void {
   if (shard.leader === undefined || draft.availabilityOf(shard.leader) !== "draining") return;
-  const target = smallest(leaderCandidates(draft, shard), (node) => [(node.leading + leaderWork(shard)) / node.size]);
+  const target = smallest(leaderCandidates(draft, shard), (node) => [
+    (node.leaderLoad + leaderWork(shard)) / node.size,
+  ]);
   if (target === undefined) return;
   handOver(draft, shard, target, `${draft.nameOf(shard.leader)} is drained`);
 }
 
 function evenOut(draft: Draft): boolean {
   const members = draft.nodes.filter(({ availability }) => availability === "healthy");
-  const average = sum(members, ({ leading }) => leading) / sum(members, ({ size }) => size);
+  const average = sum(members, ({ leaderLoad }) => leaderLoad) / sum(members, ({ size }) => size);
   if (members.every((node) => Math.abs(share(node) - average) <= unevenMin * average)) return false;
   for (const source of members.toSorted((left, right) => share(right) - share(left))) {
     const most = share(source) - gainMin * average;
@@ -69,15 +72,15 @@ function evenOut(draft: Draft): boolean {
 
 function busierAfter(shard: DraftShard, source: DraftNode, target: DraftNode): number {
   const work = leaderWork(shard);
-  return Math.max((source.leading - work) / source.size, (target.leading + work) / target.size);
+  return Math.max((source.leaderLoad - work) / source.size, (target.leaderLoad + work) / target.size);
 }
 
-function share({ leading, size }: DraftNode): number {
-  return leading / size;
+function share({ leaderLoad, size }: DraftNode): number {
+  return leaderLoad / size;
 }
 
 function mayHandOver(draft: Draft, shard: DraftShard): boolean {
-  if (shard.isTaken || shard.placement === undefined) return false;
+  if (shard.hasStepOrIsBusy || shard.placement === undefined) return false;
   return shard.ledAgoMs >= draft.settings.leaderCooldownMs && isSettled(draft, shard);
 }
 

@@ -4,13 +4,13 @@ export interface PlannerSettings {
   readonly lostMs: number;
   /** The time for which a node must be alive before it gets replicas or leaderships. */
   readonly healthyMs: number;
-  /** The minimum time between two moves of a shard for balance, except to a node that has come up since the first. */
+  /** The minimum time between two moves of a shard for balance, except to a node that has joined or restarted since. */
   readonly moveCooldownMs: number;
   /** The minimum time between two changes of a shard's leader for balance. Each costs its clients an election. */
   readonly leaderCooldownMs: number;
   /** The maximum number of replicas that are copied to one node at the same time. */
   readonly copiesPerNodeMax: number;
-  /** A node above this processor share gets no replicas for balance, because copying would slow down its clients. */
+  /** A node above this CPU utilization (0 to 1) gets no replicas for balance, because copying would slow down its clients. */
   readonly cpuShareMax: number;
   /** The maximum share of a node's memory that is filled with shards. */
   readonly memoryShareMax: number;

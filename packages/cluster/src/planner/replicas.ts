@@ -5,18 +5,18 @@
  * A step only names the new nodes. The controllers keep the old replicas until the new ones have the data, so a shard
  * never has fewer than before.
  */
-import { systemShard } from "./planner-input.ts";
 import {
-  relativeLoad,
   type Draft,
   type DraftNode,
   type DraftShard,
   isServing,
   isSettled,
+  relativeLoad,
   replicaWork,
   smallest,
   sum,
 } from "./draft.ts";
+import { systemShard } from "./planner-input.ts";
 
 /** The load counts as balanced if every node is within this share of the average. */
 const unevenMin = 0.1;
@@ -55,7 +55,7 @@ export function spreadReplicas(draft: Draft): void {
 }
 
 function placed({ shards }: Draft): readonly DraftShard[] {
-  return shards.filter(({ shard, isTaken }) => shard !== systemShard && !isTaken);
+  return shards.filter(({ shard, hasStepOrIsBusy }) => shard !== systemShard && !hasStepOrIsBusy);
 }
 
 /** True if the shard can stay on all nodes, because the cluster has no more nodes than a shard has replicas. */
@@ -92,7 +92,7 @@ function repair(draft: Draft, shard: DraftShard): void {
   const lost = nodes.find((node) => draft.availabilityOf(node) === "lost");
   if (lost === undefined && !isSettled(draft, shard)) {
     // Wait: a replica is being copied, or a node is down and may come back.
-    shard.isTaken = true;
+    shard.hasStepOrIsBusy = true;
     return;
   }
   const leaving = lost ?? nodes.find((node) => draft.availabilityOf(node) === "draining");
@@ -232,7 +232,7 @@ function bestMove(draft: Draft, source: DraftNode, targets: readonly DraftNode[]
 }
 
 function mayMove(draft: Draft, shard: DraftShard): boolean {
-  if (shard.shard === systemShard || shard.isTaken || shard.placement === undefined) return false;
+  if (shard.shard === systemShard || shard.hasStepOrIsBusy || shard.placement === undefined) return false;
   return isSettled(draft, shard);
 }
 
@@ -244,7 +244,7 @@ function place(
   isForBalance: boolean = false,
 ): void {
   draft.place(shard, nodes);
-  draft.add(shard, { type: "place", shard: shard.shard, nodes, was: shard.placement, isForBalance, reason });
+  draft.add(shard, { type: "place", shard: shard.shard, nodes, expectedNodes: shard.placement, isForBalance, reason });
 }
 
 function without(nodes: readonly number[], node: number): readonly number[] {

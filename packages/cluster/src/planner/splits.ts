@@ -8,8 +8,8 @@
  * Shards are split only if the cluster has more nodes than a shard has replicas. Otherwise every node has all data
  * anyway, and one log is faster.
  */
-import { type SlotSpan, systemShard } from "./planner-input.ts";
 import { type Draft, type DraftShard, isSettled, replicaWork, smallest, sum } from "./draft.ts";
+import { type SlotSpan, systemShard } from "./planner-input.ts";
 
 /**
  * A shard with more than this share of a node's average load may be split. Nodes can then be balanced to about this
@@ -32,7 +32,7 @@ export function planSplit(draft: Draft): void {
   if (nodes.some(({ availability }) => availability === "away")) return;
   const average = sum(nodes, ({ work }) => work) / sum(nodes, ({ size }) => size);
   const isFree = (shard: DraftShard): boolean =>
-    !shard.isTaken && shard.isJustSplit !== true && isSettled(draft, shard);
+    !shard.hasStepOrIsBusy && shard.isJustSplit !== true && isSettled(draft, shard);
   const able = shards.filter((shard) => isFree(shard) && slotsIn(shard.slots) > 1);
   const tooLarge = able.filter((shard) => causeOf(draft, shard, average) !== undefined);
   const shard = smallest(tooLarge, (each) => [-replicaWork(each)]);

@@ -9,13 +9,13 @@ import { clusterNodesMax } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import { requestSplit } from "../admin/split-shard.ts";
 import { usefulNodes } from "../autoscaler/autoscaler.ts";
-import { PlannerDriver } from "../controllers/planner-driver.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { NodeContext } from "../peers/node-context.ts";
 import { cutRemarks, type NodeReport, type ProcessUsage, type WorkReport } from "../peers/node-report.ts";
 import type { Topology } from "../topology/topology.ts";
 import { AutoscaleController } from "./autoscale-controller.ts";
 import { type ClusterObservation, ClusterWatch } from "./cluster-watch.ts";
+import { PlannerDriver } from "./planner-driver.ts";
 
 export interface ClusterPlanningOptions extends Omit<NodeContext, "node"> {
   /** This node, which must already be serving. */

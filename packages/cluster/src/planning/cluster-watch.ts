@@ -3,9 +3,9 @@
  * node watches all the time, so that a new leader knows at once how long each node has been down.
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
-import type { ObservedCluster, ObservedShard } from "../controllers/planner-driver.ts";
 import type { NodeReport } from "../peers/node-report.ts";
 import type { RegisteredNode } from "../topology/node-registry.ts";
+import type { ObservedCluster, ObservedShard } from "./planner-driver.ts";
 
 export interface ClusterObservation {
   readonly nodeRegistry: readonly RegisteredNode[];

@@ -35,7 +35,7 @@ import { fromStoredMap, toStoredMap } from "../metadata/stored-map.ts";
 import type { InitialTopology } from "../topology/topology.ts";
 import { type OtherDirectory, withOthers } from "./surviving-copies.ts";
 import {
-  nothing,
+  nothingToRecover,
   replaySurvivingLogs,
   type ShardElsewhere,
   storeLacks,
@@ -78,17 +78,17 @@ export interface RecoveryReport {
  */
 export async function recoverCluster(options: RecoverClusterOptions): Promise<RecoveryReport> {
   const { disk, clock, random, isConfirmed, onFatal } = options;
-  if (!(await isUsed(disk, clusterMetadataDirectory))) throw nothing("is empty, or lacks its metadata/");
+  if (!(await isUsed(disk, clusterMetadataDirectory))) throw nothingToRecover("is empty, or lacks its metadata/");
   const metadata = await fileMetadataStore(disk, clusterMetadataDirectory, onFatal);
   try {
     const identity = new IdentityRegister(metadata);
     const present = await identity.load();
-    if (present === undefined) throw nothing("belongs to no cluster");
+    if (present === undefined) throw nothingToRecover("belongs to no cluster");
     const register = new RecoveryRegister(metadata);
     const last = await register.load();
     if (present.state === "new") {
       if (last?.cluster === present.cluster) return await alreadyRecovered(options, present, last);
-      throw nothing(
+      throw nothingToRecover(
         `is that of node ${present.node} of cluster ${hex(present.cluster)}, which it has never been a part of`,
       );
     }

@@ -9,7 +9,7 @@ import { isUsed } from "../logs/node-wal.ts";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { toStoredMap } from "../metadata/stored-map.ts";
 import {
-  nothing,
+  nothingToRecover,
   replaySurvivingLogs,
   type ShardCopy,
   type SurvivingLogs,
@@ -36,7 +36,7 @@ export async function withOthers(
 
 async function leftOf(options: SurvivingLogsOptions, { cluster, node }: ClusterIdentity): Promise<SurvivingLogs> {
   const { disk, onFatal } = options;
-  if (!(await isUsed(disk, clusterMetadataDirectory))) throw nothing("of another node lacks its metadata/");
+  if (!(await isUsed(disk, clusterMetadataDirectory))) throw nothingToRecover("of another node lacks its metadata/");
   const metadata = await fileMetadataStore(disk, clusterMetadataDirectory, onFatal);
   try {
     const other = await new IdentityRegister(metadata).load();

@@ -109,12 +109,12 @@ export async function replaySurvivingLogs(
   interrupted?: Recovery,
 ): Promise<SurvivingLogs> {
   if (!(await isUsed(options.disk, clusterWalDirectory))) throw damaged(`${clusterWalDirectory}/ is gone`);
-  const { state, segmentsOf } = await chainsOf(metadata, present);
+  const { state, segmentsOf } = await readStoredMetadata(metadata, present);
   const [topology, voided] = [topologyOf(state.registers), new VoidedCommands(readOnly(state.registers))];
   const wal = await WriteAheadLog.open(clusterWal(options));
   try {
     const { voters, isMember, isAlone } = await votersOf(wal, present);
-    if (!isMember) throw outsider(voters);
+    if (!isMember) throw notAMember(voters);
     let map = interrupted === undefined ? (topology.map ?? ShardMap.even(1)) : fromStoredMap(interrupted.map);
     const stores = new ShardStores(options.store);
     const splitChildren = new Map<number, CounterMachine>();
@@ -161,10 +161,10 @@ export async function replaySurvivingLogs(
     }
     // If this node is the only voter, the cluster can have lost only a log in an external service.
     if (isAlone && elsewhere.length === 0 && shards.every(({ missing }) => missing === undefined)) {
-      throw nothing("is that of its cluster's only voter, which needs no other node: start it as usual");
+      throw nothingToRecover("is that of its cluster's only voter, which needs no other node: start it as usual");
     }
     if (interrupted === undefined && shards.every(({ position }) => position === 0)) {
-      throw nothing("holds no record: start its node empty instead");
+      throw nothingToRecover("holds no record: start its node empty instead");
     }
     return { map, shards, elsewhere, voters, ...(await inheritedFrom(wal, state)) };
   } finally {
@@ -320,13 +320,13 @@ interface RecoverableSegment {
   readonly group: number | undefined;
 }
 
-interface SurvivingChains {
+interface StoredMetadata {
   readonly state: MetadataState;
   /** Returns the shard's segments, or undefined if this node never learned its chain. */
   readonly segmentsOf: (shard: number) => readonly RecoverableSegment[] | undefined;
 }
 
-async function chainsOf(metadata: MetadataStore, present: ClusterIdentity): Promise<SurvivingChains> {
+async function readStoredMetadata(metadata: MetadataStore, present: ClusterIdentity): Promise<StoredMetadata> {
   const key = metadataKey(present);
   const stored = await metadata.get(key);
   const state = stored === undefined ? emptyState : decodeState(`the register ${key}`, stored.value);
@@ -376,7 +376,7 @@ function damaged(what: string): QuipuError {
  * Returns the error for a node whose log was recreated. Its stored state may be all that is left of what it once
  * acknowledged.
  */
-function outsider(voters: readonly MemberId[]): QuipuError {
+function notAMember(voters: readonly MemberId[]): QuipuError {
   const who = voters.length === 0 ? "knows no voter" : "is no member of the configuration that its log has";
   const what = `this node ${who}: its former log was lost or damaged (see ${clusterWalDirectory}.damaged-*), and the cluster has not`;
   const advice = "Recover another node, or restore this data directory as a whole from before the damage";
@@ -393,6 +393,6 @@ export function storeLacks(found: number, needed: number): QuipuError {
  * Returns the error for a data directory with nothing to recover. `what` completes the sentence "the data directory
  * ...".
  */
-export function nothing(what: string): QuipuError {
+export function nothingToRecover(what: string): QuipuError {
   return new QuipuError("INVALID_CONFIGURATION", `there is nothing to recover: the data directory ${what}`);
 }

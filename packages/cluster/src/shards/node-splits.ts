@@ -9,17 +9,17 @@ import type { Clock } from "@quipu/core";
 import type { ShardMap, ShardSplit, SlotSet } from "@quipu/routing";
 import {
   type ClusterFailpoint,
-  type ShardHandler,
   refuseAll,
   type Shard,
+  type ShardHandler,
   type ShardSplits,
   type SplitApplied,
   stopping,
   type TakenBack,
 } from "@quipu/shard";
 import { storedUpTo } from "../logs/stored-positions.ts";
-import type { RemoteShards } from "./remote-shards.ts";
 import { BufferingHandler } from "./buffering-handler.ts";
+import type { RemoteShards } from "./remote-shards.ts";
 import { SplitChildren } from "./split-children.ts";
 
 /** Resubmits requests that a split has interrupted. `slots` are the slots that the shard had before the split. */
@@ -74,7 +74,7 @@ export class NodeSplits {
     this.#states = new SplitChildren({
       originOf: (shard) => this.#map.originOf(shard),
       hasReplica: (shard) => shardOf(shard) !== undefined,
-      isSafe: (child) => {
+      isStored: (child) => {
         const replica = shardOf(child);
         return replica === undefined ? !takesPart(child) : storedUpTo(replica) > 0;
       },
@@ -94,8 +94,8 @@ export class NodeSplits {
    * Returns the initial state of a split child. After `stop`, resolves at once: nothing would answer the replica, and
    * the node would never finish stopping.
    */
-  #initialStateOf(child: number): ReturnType<SplitChildren["of"]> {
-    return this.#isStopped ? Promise.resolve(undefined) : this.#states.of(child);
+  #initialStateOf(child: number): ReturnType<SplitChildren["initialStateOf"]> {
+    return this.#isStopped ? Promise.resolve(undefined) : this.#states.initialStateOf(child);
   }
 
   /** Called when this node no longer has a replica of the shard. */
@@ -158,7 +158,7 @@ export class NodeSplits {
       },
       applied: (applied) => this.#applied(shard, applied),
       reached: (epoch, isServing) => this.#reached(shard, epoch, isServing),
-      isHeld: () => this.#options.failpoint !== "old-half-stored-first" && this.#states.isHeld(shard),
+      isHeld: () => this.#options.failpoint !== "old-half-stored-first" && this.#states.blocksCheckpoint(shard),
     };
   }
 

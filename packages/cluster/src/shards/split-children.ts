@@ -2,11 +2,11 @@
  * Hands the state of a split child from the parent's replica, which creates it, to the child's replica
  * (docs/design/sharding.md#splits).
  *
- * The parent writes no checkpoint above the split until the child's state is in the store. So after a crash, the
+ * The parent writes no checkpoint that includes the split until the child's state is in the store. So after a crash, the
  * parent's replica applies the split again and produces the same state.
  */
-import type { CounterMachine } from "@quipu/state";
 import type { ShardSplit } from "@quipu/routing";
+import type { CounterMachine } from "@quipu/state";
 
 export interface SplitChildrenOptions {
   /** Returns the split that creates a shard. Undefined if the shard has existed since bootstrap. */
@@ -14,7 +14,7 @@ export interface SplitChildrenOptions {
   /** True if this node has a replica of the shard. */
   readonly hasReplica: (shard: number) => boolean;
   /** True if the store has a state of the new shard, or this node needs none. */
-  readonly isSafe: (child: number) => boolean;
+  readonly isStored: (child: number) => boolean;
 }
 
 interface SplitChild {
@@ -30,7 +30,7 @@ export class SplitChildren {
   readonly #options: SplitChildrenOptions;
   /** The split children that are not safely stored yet, by shard. */
   readonly #splitChildren = new Map<number, SplitChild>();
-  /** The epoch that the state of each local replica has reached, by shard. */
+  /** The epoch of each local replica, by shard: the version of its set of slots, which each split raises. */
   readonly #epochs = new Map<number, number>();
   readonly #waiting = new Map<number, (state: CounterMachine | undefined) => void>();
 
@@ -42,7 +42,7 @@ export class SplitChildren {
    * Resolves to the initial state of a shard that has none in the store. Undefined if no local replica will produce it,
    * so that it must be fetched from another node.
    */
-  of(child: number): Promise<CounterMachine | undefined> {
+  initialStateOf(child: number): Promise<CounterMachine | undefined> {
     const { originOf, hasReplica } = this.#options;
     const origin = originOf(child);
     if (origin === undefined || !hasReplica(origin.shard)) return Promise.resolve(undefined);
@@ -66,7 +66,7 @@ export class SplitChildren {
     this.#epochs.set(parent, epoch);
     splitChild.state = state;
     splitChild.isDivided = true;
-    this.#hand(child, () => take(splitChild));
+    this.#resolveWaiter(child, () => take(splitChild));
   }
 
   /**
@@ -77,7 +77,7 @@ export class SplitChildren {
     for (const child of [...this.#waiting.keys()]) {
       const origin = this.#options.originOf(child);
       const isPast = origin?.shard === parent && origin.epoch <= epoch && !this.#splitChildren.has(child);
-      if (isPast) this.#hand(child, () => undefined);
+      if (isPast) this.#resolveWaiter(child, () => undefined);
     }
   }
 
@@ -85,28 +85,28 @@ export class SplitChildren {
   closed(shard: number): void {
     this.#epochs.delete(shard);
     this.#splitChildren.delete(shard);
-    this.#hand(shard, () => undefined);
+    this.#resolveWaiter(shard, () => undefined);
     this.releaseChildren(shard);
   }
 
   /** Lets the children that wait for this replica fetch their states from other nodes. */
   releaseChildren(shard: number): void {
     for (const child of [...this.#waiting.keys()]) {
-      if (this.#options.originOf(child)?.shard === shard) this.#hand(child, () => undefined);
+      if (this.#options.originOf(child)?.shard === shard) this.#resolveWaiter(child, () => undefined);
     }
   }
 
   /** True if a child of this shard is not in the store yet. The parent must then write no checkpoint. */
-  isHeld(parent: number): boolean {
+  blocksCheckpoint(parent: number): boolean {
     for (const [child, splitChild] of this.#splitChildren) {
       if (splitChild.parent !== parent) continue;
-      if (!splitChild.isDivided || !this.#options.isSafe(child)) return true;
+      if (!splitChild.isDivided || !this.#options.isStored(child)) return true;
       this.#splitChildren.delete(child);
     }
     return false;
   }
 
-  #hand(child: number, state: () => CounterMachine | undefined): void {
+  #resolveWaiter(child: number, state: () => CounterMachine | undefined): void {
     const resolve = this.#waiting.get(child);
     if (!this.#waiting.delete(child)) return;
     resolve?.(state());

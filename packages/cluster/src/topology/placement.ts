@@ -19,8 +19,8 @@ import type { RegisterFormat } from "../metadata/shared-register.ts";
 /** The nodes of a shard's replicas, and the progress of its last move. */
 export interface Placement {
   /**
-   * True if every node of the cluster has a replica, also one that joins later. `nodes` is then not stored, but lists the
-   * members that this node knows, and the log has at most as many voters as the metadata group may have.
+   * True if every node of the cluster has a replica, also one that joins later. `nodes` is then computed from the
+   * current members. At most five of them vote.
    */
   readonly isEverywhere: boolean;
   /** The numbers of the nodes that should have a replica. The first healthy one leads. */
@@ -35,13 +35,13 @@ export interface Placement {
    * The log must continue in a group with a higher number than this. A node that should have a replica has deleted its
    * state of the groups up to this one, and must not rejoin them.
    */
-  readonly renewAbove: number;
+  readonly highestUnusableGroup: number;
   /**
    * The number of the new shard while this one is being split, otherwise 0. It must not move meanwhile, because its
    * replicas create those of the new shard.
    */
   readonly pinnedFor: number;
-  /** The configuration from which the log's group has had no members outside `nodes`. */
+  /** The first configuration of the log's group without the old replicas. */
   readonly settled: SettledAt;
   /** The reason for the last change, for operators. */
   readonly reason: string;
@@ -70,7 +70,7 @@ export const everywhere: Placement = {
   drained: [],
   isCopied: true,
   pinnedFor: 0,
-  renewAbove: 0,
+  highestUnusableGroup: 0,
   settled: { group: 0, index: 0 },
   reason: "",
   sinceMs: 0,
@@ -83,6 +83,7 @@ export const everywhere: Placement = {
 export function withMembers(placement: Placement, shard: number, cluster: Configuration): Placement {
   const rest = [...ascending(cluster.voters.map(nodeOf))];
   const voters: number[] = [];
+  // The number of the shard selects a permutation.
   for (let number = shard; rest.length > 0;) {
     const at = number % rest.length;
     number = Math.floor(number / rest.length);
@@ -156,7 +157,7 @@ export function isMoving({ leaving, drained, isCopied }: Placement): boolean {
  * Moves `nodes` from `leaving` to `drained`, because they have answered all their clients' commands or are gone. Has no
  * effect before `isCopied`.
  */
-export function drain(placement: Placement, nodes: readonly number[]): Placement {
+export function markDrained(placement: Placement, nodes: readonly number[]): Placement {
   const gone = placement.leaving.filter((node) => nodes.includes(node));
   if (gone.length === 0 || !placement.isCopied) return placement;
   return {
@@ -175,7 +176,7 @@ const storedSchema = z.object({
   drained: nodeList.default([]),
   isCopied: z.boolean().default(false),
   pinnedFor: count.default(0),
-  renewAbove: count.default(0),
+  highestUnusableGroup: count.default(0),
   reason: z.string(),
   sinceMs: count,
   settled: z.tuple([count, count]).default([0, 0]),
@@ -187,14 +188,14 @@ export const placementFormat: Required<RegisterFormat<Placement>> = {
     const { settled, ...rest } = storedSchema.parse(json);
     return { ...rest, settled: { group: settled[0], index: settled[1] } };
   },
-  toJson: ({ isEverywhere, leaving, drained, isCopied, pinnedFor, renewAbove, settled, ...always }) => ({
+  toJson: ({ isEverywhere, leaving, drained, isCopied, pinnedFor, highestUnusableGroup, settled, ...always }) => ({
     ...always,
     ...(isEverywhere && { isEverywhere, nodes: [] }),
     ...(leaving.length > 0 && { leaving }),
     ...(drained.length > 0 && { drained }),
     ...(isCopied && { isCopied }),
     ...(pinnedFor > 0 && { pinnedFor }),
-    ...(renewAbove > 0 && { renewAbove }),
+    ...(highestUnusableGroup > 0 && { highestUnusableGroup }),
     ...(settled.group > 0 && { settled: [settled.group, settled.index] }),
   }),
 };

@@ -17,13 +17,13 @@ export interface Planning {
   /** The limits of the autoscaler and its last recommendation, or null if autoscaling is off. */
   readonly autoscale: (AutoscalePolicy & { readonly recommendation: Recommendation | null }) | null;
   /** The machines that a provider still has to take back. Absent if there are none. */
-  readonly machines?: readonly LeftMachine[] | undefined;
+  readonly machines?: readonly ReleasedMachine[] | undefined;
   /** The order for a machine whose node may not have joined yet. Absent if no machine was ordered. */
   readonly order?: OpenOrder | undefined;
 }
 
 /** The machine of a node that has left the cluster, or is about to. */
-export interface LeftMachine {
+export interface ReleasedMachine {
   readonly name: string;
   /** The number of the node. A later node of the same name has another one. */
   readonly node: number;
@@ -55,7 +55,7 @@ const recommendationSchema: z.ZodType<Recommendation> = z.object({
   }),
 });
 
-export const leftMachineSchema: z.ZodType<LeftMachine, LeftMachine> = z.object({
+export const releasedMachineSchema: z.ZodType<ReleasedMachine, ReleasedMachine> = z.object({
   name: z.string().regex(namePattern),
   node: z.number().int().min(1).max(nodeNumberMax),
 });
@@ -65,6 +65,6 @@ export const planningSchema: z.ZodType<Planning> = z.object({
   autoscale: z
     .object({ min: nodes, max: nodes, calmMs: z.number(), recommendation: recommendationSchema.nullable() })
     .nullable(),
-  machines: z.array(leftMachineSchema).max(clusterNodesMax).optional(),
+  machines: z.array(releasedMachineSchema).max(clusterNodesMax).optional(),
   order: z.object({ id: z.string(), nextNode: z.number(), untilMs: z.number() }).optional(),
 });

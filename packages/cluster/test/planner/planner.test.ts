@@ -45,7 +45,7 @@ describe("growth", () => {
     cluster.join();
     const first = planCluster(cluster.picture);
     expect(first.steps).toHaveLength(11);
-    for (const step of first.steps) expect(step).toMatchObject({ type: "place", was: undefined });
+    for (const step of first.steps) expect(step).toMatchObject({ type: "place", expectedNodes: undefined });
     expect(first.steps[0]?.reason).toBe("3 replicas are enough, and the cluster has 4 nodes");
     cluster.settle(60);
     const counts = cluster.nodes.map(
@@ -141,7 +141,9 @@ describe("a node that is away", () => {
     pin(cluster, 1, 3);
     cluster.shards[1]?.replicas.set(3, false);
     cluster.lose(3, defaultPlannerSettings.lostMs);
-    expect(planCluster(cluster.picture).steps).toMatchObject([{ type: "place", shard: 1, nodes: [1, 2], was: [1, 3] }]);
+    expect(planCluster(cluster.picture).steps).toMatchObject([
+      { type: "place", shard: 1, nodes: [1, 2], expectedNodes: [1, 3] },
+    ]);
   });
 
   test("is replaced after that, at once", () => {
@@ -152,7 +154,7 @@ describe("a node that is away", () => {
         type: "place",
         shard: 1,
         nodes: [1, 2, 4],
-        was: [1, 2, 3],
+        expectedNodes: [1, 2, 3],
         isForBalance: false,
         reason: "n3 is lost; n4 gets a replica",
       },
@@ -187,7 +189,7 @@ describe("a node that is away", () => {
     cluster.lose(3, 0);
     cluster.nodes.pop();
     expect(planCluster(cluster.picture).steps).toMatchObject([
-      { type: "place", shard: 1, nodes: [1, 2], was: [1, 2, 3] },
+      { type: "place", shard: 1, nodes: [1, 2], expectedNodes: [1, 2, 3] },
     ]);
   });
 

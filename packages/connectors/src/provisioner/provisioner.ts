@@ -12,7 +12,7 @@ import {
   type ClusterPeerStatus,
   type ClusterRequest,
   type ClusterStatus,
-  type LeftMachine,
+  type ReleasedMachine,
   type PlanningStatus,
   unknownNodeText,
 } from "@quipu/cluster";
@@ -167,7 +167,7 @@ export class Provisioner {
     };
   }
 
-  async #add(present: readonly ClusterPeerStatus[], owed: readonly LeftMachine[]): Promise<void> {
+  async #add(present: readonly ClusterPeerStatus[], owed: readonly ReleasedMachine[]): Promise<void> {
     const { provider } = this.#options;
     const { timeoutMs } = this.#settings;
     // Updates the order, because the machine's time to join starts when the provider has finished. It does no harm if
@@ -229,7 +229,7 @@ export class Provisioner {
     }
   }
 
-  async #forget(machine: LeftMachine): Promise<void> {
+  async #forget(machine: ReleasedMachine): Promise<void> {
     await this.#repeat({ type: "machine", machine, isOwed: false });
     this.#pauses.delete(machine.name);
   }
@@ -238,7 +238,7 @@ export class Provisioner {
    * Asks the provider to take back a machine. A failure blocks nothing else, because the cluster may need more nodes
    * meanwhile.
    */
-  async #returnMachine(machine: LeftMachine): Promise<void> {
+  async #returnMachine(machine: ReleasedMachine): Promise<void> {
     const { provider, clock } = this.#options;
     const { name } = machine;
     try {

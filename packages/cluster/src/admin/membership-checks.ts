@@ -25,7 +25,7 @@ interface ClusterMembers {
  * Returns the reason why the cluster's members may not change again yet, or undefined if they may. Given the number
  * of a `leaving` node, also checks that the others can continue without it.
  */
-export function logsBehind(admin: AdminContext, leaving?: number): string | undefined {
+export function whyLogsLag(admin: AdminContext, leaving?: number): string | undefined {
   const { view } = admin.requireLeader();
   if (isJoint(view.configuration) || view.configurationIndex > view.committed) {
     return "the members of the cluster are being changed";
@@ -45,17 +45,17 @@ export function logsBehind(admin: AdminContext, leaving?: number): string | unde
   return behind ?? (leaving === undefined ? undefined : dataMissing(admin, cluster));
 }
 
-/** Returns the reason why the removed node `left` may not be stopped yet, or undefined if it may. */
-export function logsNeeding(admin: AdminContext, left: number): string | undefined {
+/** Returns the reason why the removed node may not be stopped yet, or undefined if it may. */
+export function whyStillNeeded(admin: AdminContext, removed: number): string | undefined {
   const { view } = admin.requireLeader();
   const members = membersOf(view.configuration);
-  const isLeftOver = (member: MemberId): boolean => nodeOf(member) === left && !members.includes(member);
+  const isLeftOver = (member: MemberId): boolean => nodeOf(member) === removed && !members.includes(member);
   const splitting = splitText(admin.node);
   if (splitting !== undefined) return splitting;
   return firstReason(admin, (shard) => {
     const { segmentMembers } = admin.node.logOf(shard);
     const isNeeded = typeof segmentMembers === "object" && segmentMembers.members.some(isLeftOver);
-    if (isNeeded) return `${logName(admin, shard)} still needs ${admin.nameOf(left)}`;
+    if (isNeeded) return `${logName(admin, shard)} still needs ${admin.nameOf(removed)}`;
     return unsettled(admin, shard);
   });
 }
@@ -64,7 +64,7 @@ export function logsNeeding(admin: AdminContext, left: number): string | undefin
  * Describes a group in which the node still votes although another node could take its vote. Undefined if there is
  * none.
  */
-export function votesLeft(admin: AdminContext, node: number): string | undefined {
+export function whyStillVoting(admin: AdminContext, node: number): string | undefined {
   const { view } = admin.requireLeader();
   const { draining } = admin.topology;
   const targets = runningMembers(view).filter((member) => !draining.includes(nodeOf(member)));
@@ -108,7 +108,7 @@ function unsettled(admin: AdminContext, shard: number): string | undefined {
   if (log.log.chain().next !== undefined) return `${logName(admin, shard)} is moving to another segment`;
   const { segmentMembers } = log;
   if (segmentMembers === undefined) return `the leader of the cluster has no replica of ${logName(admin, shard)} yet`;
-  if (segmentMembers === "service" || segmentMembers.isSettled) return undefined;
+  if (segmentMembers === "service" || segmentMembers.isCommitted) return undefined;
   return `the members of ${logName(admin, shard)} are being changed`;
 }
 
@@ -130,8 +130,8 @@ function membersBehind(
   const missing = voters.filter((member) => mayVote(member) && !segmentMembers.voters.includes(member));
   const [first] = missing.filter(stays);
   // If the log already has the maximum number of voters, a node gets its vote only after another has left.
-  const coming = learnersToPromote(segmentMembers.voters.length, missing.length, groupSettings.votersMax);
-  if (first !== undefined && coming > 0) return `${admin.nameOf(nodeOf(first))} does not vote in ${log} yet`;
+  const promotable = learnersToPromote(segmentMembers.voters.length, missing.length, groupSettings.votersMax);
+  if (first !== undefined && promotable > 0) return `${admin.nameOf(nodeOf(first))} does not vote in ${log} yet`;
   const running = remaining.filter(isAlive).length;
   return running * 2 > remaining.length ? undefined : fewRunning(running, remaining.length, log);
 }

@@ -104,7 +104,7 @@ export class PlannerDriver {
     this.#remarks = remarks;
     for (const step of steps) {
       if (this.#loop.isClosed || !isInCharge()) return;
-      await this.#carryOut(step);
+      await this.#addLoadOut(step);
     }
   }
 
@@ -143,7 +143,7 @@ export class PlannerDriver {
     return { nodes, shards, replicas: topology.replicas };
   }
 
-  async #carryOut(step: PlannerStep): Promise<void> {
+  async #addLoadOut(step: PlannerStep): Promise<void> {
     const { clock, split, onStep, onFailure } = this.#options;
     onStep?.(step);
     const memory = this.#memoryOf(step.shard);
@@ -168,7 +168,7 @@ export class PlannerDriver {
     await topology.changePlacement(step.shard, (present) => {
       if (step.type === "place") {
         // Leave the placement alone if an operator has moved the shard meanwhile.
-        return chosenNodes(present)?.join() === step.was?.join()
+        return chosenNodes(present)?.join() === step.expectedNodes?.join()
           ? place(present, { ...common, nodes: step.nodes })
           : present;
       }
