@@ -1,5 +1,5 @@
 /** External-log nodes share a log, a chain, node numbers and snapshots, and know nothing of each other. */
-import { QuipuError } from "@quipu/core";
+import { QuipuError, sleep } from "@quipu/core";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { ExternalLogRegister } from "../src/backends/service-directory.ts";
 import { type ClusterNode, requireExternalLog } from "../src/mod.ts";
@@ -137,6 +137,23 @@ describe("snapshots", () => {
     const blobs = (): readonly string[] =>
       [...world.cluster.blobs.keys()].filter((name) => name.startsWith("snapshot/"));
     await world.until("two, with a chunk each", () => manifests().length === 2 && blobs().length === 4);
+  });
+
+  test("one whose publisher does not hear that it was stored stays, because others may have trimmed the log", async () => {
+    const { blobs } = world.cluster;
+    const set = blobs.set.bind(blobs);
+    const stored: string[] = [];
+    blobs.set = (name, bytes) => {
+      set(name, bytes);
+      if (!name.endsWith("/manifest")) return blobs;
+      stored.push(name);
+      throw new QuipuError("LOG_APPEND_UNKNOWN", "no answer");
+    };
+    await addMany(await world.start(world.disk()), "x", 30);
+    await world.until("a manifest", () => stored.length > 0);
+    await sleep(world.clock, 50);
+    expect(manifests()).toContain(stored[0]);
+    expect(await add(await world.start(world.disk()), "x")).toBe(31);
   });
 
   test("what was left half-made is removed once nobody adds to it", async () => {

@@ -95,7 +95,8 @@ export class SnapshotRepository {
 
   /**
    * Publishes a snapshot. Returns false, and leaves nothing behind, if another node is already publishing one. If it
-   * rejects, it has removed its chunks as far as possible; the rest is removed later as abandoned.
+   * rejects, it has removed its chunks as far as possible; the rest is removed later as abandoned. But if the manifest may
+   * have been stored, the snapshot stays: another node may have seen it, and trimmed the log.
    */
   async publish({ bytes, logStart }: OfferedSnapshot): Promise<boolean> {
     const { valueBytesMax, random } = this.#options;
@@ -103,6 +104,7 @@ export class SnapshotRepository {
     const token = random.uint32().toString(16).padStart(8, "0");
     const id = `${String(position).padStart(16, "0")}-${token}`;
     const chunkBytes = Math.min(valueBytesMax, chunkBytesMax);
+    let isManifestSent = false;
     try {
       for (let offset = 0; offset < totalBytes; offset += chunkBytes) {
         await this.#putGently(this.#chunkName(id, offset / chunkBytes), await bytes.read(offset, chunkBytes));
@@ -113,9 +115,12 @@ export class SnapshotRepository {
         }
       }
       const manifest = encodeManifest({ position, totalBytes, checksum, chunkBytes, logStart });
+      isManifestSent = true;
       await this.#options.blobs.put(this.#nameOf(id, manifestName), manifest);
       return true;
     } catch (error) {
+      const isRefused = error instanceof QuipuError && error.outcome === "definite";
+      if (isManifestSent && !isRefused) throw error;
       await this.#remove(id, Math.ceil(totalBytes / chunkBytes)).catch(() => undefined);
       throw error;
     }
