@@ -1,6 +1,5 @@
 /** The Redis commands on data: words to operation, and outcome to reply. */
 export * from "./arguments.ts";
-export * from "./rows.ts";
 export * from "./limits.ts";
 export * from "./reply-format.ts";
 export * from "./rows.ts";

@@ -141,22 +141,27 @@ export interface OperationRow
  */
 export function operationRows(group: CommandGroup, rows: readonly OperationRow[]): readonly OperationCommand[] {
   return rows.map(({ plan, ...row }) => {
-    const all = readSyntax(row.syntax ?? "");
-    /** Index of the first argument: the name of a subcommand has two words. */
-    const first = row.name.includes("|") ? 2 : 1;
-    const words = first + leastWords(all);
-    const isOpen = all.some(({ isOptional, isMultiple }) => isOptional || isMultiple);
-    const keys = keysIn(all, first);
+    const keys = keysIn(readSyntax(row.syntax ?? ""), nameWords(row.name));
     return {
       group,
       complexity: "O(1)",
       ...row,
-      arity: isOpen ? -words : words,
+      arity: arityOf(row),
       ...(keys === undefined ? {} : { keys }),
       action: { type: "state", plan },
     };
   });
 }
+
+/** Derives the arity of a command from its syntax. */
+export function arityOf({ name, syntax = "" }: Pick<CommandDescription, "name" | "syntax">): number {
+  const all = readSyntax(syntax);
+  const words = nameWords(name) + leastWords(all);
+  return all.some(({ isOptional, isMultiple }) => isOptional || isMultiple) ? -words : words;
+}
+
+/** The name of a subcommand has two words. */
+const nameWords = (name: string): number => (name.includes("|") ? 2 : 1);
 
 /**
  * Derives the key positions. Keys come before all other arguments: one, two, or any number, perhaps each with its

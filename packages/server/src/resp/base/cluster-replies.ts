@@ -1,8 +1,8 @@
 /** The replies of `CLUSTER …`, with the fields and the order of Redis 7, because clients parse them. */
-import type { RespWriter } from "@quipu/protocol";
 import { slotCount } from "@quipu/routing";
 import type { RedisClusterNode, RedisClusterRoles, SlotInterval } from "./cluster-view.ts";
 import type { ClientState } from "./connection-interface.ts";
+import type { ReplyTree } from "./reply-tree.ts";
 
 /**
  * Returns the host under which a client sees a node. If the node listens on every address, this is the address to which
@@ -13,8 +13,8 @@ export function hostFor({ host }: RedisClusterNode, { localAddress }: ClientStat
   return localAddress.slice(0, localAddress.lastIndexOf(":")).replace(/^::ffff:/, "");
 }
 
-/** Writes the reply to `CLUSTER SLOTS`. For each range: first slot, last slot, master, replicas. */
-export function writeSlots(reply: RespWriter, roles: RedisClusterRoles, client: ClientState): void {
+/** Returns the reply to `CLUSTER SLOTS`. For each range: first slot, last slot, master, replicas. */
+export function slotsReply(roles: RedisClusterRoles, client: ClientState): ReplyTree {
   const rows = roles.shards
     .flatMap(({ shard, master }) => {
       if (master === undefined) return [];
@@ -22,68 +22,30 @@ export function writeSlots(reply: RespWriter, roles: RedisClusterRoles, client: 
       return shard.ranges.map((range) => ({ range, nodes }));
     })
     .toSorted((left, right) => left.range.first - right.range.first);
-  reply.arrayHeader(rows.length);
-  for (const { range, nodes } of rows) {
-    reply.arrayHeader(2 + nodes.length);
-    reply.integer(range.first);
-    reply.integer(range.last);
-    for (const node of nodes) {
-      reply.arrayHeader(4);
-      reply.bulkText(hostFor(node, client));
-      reply.integer(node.port);
-      reply.bulkText(node.id);
-      // The endpoint has no other names.
-      reply.mapHeader(0);
-    }
-  }
+  // The empty map says that the endpoint has no other names.
+  const endpointOf = (node: RedisClusterNode): ReplyTree => [hostFor(node, client), node.port, node.id, {}];
+  return rows.map(({ range, nodes }) => [range.first, range.last, ...nodes.map(endpointOf)]);
 }
 
 /**
- * Writes the reply to `CLUSTER SHARDS`: one entry for each master with all its slots, because that is what Redis calls
+ * Returns the reply to `CLUSTER SHARDS`: one entry for each master with all its slots, because that is what Redis calls
  * a shard.
  */
-export function writeShards(reply: RespWriter, roles: RedisClusterRoles, client: ClientState): void {
+export function shardsReply(roles: RedisClusterRoles, client: ClientState): ReplyTree {
   const masters = roles.view.nodes.filter(({ name }) => roles.isMaster(name));
-  reply.arrayHeader(masters.length);
-  for (const master of masters) {
-    const ranges = roles.rangesOf(master.name);
+  return masters.map((master) => {
     const replicas = roles.view.nodes.filter((node) => !roles.isMaster(node.name) && roles.masterOf(node) === master);
-    reply.mapHeader(2);
-    reply.bulkText("slots");
-    reply.arrayHeader(2 * ranges.length);
-    for (const { first, last } of ranges) {
-      reply.integer(first);
-      reply.integer(last);
-    }
-    reply.bulkText("nodes");
-    reply.arrayHeader(1 + replicas.length);
-    writeShardNode(reply, master, "master", client);
-    for (const node of replicas) writeShardNode(reply, node, "replica", client);
-  }
+    return {
+      slots: roles.rangesOf(master.name).flatMap(({ first, last }) => [first, last]),
+      nodes: [shardNode(master, "master", client), ...replicas.map((node) => shardNode(node, "replica", client))],
+    };
+  });
 }
 
-function writeShardNode(
-  reply: RespWriter,
-  node: RedisClusterNode,
-  role: "master" | "replica",
-  client: ClientState,
-): void {
-  const host = hostFor(node, client);
-  reply.mapHeader(7);
-  writeText(reply, "id", node.id);
-  reply.bulkText("port");
-  reply.integer(node.port);
-  writeText(reply, "ip", host);
-  writeText(reply, "endpoint", host);
-  writeText(reply, "role", role);
-  reply.bulkText("replication-offset");
-  reply.integer(node.position);
-  writeText(reply, "health", node.isOnline ? "online" : "failed");
-}
-
-function writeText(reply: RespWriter, name: string, value: string): void {
-  reply.bulkText(name);
-  reply.bulkText(value);
+function shardNode(node: RedisClusterNode, role: "master" | "replica", client: ClientState): ReplyTree {
+  const { id, port, position, isOnline } = node;
+  const ip = hostFor(node, client);
+  return { id, port, ip, endpoint: ip, role, "replication-offset": position, health: isOnline ? "online" : "failed" };
 }
 
 /** A line of `CLUSTER NODES`: id, address, flags, master, last ping and pong, epoch, link, slots. */

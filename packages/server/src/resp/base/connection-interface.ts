@@ -192,7 +192,7 @@ export type CommandAction =
        * written.
        */
       readonly isBarrier?: boolean;
-      run(connection: RespConnection, args: CommandArguments, reply: RespWriter): void;
+      readonly run: (connection: RespConnection, args: CommandArguments, reply: RespWriter) => void;
     }
   /** The command decides itself what to submit. */
   | {

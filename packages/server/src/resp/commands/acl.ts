@@ -1,7 +1,8 @@
 /** ACL: shows the client's user and the list of users, in Redis' format. Users are changed with `quipu user`. */
 import { adminName, allRights, type Rights } from "../../users/rights.ts";
 import type { CommandEntry } from "../base/connection-interface.ts";
-import { container } from "../base/container.ts";
+import { commandRows, container } from "../base/command-rows.ts";
+import { writeTree } from "../base/reply-tree.ts";
 
 /** Describes a user as Redis would: `user shop on %R~stats:* ~stock:* -@all +@read +@write`. */
 function describe(name: string, { isAdmin, read, write }: Rights): string {
@@ -10,35 +11,28 @@ function describe(name: string, { isAdmin, read, write }: Rights): string {
   return ["user", name, "on", ...(isAdmin ? ["~*", "&*"] : keys), ...commands].join(" ");
 }
 
+const subcommands = commandRows({ group: "server", since: "6.0.0" }, [
+  {
+    name: "acl|whoami",
+    flags: ["noscript", "loading", "stale"],
+    summary: "Return the name of the connection's user",
+    run: ({ client }, _, reply) => reply.bulkText(client.user?.name ?? "default"),
+  },
+  {
+    name: "acl|list",
+    flags: ["admin", "noscript", "loading", "stale"],
+    summary: "List the users with their rights",
+    complexity: "O(N) where N is the number of users",
+    run({ server: { users } }, _, reply) {
+      const first = describe(users.areRequired ? adminName : "default", allRights);
+      writeTree(reply, [first, ...users.list().map((user) => describe(user.name, user))]);
+    },
+  },
+]);
+
 export const aclCommands: readonly CommandEntry[] = [
-  container({ name: "acl", group: "server", since: "6.0.0", summary: "Tell about users and their rights" }, [
-    {
-      name: "acl|whoami",
-      arity: 2,
-      flags: ["noscript", "loading", "stale"],
-      group: "server",
-      since: "6.0.0",
-      summary: "Return the name of the connection's user",
-      complexity: "O(1)",
-      action: { type: "local", run: ({ client }, _, reply) => reply.bulkText(client.user?.name ?? "default") },
-    },
-    {
-      name: "acl|list",
-      arity: 2,
-      flags: ["admin", "noscript", "loading", "stale"],
-      group: "server",
-      since: "6.0.0",
-      summary: "List the users with their rights",
-      complexity: "O(N) where N is the number of users",
-      action: {
-        type: "local",
-        run({ server: { users } }, _, reply) {
-          const first = describe(users.areRequired ? adminName : "default", allRights);
-          const lines = [first, ...users.list().map((user) => describe(user.name, user))];
-          reply.arrayHeader(lines.length);
-          for (const line of lines) reply.bulkText(line);
-        },
-      },
-    },
-  ]),
+  container(
+    { name: "acl", group: "server", since: "6.0.0", summary: "Tell about users and their rights" },
+    subcommands,
+  ),
 ];

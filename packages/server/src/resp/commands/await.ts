@@ -1,20 +1,17 @@
 /** `Q.AWAIT lock token`: waits for a lock after the SDK has joined its wait queue with `Q.LOCK … WAIT` in a batch. */
 import { lockNameAt, tokenAt } from "@quipu/state/redis";
 import { awaitPlace } from "../../locks/take-lock.ts";
+import { commandRows, ownCommand } from "../base/command-rows.ts";
 import type { CommandEntry } from "../base/connection-interface.ts";
 import { replyWithLock } from "../base/lock-reply.ts";
 
-export const awaitCommands: readonly CommandEntry[] = [
+export const awaitCommands: readonly CommandEntry[] = commandRows(ownCommand, [
   {
     name: "q.await",
     syntax: "key token",
-    arity: 3,
     keys: [1, 1, 1],
     flags: ["write", "blocking", "no_multi"],
-    group: "quipu",
-    since: "0.1.0",
     summary: "Wait until a request in the wait queue has its lock",
-    complexity: "O(1)",
     action: {
       type: "flow",
       mustWait: ({ pendingOrdered }) => pendingOrdered > 0,
@@ -24,4 +21,4 @@ export const awaitCommands: readonly CommandEntry[] = [
       },
     },
   },
-];
+]);

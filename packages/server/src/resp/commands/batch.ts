@@ -32,6 +32,7 @@ import { batchOperationsMax, clocksDifferMsMax, sessionLifetimeMsMax } from "../
 import { refusalOfOperation } from "../../users/authorizing-handler.ts";
 import type { User } from "../../users/rights.ts";
 import { viewOf } from "../base/command-arguments.ts";
+import { commandRows, ownCommand } from "../base/command-rows.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import type { ReplyContext } from "../base/plan.ts";
 import { type PlannedReply, writeReplies } from "../base/planned-reply.ts";
@@ -291,17 +292,14 @@ function keysOf(args: CommandArguments): readonly number[] {
   return isTransaction ? keysOfTransaction(args, headerWords + 1) : keysOfOperations(args, headerWords);
 }
 
-export const batchCommands: readonly CommandEntry[] = [
+export const batchCommands: readonly CommandEntry[] = commandRows(ownCommand, [
   {
     name: "q.batch",
     syntax: "session number lowest-open operation argument [argument ...]",
-    arity: -6,
     flags: ["write", "denyoom", "no_multi", "movablekeys"],
     movableKeys: keysOf,
-    group: "quipu",
-    since: "0.1.0",
     summary: "Apply one numbered batch of an SDK session, at most once",
     complexity: "O(N) where N is the number of operations",
     action: { type: "flow", run: (connection, args) => submitBatch(connection, joined(args)) },
   },
-];
+]);

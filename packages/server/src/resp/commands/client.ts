@@ -14,7 +14,8 @@ import { namesMax } from "../../common/limits.ts";
 import { adminName } from "../../users/rights.ts";
 import { describeClient } from "../base/client-description.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
-import { container } from "../base/container.ts";
+import { commandRows, container } from "../base/command-rows.ts";
+import { setOf, writeTree } from "../base/reply-tree.ts";
 import { nameAt } from "./connection.ts";
 
 function list(connection: RespConnection, args: CommandArguments, reply: RespWriter): void {
@@ -145,14 +146,7 @@ function setTracking(_: RespConnection, args: CommandArguments, reply: RespWrite
 }
 
 function trackingInfo(_: RespConnection, __: CommandArguments, reply: RespWriter): void {
-  reply.mapHeader(3);
-  reply.bulkText("flags");
-  reply.setHeader(1);
-  reply.bulkText("off");
-  reply.bulkText("redirect");
-  reply.integer(-1);
-  reply.bulkText("prefixes");
-  reply.arrayHeader(0);
+  writeTree(reply, { flags: setOf(["off"]), redirect: -1, prefixes: [] });
 }
 
 /** CLIENT UNBLOCK. Always replies 0: it does not end the wait of Q.LOCK, Q.AWAIT or Q.EVENTS. */
@@ -172,96 +166,110 @@ function setNoEvict({ client }: RespConnection, args: CommandArguments, reply: R
   reply.simpleString("OK");
 }
 
-const killUsage =
-  "kill (address | ID clientid | TYPE (NORMAL | MASTER | REPLICA | PUBSUB) | USER username | ADDR address | LADDR address | " +
+const killSyntax =
+  "(address | ID clientid | TYPE (NORMAL | MASTER | REPLICA | PUBSUB) | USER username | ADDR address | LADDR address | " +
   "SKIPME (YES | NO)) [filter ...]";
-
-type LocalRun = (connection: RespConnection, args: CommandArguments, reply: RespWriter) => void;
 
 const clientFlags: readonly CommandFlag[] = ["noscript", "loading", "stale"];
 const adminFlags: readonly CommandFlag[] = ["admin", ...clientFlags];
 
-/** Builds the row of a subcommand. `usage` is its name followed by its arguments. */
-function subcommand(
-  usage: string,
-  arity: number,
-  since: string,
-  summary: string,
-  run: LocalRun | Extract<CommandEntry["action"], { readonly type: "flow" }>,
-  flags: readonly CommandFlag[] = clientFlags,
-): CommandEntry {
-  const [name, ...syntax] = usage.split(" ");
-  return {
-    name: `client|${name}`,
-    syntax: syntax.join(" "),
-    arity,
-    flags,
-    group: "connection",
-    since,
-    summary,
-    complexity: "O(1)",
-    action: typeof run === "function" ? { type: "local", run } : run,
-  };
-}
-
-const subcommands: readonly CommandEntry[] = [
-  subcommand("id", 2, "5.0.0", "Return the client ID of this connection", ({ client }, _, reply) =>
-    reply.integer(client.id),
-  ),
-  subcommand("info", 2, "6.2.0", "Describe this connection", (connection, _, reply) =>
-    reply.verbatim(describeClient(connection)),
-  ),
-  subcommand(
-    "list [TYPE (NORMAL | MASTER | REPLICA | PUBSUB)] [ID clientid [clientid ...]]",
-    -2,
-    "2.4.0",
-    "Describe the open connections",
-    list,
-    adminFlags,
-  ),
-  subcommand("getname", 2, "2.6.9", "Get the name of this connection", ({ client }, _, reply) =>
-    client.name === "" ? reply.null() : reply.bulkText(client.name),
-  ),
-  subcommand("setname name", 3, "2.6.9", "Set the name of this connection", ({ client }, args, reply) => {
-    client.name = nameAt(args, 2);
-    reply.simpleString("OK");
-  }),
-  subcommand(
-    "setinfo (LIB-NAME name | LIB-VER version)",
-    4,
-    "7.2.0",
-    "Set information about the client library",
-    setInfo,
-  ),
-  subcommand(
-    "no-evict ON | OFF",
-    3,
-    "7.0.0",
-    "Accepted without effect: if memory runs out, the client that uses most is disconnected",
-    setNoEvict,
-    adminFlags,
-  ),
-  subcommand(killUsage, -3, "2.4.0", "Close connections", kill, adminFlags),
-  subcommand(
-    "reply ON | OFF | SKIP",
-    3,
-    "3.2.0",
-    "Choose whether the server replies to commands",
-    { type: "flow", run: setReplies },
-    [...clientFlags, "no_multi"],
-  ),
-  subcommand("tracking OFF", -3, "6.0.0", "Accepted: clients are never told of changed keys", setTracking),
-  subcommand("trackinginfo", 2, "6.2.0", "Return that no keys are tracked for this connection", trackingInfo),
-  subcommand("getredir", 2, "6.0.0", "Return -1: no keys are tracked", (_, __, reply) => reply.integer(-1)),
-  subcommand(
-    "unblock clientid [TIMEOUT | ERROR]",
-    -3,
-    "5.0.0",
-    "Return 0: it cannot end a wait for a lock or an event",
-    unblock,
-    adminFlags,
-  ),
-];
+const subcommands: readonly CommandEntry[] = commandRows({ group: "connection", flags: clientFlags }, [
+  {
+    name: "client|id",
+    since: "5.0.0",
+    summary: "Return the client ID of this connection",
+    run: ({ client }, _, reply) => reply.integer(client.id),
+  },
+  {
+    name: "client|info",
+    since: "6.2.0",
+    summary: "Describe this connection",
+    run: (connection, _, reply) => reply.verbatim(describeClient(connection)),
+  },
+  {
+    name: "client|list",
+    syntax: "[TYPE (NORMAL | MASTER | REPLICA | PUBSUB)] [ID clientid [clientid ...]]",
+    flags: adminFlags,
+    since: "2.4.0",
+    summary: "Describe the open connections",
+    run: list,
+  },
+  {
+    name: "client|getname",
+    since: "2.6.9",
+    summary: "Get the name of this connection",
+    run: ({ client }, _, reply) => (client.name === "" ? reply.null() : reply.bulkText(client.name)),
+  },
+  {
+    name: "client|setname",
+    syntax: "name",
+    since: "2.6.9",
+    summary: "Set the name of this connection",
+    run: ({ client }, args, reply) => {
+      client.name = nameAt(args, 2);
+      reply.simpleString("OK");
+    },
+  },
+  {
+    name: "client|setinfo",
+    syntax: "(LIB-NAME name | LIB-VER version)",
+    since: "7.2.0",
+    summary: "Set information about the client library",
+    run: setInfo,
+  },
+  {
+    name: "client|no-evict",
+    syntax: "ON | OFF",
+    flags: adminFlags,
+    since: "7.0.0",
+    summary: "Accepted without effect: if memory runs out, the client that uses most is disconnected",
+    run: setNoEvict,
+  },
+  {
+    name: "client|kill",
+    syntax: killSyntax,
+    flags: adminFlags,
+    since: "2.4.0",
+    summary: "Close connections",
+    run: kill,
+  },
+  {
+    name: "client|reply",
+    syntax: "ON | OFF | SKIP",
+    flags: [...clientFlags, "no_multi"],
+    since: "3.2.0",
+    summary: "Choose whether the server replies to commands",
+    action: { type: "flow", run: setReplies },
+  },
+  {
+    name: "client|tracking",
+    syntax: "OFF",
+    arity: -3,
+    since: "6.0.0",
+    summary: "Accepted: clients are never told of changed keys",
+    run: setTracking,
+  },
+  {
+    name: "client|trackinginfo",
+    since: "6.2.0",
+    summary: "Return that no keys are tracked for this connection",
+    run: trackingInfo,
+  },
+  {
+    name: "client|getredir",
+    since: "6.0.0",
+    summary: "Return -1: no keys are tracked",
+    run: (_, __, reply) => reply.integer(-1),
+  },
+  {
+    name: "client|unblock",
+    syntax: "clientid [TIMEOUT | ERROR]",
+    flags: adminFlags,
+    since: "5.0.0",
+    summary: "Return 0: it cannot end a wait for a lock or an event",
+    run: unblock,
+  },
+]);
 
 export const clientCommands: readonly CommandEntry[] = [
   container(

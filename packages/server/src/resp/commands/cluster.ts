@@ -13,11 +13,12 @@ import {
   textAt,
 } from "@quipu/state/redis";
 import { fieldsOf } from "../../common/outcome-values.ts";
-import { clusterInfoText, nodeLine, nodesText, writeShards, writeSlots } from "../base/cluster-replies.ts";
+import { clusterInfoText, nodeLine, nodesText, shardsReply, slotsReply } from "../base/cluster-replies.ts";
 import type { RedisClusterRoles } from "../base/cluster-view.ts";
 import type { CommandEntry, RespConnection, ServerServices } from "../base/connection-interface.ts";
-import { container } from "../base/container.ts";
+import { commandRows, container } from "../base/command-rows.ts";
 import { writeOutcome } from "../base/reply-format.ts";
+import { writeTree } from "../base/reply-tree.ts";
 
 /**
  * Returns the roles of the nodes. On the ordinary port, refuses like a Redis without cluster support, so that clients
@@ -34,34 +35,6 @@ type Run = (
   connection: RespConnection,
   commandArguments: CommandArguments,
 ) => void;
-
-const argumentsOf: Readonly<Record<string, string>> = {
-  keyslot: "key",
-  replicas: "node-id",
-  countkeysinslot: "slot",
-  getkeysinslot: "slot count",
-};
-
-function subcommand(
-  name: string,
-  arity: number,
-  since: string,
-  summary: string,
-  action: CommandEntry["action"],
-  flags: readonly CommandFlag[] = ["stale"],
-): CommandEntry {
-  return {
-    name: `cluster|${name}`,
-    ...(arity === 2 ? {} : { syntax: argumentsOf[name] ?? "" }),
-    arity,
-    flags,
-    group: "cluster",
-    since,
-    summary,
-    complexity: "O(N) where N is the number of nodes, slots or keys in the reply",
-    action,
-  };
-}
 
 function told(run: Run): CommandEntry["action"] {
   return {
@@ -81,8 +54,8 @@ function writeReplicas(
   if (master === undefined) throw new Refusal(`ERR Unknown node ${id}`);
   if (!roles.isMaster(master.name)) throw new Refusal("ERR The specified node is not a master");
   const replicas = roles.view.nodes.filter((node) => !roles.isMaster(node.name) && roles.masterOf(node) === master);
-  reply.arrayHeader(replicas.length);
-  for (const node of replicas) reply.bulkText(nodeLine(roles, node, client));
+  const lines = replicas.map((node) => nodeLine(roles, node, client));
+  writeTree(reply, lines);
 }
 
 interface SlotQuestion {
@@ -139,71 +112,69 @@ function writeCount(reply: RespWriter, keys: readonly Uint8Array[], { slot, serv
   reply.integer(Math.max(known, keys.length));
 }
 
-function writeKeys(reply: RespWriter, keys: readonly Uint8Array[], { count }: SlotQuestion): void {
-  const asked = keys.slice(0, count);
-  reply.arrayHeader(asked.length);
-  for (const key of asked) reply.bulk(key);
-}
+const clusterRow = {
+  group: "cluster",
+  since: "3.0.0",
+  flags: ["stale"],
+  complexity: "O(N) where N is the number of nodes, slots or keys in the reply",
+} as const;
 
-const subcommands: readonly CommandEntry[] = [
-  subcommand(
-    "slots",
-    2,
-    "3.0.0",
-    "Return the mapping of slots to nodes",
-    told((reply, roles, { client }) => writeSlots(reply, roles, client)),
-  ),
-  subcommand(
-    "shards",
-    2,
-    "7.0.0",
-    "Return the mapping of slots to shards and their nodes",
-    told((reply, roles, { client }) => writeShards(reply, roles, client)),
-  ),
-  subcommand(
-    "nodes",
-    2,
-    "3.0.0",
-    "Return the nodes, one a line",
-    told((reply, roles, { client }) => reply.verbatim(nodesText(roles, client))),
-  ),
-  subcommand(
-    "info",
-    2,
-    "3.0.0",
-    "Return the state of the cluster",
-    told((reply, roles) => reply.verbatim(clusterInfoText(roles))),
-  ),
-  subcommand(
-    "myid",
-    2,
-    "3.0.0",
-    "Return the id of the node",
-    told((reply, { view }) => reply.bulkText(view.nodes.find(({ name }) => name === view.self)?.id ?? "")),
-  ),
-  subcommand(
-    "keyslot",
-    3,
-    "3.0.0",
-    "Return the slot of a key",
-    told((reply, _, __, words) => reply.integer(keySlot(words[2] as Uint8Array))),
-  ),
-  subcommand("replicas", 3, "5.0.0", "Return the replicas of a master", told(writeReplicas), ["admin", "stale"]),
-  subcommand(
-    "countkeysinslot",
-    3,
-    "3.0.0",
-    "Return the number of keys in a slot",
-    keysOfSlot("ERR Invalid slot", writeCount),
-  ),
-  subcommand(
-    "getkeysinslot",
-    4,
-    "3.0.0",
-    "Return keys of a slot",
-    keysOfSlot("ERR Invalid slot or number of keys", writeKeys),
-  ),
-];
+const subcommands: readonly CommandEntry[] = commandRows(clusterRow, [
+  {
+    name: "cluster|slots",
+    summary: "Return the mapping of slots to nodes",
+    action: told((reply, roles, { client }) => writeTree(reply, slotsReply(roles, client))),
+  },
+  {
+    name: "cluster|shards",
+    since: "7.0.0",
+    summary: "Return the mapping of slots to shards and their nodes",
+    action: told((reply, roles, { client }) => writeTree(reply, shardsReply(roles, client))),
+  },
+  {
+    name: "cluster|nodes",
+    summary: "Return the nodes, one a line",
+    action: told((reply, roles, { client }) => reply.verbatim(nodesText(roles, client))),
+  },
+  {
+    name: "cluster|info",
+    summary: "Return the state of the cluster",
+    action: told((reply, roles) => reply.verbatim(clusterInfoText(roles))),
+  },
+  {
+    name: "cluster|myid",
+    summary: "Return the id of the node",
+    action: told((reply, { view }) => reply.bulkText(view.nodes.find(({ name }) => name === view.self)?.id ?? "")),
+  },
+  {
+    name: "cluster|keyslot",
+    syntax: "key",
+    summary: "Return the slot of a key",
+    action: told((reply, _, __, words) => reply.integer(keySlot(words[2] as Uint8Array))),
+  },
+  {
+    name: "cluster|replicas",
+    syntax: "node-id",
+    flags: ["admin", "stale"],
+    since: "5.0.0",
+    summary: "Return the replicas of a master",
+    action: told(writeReplicas),
+  },
+  {
+    name: "cluster|countkeysinslot",
+    syntax: "slot",
+    summary: "Return the number of keys in a slot",
+    action: keysOfSlot("ERR Invalid slot", writeCount),
+  },
+  {
+    name: "cluster|getkeysinslot",
+    syntax: "slot count",
+    summary: "Return keys of a slot",
+    action: keysOfSlot("ERR Invalid slot or number of keys", (reply, keys, { count }) =>
+      writeTree(reply, keys.slice(0, count)),
+    ),
+  },
+]);
 
 /**
  * Builds the row of a command that only replies OK. In Redis, READONLY allows possibly stale reads from a replica, and

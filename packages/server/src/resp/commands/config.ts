@@ -5,19 +5,12 @@
 import { int64Parse } from "@quipu/core";
 import { encodeUtf8, type RespWriter } from "@quipu/protocol";
 import { globMatches } from "@quipu/state";
-import {
-  type CommandArguments,
-  type CommandFlag,
-  Refusal,
-  syntaxError,
-  textAt,
-  valueBytesMax,
-  wrongArity,
-} from "@quipu/state/redis";
+import { type CommandArguments, Refusal, syntaxError, textAt, valueBytesMax, wrongArity } from "@quipu/state/redis";
 import { connectionBacklog, databaseCount } from "../../common/limits.ts";
 import { namesFrom, shortPattern } from "../base/command-arguments.ts";
 import type { CommandEntry, RespConnection, ServerServices } from "../base/connection-interface.ts";
-import { container } from "../base/container.ts";
+import { commandRows, container } from "../base/command-rows.ts";
+import { writeTree } from "../base/reply-tree.ts";
 
 /** The maximum of `slowlog-max-len`. Each entry takes a few kilobytes at most. */
 const slowLogLengthMax = 10_000;
@@ -111,11 +104,7 @@ function get({ server }: RespConnection, args: CommandArguments, reply: RespWrit
     const bytes = encodeUtf8(name);
     return patterns.some((pattern) => globMatches(pattern, bytes));
   });
-  reply.mapHeader(found.length);
-  for (const [name, setting] of found) {
-    reply.bulkText(name);
-    reply.bulkText(setting.get(server));
-  }
+  writeTree(reply, Object.fromEntries(found.map(([name, setting]) => [name, setting.get(server)])));
 }
 
 /**
@@ -160,41 +149,34 @@ function set({ server }: RespConnection, args: CommandArguments, reply: RespWrit
   reply.simpleString("OK");
 }
 
-const configFlags: readonly CommandFlag[] = ["admin", "noscript", "loading", "stale"];
+const configRow = {
+  group: "server",
+  since: "2.0.0",
+  flags: ["admin", "noscript", "loading", "stale"],
+  complexity: "O(N) where N is the number of settings",
+} as const;
 
-function subcommand(
-  name: string,
-  syntax: string,
-  arity: number,
-  summary: string,
-  run: (connection: RespConnection, args: CommandArguments, reply: RespWriter) => void,
-): CommandEntry {
-  return {
-    name: `config|${name}`,
-    syntax,
-    arity,
-    flags: configFlags,
-    group: "server",
-    since: "2.0.0",
-    summary,
-    complexity: "O(N) where N is the number of settings",
-    action: { type: "local", run },
-  };
-}
-
-export const configCommands: readonly CommandEntry[] = [
-  container({ name: "config", group: "server", since: "2.0.0", summary: "Read and change Redis' settings" }, [
-    subcommand("get", "pattern [pattern ...]", -3, "Get the values of settings", get),
-    subcommand(
-      "set",
-      "name value [name value ...]",
-      -4,
-      "Change settings that can be changed; others accept their present value",
-      set,
-    ),
-    subcommand("resetstat", "", 2, "Reset the counters that INFO shows", ({ server }, _, reply) => {
+const subcommands = commandRows(configRow, [
+  { name: "config|get", syntax: "pattern [pattern ...]", summary: "Get the values of settings", run: get },
+  {
+    name: "config|set",
+    syntax: "name value [name value ...]",
+    summary: "Change settings that can be changed; others accept their present value",
+    run: set,
+  },
+  {
+    name: "config|resetstat",
+    summary: "Reset the counters that INFO shows",
+    run: ({ server }, _, reply) => {
       server.resetStatistics();
       reply.simpleString("OK");
-    }),
-  ]),
+    },
+  },
+]);
+
+export const configCommands: readonly CommandEntry[] = [
+  container(
+    { name: "config", group: "server", since: "2.0.0", summary: "Read and change Redis' settings" },
+    subcommands,
+  ),
 ];

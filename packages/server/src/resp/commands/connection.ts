@@ -4,8 +4,10 @@ import { type CommandArguments, int64At, integerAt, keywordAt, Refusal, textAt, 
 import { databaseCount } from "../../common/limits.ts";
 import { everyone } from "../../users/rights.ts";
 import { tooManyConnections } from "../../users/user-connections.ts";
+import { commandRows } from "../base/command-rows.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { compatibleRedisVersion } from "../base/redis-version.ts";
+import { writeTree } from "../base/reply-tree.ts";
 import { endSubscriptions } from "./subscribe.ts";
 
 const wrongPassText = "WRONGPASS invalid username-password pair or user is disabled.";
@@ -81,26 +83,16 @@ function hello(connection: RespConnection, args: CommandArguments, reply: RespWr
   if (name !== undefined) connection.client.name = name;
   if (version !== undefined) connection.protocol = version;
   reply.version = connection.protocol;
-  writeGreeting(connection, reply);
-}
-
-function writeGreeting(connection: RespConnection, reply: RespWriter): void {
-  reply.mapHeader(7);
-  reply.bulkText("server");
-  // Clients use this name to know what to expect. The field quipu_version of INFO identifies the real server.
-  reply.bulkText("redis");
-  reply.bulkText("version");
-  reply.bulkText(compatibleRedisVersion);
-  reply.bulkText("proto");
-  reply.integer(connection.protocol);
-  reply.bulkText("id");
-  reply.integer(connection.client.id);
-  reply.bulkText("mode");
-  reply.bulkText(connection.server.cluster === undefined ? "standalone" : "cluster");
-  reply.bulkText("role");
-  reply.bulkText("master");
-  reply.bulkText("modules");
-  reply.arrayHeader(0);
+  writeTree(reply, {
+    // Clients use this name to know what to expect. The field quipu_version of INFO identifies the real server.
+    server: "redis",
+    version: compatibleRedisVersion,
+    proto: connection.protocol,
+    id: connection.client.id,
+    mode: connection.server.cluster === undefined ? "standalone" : "cluster",
+    role: "master",
+    modules: [],
+  });
 }
 
 function reset(connection: RespConnection, _: CommandArguments, reply: RespWriter): void {
@@ -132,59 +124,40 @@ function select(connection: RespConnection, args: CommandArguments, reply: RespW
   reply.simpleString("OK");
 }
 
-export const connectionCommands: readonly CommandEntry[] = [
+export const connectionCommands: readonly CommandEntry[] = commandRows({ group: "connection" }, [
   {
     name: "ping",
     syntax: "[message]",
-    arity: -1,
     flags: ["fast"],
-    group: "connection",
     since: "1.0.0",
     summary: "Ping the server",
-    complexity: "O(1)",
-    action: {
-      type: "local",
-      run({ transaction, protocol }, args, reply) {
-        if (args.length > 2) throw new Refusal(wrongArity("ping"));
-        if (transaction.isSubscribed && protocol === 2) {
-          reply.arrayHeader(2);
-          reply.bulkText("pong");
-          reply.bulk(args[1] ?? new Uint8Array(0));
-          return;
-        }
-        if (args.length === 2) reply.bulk(args[1] as Uint8Array);
-        else reply.simpleString("PONG");
-      },
+    run({ transaction, protocol }, args, reply) {
+      if (args.length > 2) throw new Refusal(wrongArity("ping"));
+      if (transaction.isSubscribed && protocol === 2) writeTree(reply, ["pong", args[1] ?? ""]);
+      else if (args.length === 2) reply.bulk(args[1] as Uint8Array);
+      else reply.simpleString("PONG");
     },
   },
   {
     name: "echo",
     syntax: "message",
-    arity: 2,
     flags: ["loading", "stale", "fast"],
-    group: "connection",
     since: "1.0.0",
     summary: "Echo the given string",
-    complexity: "O(1)",
-    action: { type: "local", run: (_, args, reply) => reply.bulk(args[1] as Uint8Array) },
+    run: (_, args, reply) => reply.bulk(args[1] as Uint8Array),
   },
   {
     name: "hello",
     syntax: "[protover [AUTH username password] [SETNAME clientname]]",
-    arity: -1,
     flags: ["noscript", "loading", "stale", "fast", "no_auth", "no_multi", "allow_busy"],
-    group: "connection",
     since: "6.0.0",
     summary: "Handshake with the server",
-    complexity: "O(1)",
     action: { type: "local", isBarrier: true, run: hello },
   },
   {
     name: "auth",
     syntax: "[username] password",
-    arity: -2,
     flags: ["noscript", "loading", "stale", "fast", "no_auth", "no_multi", "allow_busy"],
-    group: "connection",
     since: "1.0.0",
     summary: "Authenticate to the server with a token",
     complexity: "O(N) where N is the number of tokens",
@@ -194,22 +167,16 @@ export const connectionCommands: readonly CommandEntry[] = [
   {
     name: "select",
     syntax: "index",
-    arity: 2,
     flags: ["loading", "stale", "fast"],
-    group: "connection",
     since: "1.0.0",
     summary: "Change the selected database of the connection",
-    complexity: "O(1)",
-    action: { type: "local", run: select },
+    run: select,
   },
   {
     name: "reset",
-    arity: 1,
     flags: ["noscript", "loading", "stale", "fast", "no_auth", "allow_busy"],
-    group: "connection",
     since: "6.2.0",
     summary: "Reset the connection",
-    complexity: "O(1)",
     action: {
       type: "flow",
       isImmediate: true,
@@ -225,10 +192,8 @@ export const connectionCommands: readonly CommandEntry[] = [
     name: "quit",
     arity: -1,
     flags: ["noscript", "loading", "stale", "fast", "no_auth", "allow_busy"],
-    group: "connection",
     since: "1.0.0",
     summary: "Close the connection",
-    complexity: "O(1)",
     action: {
       type: "flow",
       isImmediate: true,
@@ -238,4 +203,4 @@ export const connectionCommands: readonly CommandEntry[] = [
       },
     },
   },
-];
+]);

@@ -4,13 +4,14 @@
  *
  * The server keeps a connection's event reader between calls, so the next call costs only its events.
  */
-import { QuipuError } from "@quipu/core";
-import type { RespWriter } from "@quipu/protocol";
+import { QuipuError, withTimeout } from "@quipu/core";
 import { type EventReader, parsePositions, type ReadEvent } from "@quipu/shard";
 import { type CommandArguments, integerAt, keyAt, keywordAt, Refusal, syntaxError, textAt } from "@quipu/state/redis";
 import { keyText } from "../../users/authorizing-handler.ts";
+import { commandRows, ownCommand } from "../base/command-rows.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { replyAfter } from "../base/deferred-reply.ts";
+import { type ReplyTree, writeTree } from "../base/reply-tree.ts";
 
 const countUsual = 100;
 const countMax = 10_000;
@@ -82,7 +83,11 @@ function readEvents(connection: RespConnection, args: CommandArguments): void {
   });
   replyAfter(
     connection,
-    answered.then((found) => (reply) => writeAnswer(reply, found)),
+    answered.then(
+      ({ position, events }) =>
+        (reply) =>
+          writeTree(reply, [position, events.map(eventReply)]),
+    ),
   );
 }
 
@@ -96,13 +101,7 @@ async function answer(connection: RespConnection, question: Question): Promise<A
     const waitMs = reader.isSearching ? Math.max(question.waitMs, searchMsMax) : question.waitMs;
     const leftMs = beginMs + waitMs - clock.monotonicMs();
     if (leftMs <= 0 || keptReaders.get(connection) !== kept) break;
-    await new Promise<void>((resolve) => {
-      const cancel = clock.setTimer(leftMs, resolve);
-      reader.onEvents = () => {
-        cancel();
-        resolve();
-      };
-    });
+    await withTimeout(clock, leftMs, new Promise<void>((resolve) => (reader.onEvents = resolve)));
     if (connection.client.user?.mayRead(question.key) !== true) {
       drop(connection);
       throw new QuipuError("NOT_PERMITTED", "the user has lost the right to these keys while it waited");
@@ -150,50 +149,24 @@ function drop(connection: RespConnection): void {
   kept?.reader.close();
 }
 
-/**
- * Writes [position, events]. An event is [position or null, `change`, key, type, value], [position or null, `warning`,
- * key, `below` or `above`, value, limit, field or null], or [null, `gap`, what is missing].
- */
-function writeAnswer(reply: RespWriter, { position, events }: Answer): void {
-  reply.arrayHeader(2);
-  reply.bulkText(position);
-  reply.arrayHeader(events.length);
-  for (const { event, resumeAt } of events) {
-    reply.arrayHeader({ gap: 3, change: 5, warning: 7 }[event.type]);
-    if (resumeAt === undefined) reply.null();
-    else reply.bulkText(resumeAt);
-    reply.bulkText(event.type);
-    if (event.type === "gap") {
-      reply.bulkText(event.reason);
-      continue;
-    }
-    const { key, value } = event;
-    reply.bulk(key);
-    if (event.type === "warning") {
-      reply.bulkText(event.end);
-      reply.integer(event.value);
-      reply.integer(event.limit);
-      if (event.field === null) reply.null();
-      else reply.bulk(event.field);
-      continue;
-    }
-    reply.bulkText(value === null ? "none" : typeof value === "string" ? value : "integer");
-    if (value === null || typeof value === "string") reply.null();
-    else reply.integer(value);
-  }
+/** Returns one event of the reply. Each begins with the position at which a client can resume, or null, and its type. */
+function eventReply({ event, resumeAt }: ReadEvent): ReplyTree {
+  const head = [resumeAt ?? null, event.type];
+  if (event.type === "gap") return [...head, event.reason];
+  const { key, value } = event;
+  if (event.type === "warning") return [...head, key, event.end, value, event.limit, event.field];
+  if (value === null || typeof value === "string") return [...head, key, value ?? "none", null];
+  return [...head, key, "integer", value];
 }
 
-export const eventCommands: readonly CommandEntry[] = [
+export const eventCommands: readonly CommandEntry[] = commandRows(ownCommand, [
   {
     name: "q.events",
     syntax: "key [PREFIX] [WARNINGS] [AFTER position] [COUNT count] [WAIT milliseconds]",
-    arity: -2,
     flags: ["readonly", "blocking", "no_multi"],
     keys: [1, 1, 1],
-    group: "quipu",
-    since: "0.1.0",
     summary: "Watch a key, or all with a prefix: get what has changed after a position, or wait for it",
     complexity: "O(N) of the changes; after an interruption, O(N) of all keys for a prefix",
     action: { type: "flow", mustWait: ({ pendingOrdered }) => pendingOrdered > 0, run: readEvents },
   },
-];
+]);

@@ -16,8 +16,9 @@ import {
   textAt,
 } from "@quipu/state/redis";
 import { namesFrom, shortPattern } from "../base/command-arguments.ts";
-import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-interface.ts";
-import { container } from "../base/container.ts";
+import type { CommandEntry, CommandTable } from "../base/connection-interface.ts";
+import { commandRows, container } from "../base/command-rows.ts";
+import { type ReplyTree, setOf, writeMap, writeTree } from "../base/reply-tree.ts";
 
 const categoriesOfGroup: Readonly<Partial<Record<CommandGroup, string>>> = {
   connection: "connection",
@@ -57,157 +58,81 @@ function categoriesOf(entry: CommandEntry): readonly string[] {
   return candidates.filter(([, applies]) => applies).map(([category]) => category);
 }
 
-function writeInfo(reply: RespWriter, entry: CommandEntry): void {
-  const [first, last, step] = entry.keys ?? [0, 0, 0];
-  reply.arrayHeader(10);
-  reply.bulkText(entry.name);
-  reply.integer(entry.arity);
-  writeStatusSet(reply, entry.flags);
-  reply.integer(first);
-  reply.integer(last);
-  reply.integer(step);
-  writeStatusSet(reply, categoriesOf(entry));
-  reply.setHeader(0);
-  writeKeySpecifications(reply, entry);
+function infoOf(entry: CommandEntry): ReplyTree {
   const subcommands = subcommandsOf(entry);
-  if (subcommands.length === 0) reply.setHeader(0);
-  else {
-    reply.arrayHeader(subcommands.length);
-    for (const subcommand of subcommands) writeInfo(reply, subcommand);
-  }
+  const tips = setOf([]);
+  return [
+    entry.name,
+    entry.arity,
+    statusSet(entry.flags),
+    ...(entry.keys ?? [0, 0, 0]),
+    statusSet(categoriesOf(entry)),
+    tips,
+    setOf(keySpecificationsOf(entry)),
+    subcommands.length === 0 ? setOf([]) : subcommands.map(infoOf),
+  ];
 }
 
 function subcommandsOf(entry: CommandEntry): readonly CommandEntry[] {
   return entry.action.type === "container" ? entry.action.subcommands : [];
 }
 
-function writeStatusSet(reply: RespWriter, names: readonly string[]): void {
-  reply.setHeader(names.length);
-  for (const name of names) reply.simpleString(name);
+function statusSet(names: readonly string[]): ReplyTree {
+  return setOf(names.map((name) => (reply) => reply.simpleString(name)));
 }
 
-function writeKeySpecifications(reply: RespWriter, entry: CommandEntry): void {
-  if (entry.keyCountAt !== undefined) return writeCountedKeys(reply, entry, entry.keyCountAt);
-  if (entry.keys === undefined) return reply.setHeader(0);
-  const [first, last, step] = entry.keys;
-  const uses = entry.keyUse ?? [hasFlag(entry, "write") ? "RW access update" : "RO access"];
-  reply.setHeader(uses.length);
-  uses.forEach((use, index) => {
+function keySpecificationsOf(entry: CommandEntry): readonly ReplyTree[] {
+  const { keys, keyCountAt, keyUse } = entry;
+  if (keyCountAt !== undefined) {
+    const counted = { type: "keynum", spec: { keynumidx: 0, firstkey: 1, keystep: 1 } };
+    return (keyUse ?? []).map((use) => keySpecification(use, keyCountAt, counted));
+  }
+  if (keys === undefined) return [];
+  const uses = keyUse ?? [hasFlag(entry, "write") ? "RW access update" : "RO access"];
+  return uses.map((use, index) => {
     // If each key has its own use, each has a range of its own. Otherwise one range has all keys.
-    const range = uses.length > 1 ? ([first + index, first + index, 1] as const) : ([first, last, step] as const);
-    writeKeySpecification(reply, use.split(" "), range);
+    const [first, last, keystep] = uses.length > 1 ? [keys[0] + index, keys[0] + index, 1] : keys;
+    // In a key specification, the last key is relative to the first.
+    const lastkey = last < 0 ? last : last - first;
+    return keySpecification(use, first, { type: "range", spec: { lastkey, keystep, limit: 0 } });
   });
 }
 
-/** Writes the key specifications of a command whose keys are preceded by their count. */
-function writeCountedKeys(reply: RespWriter, { keyUse = [] }: CommandEntry, countAt: number): void {
-  reply.setHeader(keyUse.length);
-  for (const use of keyUse) {
-    writeSpecificationHead(reply, use.split(" "), countAt);
-    writeTextPair(reply, "type", "keynum");
-    reply.bulkText("spec");
-    reply.mapHeader(3);
-    for (const [name, value] of [
-      ["keynumidx", 0],
-      ["firstkey", 1],
-      ["keystep", 1],
-    ] as const) {
-      reply.bulkText(name);
-      reply.integer(value);
-    }
-  }
+function keySpecification(use: string, index: number, findKeys: ReplyTree): ReplyTree {
+  return { flags: statusSet(use.split(" ")), begin_search: { type: "index", spec: { index } }, find_keys: findKeys };
 }
 
-function writeKeySpecification(
-  reply: RespWriter,
-  use: readonly string[],
-  [first, last, step]: readonly [number, number, number],
-): void {
-  writeSpecificationHead(reply, use, first);
-  writeTextPair(reply, "type", "range");
-  reply.bulkText("spec");
-  reply.mapHeader(3);
-  reply.bulkText("lastkey");
-  // In a key specification, the last key is relative to the first.
-  reply.integer(last < 0 ? last : last - first);
-  reply.bulkText("keystep");
-  reply.integer(step);
-  reply.bulkText("limit");
-  reply.integer(0);
+/** Caches the documentation of each command, because parsing its syntax takes longer than writing. */
+const knownDocs = new WeakMap<CommandEntry, ReplyTree>();
+
+function writeDocs(reply: RespWriter, entries: readonly CommandEntry[]): void {
+  const fields = entries.map((entry) => [entry.name, knownDocs.get(entry) ?? docsOf(entry)] as const);
+  writeMap(reply, fields);
 }
 
-/** Writes the start of a key specification, up to the content of `find_keys`. */
-function writeSpecificationHead(reply: RespWriter, use: readonly string[], from: number): void {
-  reply.mapHeader(3);
-  reply.bulkText("flags");
-  writeStatusSet(reply, use);
-  reply.bulkText("begin_search");
-  reply.mapHeader(2);
-  writeTextPair(reply, "type", "index");
-  reply.bulkText("spec");
-  reply.mapHeader(1);
-  reply.bulkText("index");
-  reply.integer(from);
-  reply.bulkText("find_keys");
-  reply.mapHeader(2);
+function docsOf(entry: CommandEntry): ReplyTree {
+  const { summary, since, group, complexity, syntax = "" } = entry;
+  const inner = subcommandsOf(entry);
+  const subcommands = inner.length === 0 ? undefined : (reply: RespWriter) => writeDocs(reply, inner);
+  const docs = { summary, since, group, complexity, arguments: argumentDocs(readSyntax(syntax)), subcommands };
+  knownDocs.set(entry, docs);
+  return docs;
 }
 
-function writeTextPair(reply: RespWriter, name: string, value: string): void {
-  reply.bulkText(name);
-  reply.bulkText(value);
-}
-
-/** Caches the parsed syntax of each command, because parsing takes longer than writing. */
-const readArguments = new WeakMap<CommandEntry, readonly CommandArgument[]>();
-
-function argumentsOf(entry: CommandEntry): readonly CommandArgument[] {
-  const known = readArguments.get(entry);
-  if (known !== undefined) return known;
-  const all = readSyntax(entry.syntax ?? "");
-  readArguments.set(entry, all);
-  return all;
-}
-
-function writeDocs(reply: RespWriter, entry: CommandEntry): void {
-  const subcommands = subcommandsOf(entry);
-  const all = argumentsOf(entry);
-  reply.bulkText(entry.name);
-  reply.mapHeader(4 + Number(all.length > 0) + Number(subcommands.length > 0));
-  writeTextPair(reply, "summary", entry.summary);
-  writeTextPair(reply, "since", entry.since);
-  writeTextPair(reply, "group", entry.group);
-  writeTextPair(reply, "complexity", entry.complexity);
-  if (all.length > 0) writeArguments(reply, all, { keys: 0 });
-  if (subcommands.length === 0) return;
-  reply.bulkText("subcommands");
-  reply.mapHeader(subcommands.length);
-  for (const subcommand of subcommands) writeDocs(reply, subcommand);
-}
-
-/**
- * Writes arguments for COMMAND DOCS. `counted` is the number of keys before them, which is the index of the next key
- * specification.
- */
-function writeArguments(reply: RespWriter, all: readonly CommandArgument[], counted: { keys: number }): void {
-  reply.bulkText("arguments");
-  reply.arrayHeader(all.length);
-  for (const { name, type, token, isOptional, isMultiple, parts } of all) {
+/** `counted` has the number of keys before these arguments, which is the index of the next key specification. */
+function argumentDocs(all: readonly CommandArgument[], counted = { keys: 0 }): ReplyTree | undefined {
+  if (all.length === 0) return undefined;
+  return all.map(({ name, type, token, isOptional, isMultiple, parts }) => {
     const flags = [...(isOptional ? ["optional"] : []), ...(isMultiple ? ["multiple"] : [])];
-    const fieldCount = [type === "key", token !== undefined, flags.length > 0, parts.length > 0].filter(Boolean).length;
-    reply.mapHeader(2 + fieldCount);
-    writeTextPair(reply, "name", name);
-    writeTextPair(reply, "type", type);
-    if (type === "key") {
-      reply.bulkText("key_spec_index");
-      reply.integer(counted.keys++);
-    }
-    if (token !== undefined) writeTextPair(reply, "token", token);
-    if (flags.length > 0) {
-      reply.bulkText("flags");
-      writeStatusSet(reply, flags);
-    }
-    if (parts.length > 0) writeArguments(reply, parts, counted);
-  }
+    return {
+      name,
+      type,
+      key_spec_index: type === "key" ? counted.keys++ : undefined,
+      token,
+      flags: flags.length === 0 ? undefined : statusSet(flags),
+      arguments: argumentDocs(parts, counted),
+    };
+  });
 }
 
 /**
@@ -227,44 +152,14 @@ function madeOnce(write: (reply: RespWriter) => void): (reply: RespWriter) => vo
   };
 }
 
-function info(table: CommandTable, args: CommandArguments, reply: RespWriter): void {
-  const names = namesFrom(args, 2);
-  reply.arrayHeader(names.length);
-  for (const name of names) {
-    const entry = table.findByName(name);
-    if (entry === undefined) reply.null();
-    else writeInfo(reply, entry);
-  }
-}
-
-function writeAll(table: CommandTable, reply: RespWriter): void {
-  const entries = [...table.entries()];
-  reply.arrayHeader(entries.length);
-  for (const entry of entries) writeInfo(reply, entry);
-}
-
-function docs(table: CommandTable, args: CommandArguments, reply: RespWriter): void {
-  const asked = namesFrom(args, 2).map((name) => table.findByName(name));
-  writeAllDocs(
-    asked.filter((entry) => entry !== undefined),
-    reply,
-  );
-}
-
-function writeAllDocs(entries: readonly CommandEntry[], reply: RespWriter): void {
-  reply.mapHeader(entries.length);
-  for (const entry of entries) writeDocs(reply, entry);
-}
-
 /** `COMMAND LIST [FILTERBY MODULE m | ACLCAT c | PATTERN p]`. */
 function list(table: CommandTable, args: CommandArguments, reply: RespWriter): void {
   const matches = args.length === 2 ? (): boolean => true : listFilter(args);
   const names = [...table.entries()]
-    .flatMap((entry) => (entry.action.type === "container" ? [entry, ...entry.action.subcommands] : [entry]))
+    .flatMap((entry) => [entry, ...subcommandsOf(entry)])
     .filter(matches)
     .map(({ name }) => name);
-  reply.arrayHeader(names.length);
-  for (const name of names) reply.bulkText(name);
+  writeTree(reply, names);
 }
 
 function listFilter(args: CommandArguments): (entry: CommandEntry) => boolean {
@@ -296,54 +191,58 @@ function getKeys(table: CommandTable, args: CommandArguments, reply: RespWriter)
   for (const index of indexes) reply.bulk(words[index] as Uint8Array);
 }
 
+const commandRow = {
+  flags: ["loading", "stale"],
+  group: "server",
+  categories: ["connection"],
+  since: "2.8.13",
+} as const;
+
 export function introspectionCommands(table: CommandTable): readonly CommandEntry[] {
-  const subcommand = (
-    name: string,
-    syntax: string,
-    arity: number,
-    since: string,
-    summary: string,
-    run: (table: CommandTable, args: CommandArguments, reply: RespWriter) => void,
-  ): CommandEntry => ({
-    name: `command|${name}`,
-    syntax,
-    arity,
-    flags: ["loading", "stale"],
-    group: "server",
-    categories: ["connection"],
-    since,
-    summary,
-    complexity: "O(N) where N is the number of commands",
-    action: {
-      type: "local",
-      run: (_: RespConnection, args, reply) => run(table, args, reply),
+  const infoOfAll = madeOnce((reply) => writeTree(reply, [...table.entries()].map(infoOf)));
+  const docsOfAll = madeOnce((reply) => writeDocs(reply, [...table.entries()]));
+  const named = (args: CommandArguments) => namesFrom(args, 2).map((name) => table.findByName(name));
+  const subcommands = commandRows({ ...commandRow, complexity: "O(N) where N is the number of commands" }, [
+    {
+      name: "command|count",
+      summary: "Count the commands",
+      run: (_, __, reply) => reply.integer([...table.entries()].length),
     },
-  });
-  const infoOfAll = madeOnce((reply) => writeAll(table, reply));
-  const docsOfAll = madeOnce((reply) => writeAllDocs([...table.entries()], reply));
-  const orAll =
-    (some: typeof info, all: typeof infoOfAll): typeof info =>
-    (_, args, reply) =>
-      args.length === 2 ? all(reply) : some(table, args, reply);
-  const filter = "[FILTERBY (MODULE name | ACLCAT category | PATTERN pattern)]";
-  const subcommands = [
-    subcommand("count", "", 2, "2.8.13", "Count the commands", (_, __, reply) =>
-      reply.integer([...table.entries()].length),
-    ),
-    subcommand("docs", "[name [name ...]]", -2, "7.0.0", "Describe commands for people", orAll(docs, docsOfAll)),
-    subcommand("info", "[name [name ...]]", -2, "2.8.13", "Describe commands for clients", orAll(info, infoOfAll)),
-    subcommand("list", filter, -2, "7.0.0", "Name the commands", list),
-    subcommand("getkeys", "command argument [argument ...]", -4, "2.8.13", "Extract the keys of a command", getKeys),
-  ];
-  const summary = "Describe all commands for clients";
-  return [
-    container(
-      {
-        ...{ name: "command", group: "server", since: "2.8.13", summary, arity: -1 },
-        ...{ flags: ["loading", "stale"], categories: ["connection"] },
+    {
+      name: "command|docs",
+      syntax: "[name [name ...]]",
+      since: "7.0.0",
+      summary: "Describe commands for people",
+      run(_, args, reply) {
+        if (args.length === 2) return docsOfAll(reply);
+        const entries = named(args).filter((entry) => entry !== undefined);
+        writeDocs(reply, entries);
       },
-      subcommands,
-      infoOfAll,
-    ),
-  ];
+    },
+    {
+      name: "command|info",
+      syntax: "[name [name ...]]",
+      summary: "Describe commands for clients",
+      run(_, args, reply) {
+        if (args.length === 2) return infoOfAll(reply);
+        const infos = named(args).map((entry) => (entry === undefined ? null : infoOf(entry)));
+        writeTree(reply, infos);
+      },
+    },
+    {
+      name: "command|list",
+      syntax: "[FILTERBY (MODULE name | ACLCAT category | PATTERN pattern)]",
+      since: "7.0.0",
+      summary: "Name the commands",
+      run: (_, args, reply) => list(table, args, reply),
+    },
+    {
+      name: "command|getkeys",
+      syntax: "command argument [argument ...]",
+      summary: "Extract the keys of a command",
+      run: (_, args, reply) => getKeys(table, args, reply),
+    },
+  ]);
+  const head = { ...commandRow, name: "command", arity: -1, summary: "Describe all commands for clients" };
+  return [container(head, subcommands, infoOfAll)];
 }

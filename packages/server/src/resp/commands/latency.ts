@@ -3,28 +3,19 @@ import type { RespWriter } from "@quipu/protocol";
 import { type CommandArguments, textAt } from "@quipu/state/redis";
 import { namesFrom } from "../base/command-arguments.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
-import { container } from "../base/container.ts";
+import { commandRows, container } from "../base/command-rows.ts";
+import { writeTree } from "../base/reply-tree.ts";
 
 function latest({ server }: RespConnection, _: CommandArguments, reply: RespWriter): void {
-  const events = server.latencyEvents.latest();
-  reply.arrayHeader(events.length);
-  for (const [event, { atSeconds, ms }, longestMs] of events) {
-    reply.arrayHeader(4);
-    reply.bulkText(event);
-    reply.integer(atSeconds);
-    reply.integer(ms);
-    reply.integer(longestMs);
-  }
+  const events = server.latencyEvents
+    .latest()
+    .map(([event, last, longestMs]) => [event, last.atSeconds, last.ms, longestMs]);
+  writeTree(reply, events);
 }
 
 function history({ server }: RespConnection, args: CommandArguments, reply: RespWriter): void {
-  const samples = server.latencyEvents.history(textAt(args, 2));
-  reply.arrayHeader(samples.length);
-  for (const { atSeconds, ms } of samples) {
-    reply.arrayHeader(2);
-    reply.integer(atSeconds);
-    reply.integer(ms);
-  }
+  const samples = server.latencyEvents.history(textAt(args, 2)).map(({ atSeconds, ms }) => [atSeconds, ms]);
+  writeTree(reply, samples);
 }
 
 /**
@@ -55,37 +46,34 @@ function isNamed(name: string, names: readonly string[]): boolean {
   return names.some((wanted) => name === wanted || name.startsWith(`${wanted}|`));
 }
 
-function subcommand(
-  name: string,
-  syntax: string,
-  arity: number,
-  summary: string,
-  run: (connection: RespConnection, args: CommandArguments, reply: RespWriter) => void,
-): CommandEntry {
-  return {
-    name: `latency|${name}`,
-    syntax,
-    arity,
-    flags: ["admin", "noscript", "loading", "stale"],
-    group: "server",
-    since: name === "histogram" ? "7.0.0" : "2.8.13",
-    summary,
-    complexity: "O(N) where N is the number of samples, or of commands",
-    action: { type: "local", run },
-  };
-}
+const latencyRow = {
+  group: "server",
+  since: "2.8.13",
+  flags: ["admin", "noscript", "loading", "stale"],
+  complexity: "O(N) where N is the number of samples, or of commands",
+} as const;
+
+const latencySubcommands = commandRows(latencyRow, [
+  { name: "latency|latest", summary: "Return the newest sample of each event, and its longest", run: latest },
+  { name: "latency|history", syntax: "event", summary: "Return the samples of an event", run: history },
+  {
+    name: "latency|reset",
+    syntax: "[event [event ...]]",
+    summary: "Delete the samples of some events, or of all",
+    run: (connection, args, reply) => reply.integer(connection.server.latencyEvents.reset(namesFrom(args, 2))),
+  },
+  {
+    name: "latency|histogram",
+    syntax: "[command [command ...]]",
+    since: "7.0.0",
+    summary: "Count the calls of commands by duration",
+    run: histogram,
+  },
+]);
 
 export const latencyCommands: readonly CommandEntry[] = [
-  container({ name: "latency", group: "server", since: "2.8.13", summary: "Show how long commands take" }, [
-    subcommand("latest", "", 2, "Return the newest sample of each event, and its longest", latest),
-    subcommand("history", "event", 3, "Return the samples of an event", history),
-    subcommand(
-      "reset",
-      "[event [event ...]]",
-      -2,
-      "Delete the samples of some events, or of all",
-      (connection, args, reply) => reply.integer(connection.server.latencyEvents.reset(namesFrom(args, 2))),
-    ),
-    subcommand("histogram", "[command [command ...]]", -2, "Count the calls of commands by duration", histogram),
-  ]),
+  container(
+    { name: "latency", group: "server", since: "2.8.13", summary: "Show how long commands take" },
+    latencySubcommands,
+  ),
 ];

@@ -12,7 +12,7 @@ import {
   syntaxError,
 } from "@quipu/state/redis";
 import type { CommandEntry } from "../base/connection-interface.ts";
-import { container } from "../base/container.ts";
+import { container } from "../base/command-rows.ts";
 
 /** The result of the operation `measure` for a key. */
 interface Measured {

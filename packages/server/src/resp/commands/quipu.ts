@@ -4,7 +4,9 @@ import type { RespWriter } from "@quipu/protocol";
 import { presentMsOf, type ShardPositions } from "@quipu/shard";
 import { type CommandArguments, integerAt, keywordAt, Refusal, syntaxError, textAt } from "@quipu/state/redis";
 import { sessionLifetimeMsDefault, sessionLifetimeMsMax } from "../../common/limits.ts";
+import { commandRows, ownCommand } from "../base/command-rows.ts";
 import type { CommandEntry, ReadMode, RespConnection } from "../base/connection-interface.ts";
+import { writeTree } from "../base/reply-tree.ts";
 import { makeSessionId } from "../base/session-id.ts";
 
 /** `Q.READMODE linearizable | session [position] | stale`. */
@@ -42,6 +44,7 @@ function positionAt(args: CommandArguments, index: number): Lsn | ShardPositions
 
 /** `Q.SESSION [ttl-ms]`. Replies with [id, expires-at-ms]. */
 function openSession({ server, client }: RespConnection, args: CommandArguments, reply: RespWriter): void {
+  if (args.length > 2) throw syntaxError();
   const lifetimeMs = args.length === 2 ? integerAt(args, 1) : sessionLifetimeMsDefault;
   if (lifetimeMs < 1 || lifetimeMs > sessionLifetimeMsMax) {
     throw new Refusal(`ERR a session lives between 1 and ${sessionLifetimeMsMax} ms`);
@@ -50,61 +53,37 @@ function openSession({ server, client }: RespConnection, args: CommandArguments,
   const expiresAtMs = nowMs + lifetimeMs;
   // This node's clock may be behind that of the node that ended the user's earlier sessions.
   const issuedAtMs = Math.max(nowMs, (client.user?.sessionsEndedAtMs ?? 0) + 1);
-  reply.arrayHeader(2);
-  reply.bulkText(makeSessionId(server.random, issuedAtMs, expiresAtMs));
-  reply.integer(expiresAtMs);
+  writeTree(reply, [makeSessionId(server.random, issuedAtMs, expiresAtMs), expiresAtMs]);
 }
 
 /** `Q.CLUSTER`: name, host and port of each node that accepts commands. */
 function listNodes({ server }: RespConnection, _args: CommandArguments, reply: RespWriter): void {
-  const addresses = server.nodeAddresses();
-  reply.arrayHeader(addresses.length);
-  for (const { name, host, port } of addresses) {
-    reply.arrayHeader(3);
-    reply.bulkText(name);
-    reply.bulkText(host);
-    reply.integer(port);
-  }
+  const nodes = server.nodeAddresses().map(({ name, host, port }) => [name, host, port]);
+  writeTree(reply, nodes);
 }
 
-export const quipuCommands: readonly CommandEntry[] = [
+export const quipuCommands: readonly CommandEntry[] = commandRows(ownCommand, [
   {
     name: "q.readmode",
     syntax: "LINEARIZABLE | SESSION [position] | STALE",
     arity: -2,
     flags: ["loading", "stale", "fast"],
-    group: "quipu",
-    since: "0.1.0",
     summary: "Choose how fresh the reads of this connection are",
-    complexity: "O(1)",
     // A barrier, so that a read in the new mode does not overtake one in the old mode.
     action: { type: "local", isBarrier: true, run: setReadMode },
   },
   {
     name: "q.session",
     syntax: "[milliseconds]",
-    arity: -1,
     flags: ["fast"],
-    group: "quipu",
-    since: "0.1.0",
     summary: "Create a session id for Q.BATCH",
-    complexity: "O(1)",
-    action: {
-      type: "local",
-      run(connection, args, reply) {
-        if (args.length > 2) throw syntaxError();
-        openSession(connection, args, reply);
-      },
-    },
+    run: openSession,
   },
   {
     name: "q.cluster",
-    arity: 1,
     flags: ["loading", "stale", "fast"],
-    group: "quipu",
-    since: "0.1.0",
     summary: "List the nodes of the cluster that accept commands",
     complexity: "O(N) of the nodes",
-    action: { type: "local", run: listNodes },
+    run: listNodes,
   },
-];
+]);

@@ -26,7 +26,7 @@ import {
   windowText,
 } from "../../rules/rule-words.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
-import { container } from "../base/container.ts";
+import { container } from "../base/command-rows.ts";
 import { replyAfter } from "../base/deferred-reply.ts";
 
 const isAt =

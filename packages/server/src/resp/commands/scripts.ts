@@ -14,7 +14,7 @@ import {
   textAt,
 } from "@quipu/state/redis";
 import type { CommandEntry } from "../base/connection-interface.ts";
-import { container } from "../base/container.ts";
+import { commandRows, container } from "../base/command-rows.ts";
 import type { PlanCommand } from "../base/plan.ts";
 import type { Show } from "../base/planned-reply.ts";
 
@@ -150,7 +150,38 @@ function calls(name: string, type: "runScript" | "readScript", since: string, su
   };
 }
 
-const subcommand = { flags: ["noscript"], group: "scripting" } as const;
+const subcommands = commandRows({ group: "scripting", since: "2.6.0" }, [
+  {
+    name: "script|load",
+    syntax: "script",
+    flags: ["noscript", "stale"],
+    summary: "Remember a script for EVALSHA, on all nodes",
+    complexity: "O(N) where N is the length of the script",
+    action: { type: "state", plan: planLoad },
+  },
+  {
+    name: "script|exists",
+    syntax: "sha1 [sha1 ...]",
+    flags: ["noscript"],
+    summary: "Return which scripts the server knows",
+    complexity: "O(N) where N is the number of scripts",
+    action: { type: "state", plan: planExists },
+  },
+  {
+    name: "script|flush",
+    syntax: "[ASYNC | SYNC]",
+    flags: ["noscript"],
+    summary: "Forget all scripts",
+    complexity: "O(N) where N is the number of scripts",
+    action: { type: "state", plan: planFlush },
+  },
+  {
+    name: "script|kill",
+    flags: ["noscript", "allow_busy"],
+    summary: "Refused: a script ends by itself, after a limited number of steps",
+    run: (_, __, reply) => reply.error("NOTBUSY No scripts in execution right now."),
+  },
+]);
 
 export const scriptCommands: readonly CommandEntry[] = [
   calls("eval", "runScript", "2.6.0", "Run a Lua script, whole or not at all"),
@@ -159,51 +190,6 @@ export const scriptCommands: readonly CommandEntry[] = [
   calls("evalsha_ro", "readScript", "7.0.0", "Run a known Lua script that only reads"),
   container(
     { name: "script", group: "scripting", since: "2.6.0", summary: "Manage the scripts that the server knows" },
-    [
-      {
-        ...subcommand,
-        name: "script|load",
-        syntax: "script",
-        arity: 3,
-        flags: ["noscript", "stale"],
-        since: "2.6.0",
-        summary: "Remember a script for EVALSHA, on all nodes",
-        complexity: "O(N) where N is the length of the script",
-        action: { type: "state", plan: planLoad },
-      },
-      {
-        ...subcommand,
-        name: "script|exists",
-        syntax: "sha1 [sha1 ...]",
-        arity: -3,
-        since: "2.6.0",
-        summary: "Return which scripts the server knows",
-        complexity: "O(N) where N is the number of scripts",
-        action: { type: "state", plan: planExists },
-      },
-      {
-        ...subcommand,
-        name: "script|flush",
-        syntax: "[ASYNC | SYNC]",
-        arity: -2,
-        since: "2.6.0",
-        summary: "Forget all scripts",
-        complexity: "O(N) where N is the number of scripts",
-        action: { type: "state", plan: planFlush },
-      },
-      {
-        ...subcommand,
-        name: "script|kill",
-        arity: 2,
-        flags: ["noscript", "allow_busy"],
-        since: "2.6.0",
-        summary: "Refused: a script ends by itself, after a limited number of steps",
-        complexity: "O(1)",
-        action: {
-          type: "local",
-          run: (_, __, reply) => reply.error("NOTBUSY No scripts in execution right now."),
-        },
-      },
-    ],
+    subcommands,
   ),
 ];

@@ -15,9 +15,10 @@ import {
 } from "@quipu/state/redis";
 import { namesFrom } from "../base/command-arguments.ts";
 import type { CommandEntry, ServerServices } from "../base/connection-interface.ts";
-import { container } from "../base/container.ts";
+import { commandRows, container } from "../base/command-rows.ts";
 import type { ConnectionContext } from "../base/plan.ts";
 import { compatibleRedisVersion } from "../base/redis-version.ts";
+import { writeTree } from "../base/reply-tree.ts";
 
 /** Plans FLUSHDB or FLUSHALL. If flushing is not allowed, it replies NOPERM, as Redis does for a forbidden command. */
 function planFlush(command: "flushdb" | "flushall") {
@@ -31,7 +32,7 @@ function planFlush(command: "flushdb" | "flushall") {
   };
 }
 
-export const serverCommands: readonly CommandEntry[] = [
+export const serverCommands: readonly CommandEntry[] = commandRows({ group: "server" }, [
   container({ name: "module", group: "server", since: "4.0.0", summary: "Return that there are no modules" }, [
     {
       name: "module|list",
@@ -47,48 +48,32 @@ export const serverCommands: readonly CommandEntry[] = [
   {
     name: "info",
     syntax: "[section [section ...]]",
-    arity: -1,
     flags: ["loading", "stale"],
-    group: "server",
     categories: ["dangerous"],
     since: "1.0.0",
     summary: "Get information and statistics about the server",
-    complexity: "O(1)",
-    action: {
-      type: "local",
-      run(connection, args, reply) {
-        const sections = namesFrom(args, 1).map((name) => name.toLowerCase());
-        reply.verbatim(infoText(connection.server, sections));
-      },
+    run(connection, args, reply) {
+      const sections = namesFrom(args, 1).map((name) => name.toLowerCase());
+      reply.verbatim(infoText(connection.server, sections));
     },
   },
   {
     name: "time",
-    arity: 1,
     flags: ["loading", "stale", "fast"],
-    group: "server",
     since: "2.6.0",
     summary: "Return the server time",
-    complexity: "O(1)",
-    action: {
-      type: "local",
-      run({ server }, _, reply) {
-        // The time by which keys expire. A client that adds to it for EXPIREAT gets the right result, even if the
-        // machine's clock is wrong.
-        const nowMs = presentMsOf(server.replica) || Math.floor(server.clock.wallMs()); // presentMsOf returns 0 while the log is still being read.
-        const seconds = Math.floor(nowMs / 1000);
-        reply.arrayHeader(2);
-        reply.bulkText(String(seconds));
-        reply.bulkText(String((nowMs - seconds * 1000) * 1000));
-      },
+    run({ server }, _, reply) {
+      // The time by which keys expire. A client that adds to it for EXPIREAT gets the right result, even if the
+      // machine's clock is wrong.
+      const nowMs = presentMsOf(server.replica) || Math.floor(server.clock.wallMs()); // presentMsOf returns 0 while the log is still being read.
+      const seconds = Math.floor(nowMs / 1000);
+      writeTree(reply, [String(seconds), String((nowMs - seconds * 1000) * 1000)]);
     },
   },
   {
     name: "flushdb",
     syntax: "[ASYNC | SYNC]",
-    arity: -1,
     flags: ["write"],
-    group: "server",
     categories: ["keyspace", "dangerous"],
     since: "1.0.0",
     summary: "Remove all keys of the selected database",
@@ -98,9 +83,7 @@ export const serverCommands: readonly CommandEntry[] = [
   {
     name: "flushall",
     syntax: "[ASYNC | SYNC]",
-    arity: -1,
     flags: ["write"],
-    group: "server",
     categories: ["keyspace", "dangerous"],
     since: "1.0.0",
     summary: "Remove all keys of all databases",
@@ -109,34 +92,21 @@ export const serverCommands: readonly CommandEntry[] = [
   },
   {
     name: "role",
-    arity: 1,
     flags: ["noscript", "loading", "stale", "fast"],
-    group: "server",
     categories: ["admin"],
     since: "2.8.12",
     summary: "Return master, because every node accepts every command",
-    complexity: "O(1)",
-    action: {
-      type: "local",
-      // The format of Redis: the role, the offset in the replication stream, the replicas.
-      run(_, __, reply) {
-        reply.arrayHeader(3);
-        reply.bulkText("master");
-        reply.integer(0);
-        reply.arrayHeader(0);
-      },
-    },
+    // The format of Redis: the role, the offset in the replication stream, the replicas.
+    run: (_, __, reply) => writeTree(reply, ["master", 0, []]),
   },
   {
     name: "wait",
     syntax: "numreplicas timeout",
-    arity: 3,
     flags: ["noscript"],
     group: "generic",
     categories: ["connection"],
     since: "3.0.0",
     summary: "Count the replicas that acknowledged this connection's writes",
-    complexity: "O(1)",
     action: {
       type: "local",
       // Replies come only after their changes are durable. So when all earlier commands have their replies, there is
@@ -150,7 +120,7 @@ export const serverCommands: readonly CommandEntry[] = [
       },
     },
   },
-];
+]);
 
 // The fields of each section of INFO: those that clients or monitoring tools read, if Quipu has a true value for them.
 // For features that Quipu does not have (eviction, general publish/subscribe, Redis replicas), the value is 0, as in a

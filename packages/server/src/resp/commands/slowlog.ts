@@ -2,7 +2,8 @@
 import type { RespWriter } from "@quipu/protocol";
 import { type CommandArguments, integerAt, Refusal } from "@quipu/state/redis";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
-import { container } from "../base/container.ts";
+import { commandRows, container } from "../base/command-rows.ts";
+import { writeTree } from "../base/reply-tree.ts";
 
 const countDefault = 10;
 const countText = "ERR count should be greater than or equal to -1";
@@ -14,46 +15,39 @@ function get({ server }: RespConnection, args: CommandArguments, reply: RespWrit
   const commands = server.slowLog.newest(count === -1 ? Infinity : count);
   reply.arrayHeader(commands.length);
   for (const { id, atSeconds, microseconds, words, address, clientName } of commands) {
-    reply.arrayHeader(6);
-    reply.integer(id);
-    reply.integer(atSeconds);
-    reply.integer(microseconds);
-    reply.arrayHeader(words.length);
-    for (const word of words) reply.bulk(word);
-    reply.bulkText(address);
-    reply.bulkText(clientName);
+    writeTree(reply, [id, atSeconds, microseconds, words, address, clientName]);
   }
 }
 
-function subcommand(
-  name: string,
-  syntax: string,
-  arity: number,
-  summary: string,
-  run: (connection: RespConnection, args: CommandArguments, reply: RespWriter) => void,
-): CommandEntry {
-  return {
-    name: `slowlog|${name}`,
-    syntax,
-    arity,
-    flags: ["admin", "loading", "stale"],
-    group: "server",
-    since: "2.2.12",
-    summary,
-    complexity: "O(N) where N is the number of entries",
-    action: { type: "local", run },
-  };
-}
+const slowlogRow = {
+  group: "server",
+  since: "2.2.12",
+  flags: ["admin", "loading", "stale"],
+  complexity: "O(N) where N is the number of entries",
+} as const;
 
-export const slowLogCommands: readonly CommandEntry[] = [
-  container({ name: "slowlog", group: "server", since: "2.2.12", summary: "Show slow commands" }, [
-    subcommand("get", "[count]", -2, "Return the newest slow commands, 10 unless told otherwise, -1 for all", get),
-    subcommand("len", "", 2, "Count the stored slow commands", ({ server }, _, reply) =>
-      reply.integer(server.slowLog.length),
-    ),
-    subcommand("reset", "", 2, "Delete the stored slow commands", ({ server }, _, reply) => {
+const slowlogSubcommands = commandRows(slowlogRow, [
+  {
+    name: "slowlog|get",
+    syntax: "[count]",
+    summary: "Return the newest slow commands, 10 unless told otherwise, -1 for all",
+    run: get,
+  },
+  {
+    name: "slowlog|len",
+    summary: "Count the stored slow commands",
+    run: ({ server }, _, reply) => reply.integer(server.slowLog.length),
+  },
+  {
+    name: "slowlog|reset",
+    summary: "Delete the stored slow commands",
+    run: ({ server }, _, reply) => {
       server.slowLog.reset();
       reply.simpleString("OK");
-    }),
-  ]),
+    },
+  },
+]);
+
+export const slowLogCommands: readonly CommandEntry[] = [
+  container({ name: "slowlog", group: "server", since: "2.2.12", summary: "Show slow commands" }, slowlogSubcommands),
 ];

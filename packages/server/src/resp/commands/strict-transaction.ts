@@ -13,6 +13,7 @@ import {
   syntaxError,
 } from "@quipu/state/redis";
 import { transactionOperationsMax } from "../../common/limits.ts";
+import { commandRows, ownCommand } from "../base/command-rows.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import type { ReplyContext } from "../base/plan.ts";
 import { transactionReply } from "../base/planned-reply.ts";
@@ -105,18 +106,15 @@ function readCondition(args: CommandArguments, at: number, database: number): Co
 
 export const strictTransactionName = "q.transaction";
 
-export const strictTransactionCommands: readonly CommandEntry[] = [
+export const strictTransactionCommands: readonly CommandEntry[] = commandRows(ownCommand, [
   {
     name: strictTransactionName,
     syntax:
       "[PROTOCOL (2PC | 3PC)] " +
       "[IF key (EXISTS | ABSENT | EQUALS integer | ATLEAST integer | ATMOST integer | LOCKED token) ...] " +
       "operation argument [argument ...]",
-    arity: -3,
     flags: ["write", "denyoom", "no_multi", "movablekeys"],
     movableKeys: (args) => keysOfTransaction(args, 1),
-    group: "quipu",
-    since: "0.1.0",
     summary:
       "Execute all operations, or none if a condition is not met or one fails; PROTOCOL chooses how it commits over several shards",
     complexity: "O(N) where N is the number of conditions and operations",
@@ -128,7 +126,7 @@ export const strictTransactionCommands: readonly CommandEntry[] = [
       },
     },
   },
-];
+]);
 
 /** Size of a batch's number, which follows the session in an idempotency key. */
 const numberBytes = 8;

@@ -6,8 +6,10 @@ import { globMatches } from "@quipu/state";
 import { type CommandArguments, Refusal } from "@quipu/state/redis";
 import { databaseCount } from "../../common/limits.ts";
 import { shortPattern } from "../base/command-arguments.ts";
+import { commandRows } from "../base/command-rows.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { failureText } from "../base/refusal.ts";
+import { writeTree } from "../base/reply-tree.ts";
 import { bytesOf } from "../base/transaction-state.ts";
 
 function stateOf(connection: RespConnection): Subscriptions {
@@ -56,43 +58,43 @@ const unsubscribe =
 function confirm(reply: RespWriter, word: string, name: Uint8Array | null, count: number): void {
   reply.pushHeader(3);
   reply.bulkText(word);
-  if (name === null) reply.null();
-  else reply.bulk(name);
+  writeTree(reply, name);
   reply.integer(count);
 }
 
-function row(
-  name: string,
-  syntax: string,
-  arity: number,
-  summary: string,
-  run: (connection: RespConnection, args: CommandArguments, reply: RespWriter) => void,
-): CommandEntry {
-  return {
-    name,
-    syntax,
-    arity,
-    flags: ["pubsub", "noscript", "loading", "stale"],
-    group: "pubsub",
-    since: "2.0.0",
-    summary,
-    complexity: "O(N) where N is the number of names",
-    action: { type: "local", run },
-  };
-}
+const subscribeRow = {
+  group: "pubsub",
+  since: "2.0.0",
+  flags: ["pubsub", "noscript", "loading", "stale"],
+  complexity: "O(N) where N is the number of names",
+} as const;
 
-export const subscribeCommands: readonly CommandEntry[] = [
-  row("subscribe", "channel [channel ...]", -2, "Get a message for each change of a key", subscribe(false)),
-  row("psubscribe", "pattern [pattern ...]", -2, "The same for all channels that match a pattern", subscribe(true)),
-  row(
-    "unsubscribe",
-    "[channel [channel ...]]",
-    -1,
-    "Get no more messages from channels, or from all",
-    unsubscribe(false),
-  ),
-  row("punsubscribe", "[pattern [pattern ...]]", -1, "Unsubscribe from patterns", unsubscribe(true)),
-];
+export const subscribeCommands: readonly CommandEntry[] = commandRows(subscribeRow, [
+  {
+    name: "subscribe",
+    syntax: "channel [channel ...]",
+    summary: "Get a message for each change of a key",
+    run: subscribe(false),
+  },
+  {
+    name: "psubscribe",
+    syntax: "pattern [pattern ...]",
+    summary: "The same for all channels that match a pattern",
+    run: subscribe(true),
+  },
+  {
+    name: "unsubscribe",
+    syntax: "[channel [channel ...]]",
+    summary: "Get no more messages from channels, or from all",
+    run: unsubscribe(false),
+  },
+  {
+    name: "punsubscribe",
+    syntax: "[pattern [pattern ...]]",
+    summary: "Unsubscribe from patterns",
+    run: unsubscribe(true),
+  },
+]);
 
 // The keyspace notifications of Redis: `SUBSCRIBE __keyspace@0__:stock:7` and `PSUBSCRIBE __keyevent@0__:*`. They are
 // Quipu's events (docs/design/interfaces.md#events) in Redis' format. Quipu has no other channels.

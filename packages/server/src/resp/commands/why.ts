@@ -2,8 +2,8 @@
  * `Q.WHY`: the last changes of a counter, from the archive. Another process reads them (history-reader.ts), and only
  * this connection waits.
  */
-import { type ErrorCode, type Int64, int64Parse, QuipuError } from "@quipu/core";
-import { encodeUtf8, type RespWriter } from "@quipu/protocol";
+import { type ErrorCode, int64Parse, QuipuError } from "@quipu/core";
+import { encodeUtf8 } from "@quipu/protocol";
 import { type CommandArguments, integerAt, keyAt, keywordAt, Refusal, syntaxError, textAt } from "@quipu/state/redis";
 import { changesDefault, changesMax, lookBackMsDefault } from "../../common/limits.ts";
 import type { HistoryDocument, ListedChange } from "../../history/history-document.ts";
@@ -11,8 +11,10 @@ import { askHistory, type HistoryQuestion } from "../../history/history-reader.t
 import { parseDuration } from "../../rules/durations.ts";
 import { authorizingHandler } from "../../users/authorizing-handler.ts";
 import { everyone } from "../../users/rights.ts";
+import { commandRows, ownCommand } from "../base/command-rows.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { replyAfter } from "../base/deferred-reply.ts";
+import { type ReplyTree, writeTree } from "../base/reply-tree.ts";
 
 function why(connection: RespConnection, args: CommandArguments): void {
   const { server, client } = connection;
@@ -22,7 +24,7 @@ function why(connection: RespConnection, args: CommandArguments): void {
     connection,
     askHistory(mine, client.user?.owner, server.history, question).then(
       (document) => {
-        if (client.user?.mayRead(question.key) === true) return (reply) => writeHistory(reply, document);
+        if (client.user?.mayRead(question.key) === true) return (reply) => writeTree(reply, historyReply(document));
         throw new QuipuError("NOT_PERMITTED", "the user has lost the right to this key while it waited");
       },
       (error: unknown) => {
@@ -71,100 +73,51 @@ function timeAt(args: CommandArguments, index: number, nowMs: number): number {
   return timeMs;
 }
 
-/**
- * A field of a reply map; undefined if it has no value and is left out. The counter's values are always written: null
- * means that it did not exist.
- */
-type Field = readonly [name: string, write: (reply: RespWriter) => void] | undefined;
-
-function writeHistory(reply: RespWriter, document: HistoryDocument): void {
-  const { value, held, before, from, until, omitted, changes } = document;
-  writeMap(reply, [
-    ["value", valueOf(value)],
-    ["held", valueOf(held)],
-    ["before", valueOf(before)],
-    ["from-ms", timeOf(from)],
-    ["until-ms", timeOf(until)],
-    ["omitted", (to) => to.integer(omitted)],
-    [
-      "changes",
-      (to) => {
-        to.arrayHeader(changes.length);
-        for (const change of changes) writeChange(to, change);
-      },
-    ],
-  ]);
+function historyReply({ value, held, before, from, until, omitted, changes }: HistoryDocument): ReplyTree {
+  return {
+    value: valueOf(value),
+    held: valueOf(held),
+    before: valueOf(before),
+    "from-ms": Date.parse(from),
+    "until-ms": Date.parse(until),
+    omitted,
+    changes: changes.map(changeReply),
+  };
 }
 
-function writeChange(reply: RespWriter, listed: ListedChange): void {
-  const { at, change, value, held, operation, requests, position } = listed;
-  const { user, idempotencyKey, session, transaction, holds } = listed;
-  writeMap(reply, [
-    ["at-ms", timeOf(at)],
-    change === null ? undefined : ["change", valueOf(change.replace("+", ""))],
-    ["value", valueOf(value)],
-    ["held", valueOf(held)],
-    ["operation", textOf(operation)],
-    ["requests", (to) => to.integer(requests)],
-    user === null ? undefined : ["user", textOf(user)],
-    idempotencyKey === null ? undefined : ["idempotency-key", textOf(idempotencyKey)],
-    session === null ? undefined : ["session", textOf(session.id)],
-    session === null ? undefined : ["batch", (to) => to.integer(session.batch)],
-    transaction === null ? undefined : ["transaction", textOf(transaction)],
-    holds.length === 0 ? undefined : ["holds", (to) => writeHolds(to, holds)],
-    ["position", valueOf(position)],
-  ]);
+/** Fields without a value are left out. The counter's values are always there: null means that it did not exist. */
+function changeReply(listed: ListedChange): ReplyTree {
+  const { change, session, holds } = listed;
+  return {
+    "at-ms": Date.parse(listed.at),
+    change: change === null ? undefined : valueOf(change.replace("+", "")),
+    value: valueOf(listed.value),
+    held: valueOf(listed.held),
+    operation: listed.operation,
+    requests: listed.requests,
+    user: listed.user ?? undefined,
+    "idempotency-key": listed.idempotencyKey ?? undefined,
+    session: session?.id,
+    batch: session?.batch,
+    transaction: listed.transaction ?? undefined,
+    holds: holds.length === 0 ? undefined : holds.map(({ id, owner }) => [id, owner]),
+    position: valueOf(listed.position),
+  };
 }
 
-/** Writes [id, owner] for each hold. */
-function writeHolds(reply: RespWriter, holds: ListedChange["holds"]): void {
-  reply.arrayHeader(holds.length);
-  for (const { id, owner } of holds) {
-    reply.arrayHeader(2);
-    reply.bulkText(id);
-    if (owner === null) reply.null();
-    else reply.bulkText(owner);
-  }
+/** Returns an integer if `text` is one of 64 bits. A difference may be larger, and a value may be a string. */
+function valueOf(text: string | null): ReplyTree {
+  return text === null ? null : (int64Parse(encodeUtf8(text)) ?? text);
 }
 
-function writeMap(reply: RespWriter, fields: readonly Field[]): void {
-  const present = fields.filter((field) => field !== undefined);
-  reply.mapHeader(present.length);
-  for (const [name, write] of present) {
-    reply.bulkText(name);
-    write(reply);
-  }
-}
-
-/**
- * Writes `text` as an integer if it fits 64 bits, otherwise as text: a difference may be larger, and a value may be a
- * string.
- */
-function valueOf(text: string | null): (reply: RespWriter) => void {
-  if (text === null) return (reply) => reply.null();
-  const integer: Int64 | undefined = int64Parse(encodeUtf8(text));
-  return integer === undefined ? textOf(text) : (reply) => reply.integer(integer);
-}
-
-function textOf(text: string): (reply: RespWriter) => void {
-  return (reply) => reply.bulkText(text);
-}
-
-function timeOf(text: string): (reply: RespWriter) => void {
-  return (reply) => reply.integer(Date.parse(text));
-}
-
-export const historyCommands: readonly CommandEntry[] = [
+export const historyCommands: readonly CommandEntry[] = commandRows(ownCommand, [
   {
     name: "q.why",
     syntax: "key [FIELD field] [SINCE time] [UNTIL time] [LIMIT count]",
-    arity: -2,
     flags: ["readonly", "blocking", "no_multi"],
     keys: [1, 1, 1],
-    group: "quipu",
-    since: "0.1.0",
     summary: "Show why a counter has its value: its last changes, and who made them",
     complexity: "O(N) where N is the number of archived changes of all counters; done by another process",
     action: { type: "flow", mustWait: ({ pendingOrdered }) => pendingOrdered > 0, run: why },
   },
-];
+]);

@@ -19,6 +19,7 @@ import {
 } from "@quipu/state/redis";
 import { timeOfUuid7 } from "../../common/idempotency-key.ts";
 import { isWaitingLock } from "../../locks/take-lock.ts";
+import { commandRows, ownCommand } from "../base/command-rows.ts";
 import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-interface.ts";
 import { replyWhenLocked } from "../base/lock-reply.ts";
 import { planContextOf, type ReplyContext } from "../base/plan.ts";
@@ -73,15 +74,12 @@ function isLock(args: CommandArguments): boolean {
  * same for the open MULTI. If the key is a UUIDv7, it contains the time, as with `AT`.
  */
 export function onceCommands(table: CommandTable): readonly CommandEntry[] {
-  return [
+  return commandRows(ownCommand, [
     {
       name: onceName,
       syntax: "idempotency-key [AT unix-time-milliseconds] command [argument ...]",
-      arity: -3,
       flags: ["write", "denyoom", "movablekeys"],
       movableKeys: (args) => keysOfInner(table, args, innerStart(args)),
-      group: "quipu",
-      since: "0.1.0",
       summary: "Run a command at most once per idempotency key",
       complexity: "That of the command",
       action: {
@@ -93,7 +91,7 @@ export function onceCommands(table: CommandTable): readonly CommandEntry[] {
         run: (connection, args) => once(table, connection, args),
       },
     },
-  ];
+  ]);
 }
 
 /**
@@ -101,15 +99,12 @@ export function onceCommands(table: CommandTable): readonly CommandEntry[] {
  * token EXEC` does the same for the open MULTI.
  */
 export function fenceCommands(table: CommandTable): readonly CommandEntry[] {
-  return [
+  return commandRows(ownCommand, [
     {
       name: fenceName,
       syntax: "key token command [argument ...]",
-      arity: -4,
       flags: ["write", "denyoom", "movablekeys"],
       movableKeys: (args) => [1, ...keysOfInner(table, args, fenceWords)],
-      group: "quipu",
-      since: "0.1.0",
       summary: "Run a command only if a fencing token still holds its lock",
       complexity: "That of the command",
       action: {
@@ -122,7 +117,7 @@ export function fenceCommands(table: CommandTable): readonly CommandEntry[] {
         },
       },
     },
-  ];
+  ]);
 }
 
 // The command inside Q.ONCE and Q.FENCE: a single one, Q.TRANSACTION, or EXEC for the open MULTI.
