@@ -6,6 +6,7 @@ import { QuipuError } from "@quipu/core";
 import { answeredFailure, type Failure, type RequestKind, toError } from "./failure.ts";
 import type { EtcdSettings } from "./options.ts";
 import { Transport } from "./transport.ts";
+import { parseReply } from "./wire.ts";
 
 /** Maximum number of attempts for one read, over all members. */
 const attemptsMax = 6;
@@ -55,7 +56,7 @@ export class EtcdClient {
       if (this.#isClosed) throw new QuipuError("NOQUORUM", "etcd: the connection is closed");
       const answer = await transport.post(path, text, token, shareMs);
       if (answer.ok) {
-        const reply = parse<Reply>(answer.body);
+        const reply = parseReply<Reply>(answer.body);
         if (reply !== undefined) return reply;
       }
       const failure = answer.ok ? answeredFailure(transport.endpoint, 200, "not JSON") : answer.failure;
@@ -141,19 +142,11 @@ export class EtcdClient {
     for (let attempt = 1; ; attempt++) {
       const transport = this.#transport();
       const answer = await transport.post("/v3/auth/authenticate", body, undefined, requestTimeoutMs / 2);
-      const token = answer.ok ? parse<{ readonly token?: unknown }>(answer.body)?.token : undefined;
+      const token = answer.ok ? parseReply<{ readonly token?: unknown }>(answer.body)?.token : undefined;
       if (typeof token === "string") return token;
       const failure = answer.ok ? answeredFailure(transport.endpoint, 200, "no token") : answer.failure;
       this.#failed(transport, failure);
       if (failure.code !== undefined || attempt >= this.#transports.length) throw toError("read", failure);
     }
-  }
-}
-
-function parse<Reply>(text: string): Reply | undefined {
-  try {
-    return JSON.parse(text) as Reply;
-  } catch {
-    return undefined;
   }
 }

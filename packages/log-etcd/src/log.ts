@@ -19,6 +19,7 @@ import {
   type KeyValue,
   notOurs,
   numberOf,
+  parseReply,
   put,
   range,
   type RangeReply,
@@ -217,7 +218,7 @@ function watchRange(
     endPause = client.later(pauseMs, begin);
   };
   const onLine = (line: string): void => {
-    const result = parse(line)?.result;
+    const result = parseReply<WatchLine>(line)?.result;
     if (isClosed) return;
     if (result === undefined || result.canceled === true) return again();
     if (result.created === true) return onChange(undefined);
@@ -233,12 +234,4 @@ function watchRange(
       endPause?.();
     },
   };
-}
-
-function parse(line: string): WatchLine | undefined {
-  try {
-    return JSON.parse(line) as WatchLine;
-  } catch {
-    return undefined;
-  }
 }

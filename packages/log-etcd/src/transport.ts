@@ -2,7 +2,6 @@
  * The connections to one etcd endpoint: JSON requests over persistent connections, and streams. Reports whether a
  * failed request may have arrived.
  */
-import type { Clock } from "@quipu/core";
 import { Agent as HttpAgent, type ClientRequest, type IncomingMessage, request as httpRequest } from "node:http";
 import { Agent as HttpsAgent, request as httpsRequest } from "node:https";
 import type { Socket } from "node:net";
@@ -22,7 +21,6 @@ const agentOptions = { keepAlive: true, keepAliveMsecs: keepAliveMs, maxSockets:
 
 export class Transport {
   readonly endpoint: string;
-  readonly #clock: Clock;
   readonly #settings: EtcdSettings;
   readonly #url: URL;
   #agent: HttpAgent | HttpsAgent;
@@ -31,7 +29,6 @@ export class Transport {
   constructor(endpoint: string, settings: EtcdSettings) {
     this.endpoint = endpoint;
     this.#settings = settings;
-    this.#clock = settings.clock;
     this.#url = new URL(endpoint);
     this.#tls = settings.tls?.() ?? {};
     this.#agent = this.#isTls ? new HttpsAgent({ ...agentOptions, ...this.#tls }) : new HttpAgent(agentOptions);
@@ -65,10 +62,10 @@ export class Transport {
         endConnect();
       });
       const give = (what: string): void => void request.destroy(new Error(what));
-      const endConnect = this.#clock.setTimer(Math.min(this.#settings.connectTimeoutMs, timeoutMs), () => {
+      const endConnect = this.#settings.clock.setTimer(Math.min(this.#settings.connectTimeoutMs, timeoutMs), () => {
         if (!isSent) give("no connection in time");
       });
-      const endWait = this.#clock.setTimer(timeoutMs, () => give("no answer in time"));
+      const endWait = this.#settings.clock.setTimer(timeoutMs, () => give("no answer in time"));
       const settle = (answer: Answer): void => {
         endConnect();
         endWait();

@@ -105,6 +105,15 @@ export function notOurs(key: string, what: string): QuipuError {
   return new QuipuError("LOG_CORRUPT", `etcd key ${key}: ${what}`);
 }
 
+/** Parses a reply of etcd. Returns undefined if it is not JSON. */
+export function parseReply<Reply>(text: string): Reply | undefined {
+  try {
+    return JSON.parse(text) as Reply;
+  } catch {
+    return undefined;
+  }
+}
+
 // Notes: small JSON values that can be read with etcdctl. Each states its kind, format and log.
 
 const format = 1;

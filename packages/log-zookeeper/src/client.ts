@@ -3,7 +3,7 @@
  * may have had an effect. Idempotent requests are repeated until they are answered or time out; others are sent once.
  */
 import { type ErrorCode, QuipuError } from "@quipu/core";
-import { type Endpoint, type Reply, Unanswered } from "./wire/connection.ts";
+import { type Reply, Unanswered } from "./wire/connection.ts";
 import {
   type Access,
   anyVersion,
@@ -21,15 +21,9 @@ import {
   transaction,
   type TransactionResult,
 } from "./wire/protocol.ts";
-import { Session } from "./wire/session.ts";
+import { Session, type SessionOptions } from "./wire/session.ts";
 
-export interface ClientOptions {
-  readonly endpoints: readonly Endpoint[];
-  /** `user:password`. */
-  readonly credentials: string | undefined;
-  readonly sessionTimeoutMs: number;
-  readonly timeoutMs: number;
-}
+export type ClientOptions = Omit<SessionOptions, "onEvent" | "onConnected">;
 
 /** Pause between two attempts of an idempotent request; most of the waiting is for a connection. */
 const pauseMs = 20;

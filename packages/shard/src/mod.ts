@@ -50,12 +50,11 @@ export { Shard, type ShardStatus } from "./lifecycle/shard.ts";
 export { Applier } from "./replica/applier.ts";
 export { GroupCommit } from "./replica/group-commit.ts";
 export { HeldReads } from "./replica/held-reads.ts";
-export { type BusyKey, KeySampler } from "./replica/key-sampler.ts";
+export { type BusyKey, type BusySlot, KeySampler, SlotSampler } from "./replica/samplers.ts";
 export { LogClock, type VotersClocks } from "./replica/log-clock.ts";
 export { ReadQueue } from "./replica/read-queue.ts";
 export type { ReplicaOptions, WriterIdentity } from "./replica/replica-options.ts";
 export { drainInTime, Replica } from "./replica/replica.ts";
-export { type BusySlot, SlotSampler } from "./replica/slot-sampler.ts";
 export { splitState, refuseAll, type SplitApplied, type TakenBack } from "./replica/taken-back.ts";
 export { storeVoided, VoidedCommands, voidedKey } from "./replica/voided-commands.ts";
 export {

@@ -1,7 +1,7 @@
 /** The key sampler finds the busiest counters from samples of records. */
 import { RecordBuilder } from "@quipu/state";
 import { expect, test } from "vitest";
-import { KeySampler } from "../src/replica/key-sampler.ts";
+import { KeySampler } from "../src/replica/samplers.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 

@@ -2,7 +2,7 @@
 import { keySlot } from "@quipu/routing";
 import { RecordBuilder } from "@quipu/state";
 import { expect, test } from "vitest";
-import { SlotSampler } from "../src/replica/slot-sampler.ts";
+import { SlotSampler } from "../src/replica/samplers.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 

@@ -7,7 +7,7 @@
  * overlap.
  */
 import { isLogBeginning, type NodeShards } from "@quipu/cluster";
-import { type Clock, lsn, QuipuError } from "@quipu/core";
+import { type Clock, lsn, QuipuError, withTimeout } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { type ArchiveFailpoint, Controller, type ControllerMonitor } from "@quipu/shard";
 import { readRecordId } from "@quipu/state";
@@ -250,7 +250,7 @@ export class LogArchiver {
       // This node may never come back, so it also stores what the archive lacks of the shards that it does not lead.
       if (this.#failingSinceMs === undefined) await this.#archive("last");
     };
-    await this.#within(closeMsMax, finish());
+    await withTimeout(this.#options.clock, closeMsMax, finish());
     this.#isGivenUp = true;
     // If the node keeps running without an archive, its moves must not wait forever.
     this.#failingSinceMs ??= this.#options.clock.monotonicMs();
@@ -259,13 +259,6 @@ export class LogArchiver {
   #enqueue(kind: Round["kind"]): Promise<void> {
     this.#running = this.#running.then(() => (this.#controller.isClosed ? undefined : this.#archive(kind)));
     return this.#running;
-  }
-
-  /** Waits for `action`, but no longer than `ms`. */
-  async #within(ms: number, action: Promise<unknown>): Promise<void> {
-    let cancel = (): void => undefined;
-    await Promise.race([action, new Promise<void>((resolve) => (cancel = this.#options.clock.setTimer(ms, resolve)))]);
-    cancel();
   }
 
   async #archive(kind: Round["kind"]): Promise<void> {
@@ -311,7 +304,7 @@ export class LogArchiver {
       progress.confirmedMs = Math.max(nowMs, progress.confirmedMs ?? 0);
       unconfirmed -= 1;
     });
-    await this.#within(confirmMsMax, Promise.allSettled(confirmed));
+    await withTimeout(this.#options.clock, confirmMsMax, Promise.allSettled(confirmed));
     return unconfirmed === 0;
   }
 
@@ -398,7 +391,8 @@ export class LogArchiver {
     if (!isApplied()) {
       let isConfirmed = false;
       const confirm = (): void => void (isConfirmed = true);
-      if (isLeader) await this.#within(confirmMsMax, Promise.allSettled([catchUp(shard).then(confirm)]));
+      if (isLeader)
+        await withTimeout(this.#options.clock, confirmMsMax, Promise.allSettled([catchUp(shard).then(confirm)]));
       if (!isConfirmed) return false;
       if (!isApplied()) throw setBack(shard, position);
     }

@@ -19,7 +19,7 @@ import {
 } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
-import { formatCount, formatTable } from "@quipu/platform/terminal/table";
+import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { openPlace } from "quipudb/backup/place";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import { CreateProgress, ReadProgress } from "./backup-progress.ts";
@@ -271,10 +271,6 @@ async function newestOf(place: BackupPlace, selector: ClusterSelector): Promise<
     if (timeOf(id) + 1_000 > Math.min(timeOf(newest.id), newest.description.cutMs)) throw error;
   }
   return newest.id;
-}
-
-export function countOf(count: number, what: string): string {
-  return `${formatCount(count)} ${what}${count === 1 ? "" : "s"}`;
 }
 
 function sizeText(bytes: number): string {

@@ -1,23 +1,18 @@
 /** Runs `quipu gateway` until a signal ends it. */
-import { startGateway } from "@quipu/connectors/gateway/gateway";
+import { type GatewayOptions, startGateway } from "@quipu/connectors/gateway/gateway";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { standardLines } from "@quipu/platform/process/line-output";
 import { createLog, type LogLevel } from "@quipu/platform/process/log";
 import { handleSignals } from "@quipu/platform/process/signals";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
-import type { PolicyName } from "@quipu/routing";
 import { version } from "quipudb/version";
 
-export interface GatewayFlags {
+export interface GatewayFlags extends Pick<
+  GatewayOptions,
+  "policy" | "bind" | "respPort" | "httpPort" | "weights" | "zones" | "zone"
+> {
   readonly endpoint: string;
-  readonly policy: PolicyName;
-  readonly bind: string;
-  readonly respPort: number;
-  readonly httpPort: number;
-  readonly weights?: ReadonlyMap<string, number>;
-  readonly zones?: ReadonlyMap<string, string>;
-  readonly zone?: string;
   readonly tls?: string;
   readonly logLevel: LogLevel;
 }

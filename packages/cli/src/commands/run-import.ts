@@ -12,7 +12,7 @@ import { QuipuError } from "@quipu/core";
 import { AlreadyReported } from "@quipu/platform/process/exit";
 import { sizeOf } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
-import { formatCount, formatTable } from "@quipu/platform/terminal/table";
+import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { type Client, connect } from "quipudb-client";
 import { respAddressOf } from "quipudb-client/admin";
 import { databaseIn, requireOnlyDatabaseZero, withDatabase } from "./databases.ts";
@@ -334,10 +334,6 @@ function describeBadLines(badLines: readonly BadLine[], count: number): readonly
   if (count === 0) return [];
   const shown = badLines.slice(0, linesShown).map(({ line, why }) => `  line ${formatCount(line)}: ${why}`);
   return [`not usable: ${countOf(count, "line")}`, ...shown, ...others(count - shown.length)];
-}
-
-function countOf(count: number, noun: string): string {
-  return `${formatCount(count)} ${noun}${count === 1 ? "" : "s"}`;
 }
 
 function others(count: number): readonly string[] {

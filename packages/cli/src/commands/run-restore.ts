@@ -14,14 +14,14 @@ import { QuipuError } from "@quipu/core";
 import { volumeEntries } from "@quipu/platform/data-directory/data-directory";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { fileProblem } from "@quipu/platform/process/file-problem";
-import { formatCount, formatTable } from "@quipu/platform/terminal/table";
+import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { openPlace } from "quipudb/backup/place";
 import { restoreInto } from "quipudb/backup/restore-into";
 import { type UserAccess, usersIn } from "quipudb/users/users";
 import { ReadProgress } from "./backup-progress.ts";
 import { undoneIfInterrupted } from "./interrupt.ts";
 import { printResult } from "./output.ts";
-import { countOf, type PlaceOptions } from "./run-backup.ts";
+import type { PlaceOptions } from "./run-backup.ts";
 
 interface RestoreOptions extends PlaceOptions, RestoreSelector {
   readonly data: string;

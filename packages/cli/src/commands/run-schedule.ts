@@ -13,9 +13,10 @@ import {
 } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { describeError } from "@quipu/platform/process/exit";
+import { countOf } from "@quipu/platform/terminal/table";
 import { openPlace } from "quipudb/backup/place";
 import { RemoteSource } from "quipudb/backup/remote-source";
-import { countOf, runCreate } from "./run-backup.ts";
+import { runCreate } from "./run-backup.ts";
 
 interface ScheduleFlags {
   readonly to: string;

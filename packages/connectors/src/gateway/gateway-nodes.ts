@@ -5,6 +5,7 @@
  */
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
+import type { ClientTls } from "@quipu/platform/tls/tls-listener";
 import { type Balancer, createBalancer, type PolicyName } from "@quipu/routing";
 import { Controller } from "@quipu/shard";
 import { fetchStatus } from "quipudb-client/admin";
@@ -16,12 +17,12 @@ export interface GatewayNodesOptions {
   readonly endpoints: readonly string[];
   readonly policy: PolicyName;
   /** The weights for `weighted` and the zones for `locality`, by node name. */
-  readonly weights: ReadonlyMap<string, number>;
-  readonly zones: ReadonlyMap<string, string>;
+  readonly weights?: ReadonlyMap<string, number>;
+  readonly zones?: ReadonlyMap<string, string>;
   /** Zone of the gateway itself. */
-  readonly zone: string | undefined;
+  readonly zone?: string | undefined;
   /** The token with which the gateway reads the cluster's status. Clients send their own tokens. */
-  readonly token: string | undefined;
+  readonly token?: string | undefined;
   /** If true, only nodes that require a token are used, because the gateway accepts connections from other machines. */
   readonly mustRequireToken: boolean;
   readonly clock: Clock;
@@ -161,7 +162,7 @@ export class GatewayNodes {
       this.#refused.add(name);
       return;
     }
-    const index = this.#balancer.add({ weight: weights.get(name) ?? 1, zone: zones.get(name) });
+    const index = this.#balancer.add({ weight: weights?.get(name) ?? 1, zone: zones?.get(name) });
     const nowMs = clock.monotonicMs();
     // Nodes found at the gateway's start are probably warm. Later ones get their load gradually, once they are ready.
     if (!isFirst) this.#balancer.setUp(index, false, nowMs);
@@ -217,4 +218,14 @@ async function requiredBy(addresses: NodeAddresses): Promise<"a token" | "none" 
   } catch (error) {
     return error instanceof QuipuError && error.code === "UNAUTHENTICATED" ? "a token" : "unknown";
   }
+}
+
+/** The options of the proxies that pass clients on to these nodes. */
+export interface ProxyOptions {
+  readonly nodes: GatewayNodes;
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly connectionsMax?: number;
+  /** If set, clients of the gateway have to use TLS. */
+  readonly tls?: ClientTls | undefined;
 }

@@ -3,35 +3,23 @@
  * run several.
  */
 import type { Server } from "node:net";
-import { type Clock, isLoopback, type Random } from "@quipu/core";
+import { isLoopback } from "@quipu/core";
 import { descriptorLimit } from "@quipu/platform/connections/client-slots";
 import { Closers } from "@quipu/platform/process/closers";
 import { listenFailure } from "@quipu/platform/process/listen-failure";
-import type { Log } from "@quipu/platform/process/log";
 import { clientsWithoutTls, type ClientTls } from "@quipu/platform/tls/tls-listener";
-import type { PolicyName } from "@quipu/routing";
-import { GatewayNodes } from "./gateway-nodes.ts";
+import { GatewayNodes, type GatewayNodesOptions } from "./gateway-nodes.ts";
 import { HttpProxy } from "./http-proxy.ts";
 import { connectionsMaxWithin } from "./limits.ts";
 import { RespProxy } from "./resp-proxy.ts";
 
-export interface GatewayOptions {
-  /** HTTP addresses of some nodes. */
-  readonly endpoints: readonly string[];
+export interface GatewayOptions extends Omit<GatewayNodesOptions, "mustRequireToken"> {
   readonly bind: string;
   /** The ports to listen on. 0 chooses a free port. */
   readonly respPort: number;
   readonly httpPort: number;
-  readonly policy: PolicyName;
-  readonly weights?: ReadonlyMap<string, number>;
-  readonly zones?: ReadonlyMap<string, string>;
-  readonly zone?: string;
-  readonly token?: string | undefined;
   /** If set, clients have to use TLS. */
   readonly tls?: ClientTls | undefined;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly log: Log;
 }
 
 export interface Gateway {
@@ -47,14 +35,7 @@ export interface Gateway {
 export async function startGateway(options: GatewayOptions): Promise<Gateway> {
   const { bind, clock, log, tls } = options;
   const closers = new Closers();
-  const nodes = new GatewayNodes({
-    ...options,
-    weights: options.weights ?? new Map(),
-    zones: options.zones ?? new Map(),
-    zone: options.zone,
-    token: options.token,
-    mustRequireToken: !isLoopback(bind),
-  });
+  const nodes = new GatewayNodes({ ...options, mustRequireToken: !isLoopback(bind) });
   const connectionsMax = connectionsMaxWithin(descriptorLimit());
   const resp = new RespProxy({ nodes, clock, log, connectionsMax, tls });
   const http = new HttpProxy({ nodes, clock, log, connectionsMax, tls });

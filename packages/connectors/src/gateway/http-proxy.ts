@@ -17,24 +17,14 @@ import type { Socket } from "node:net";
 import { type Clock, QuipuError } from "@quipu/core";
 import { refuseConnection } from "@quipu/platform/connections/client-stream";
 import { UnauthenticatedConnections } from "@quipu/platform/connections/unauthenticated";
-import type { Log } from "@quipu/platform/process/log";
-import { type ClientTls, guardTlsServer, tlsOptions } from "@quipu/platform/tls/tls-listener";
+import { guardTlsServer, tlsOptions } from "@quipu/platform/tls/tls-listener";
 import { problemMediaType, problemOf, withError } from "quipudb/clients/http-problem";
 import { CountedResponse, inTurn, refuseMalformed, wholeResponse } from "quipudb/clients/http-turns";
 import { bearerToken } from "quipudb/http/bearer-token";
 import { plainTextRefusal } from "quipudb/http/client-connections";
-import type { GatewayNode, GatewayNodes } from "./gateway-nodes.ts";
+import type { GatewayNode, ProxyOptions } from "./gateway-nodes.ts";
 import { closeWaitMs, connectionsMax, connectTimeoutMs, idleHttpSocketsMax, unreadyMsMax } from "./limits.ts";
 import { TokenShares, tooManyWithToken } from "./token-shares.ts";
-
-export interface HttpProxyOptions {
-  readonly nodes: GatewayNodes;
-  readonly clock: Clock;
-  readonly log: Log;
-  readonly connectionsMax?: number;
-  /** If set, clients of the gateway have to use TLS. */
-  readonly tls?: ClientTls | undefined;
-}
 
 const agentOptions = { keepAlive: true, maxFreeSockets: idleHttpSocketsMax, noDelay: true };
 
@@ -79,14 +69,14 @@ type Fate = "answered" | "left" | "unreachable" | "lost";
 
 export class HttpProxy {
   readonly server: Server;
-  readonly #options: HttpProxyOptions;
+  readonly #options: ProxyOptions;
   readonly #agents = { plain: new Agent(agentOptions), tls: new TlsAgent(agentOptions) };
   readonly #inProgress = new Set<InProgress>();
   readonly #unauthenticated: UnauthenticatedConnections;
   #connections = 0;
   #isClosed = false;
 
-  constructor(options: HttpProxyOptions) {
+  constructor(options: ProxyOptions) {
     this.#options = options;
     this.#unauthenticated = new UnauthenticatedConnections({ clock: options.clock });
     const shares = new TokenShares(options.connectionsMax ?? connectionsMax);
@@ -164,13 +154,13 @@ interface Shared {
 
 /** One request, which may try several nodes one after another. */
 class Forwarding {
-  readonly #options: HttpProxyOptions;
+  readonly #options: ProxyOptions;
   readonly #shared: Shared;
   readonly #request: IncomingMessage;
   readonly #response: ServerResponse;
   readonly #tried = new Set<GatewayNode>();
 
-  constructor(options: HttpProxyOptions, shared: Shared, request: IncomingMessage, response: ServerResponse) {
+  constructor(options: ProxyOptions, shared: Shared, request: IncomingMessage, response: ServerResponse) {
     this.#options = options;
     this.#shared = shared;
     this.#request = request;

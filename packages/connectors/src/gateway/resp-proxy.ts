@@ -4,24 +4,14 @@
  */
 import { connect, isIP, type Server, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
-import type { Clock } from "@quipu/core";
+import { withTimeout } from "@quipu/core";
 import { UnauthenticatedConnections } from "@quipu/platform/connections/unauthenticated";
-import type { Log } from "@quipu/platform/process/log";
-import { type ClientTls, createClientListener } from "@quipu/platform/tls/tls-listener";
+import { createClientListener } from "@quipu/platform/tls/tls-listener";
 import { RespRequestParser } from "@quipu/protocol";
 import { keywordAt, nameAt, textAt } from "@quipu/state/redis";
-import type { GatewayNode, GatewayNodes } from "./gateway-nodes.ts";
+import type { GatewayNode, ProxyOptions } from "./gateway-nodes.ts";
 import { closeWaitMs, connectionsMax, connectTimeoutMs, unreadyMsMax } from "./limits.ts";
 import { TokenShares, tooManyWithToken } from "./token-shares.ts";
-
-export interface RespProxyOptions {
-  readonly nodes: GatewayNodes;
-  readonly clock: Clock;
-  readonly log: Log;
-  readonly connectionsMax?: number;
-  /** If set, clients of the gateway have to use TLS. */
-  readonly tls?: ClientTls | undefined;
-}
 
 interface Joined {
   readonly client: Socket;
@@ -37,7 +27,7 @@ interface Joined {
 const replyToUser = /^(?!\+RESET)[+:$*%_]/m;
 
 export class RespProxy {
-  readonly #options: RespProxyOptions;
+  readonly #options: ProxyOptions;
   readonly #server: Server;
   readonly #clients = new Set<Socket>();
   /** The clients that have not logged in. They need no timeout here, because the node closes such connections. */
@@ -47,7 +37,7 @@ export class RespProxy {
   #onEmpty: (() => void) | undefined;
   #isClosed = false;
 
-  constructor(options: RespProxyOptions) {
+  constructor(options: ProxyOptions) {
     this.#options = options;
     this.#shares = new TokenShares(options.connectionsMax ?? connectionsMax);
     this.#server = createClientListener(
@@ -88,13 +78,7 @@ export class RespProxy {
     const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()));
     for (const joined of this.#joined) this.#end(joined);
     if (this.#clients.size > 0) {
-      await new Promise<void>((resolve) => {
-        const cancel = this.#options.clock.setTimer(closeWaitMs, resolve);
-        this.#onEmpty = () => {
-          cancel();
-          resolve();
-        };
-      });
+      await withTimeout(this.#options.clock, closeWaitMs, new Promise<void>((resolve) => (this.#onEmpty = resolve)));
     }
     for (const client of this.#clients) client.destroy();
     await closed;

@@ -1,5 +1,5 @@
 /** Runs the commands of the table, as long as this process is the one that serves it. */
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, QuipuError, withTimeout } from "@quipu/core";
 import type { Fence } from "quipudb-client";
 import type { OnceSender, Sent } from "./once-sender.ts";
 import type { PostgresRows } from "./postgres-rows.ts";
@@ -125,13 +125,7 @@ export class Waker {
     if (!this.#isDue) {
       const delayMs = this.#delayMs;
       this.#delayMs = Math.min(lastMs, delayMs * 2);
-      await new Promise<void>((resolve) => {
-        const cancel = this.#clock.setTimer(delayMs, resolve);
-        this.#wake = () => {
-          cancel();
-          resolve();
-        };
-      });
+      await withTimeout(this.#clock, delayMs, new Promise<void>((resolve) => (this.#wake = resolve)));
       this.#wake = () => undefined;
     }
     this.#isDue = false;

@@ -16,7 +16,7 @@ import {
   type PlanningStatus,
   unknownNodeText,
 } from "@quipu/cluster";
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, QuipuError, withTimeout } from "@quipu/core";
 
 export interface ProvisionerOptions {
   readonly provider: NodeProvider;
@@ -291,13 +291,7 @@ export class Provisioner {
 
   #wait(ms: number): Promise<void> {
     if (this.#isStopped) return Promise.resolve();
-    return new Promise((resolve) => {
-      const cancel = this.#options.clock.setTimer(ms, resolve);
-      this.#wake = () => {
-        cancel();
-        resolve();
-      };
-    });
+    return withTimeout(this.#options.clock, ms, new Promise<void>((resolve) => (this.#wake = resolve)));
   }
 
   /** Prints a line, unless it equals the previous one. */

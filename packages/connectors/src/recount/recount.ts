@@ -12,7 +12,7 @@ import { Window } from "../common/in-flight-window.ts";
 import { integerOf, shownText } from "../import-export/entry.ts";
 import type { QuipuReader } from "../import-export/quipu-reader.ts";
 import { refused } from "../import-export/report.ts";
-import type { Pending, TrueCount, Truth } from "./truth.ts";
+import { type Pending, type TrueCount, type Truth, unusable } from "./truth.ts";
 
 export interface Drift {
   readonly key: string;
@@ -103,12 +103,14 @@ async function findDiffering(
   };
   for await (const page of pagesOf(rows)) {
     if (prefix !== undefined) for (const { key } of page) if (key.startsWith(prefix)) named.add(key);
-    if (named.size > namesMax) throw unusable(`the truth names more than ${namesMax} counters; use a longer --prefix`);
+    if (named.size > namesMax)
+      throw unusable("the truth", `the truth names more than ${namesMax} counters; use a longer --prefix`);
     await compare(page);
   }
   if (prefix === undefined) return differing;
   if (result.compared === 0 && options.target !== undefined) {
     throw unusable(
+      "the truth",
       `it is empty, so --repair would set every counter under ${prefix} to 0. If that is right, give it one row with the value 0`,
     );
   }
@@ -127,6 +129,7 @@ function refusePadded(key: string, prefix: string = ""): void {
   const name = key.startsWith(prefix) ? key.slice(prefix.length) : key;
   if (name === name.trim()) return;
   throw unusable(
+    "the truth",
     `the name "${name}" is padded with spaces, and Quipu has no such counter. Remove them, in SQL with trim()`,
   );
 }
@@ -145,15 +148,14 @@ function note(differing: Map<string, Drift>, drift: Drift): void {
   if (differing.has(drift.key)) throw namedTwice(drift.key);
   differing.set(drift.key, drift);
   if (differing.size > driftsMax)
-    throw unusable(`more than ${driftsMax} counters differ: is it the right server, and the right query or file?`);
+    throw unusable(
+      "the truth",
+      `more than ${driftsMax} counters differ: is it the right server, and the right query or file?`,
+    );
 }
 
 function namedTwice(key: string): QuipuError {
-  return unusable(`it has ${shownText(encodeUtf8(key))} more than once`);
-}
-
-function unusable(why: string): QuipuError {
-  return new QuipuError("INVALID_CONFIGURATION", `the truth cannot be compared: ${why}`);
+  return unusable("the truth", `it has ${shownText(encodeUtf8(key))} more than once`);
 }
 
 /** Makes the second comparison, and keeps as drifts the counters for which neither side has changed. */
@@ -244,7 +246,7 @@ async function valuesOf(
   return entries.map((entry) => {
     const value = entry === undefined ? undefined : integerOf(entry.value);
     if (entry !== undefined && value === undefined)
-      throw unusable(`${shownText(entry.key)} is a string in Quipu, not a counter`);
+      throw unusable("the truth", `${shownText(entry.key)} is a string in Quipu, not a counter`);
     return value;
   });
 }

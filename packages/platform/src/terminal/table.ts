@@ -48,3 +48,8 @@ function shorten(text: string): string {
 export function formatCount(value: number | bigint): string {
   return value.toString().replaceAll(/\B(?=(\d{3})+(?!\d))/g, ",");
 }
+
+/** Formats a count with its noun: "1 backup", "2 backups". */
+export function countOf(count: number, noun: string): string {
+  return `${formatCount(count)} ${noun}${count === 1 ? "" : "s"}`;
+}

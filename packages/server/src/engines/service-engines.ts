@@ -232,8 +232,10 @@ export class ServiceEngines {
 
   async #connect(name: ServiceEngineName, endpoints: readonly string[], prefix: string): Promise<OpenService> {
     const { clock, random, log, owner } = this.#options;
+    const connect = { etcd, zookeeper: zooKeeper, postgresql }[name];
+    const onReplication = (isReplicated: boolean): void => void (this.#isOnOneDisk = !isReplicated);
     const settings = this.#settingsAt(name, endpoints);
-    const service = await this.#client(name, settings, endpoints, prefix);
+    const service = await connect({ ...this.#options, settings, endpoints, prefix, onReplication });
     log.info({ service: service.description }, `the log uses ${name}`);
     const onDamage = (error: QuipuError): void =>
       log.error({ error: error.message }, "the log in the service is damaged");
@@ -242,34 +244,16 @@ export class ServiceEngines {
       engine: externalEngine({ service, clock, random, onDamage, ...(owner === undefined ? {} : { owner }) }),
     };
   }
-
-  #client(
-    name: ServiceEngineName,
-    settings: ServiceSettings,
-    endpoints: readonly string[],
-    prefix: string,
-  ): Promise<ExternalService> {
-    const { clock, log, directory } = this.#options;
-    switch (name) {
-      case "etcd":
-        return etcd(settings, endpoints, prefix, this.#options);
-      case "zookeeper":
-        return zooKeeper(settings, endpoints, prefix);
-      case "postgresql":
-        return postgresql({
-          ...{ settings, endpoints, prefix, clock, log, directory },
-          onReplication: (isReplicated) => (this.#isOnOneDisk = !isReplicated),
-        });
-    }
-  }
 }
 
-async function etcd(
-  { user, tls }: ServiceSettings,
-  endpoints: readonly string[],
-  prefix: string,
-  { clock, log, etcd: presentLimits }: ServiceEnginesOptions,
-): Promise<ExternalService> {
+interface ConnectOptions extends ServiceEnginesOptions, Pick<Place, "endpoints" | "prefix"> {
+  /** Called with whether PostgreSQL has a synchronous standby. */
+  readonly onReplication: (isReplicated: boolean) => void;
+}
+
+async function etcd(options: ConnectOptions): Promise<ExternalService> {
+  const { endpoints, prefix, clock, log, etcd: presentLimits } = options;
+  const { user, tls } = options.settings;
   const { etcdService } = await import("@quipu/log-etcd");
   return etcdService({
     endpoints: endpoints.map((each) =>
@@ -288,11 +272,7 @@ async function etcd(
   });
 }
 
-async function zooKeeper(
-  { user, tls }: ServiceSettings,
-  endpoints: readonly string[],
-  prefix: string,
-): Promise<ExternalService> {
+async function zooKeeper({ settings: { user, tls }, endpoints, prefix }: ConnectOptions): Promise<ExternalService> {
   if (tls !== undefined) throw new QuipuError("INVALID_CONFIGURATION", "TLS to ZooKeeper is not supported");
   const { zooKeeperService } = await import("@quipu/log-zookeeper");
   return zooKeeperService({
@@ -302,25 +282,9 @@ async function zooKeeper(
   });
 }
 
-interface PostgresqlPlace {
-  readonly settings: ServiceSettings;
-  readonly endpoints: readonly string[];
-  readonly prefix: string;
-  readonly clock: Clock;
-  readonly log: Log;
-  readonly directory: string | undefined;
-  readonly onReplication: (isReplicated: boolean) => void;
-}
-
-async function postgresql({
-  settings: { user, password = user?.password, tls },
-  endpoints,
-  prefix,
-  clock,
-  log,
-  directory,
-  onReplication,
-}: PostgresqlPlace): Promise<ExternalService> {
+async function postgresql(options: ConnectOptions): Promise<ExternalService> {
+  const { endpoints, prefix, clock, log, directory, onReplication } = options;
+  const { user, password = user?.password, tls } = options.settings;
   const { LogMarks, postgresqlService } = await import("@quipu/log-postgresql");
   return postgresqlService({
     endpoints,

@@ -292,17 +292,12 @@ interface Precondition {
   readonly exists?: boolean;
 }
 
-export interface PreconditionHeaders {
-  readonly "if-match"?: string | undefined;
-  readonly "if-none-match"?: string | undefined;
-}
-
 /** Matches one of our tags, perhaps with an encoding that a proxy has appended. */
 const ourTag = /^(\d{1,15})-(\d{1,9})(?:-(?:gzip|br|zstd|deflate))?$/;
 /** Matches a list of tags (RFC 9110 §8.8.3), which may have empty elements. */
 const tagList = /^[\t ]*(?:(?:W\/)?"[^"]*"[\t ]*)?(?:,[\t ]*(?:(?:W\/)?"[^"]*"[\t ]*)?)*$/;
 
-function preconditionOf(headers: PreconditionHeaders): Precondition {
+function preconditionOf(headers: ChangeHeaders): Precondition {
   const { "if-match": ifMatch, "if-none-match": ifNoneMatch } = headers;
   if (ifNoneMatch !== undefined && ifNoneMatch.trim() !== "*") {
     throw new QuipuError(

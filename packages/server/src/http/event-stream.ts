@@ -1,6 +1,6 @@
 /** Sends server-sent events, for all routes that have them. */
 import { Readable } from "node:stream";
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, QuipuError, withTimeout } from "@quipu/core";
 import type { FastifyReply } from "fastify";
 import { z } from "zod";
 import { problemOf } from "../clients/http-problem.ts";
@@ -77,14 +77,9 @@ class Wake {
   }
 
   /** Resolves to true when woken, and to false after the timeout. */
-  next(withinMs: number): Promise<boolean> {
-    return new Promise((resolve) => {
-      const cancel = this.#clock.setTimer(withinMs, () => resolve(false));
-      this.#resolve = () => {
-        cancel();
-        resolve(true);
-      };
-    });
+  async next(withinMs: number): Promise<boolean> {
+    const woken = new Promise<true>((resolve) => (this.#resolve = () => resolve(true)));
+    return (await withTimeout(this.#clock, withinMs, woken)) ?? false;
   }
 
   close(): void {

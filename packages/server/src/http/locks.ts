@@ -169,15 +169,8 @@ function onLeave(reply: FastifyReply, left: () => void): () => void {
   return () => void reply.raw.off("close", left);
 }
 
-function lockWords({
-  name,
-  forMs,
-  waitMs,
-  permits,
-  isShared,
-  owner,
-  delayMs,
-}: z.infer<typeof lockBody>): readonly string[] {
+function lockWords(body: z.infer<typeof lockBody>): readonly string[] {
+  const { name, forMs, waitMs, permits, isShared, owner, delayMs } = body;
   return [
     ...["Q.LOCK", name, forMs],
     ...(waitMs === undefined ? [] : ["WAIT", waitMs]),

@@ -20,11 +20,12 @@ const misnamedGauges = ["nodejs_active_handles_total", "nodejs_active_requests_t
 export class Metrics {
   /** The histograms in which the node records the durations of writes. */
   readonly writeTimes: WriteTimes = new WriteTimes();
+  /** The sources of the metrics. The node sets `archive` and `webhook` while it runs them. */
+  readonly figures: Figures = { httpErrors: new Map() };
   readonly #registry = new Registry();
   readonly #syncs = new DurationHistogram(syncMsBuckets);
   readonly #requests: Counter;
   readonly #requestSeconds: Histogram;
-  readonly #figures: Figures = { httpErrors: new Map() };
   /** The sources that are read once for each scrape. Each is undefined until the node has that part. */
   #status: (() => NodeStatus) | undefined;
   #clients: (() => ClientFigures) | undefined;
@@ -40,7 +41,7 @@ export class Metrics {
     registerHistograms(registry, stages, ofStages);
     this.#requests = new Counter({ ...requests, registers: [registry] });
     this.#requestSeconds = new Histogram({ ...requestSeconds, buckets: requestSecondsBuckets, registers: [registry] });
-    for (const family of Object.values(metricTable).flat()) registerFamily(registry, family, this.#figures);
+    for (const family of Object.values(metricTable).flat()) registerFamily(registry, family, this.figures);
   }
 
   get contentType(): string {
@@ -49,7 +50,7 @@ export class Metrics {
 
   async text(): Promise<string> {
     await this.#disk?.refresh();
-    Object.assign(this.#figures, { status: this.#status?.(), clients: this.#clients?.(), disk: this.#disk?.figures });
+    Object.assign(this.figures, { status: this.#status?.(), clients: this.#clients?.(), disk: this.#disk?.figures });
     return await this.#registry.metrics();
   }
 
@@ -65,14 +66,6 @@ export class Metrics {
     this.#disk = disk;
   }
 
-  watchWebhook(webhook: Figures["webhook"]): void {
-    this.#figures.webhook = webhook;
-  }
-
-  watchArchive(archive: Figures["archive"]): void {
-    this.#figures.archive = archive;
-  }
-
   observeSync(durationMs: number): void {
     this.#syncs.observe(durationMs);
   }
@@ -83,7 +76,7 @@ export class Metrics {
    */
   observeRequest(method: string, route: string, status: number, durationMs: number, code?: ErrorCode): void {
     this.#requests.inc({ method, route, status: String(status) });
-    const { httpErrors } = this.#figures;
+    const { httpErrors } = this.figures;
     if (code !== undefined) httpErrors.set(code, (httpErrors.get(code) ?? 0) + 1);
     this.#requestSeconds.observe({ method, route }, durationMs / 1000);
   }

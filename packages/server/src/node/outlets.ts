@@ -125,7 +125,7 @@ export class Outlets {
       url === undefined
         ? undefined
         : { url, running: new Webhook({ url, ...common, ...warningsOf(runtime, configuration, clock) }) };
-    metrics.watchWebhook(this.#webhook?.running);
+    metrics.figures.webhook = this.#webhook?.running;
   }
 
   async #updateArchive(): Promise<void> {
@@ -137,7 +137,7 @@ export class Outlets {
     const before = this.#archive;
     this.#archive = undefined;
     this.history.archive = undefined;
-    metrics.watchArchive(undefined);
+    metrics.figures.archive = undefined;
     await before?.running.close();
     if (wanted === undefined) return;
     const isOwn = areEqual(value, settings.own.values.archive);
@@ -149,7 +149,7 @@ export class Outlets {
     });
     this.#archive = { settings: wanted, running };
     this.history.archive = wanted;
-    metrics.watchArchive(running);
+    metrics.figures.archive = running;
   }
 
   /**

@@ -1,6 +1,6 @@
 /** The RESP server. It listens, owns the connections, and provides the services that they share. */
 import type { Server } from "node:net";
-import type { Clock, Random } from "@quipu/core";
+import { type Clock, type Random, withTimeout } from "@quipu/core";
 import { ClientMemory } from "@quipu/platform/connections/client-memory";
 import { ClientSlots, clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { type ClientStream, refuseConnection } from "@quipu/platform/connections/client-stream";
@@ -297,13 +297,7 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
     const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()));
     for (const connection of this.#connections.values()) connection.closeWhenAnswered();
     if (this.#connections.size > 0) {
-      await new Promise<void>((resolve) => {
-        const cancel = this.clock.setTimer(this.limits.closeWaitMs, resolve);
-        this.#onEmpty = () => {
-          cancel();
-          resolve();
-        };
-      });
+      await withTimeout(this.clock, this.limits.closeWaitMs, new Promise<void>((resolve) => (this.#onEmpty = resolve)));
     }
     for (const connection of this.#connections.values()) connection.destroy();
     this.#cancelStallPoll?.();

@@ -119,18 +119,9 @@ const idleCheckIntervalMs = 1_000;
 const backlogEntriesPerSlice = 10_000;
 
 export class Checkpointer {
-  readonly #store: KeyValueStore;
+  readonly #options: CheckpointerOptions;
   readonly #machine: CounterMachine;
-  readonly #log: Pick<VirtualLog, "trim">;
-  readonly #clock: Clock;
-  readonly #onFatal: (error: unknown) => void;
-  readonly #isStoreMissing: () => boolean;
-  readonly #isHeld: () => boolean;
-  readonly #onGivenUp: (error: QuipuError) => void;
   readonly #settings: CheckpointSettings;
-  readonly #failpoint: CheckpointerFailpoint | undefined;
-  readonly #trimLimit: () => number;
-  readonly #logStart: CheckpointerOptions["logStart"];
   #storedLogStart: Uint8Array | undefined;
   /** Resolves when the checkpoint in progress is over, however it ended. */
   #running: Promise<void> | undefined;
@@ -159,19 +150,9 @@ export class Checkpointer {
         resolve();
       };
     });
-    this.#store = options.store;
+    this.#options = options;
     this.#machine = options.machine;
-    this.#log = options.log;
-    this.#clock = options.clock;
-    this.#onFatal = options.onFatal;
-    this.#isStoreMissing = options.isStoreMissing ?? ((): boolean => false);
-    const { isHeld } = options;
-    this.#isHeld = (): boolean => options.machine.isSplitting || isHeld?.() === true;
-    this.#onGivenUp = options.onGivenUp ?? ((): void => {});
-    this.#logStart = options.logStart;
     this.#storedLogStart = options.logStart?.stored;
-    this.#failpoint = options.failpoint;
-    this.#trimLimit = options.trimLimit ?? ((): number => Number.POSITIVE_INFINITY);
     this.#settings = { ...defaultCheckpointSettings, ...options.settings };
     this.#lastMs = options.clock.monotonicMs();
     this.#checkpointedUpTo = options.storedUpTo ?? options.machine.appliedLsn;
@@ -195,7 +176,7 @@ export class Checkpointer {
 
   start(): void {
     const isIdle = this.#machine.dirtyCount === 0 && !this.#machine.hasBacklog;
-    this.#cancelTimer = this.#clock.setTimer(isIdle ? idleCheckIntervalMs : checkIntervalMs, () => {
+    this.#cancelTimer = this.#options.clock.setTimer(isIdle ? idleCheckIntervalMs : checkIntervalMs, () => {
       if (this.#machine.hasBacklog) this.#machine.workOffBacklog(backlogEntriesPerSlice);
       if (this.#isDue()) this.#runInBackground();
       if (!this.#stopped) this.start();
@@ -236,7 +217,7 @@ export class Checkpointer {
       return await this.#viewState();
     } catch (error) {
       // A disk failure is fatal for the node, not only for this reader.
-      if (!(error instanceof QuipuError) && !this.#isRetired) this.#onFatal(error);
+      if (!(error instanceof QuipuError) && !this.#isRetired) this.#options.onFatal(error);
       throw error;
     }
   }
@@ -248,7 +229,7 @@ export class Checkpointer {
       const isStored = this.#machine.appliedLsn === this.#checkpointedUpTo && !this.#lacksLogStart;
       const stateHash = isStored ? this.#machine.stateHash() : await this.#writeChanges();
       // Take the view before another checkpoint can begin.
-      const view = this.#store.view();
+      const view = this.#options.store.view();
       const logStart = this.#storedLogStart;
       const timesReopened = this.#timesReopened;
       const isReopened = (): boolean => this.#timesReopened !== timesReopened;
@@ -261,7 +242,7 @@ export class Checkpointer {
    * record comes after it, no later checkpoint adds it.
    */
   get #lacksLogStart(): boolean {
-    return this.#storedLogStart === undefined && this.#logStart?.at(this.#checkpointedUpTo) !== undefined;
+    return this.#storedLogStart === undefined && this.#options.logStart?.at(this.#checkpointedUpTo) !== undefined;
   }
 
   /** Stops periodic checkpoints, and waits for the one in progress. */
@@ -289,12 +270,17 @@ export class Checkpointer {
     this.#cancelTimer?.();
   }
 
+  #isHeld(): boolean {
+    return this.#machine.isSplitting || this.#options.isHeld?.() === true;
+  }
+
   #isDue(): boolean {
     if (this.#running !== undefined || this.#stopped) return false;
-    if (this.#machine.appliedLsn === this.#trimmedUpTo || this.#isStoreMissing() || this.#isHeld()) return false;
+    if (this.#machine.appliedLsn === this.#trimmedUpTo || this.#options.isStoreMissing?.() === true || this.#isHeld())
+      return false;
     return (
       this.#machine.dirtyCount >= this.#settings.dirtyEntriesSoon ||
-      this.#clock.monotonicMs() - this.#lastMs >= this.#settings.intervalMs
+      this.#options.clock.monotonicMs() - this.#lastMs >= this.#settings.intervalMs
     );
   }
 
@@ -302,8 +288,8 @@ export class Checkpointer {
     this.#run().catch((error: unknown) => {
       if (error instanceof QuipuError && error.code === "STATE_DIVERGED") return;
       const isForLater = error instanceof QuipuError && forLater.has(error.code);
-      if (isForLater) this.#onGivenUp(error);
-      else this.#onFatal(error);
+      if (isForLater) this.#options.onGivenUp?.(error);
+      else this.#options.onFatal(error);
     });
   }
 
@@ -315,7 +301,7 @@ export class Checkpointer {
     if (this.#isRetired) return Promise.reject(retired());
     const run = action().finally(() => {
       this.#running = undefined;
-      this.#lastMs = this.#clock.monotonicMs();
+      this.#lastMs = this.#options.clock.monotonicMs();
     });
     this.#running = run.then(nothing, nothing);
     return run;
@@ -323,10 +309,10 @@ export class Checkpointer {
 
   async #write(): Promise<void> {
     if (this.#machine.appliedLsn !== this.#checkpointedUpTo) await this.#writeChanges();
-    const position = lsn(Math.min(this.#checkpointedUpTo, this.#trimLimit()));
+    const position = lsn(Math.min(this.#checkpointedUpTo, this.#options.trimLimit?.() ?? Infinity));
     if (position <= this.#trimmedUpTo || this.#hasEndedTrims) return;
     try {
-      const trim = this.#log.trim(position);
+      const trim = this.#options.log.trim(position);
       // The race below reports a failure, unless the last checkpoint has stopped waiting for the trim.
       trim.catch(() => undefined);
       await Promise.race([trim, this.#trimsEnded]);
@@ -342,30 +328,31 @@ export class Checkpointer {
   async #writeChanges(): Promise<string> {
     if (this.#storeFailed) {
       this.#timesReopened += 1;
-      await this.#store.reopen?.();
+      await this.#options.store.reopen?.();
     }
     this.#storeFailed = false;
     await this.#hashChanges();
     while (this.#isHeld()) {
       if (this.#isRetired) throw retired();
-      await sleep(this.#clock, heldPauseMs);
+      await sleep(this.#options.clock, heldPauseMs);
       // A split leaves entries to sweep.
       if (!this.#machine.isSplitting) await this.#hashChanges();
     }
-    const batch = this.#failpoint === "position-not-atomic-with-state" ? this.#tornBatch() : this.#store.batch();
+    const batch =
+      this.#options.failpoint === "position-not-atomic-with-state" ? this.#tornBatch() : this.#options.store.batch();
     const frozen = this.#machine.freezeChanges();
     const stateHash = this.#machine.stateHash();
-    const logStart = this.#logStart?.at(frozen.position);
+    const logStart = this.#options.logStart?.at(frozen.position);
     let written = false;
     try {
       await this.#fill(frozen, batch);
-      if (this.#failpoint !== "no-state-hash") putStateHash(batch, frozen.position, stateHash);
-      if (this.#logStart !== undefined) putLogStart(batch, this.#logStart.member, logStart, true);
+      if (this.#options.failpoint !== "no-state-hash") putStateHash(batch, frozen.position, stateHash);
+      if (this.#options.logStart !== undefined) putLogStart(batch, this.#options.logStart.member, logStart, true);
       if (this.#isAbandoned) {
         await batch.abandon();
         throw new QuipuError("STATE_DIVERGED", "this state is not to be stored");
       }
-      if (this.#failpoint === "trim-before-store-sync") await this.#log.trim(frozen.position);
+      if (this.#options.failpoint === "trim-before-store-sync") await this.#options.log.trim(frozen.position);
       // Sync before the log is trimmed: afterwards, only the store has the trimmed changes.
       await batch.write({ sync: true });
       written = true;
@@ -377,7 +364,7 @@ export class Checkpointer {
     this.#checkpointedUpTo = frozen.position;
     this.#storedLogStart = logStart;
     this.#checkpoints += 1;
-    this.#checkpointedAtMs = this.#clock.wallMs();
+    this.#checkpointedAtMs = this.#options.clock.wallMs();
     while (!this.#stopped && frozen.freeDeleted()) await this.#pause();
     return stateHash;
   }
@@ -396,7 +383,7 @@ export class Checkpointer {
 
   /** Tests only: a batch whose position and record ids become durable before its entries. */
   #tornBatch(): KeyValueBatch {
-    const [entries, position] = [this.#store.batch(), this.#store.batch()];
+    const [entries, position] = [this.#options.store.batch(), this.#options.store.batch()];
     const of = (key: Uint8Array): KeyValueBatch =>
       key[0] === "m".charCodeAt(0) || key[0] === "w".charCodeAt(0) ? position : entries;
     return {
@@ -416,12 +403,12 @@ export class Checkpointer {
   async #fill(frozen: FrozenChanges, batch: KeyValueBatch): Promise<void> {
     let more = true;
     while (more) {
-      const startMs = this.#clock.monotonicMs();
+      const startMs = this.#options.clock.monotonicMs();
       let elapsedMs = 0;
       const sliceMs = this.#isPressed ? this.#settings.hurriedSliceMs : this.#settings.sliceMs;
       while (more && elapsedMs < sliceMs) {
         more = frozen.next(entriesPerClockCheck, batch);
-        elapsedMs = this.#clock.monotonicMs() - startMs;
+        elapsedMs = this.#options.clock.monotonicMs() - startMs;
       }
       this.#longestSliceMs = Math.max(this.#longestSliceMs, elapsedMs);
       if (more) await this.#pause();
@@ -438,8 +425,8 @@ export class Checkpointer {
 
   #pause(): Promise<void> {
     return new Promise((resolve) => {
-      if (this.#isPressed) this.#clock.endOfTurn(resolve);
-      else this.#clock.setTimer(this.#settings.pauseMs, resolve);
+      if (this.#isPressed) this.#options.clock.endOfTurn(resolve);
+      else this.#options.clock.setTimer(this.#settings.pauseMs, resolve);
     });
   }
 }

@@ -12,7 +12,7 @@ import { type Clock, QuipuError } from "@quipu/core";
 import { keySlot, type ShardMap } from "@quipu/routing";
 import { type CounterMachine, isWithinShare, OwnerUsage } from "@quipu/state";
 import type { EventFailpoint } from "../common/failpoint.ts";
-import type { BusyKey } from "../replica/key-sampler.ts";
+import type { BusyKey } from "../replica/samplers.ts";
 import type { EventPosition, EventQuery } from "./event.ts";
 import { EventReader, type ReaderHost, SendingTurns } from "./event-reader.ts";
 import { Interest } from "./interest.ts";

@@ -5,7 +5,7 @@
  * The code is synchronous between two callbacks: a call adds to the open batch; the end of the turn, or a finished
  * record, closes it; a delivery applies and answers. There is no await between a check and its use.
  */
-import { type Clock, invariant, type Lsn, lsn, QuipuError, sleep } from "@quipu/core";
+import { type Clock, invariant, type Lsn, lsn, QuipuError, sleep, withTimeout } from "@quipu/core";
 import type { LogDelivery, Subscription, VirtualLog } from "@quipu/log";
 import type { ShardSplit } from "@quipu/routing";
 import { ApplyFailure, type CounterMachine, readRecordId } from "@quipu/state";
@@ -505,11 +505,7 @@ export async function drainInTime(
   clock: Pick<Clock, "setTimer">,
   isAlone: boolean | undefined,
 ): Promise<void> {
-  let cancel = (): void => undefined;
-  const timeoutMs = isAlone === true ? drainAloneMsMax : drainMsMax;
-  const timeout = new Promise<void>((resolve) => (cancel = clock.setTimer(timeoutMs, resolve)));
-  await Promise.race([replica.drain(), timeout]);
-  cancel(); // Otherwise, the timer would keep the process from ending.
+  await withTimeout(clock, isAlone === true ? drainAloneMsMax : drainMsMax, replica.drain());
 }
 
 /** The pause between two slices of the copy, in which clients are served. */

@@ -35,11 +35,18 @@ import {
 import { Controller, type ControllerMonitor } from "../common/controller.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import type { ShardSet } from "../requests/shard-set.ts";
-import { completeAbandoned, findInProgress, type ListedTransaction, listInProgress, Recovery } from "./recovery.ts";
+import {
+  completeAbandoned,
+  findInProgress,
+  type ListedTransaction,
+  listInProgress,
+  Recovery,
+  type RecoveryOptions,
+} from "./recovery.ts";
 import { askHold, knownHoldOf } from "./hold-shares.ts";
 import { type CoordinatorLimits, defaultCoordinatorLimits } from "./limits.ts";
 import { itemsOf } from "./outcome-parts.ts";
-import { isImpossible, replyToImpossible, Request, unknownReply } from "./request.ts";
+import { earlierReplyOr, isImpossible, Request, unknownReply } from "./request.ts";
 import { Steps } from "./steps.ts";
 import { Tidying } from "./tidying.ts";
 
@@ -131,7 +138,7 @@ export class Coordinator implements TransactionRunner {
     const once = onceOf(command);
     const transaction = { primarySlot: keySlot(once.first.key), ...identity, number: ++this.#lastNumber };
     const untilMs = clock.monotonicMs() + this.#limits.requestMs;
-    const known = await replyToImpossible(this.#steps, once, transaction, refusal, untilMs);
+    const known = await earlierReplyOr(this.#steps, once, transaction, refusal, untilMs);
     if (known instanceof QuipuError) fail(known);
     // The command cannot be divided, so only a single shard can have executed it, and that shard has stored the reply
     // itself.
@@ -278,28 +285,18 @@ interface OverduePart {
   readonly primary: KeyName;
 }
 
-interface HoldPartsOptions {
-  readonly steps: Steps;
-  readonly clock: Clock;
-  readonly random: Random;
-  /** Returns this node's rank among the nodes that maintain the shard: 0 for its leader. */
-  readonly rankOf: (shard: number) => number;
-  /** Gets the failures of the background work. */
-  readonly monitor?: ControllerMonitor | undefined;
-}
-
 /**
  * Ends the parts of holds over several shards (hold-shares.ts). Only the log time of the primary shard ends a hold. So
  * when a part is due, its shard asks the primary shard: either the hold has ended, or the part asks again later. Every
  * node with a replica of the shard does this, its leader first. It is harmless if several do.
  */
 class HoldParts {
-  readonly #options: HoldPartsOptions;
+  readonly #options: RecoveryOptions;
   readonly #loop: Controller;
   /** By shard: the number of consecutive checks that found overdue parts. */
   readonly #seen = new Map<number, number>();
 
-  constructor(options: HoldPartsOptions) {
+  constructor(options: RecoveryOptions) {
     this.#options = options;
     this.#loop = new Controller(options, {
       name: "holds over shards",

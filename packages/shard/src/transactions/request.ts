@@ -137,7 +137,7 @@ export class Request {
     const { once, steps, nextId } = this.#options;
     const known =
       once !== null && isImpossible(error)
-        ? await replyToImpossible(steps, once, nextId(keySlot(once.first.key)), error, this.untilMs)
+        ? await earlierReplyOr(steps, once, nextId(keySlot(once.first.key)), error, this.untilMs)
         : error;
     if (!(known instanceof QuipuError)) return await this.#isRefused(known);
     this.#failWith(known);
@@ -171,7 +171,7 @@ export class Request {
     const { limits, steps, tidying, once, clock, random, nextId } = this.#options;
     if (this.#options.isLookup && once !== null) {
       const refusal = new QuipuError("OVERLOADED", "the shard cannot take this request now");
-      const known = await replyToImpossible(steps, once, nextId(keySlot(once.first.key)), refusal, this.untilMs);
+      const known = await earlierReplyOr(steps, once, nextId(keySlot(once.first.key)), refusal, this.untilMs);
       if (known === refusal) return { type: "refused", place: -1, code: refusal.code };
       return known instanceof QuipuError ? { type: "failed", error: known } : known;
     }
@@ -521,7 +521,7 @@ export function isImpossible({ code }: QuipuError): boolean {
  * Resolves to the reply or pending transaction that an earlier request left under the idempotency key; to `refusal` if
  * there was none; or to INDOUBT if its shard does not answer.
  */
-export async function replyToImpossible(
+export async function earlierReplyOr(
   steps: Steps,
   once: TransactionOnce,
   transaction: TransactionId,
