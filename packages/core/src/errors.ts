@@ -191,7 +191,7 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
   LOG_FULL: definite(
     507,
     "OVERLOADED",
-    "The service that stores the log has reached its own limit; nothing was written, reads still work.",
+    "The service that stores the log has reached its own limit; nothing was written.",
   ),
   NOQUORUM: definite(
     503,

@@ -1,6 +1,6 @@
 /**
  * Monitors and compacts etcd's database. etcd keeps every revision until it is compacted. Once the database reaches its
- * quota, etcd refuses all writes until an operator clears the alarm, so appends stop before that.
+ * quota, etcd refuses all writes until an operator clears the alarm, so Quipu tries to stop its appends before that.
  */
 import type { EtcdSettings, Pressure } from "./options.ts";
 import { QuipuError } from "@quipu/core";

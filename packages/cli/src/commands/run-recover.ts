@@ -176,8 +176,8 @@ function missingFrom({ shard, position, missingOn }: ShardAnswer, isOnly: boolea
   const storedOn = missingOn === "local" ? "another node alone" : missingOn;
   return [
     `MISSING${isOnly ? "" : ` of shard ${shard}`}: everything that was acknowledged after position ${position}. The log went on on ${storedOn}, and this command does not`,
-    `read it. If ${storedOn} can come back, bring it back instead: nothing is lost then. Else recover the node whose position is the`,
-    "highest; one that still runs writes down all that it has when it is stopped (SIGTERM).",
+    `read it. If ${storedOn} can come back, bring it back instead: nothing is lost then. Otherwise stop all remaining nodes`,
+    "with SIGTERM, so that each stores all that it has, and add their data directories with --also.",
   ];
 }
 
