@@ -1,5 +1,5 @@
 /** The options for an etcd cluster: how to reach it, and how much of it to use. */
-import type { Clock } from "@quipu/core";
+import type { Clock, QuipuError } from "@quipu/core";
 
 /**
  * The fill level of etcd's database. `warn`: half of the quota is in use. `full`: 80 % is in use, or the file has
@@ -53,6 +53,8 @@ export interface EtcdOptions {
    * a few megabytes.
    */
   readonly checkIntervalMs?: number;
+  /** Called when etcd refuses to report its size or to compact, for example because the user lacks the right. */
+  readonly onRefusal?: (error: QuipuError) => void;
   /** Called when the pressure level has changed. */
   readonly onPressure?: (pressure: Pressure) => void;
 }
@@ -72,6 +74,7 @@ const defaults = {
   compactAfterMs: 5 * 60_000,
   checkIntervalMs: 5000,
   presentLimits: () => undefined,
+  onRefusal: () => undefined,
 };
 
 export function withDefaults(options: EtcdOptions): EtcdSettings {

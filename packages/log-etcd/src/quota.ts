@@ -53,7 +53,7 @@ export class Quota {
     );
   }
 
-  /** Checks now, and then periodically. A failed check has no effect. */
+  /** Checks now, and then periodically. A failed check leaves the pressure as it was. */
   async poll(): Promise<void> {
     this.#endTimer?.();
     this.#writtenBytes = 0;
@@ -63,6 +63,8 @@ export class Quota {
       await this.#compact(Number(status.header?.revision ?? 0));
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
+      // These two are normal: etcd may be switched off after the log has left it, and another node may compact first.
+      if (error.code !== "NOQUORUM" && error.code !== "LOG_APPEND_UNKNOWN") this.#settings.onRefusal(error);
     }
     // Another check may have run meanwhile.
     this.#endTimer?.();

@@ -82,7 +82,8 @@ test("the controllers of a node are in its status and its metrics", async () => 
   const { controllers } = (await (await fetch(httpUrl(node, "/v1/cluster"))).json()) as NodeStatus;
   expect(controllers?.map(({ name }) => name)).toEqual(expect.arrayContaining(expected));
   const metrics = await (await fetch(httpUrl(node, "/metrics"))).text();
-  expect(metrics).toContain('quipu_controller_failing_seconds{controller="splits"} 0');
+  for (const name of ["splits", "checkpoints", "data directory"])
+    expect(metrics).toContain(`quipu_controller_failing_seconds{controller="${name}"} 0`);
   await node.close();
 });
 

@@ -6,6 +6,7 @@
  * process compares the paths with the open files once a second, and once more before it reports a clean stop.
  */
 import { type Clock, DiskError, QuipuError } from "@quipu/core";
+import { Controller, type ControllerMonitor } from "@quipu/shard";
 import type { WatchedDisk } from "../ports/node-disk.ts";
 import type { Log } from "../process/log.ts";
 import type { DataDirectory } from "./data-directory.ts";
@@ -26,15 +27,15 @@ const checkIntervalMs = 1_000;
 export class DirectoryWatch {
   readonly #clock: Clock;
   readonly #log: Log;
+  readonly #monitor: ControllerMonitor | undefined;
   #watched: WatchedDirectory | undefined;
   #lost: QuipuError | undefined;
-  #checking: Promise<void> = Promise.resolve();
-  #cancelTimer: (() => void) | undefined;
-  #isStopped = false;
+  #controller: Controller | undefined;
 
-  constructor(clock: Clock, log: Log) {
+  constructor(clock: Clock, log: Log, monitor?: ControllerMonitor) {
     this.#clock = clock;
     this.#log = log;
+    this.#monitor = monitor;
   }
 
   /** The current problem, or undefined. */
@@ -44,22 +45,14 @@ export class DirectoryWatch {
 
   start(watched: WatchedDirectory): void {
     this.#watched = watched;
-    this.#checkLater();
+    const options = { name: "data directory", intervalMs: checkIntervalMs, reconcile: () => this.check() };
+    this.#controller = new Controller({ clock: this.#clock, monitor: this.#monitor }, options);
   }
 
   /** Checks a last time. Call it after the last write, while the files are still open. */
   async stop(): Promise<void> {
-    this.#isStopped = true;
-    this.#cancelTimer?.();
-    await this.#checking;
+    await this.#controller?.close();
     await this.check();
-  }
-
-  #checkLater(): void {
-    if (this.#isStopped) return;
-    this.#cancelTimer = this.#clock.setTimer(checkIntervalMs, () => {
-      this.#checking = this.check().then(() => this.#checkLater());
-    });
   }
 
   /** Checks now. */
@@ -71,6 +64,7 @@ export class DirectoryWatch {
       what = (await disk.findLost()) ?? (await data.findLost());
     } catch (error) {
       // If the disk cannot answer, the next write fails too, and then the process ends.
+      this.#controller?.failed(error);
       this.#log.warn({ error: String(error) }, "cannot check whether the data directory is still in place");
       return;
     }

@@ -7,6 +7,7 @@ import { readFileSync } from "node:fs";
 import path from "node:path";
 import { createSecureContext } from "node:tls";
 import { type Clock, QuipuError } from "@quipu/core";
+import type { ControllerMonitor } from "@quipu/shard";
 import { fileProblem } from "../process/file-problem.ts";
 import type { Log } from "../process/log.ts";
 
@@ -85,7 +86,8 @@ export class CertificateFiles {
   }
 
   /** Starts checking for renewed files periodically. Returns a function that stops the checks. */
-  watch(clock: Clock, log: Log): () => void {
+  watch(clock: Clock, log: Log, monitor?: ControllerMonitor): () => void {
+    const health = monitor?.healthOf("certificates");
     let lastProblem: string | undefined;
     let warnedAtMs = -Infinity;
     const check = (): void => {
@@ -97,6 +99,7 @@ export class CertificateFiles {
         // Files are renewed one after the other, so certificate and key may not match for a moment. Log only a problem
         // that repeats.
         const problem = (error as Error).message;
+        health?.failed(problem, renewalCheckMs);
         if (problem === lastProblem) log.error({ error: problem }, "the old certificate stays in use");
         lastProblem = problem === lastProblem ? undefined : problem;
       }

@@ -351,10 +351,10 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   #openServices(owner: string): ServiceEngines {
-    const { configuration, ports, log, settings: shared } = this.#options;
+    const { configuration, ports, log, monitor, settings: shared } = this.#options;
     const { service: settings, engine } = configuration;
     const own = { owner, etcd: () => shared?.etcd, directory: this.dataDirectory, random: new CryptoRandom() };
-    return (this.#services = new ServiceEngines({ settings, engine, clock: ports.clock, log, ...own }));
+    return (this.#services = new ServiceEngines({ settings, engine, clock: ports.clock, log, monitor, ...own }));
   }
 
   async #joinCluster(data: DataDirectory, disk: Disk): Promise<ClusterMember | undefined> {
@@ -368,7 +368,7 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   #nodeOptions({ store }: DataDirectory): NodeOptions {
-    const { configuration, ports, log, watch, writeTimes, gate } = this.#options;
+    const { configuration, ports, watch, writeTimes, gate } = this.#options;
     const { engine, shards, replicas, checkpointSeconds } = configuration;
     const isAlone = this.#externalLog === undefined && !this.#control.startMode.bootstrapsWithOthers;
     const services = this.#services;
@@ -393,7 +393,7 @@ class ClusterRuntime implements NodeRuntime {
         this.#wait(this.#externalLog === undefined ? message : `${this.#externalLog.place}: ${message}`),
       onFatal: (error) => this.#fatal(error),
       onDamage: (damage) => this.#tellDamage(damage),
-      ...nodeWarnings(log),
+      ...nodeWarnings(this.#options),
     };
   }
 

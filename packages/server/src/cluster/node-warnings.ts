@@ -7,20 +7,24 @@ import type { Clock } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { ControllerMonitor, type DivergenceReport } from "@quipu/shard";
 import type { Configuration } from "../config/settings.ts";
-import { warnOfTornTail } from "../runtime/runtime-start.ts";
+import { type RuntimeOptions, warnOfTornTail } from "../runtime/runtime-start.ts";
 
 type Warnings = Required<
   Pick<NodeOptions, "onPublishFailure" | "onGivenUp" | "onTornTail" | "onDivergence" | "onApplyFailure">
 >;
 
-export function nodeWarnings(log: Log): Warnings {
+export function nodeWarnings({ log, monitor, configuration }: RuntimeOptions): Warnings {
+  const checkpoints = monitor?.healthOf("checkpoints");
   return {
     onPublishFailure: (error) => {
       // If the external service is unavailable, every request already reports that.
       if (error.code === "NOQUORUM" || error.code === "LOG_APPEND_UNKNOWN") return;
       log.warn({ error: error.message }, "no snapshot could be published; until then the log is not trimmed");
     },
-    onGivenUp: (error) => log.warn({ error: error.message }, "no room for a checkpoint; it is tried again"),
+    onGivenUp: (error) => {
+      checkpoints?.failed(error.message, configuration.checkpointSeconds * 1000);
+      log.warn({ error: error.message }, "no room for a checkpoint; it is tried again");
+    },
     onTornTail: (torn) => warnOfTornTail(log, torn),
     onApplyFailure: (shard, { position, what, key, cause }) =>
       log.error(

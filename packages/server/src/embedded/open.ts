@@ -49,8 +49,8 @@ export async function open({ data, log = silentLog, onFailure, ...options }: Ope
       void calls.end?.();
       fail(error);
     };
-    const watch = new DirectoryWatch(clock, log);
     const monitor = loggingMonitor(clock, log);
+    const watch = new DirectoryWatch(clock, log, monitor);
     const core = await openClusterRuntime({ configuration, log, ports, onFatal, closers, watch, monitor });
     await core.serving;
     const server = embeddedRespServer({

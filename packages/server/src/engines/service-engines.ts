@@ -19,6 +19,7 @@ import {
 } from "@quipu/core";
 import { externalEngine, type ExternalService, type Loglet, type LogletEngine, type LogletName } from "@quipu/log";
 import type { Log } from "@quipu/platform/process/log";
+import type { ControllerMonitor } from "@quipu/shard";
 import { z } from "zod";
 import { amongOwn, endpointExamples, endpointsOf, type ServiceSettings } from "../config/service-settings.ts";
 
@@ -38,6 +39,8 @@ export interface ServiceEnginesOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly log: Log;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
   /** Returns the limits on the use of etcd that are in effect. Without them, those of `@quipu/log-etcd` apply. */
   readonly etcd?: () => { readonly quotaBytes: number; readonly compactAfterMs: number } | undefined;
   /** The owner of the logs: see `ExternalEngineOptions`. */
@@ -254,6 +257,7 @@ interface ConnectOptions extends ServiceEnginesOptions, Pick<Place, "endpoints" 
 async function etcd(options: ConnectOptions): Promise<ExternalService> {
   const { endpoints, prefix, clock, log, etcd: presentLimits } = options;
   const { user, tls } = options.settings;
+  const health = options.monitor?.healthOf("etcd quota");
   const { etcdService } = await import("@quipu/log-etcd");
   return etcdService({
     endpoints: endpoints.map((each) =>
@@ -264,6 +268,7 @@ async function etcd(options: ConnectOptions): Promise<ExternalService> {
     presentLimits: () => presentLimits?.(),
     ...(user === undefined ? {} : { user }),
     ...(tls === undefined ? {} : { tls: () => ({ ca: tls.ca, cert: tls.certificate, key: tls.key }) }),
+    onRefusal: (error) => health?.failed(error.message, 0),
     onPressure: (pressure) => {
       if (pressure.level === "ok") log.info({ ...pressure }, "etcd has room again");
       else

@@ -101,10 +101,11 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const ports = options.ports ?? nodePorts((durationMs) => metrics.observeSync(durationMs));
   const { clock } = ports;
   const { bind, respPort, httpPort, clusterPort, tls } = configuration;
-  watchCertificates(configuration, ports, log, closers);
+  const monitor = loggingMonitor(clock, log);
+  watchCertificates(options, ports, monitor, closers);
   const opened = configuration.archive && (await openPlace(configuration.archive.place, configuration.archive.keyFile));
   const settings = new SettingsController(configuration, clock, log);
-  const [watch, gate, monitor] = [new DirectoryWatch(clock, log), new WriteGate(), loggingMonitor(clock, log)];
+  const [watch, gate] = [new DirectoryWatch(clock, log, monitor), new WriteGate()];
   const parts = { watch, gate, monitor, settings, writeTimes: metrics.writeTimes };
   const runtime = await openRuntime({ configuration, log, ports, onFatal, closers, ...parts });
   const promotion = new PromotionWatch({ node: runtime, entry, gate, clock, monitor });
@@ -286,10 +287,15 @@ function certificatesOf({ tls, cluster, service }: Configuration): ReadonlyMap<s
   return new Map(Object.entries(all).flatMap(([use, files]) => (files === undefined ? [] : [[use, files]])));
 }
 
-function watchCertificates(configuration: Configuration, { clock }: NodePorts, log: Log, closers: Closers): void {
+function watchCertificates(
+  { configuration, log }: NodeOptions,
+  { clock }: NodePorts,
+  monitor: ControllerMonitor,
+  closers: Closers,
+): void {
   const { tls, cluster, bind } = configuration;
   for (const files of new Set(certificatesOf(configuration).values()))
-    closers.add("the watch over certificates", files.watch(clock, log));
+    closers.add("the watch over certificates", files.watch(clock, log, monitor));
   if ((tls?.files ?? cluster?.tls)?.isOptional === true) {
     log.warn(
       {},
