@@ -42,9 +42,9 @@ export class OwnRegister<Value> {
   }
 
   /** Like {@link store}, but computes the value once earlier writes have ended. An unchanged value is not written. */
-  update(next: (present: Value | undefined) => Value): Promise<void> {
+  update(step: (present: Value | undefined) => Value): Promise<void> {
     const written = this.#writing.then(async () => {
-      const value = next(this.value);
+      const value = step(this.value);
       const text = JSON.stringify(value);
       if (text === JSON.stringify(this.value)) return;
       if (!(await this.#file.compareAndSet(this.#key, this.#version, new TextEncoder().encode(text)))) {
