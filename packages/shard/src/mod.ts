@@ -29,6 +29,8 @@ export type {
   CheckpointerFailpoint,
   EventFailpoint,
   BootstrapFailpoint,
+  ForwardingFailpoint,
+  RemoteShardFailpoint,
   ReplicaFailpoint,
   ShardFailpoint,
 } from "./common/failpoint.ts";

@@ -30,6 +30,7 @@ export type Effect =
   | "hold settled"
   | "register written"
   | "plain read beside transactions"
+  | "pipelined addition"
   | "tally raised"
   | "fenced write"
   | "fenced write refused"

@@ -23,6 +23,8 @@ import type {
   ControllerMonitor,
   DivergenceReport,
   PublisherSettings,
+  ForwardingFailpoint,
+  RemoteShardFailpoint,
   ReplicaFailpoint,
   ReplicaLimits,
   ShardOptions,
@@ -41,6 +43,8 @@ export interface ClusterFailpoints {
   readonly engine?: GroupFailpoint;
   readonly core?: RaftFailpoint;
   readonly replica?: ReplicaFailpoint;
+  readonly forwarding?: ForwardingFailpoint;
+  readonly remoteShard?: RemoteShardFailpoint;
   readonly checkpointer?: CheckpointerFailpoint;
   readonly cluster?: ClusterFailpoint;
   readonly bootstrap?: BootstrapFailpoint;
@@ -55,6 +59,8 @@ export interface ClusterNodeSettings {
   readonly replica?: Partial<ReplicaLimits>;
   /** The limits for commands on shards whose replicas are on other nodes. */
   readonly remoteShard?: Partial<ReplicaLimits>;
+  /** The limits for commands that other nodes forward to this one. */
+  readonly forwarding?: ShardOptions["forwardingLimits"];
   readonly checkpoints?: Partial<CheckpointSettings>;
   readonly snapshots?: Partial<SnapshotSettings>;
   /** The settings for publishing snapshots to an external service. */
@@ -176,6 +182,8 @@ export function shardExtras(options: ClusterNodeOptions): Partial<ShardOptions> 
     checkpoints: settings?.checkpoints,
     snapshots: settings?.snapshots,
     failpoint: cluster,
+    forwardingLimits: settings?.forwarding,
+    forwardingFailpoint: failpoints?.forwarding,
     replicaFailpoint: failpoints?.replica,
     checkpointerFailpoint: failpoints?.checkpointer,
   };

@@ -6,6 +6,7 @@ import { firstEpoch, type ShardMap } from "@quipu/routing";
 import {
   drainInTime,
   RemoteShard,
+  type RemoteShardFailpoint,
   type ReplicaLimits,
   type Shard,
   type ShardOptions,
@@ -26,6 +27,7 @@ export interface RemoteShardsOptions {
   readonly backend: Pick<LogBackend, "linkOf" | "nextIdentity">;
   readonly node: Pick<ShardOptions, "clock" | "random" | "writeTimes" | "gate"> & {
     readonly settings?: { readonly remoteShard?: Partial<ReplicaLimits> };
+    readonly failpoints?: { readonly remoteShard?: RemoteShardFailpoint };
   };
   /** Returns this node's shards, or undefined while the node starts. */
   readonly shards: () => ShardsOfNode | undefined;
@@ -52,6 +54,7 @@ export class RemoteShards {
       random,
       writeTimes,
       gate,
+      failpoint: node.failpoints?.remoteShard,
       limits: settings?.remoteShard,
       identity: () => backend.nextIdentity(),
       replicas: () => {

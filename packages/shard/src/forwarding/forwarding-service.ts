@@ -34,8 +34,8 @@ export interface ForwardingServiceOptions {
   readonly random: Random;
   /** Returns the leader of a shard's log, as far as this node knows. */
   readonly leaderOf?: (shard: number) => MemberId | undefined;
-  readonly forwardingLimits?: Partial<ForwardingLimits>;
-  readonly forwardingFailpoint?: ForwardingFailpoint;
+  readonly forwardingLimits?: Partial<ForwardingLimits> | undefined;
+  readonly forwardingFailpoint?: ForwardingFailpoint | undefined;
 }
 
 /** A request that waits for its reply. */

@@ -80,7 +80,7 @@ export interface ShardOptions {
   /** Returns the leader of a shard's log, as far as this node knows. */
   readonly leaderOf?: (shard: number) => MemberId | undefined;
   /** The limits of the forwarding service, which serves nodes without a replica of the shard. */
-  readonly forwardingLimits?: Partial<ForwardingLimits>;
+  readonly forwardingLimits?: Partial<ForwardingLimits> | undefined;
   /** Called in each incarnation when the state is loaded and the log replayed, before any client is served. */
   readonly recovered?: ((shard: number) => void) | undefined;
   /** Absent if the shard is never split, and was not created by a split. */
@@ -97,5 +97,5 @@ export interface ShardOptions {
   readonly failpoint?: ClusterFailpoint | undefined;
   readonly replicaFailpoint?: ReplicaFailpoint | undefined;
   readonly checkpointerFailpoint?: CheckpointerFailpoint | undefined;
-  readonly forwardingFailpoint?: ForwardingFailpoint;
+  readonly forwardingFailpoint?: ForwardingFailpoint | undefined;
 }

@@ -72,8 +72,9 @@ test("a host dies after it has appended a record: another one has the outcomes, 
   expect(caller.replies).toEqual(["1:1", "2:2"]);
 });
 
-test("if no replica remembers an outcome, its caller hears INDOUBT, and others go on", async () => {
-  await open({ forwardingLimits: { rememberedMax: 0 } });
+/** Returns the replies to a caller whose outcomes all replicas forget, and to the next caller. */
+async function afterForgetting(options: ForwardingWorldOptions): Promise<readonly (readonly string[])[]> {
+  await open({ forwardingLimits: { rememberedMax: 0 }, ...options });
   const remoteShard = world.remoteShard();
   const [first, second] = [new RecordingCaller(), new RecordingCaller()];
   // The services' replies with outcomes are lost.
@@ -86,11 +87,17 @@ test("if no replica remembers an outcome, its caller hears INDOUBT, and others g
   add(remoteShard, first, 1, "a");
   remoteShard.submit(first, 2, { type: "readInOrder", operation: get("a") });
   await world.pass(3_000, () => first.replies.length === 2);
-  expect(first.replies).toEqual(["1:!INDOUBT/unknown", "2:!OVERLOADED/definite"]);
+  const firstReplies = [...first.replies];
   world.filter = () => true;
   add(remoteShard, second, 1, "a");
   await world.pass(3_000, () => second.replies.length === 1);
-  expect(second.replies).toEqual(["1:2"]);
+  return [firstReplies, second.replies];
+}
+
+test("if no replica remembers an outcome, its caller hears INDOUBT, and others go on", async () => {
+  const expected = [["1:!INDOUBT/unknown", "2:!OVERLOADED/definite"], ["1:2"]];
+  expect(await afterForgetting({ remoteShardFailpoint: "forgotten-means-refused" })).not.toEqual(expected);
+  expect(await afterForgetting({})).toEqual(expected);
 });
 
 test("without any host, callers hear that nothing was changed", async () => {

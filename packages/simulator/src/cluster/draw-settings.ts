@@ -11,6 +11,7 @@ import { type ClusterSwarm, drawClusterSwarm, type Features } from "./swarm.ts";
 /** Arbitrary constants that derive separate random streams from a run's seed. */
 const featureSeed = 0xfea7;
 const laterSeed = 0xa2c1;
+const pipelineSeed = 0x919e;
 const externalLogSeed = 0xe871;
 
 /**
@@ -28,6 +29,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
   const later = new SeededRandom((seed ^ laterSeed) >>> 0);
   const archives = later.chance(2, 5) && mayArchive;
   const hasUsers = later.chance(45, 100) && others.workloads.length > 0;
+  const hasPipelines = new SeededRandom((seed ^ pipelineSeed) >>> 0).chance(1, 2) && others.workloads.length > 0;
   const features: Features = {
     ...others,
     archives,
@@ -39,9 +41,11 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     workloads: others.workloads.concat(
       hasUsers ? ["users"] : [],
       later.chance(45, 100) && others.workloads.length > 0 ? ["sdk"] : [],
+      hasPipelines ? ["pipelines"] : [],
     ),
     tidyMs: later.chance(1, 2) && others.backsUp ? 1 : 250,
     keysPerTurn: later.chance(1, 4) ? 2 : 2_048,
+    forwardingLimits: [{ rememberedMax: 0 }, { appendingBytesMax: 60 }][later.below(6)] ?? {},
   };
   const isAlone = fixed.nodes === 1;
   const drawn = { ...drawClusterSwarm(split()), ...(isAlone ? drawLoneSwarm(split()) : {}) };

@@ -11,6 +11,8 @@ import type {
   ClusterFailpoint,
   CheckpointerFailpoint,
   EventFailpoint,
+  ForwardingFailpoint,
+  RemoteShardFailpoint,
   ReplicaFailpoint,
 } from "@quipu/shard";
 import type {
@@ -257,6 +259,28 @@ const externalLog: Readonly<Partial<Record<ExternalFailpoint, Trap>>> = {
 
 /** Shards move without faults, so that many moves are completed. */
 const calmMoves: Favours = { ...moves, ...calm, plans: false, clients: 3, thinkUs: 100_000, goes: 200 };
+
+/** Shards soon leave some nodes, which then forward many commands over a network that loses and repeats them. */
+const forwarded: Favours = {
+  ...noOtherFaults,
+  ...calmMoves,
+  ...{ workloads: ["pipelines"], placements: 1_000, clients: 20, thinkUs: 100_000, goes: 1_000, timeoutUs: 5_000_000 },
+  ...{ tickMs: 50, frameLost: 300, frameRepeated: 1_000, frameReordered: 5_000, jitterUs: 10_000, checkpoints: 0 },
+};
+
+const forwarding: Readonly<Record<ForwardingFailpoint, Trap>> = {
+  "forwarded-outcomes-without-number": ["reply-differs", forwarded],
+  "forwarded-request-handled-twice": [
+    "reply-differs",
+    { ...forwarded, frameRepeated: 6_000, frameLost: 0, forwardingLimits: { appendingBytesMax: 0 } },
+  ],
+  "service-reads-without-tail": ["read-stale", { ...forwarded, workloads: ["tallies"], deliveryDelayUsMax: 200_000 }],
+};
+
+/** "forgotten-means-refused" is left to packages/shard/test/forwarding/remote-shard.test.ts. */
+const remoteShard: Readonly<Record<Exclude<RemoteShardFailpoint, "forgotten-means-refused">, Trap>> = {
+  "new-service-gets-newest-record": ["not-live", { ...forwarded, workloads: ["tallies"] }],
+};
 
 /** Nodes lose power and messages while they bootstrap. */
 const bootstraps: Favours = {
@@ -602,6 +626,8 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(external, (name) => ({ external: name }), "service: "),
   ...casesOf(externalLog, (name) => ({ external: name }), "external-log nodes: "),
   ...casesOf(cluster, (name) => ({ cluster: name })),
+  ...casesOf(forwarding, (name) => ({ forwarding: name }), "forwarding: "),
+  ...casesOf(remoteShard, (name) => ({ remoteShard: name }), "forwarding: "),
   ...casesOf(bootstrap, (name) => ({ bootstrap: name }), "bootstrap: "),
   ...casesOf(log, (name) => ({ log: name })),
   ...casesOf(replica, (name) => ({ replica: name })),

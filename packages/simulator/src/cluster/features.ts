@@ -6,7 +6,7 @@ import type { Random } from "@quipu/core";
 import type { Effect, Effects } from "../effects.ts";
 import type { ClusterSwarm, Features, WorkloadName } from "./swarm.ts";
 
-/** All workloads except "users" and "sdk", which are drawn later (draw-settings.ts). */
+/** All workloads except "users", "pipelines" and "sdk", which are drawn later (draw-settings.ts). */
 export const workloadNames: readonly WorkloadName[] = [
   "bank",
   "sale",
@@ -28,6 +28,7 @@ export function drawFeatures(
   Features,
   | "archives"
   | "isExternalLog"
+  | "forwardingLimits"
   | "recovers"
   | "separatesHashes"
   | "tidyMs"
@@ -106,6 +107,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "hold settled": runs("sale"),
   "register written": runs("registers"),
   "plain read beside transactions": runs("registers"),
+  "pipelined addition": runs("pipelines"),
   "tally raised": runs("tallies"),
   "fenced write": runs("locks"),
   "fenced write refused": runs("locks"),

@@ -181,6 +181,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly tidyMs: number;
   /** A transaction with more keys counts as large, so that its steps wait for their turns. */
   readonly keysPerTurn: number;
+  /** Limits that make replicas forget the outcomes of forwarded records, or refuse many of them. */
+  readonly forwardingLimits: { readonly rememberedMax?: number; readonly appendingBytesMax?: number };
 }
 
 /**
@@ -202,6 +204,7 @@ export type WorkloadName =
   | "renames"
   | "repeats"
   | "users"
+  | "pipelines"
   | "sdk";
 
 export type Features = Pick<
@@ -221,6 +224,7 @@ export type Features = Pick<
   | "separatesHashes"
   | "tidyMs"
   | "keysPerTurn"
+  | "forwardingLimits"
   | "disturbsBootstrap"
   | "adminRequests"
 >;
@@ -243,6 +247,7 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans"> = {
   separatesHashes: false,
   tidyMs: 250,
   keysPerTurn: 2_048,
+  forwardingLimits: {},
   disturbsBootstrap: false,
   adminRequests: 0,
 };

@@ -289,6 +289,7 @@ function settingsOf(swarm: ClusterSwarm): ClusterNodeSettings {
     machine: { idempotencyRefusalRetentionMs: swarm.refusalRetentionMs },
     replica: { recordsInFlightMax, recordBytesTarget, queuedItemsMax },
     checkpoints: { intervalMs: swarm.checkpointIntervalMs, sliceMs: swarm.sliceMs, pauseMs: 0.5 },
+    forwarding: swarm.forwardingLimits,
     publisher: { logRecordsMin: 10, checkIntervalMs: 300 },
     snapshots: {
       chunkBytes: swarm.snapshotChunkBytes,

@@ -12,7 +12,7 @@ import type { LoadOptions } from "../cluster/load.ts";
 import { check } from "../failure.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
 import { outcomeText } from "../text.ts";
-import { type Answer, isRetriable, OneRequest } from "../workloads/asker.ts";
+import { type Answer, isRetriable, CallbackCaller } from "../workloads/asker.ts";
 import { itemsOf, named, numberOf } from "../workloads/workload.ts";
 
 /** A node that serves on a spare machine. */
@@ -132,7 +132,7 @@ export class SpareMachine {
   async #ask(handler: RequestHandler, command: Command): Promise<OutcomeValue> {
     for (;;) {
       const answer = await new Promise<Answer>((resolve) =>
-        handler.submit(new OneRequest(resolve, undefined), 0, { type: "write", command }),
+        handler.submit(new CallbackCaller(resolve, undefined), 0, { type: "write", command }),
       );
       if (answer instanceof QuipuError && answer.code !== "CONFLICT") throw answer;
       if (!(answer instanceof QuipuError) && !isRetriable(answer)) return answer;

@@ -13,6 +13,7 @@ import { Asker } from "../workloads/asker.ts";
 import { BankWorkload } from "../workloads/bank.ts";
 import { HashWorkload } from "../workloads/hashes.ts";
 import { LockWorkload } from "../workloads/locks.ts";
+import { PipelineWorkload } from "../workloads/pipelines.ts";
 import { QuotaWorkload } from "../workloads/quotas.ts";
 import { RegisterWorkload } from "../workloads/registers.ts";
 import { RenameWorkload } from "../workloads/renames.ts";
@@ -44,6 +45,7 @@ const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load:
   renames: (options) => new RenameWorkload(options),
   repeats: (options) => new RepeatWorkload(options),
   users: (options) => new UserWorkload(options),
+  pipelines: (options) => new PipelineWorkload(options),
   sdk: (options, load) => new SdkWorkload(options, load),
 };
 

@@ -149,41 +149,58 @@ export class Asker {
   }
 
   async #ask(request: HandlerRequest, sender?: string): Promise<Answer> {
+    const [answer] = await this.pipeline([request], sender);
+    return answer as Answer;
+  }
+
+  /** Sends requests together, once, on one connection to a random node. Checks that the replies keep their order. */
+  async pipeline(requests: readonly HandlerRequest[], sender?: string): Promise<readonly Answer[]> {
     const { random, hosts } = this.#options;
     for (;;) {
       const serving = hosts.filter(({ isReachable }) => isReachable);
       const host = serving[random.below(Math.max(1, serving.length))];
-      if (host !== undefined) return await this.#send(host, request, sender);
+      if (host !== undefined) return await this.#send(host, requests, sender);
       await this.pause(retryUsMax);
     }
   }
 
-  #send(host: ClusterHost, request: HandlerRequest, sender: string | undefined): Promise<Answer> {
+  #send(
+    host: ClusterHost,
+    requests: readonly HandlerRequest[],
+    sender: string | undefined,
+  ): Promise<readonly Answer[]> {
     const { scheduler, random, swarm, wanted, afterGo, guard } = this.#options;
     const { incarnation } = host;
     const timeoutUs = wanted() === "new" ? swarm.timeoutUs : Math.max(swarm.timeoutUs, healedTimeoutUs);
     return new Promise((resolve) => {
-      let isOver = false;
-      const settle = (answer: Answer): void => {
+      const answers: Answer[] = [];
+      const settle = (answer: Answer, tag: number): void => {
         // The node has caught an exception of its own.
         if (answer instanceof InternalError) guard(() => check(false, "threw", () => describe(answer.cause)));
-        if (isOver) return;
-        isOver = true;
+        if (answers.length === requests.length) return;
+        guard(() =>
+          check(tag === answers.length, "reply-order", () => `reply ${tag} comes in place of ${answers.length}`),
+        );
+        if (answers.push(answer) < requests.length) return;
         cancel();
-        this.#waiting.get(incarnation)?.delete(settle);
-        resolve(answer);
+        this.#waiting.get(incarnation)?.delete(failRest);
+        resolve(answers);
+      };
+      const failRest = (error: QuipuError): void => {
+        while (answers.length < requests.length) settle(error, answers.length);
       };
       const giveUp = (): void => {
         host.met("client timeout");
-        settle(new QuipuError("CONNECTION_LOST", "no answer"));
+        failRest(new QuipuError("CONNECTION_LOST", "no answer"));
       };
       const cancel = scheduler.schedule(timeoutUs, undefined, giveUp);
       const waiting = this.#waiting.get(incarnation) ?? new Set();
-      this.#waiting.set(incarnation, waiting.add(settle));
+      this.#waiting.set(incarnation, waiting.add(failRest));
       scheduler.schedule(random.below(latencyUsMax), incarnation, () => {
         const handler = host.process?.clientHandler;
-        if (handler === undefined) settle(new QuipuError("SHUTTING_DOWN", "it does not serve"));
-        else handler.submit(new OneRequest(settle, sender), 0, request);
+        const caller = new CallbackCaller(settle, sender);
+        if (handler === undefined) failRest(new QuipuError("SHUTTING_DOWN", "it does not serve"));
+        else for (const [tag, request] of requests.entries()) handler.submit(caller, tag, request);
         afterGo(host);
       });
     });
@@ -210,26 +227,26 @@ export function isUserLimit(answer: OutcomeValue): boolean {
   return answer.type === "error" && answer.detail?.type === "userLimit";
 }
 
-/** The caller of a single request. */
-export class OneRequest implements Caller {
-  readonly #settle: (answer: Answer) => void;
+/** A caller that passes each reply to a function. */
+export class CallbackCaller implements Caller {
+  readonly #settle: (answer: Answer, tag: number) => void;
   readonly user: string | undefined;
 
-  constructor(settle: (answer: Answer) => void, sender: string | undefined) {
+  constructor(settle: (answer: Answer, tag: number) => void, sender: string | undefined) {
     this.user = sender;
     this.#settle = settle;
   }
 
-  deliverInteger(_tag: number, value: Int64): void {
-    this.#settle({ type: "integer", value });
+  deliverInteger(tag: number, value: Int64): void {
+    this.#settle({ type: "integer", value }, tag);
   }
 
-  deliver(_tag: number, outcome: OutcomeValue): void {
-    this.#settle(outcome);
+  deliver(tag: number, outcome: OutcomeValue): void {
+    this.#settle(outcome, tag);
   }
 
-  fail(_tag: number, error: QuipuError): void {
-    this.#settle(error);
+  fail(tag: number, error: QuipuError): void {
+    this.#settle(error, tag);
   }
 
   localReply(): void {}

@@ -1,0 +1,69 @@
+/**
+ * Clients send several plain additions and reads of one counter at once, without idempotency keys, and never repeat
+ * them. So the nodes alone must keep their order and apply each at most once, also if they forward them.
+ */
+import { QuipuError } from "@quipu/core";
+import type { HandlerRequest } from "@quipu/shard";
+import { check } from "../failure.ts";
+import { type MixedWorkload, named, numberOf, type ReadState, type WorkloadOptions } from "./workload.ts";
+
+/** The number of counters: enough that every shard has some. */
+const countersCount = 8;
+const requestsMax = 6;
+
+/** What all clients together know of a counter. */
+interface Counter {
+  readonly name: string;
+  /** The values that additions have returned. */
+  readonly returned: Set<number>;
+  /** The highest value that a client has seen. */
+  least: number;
+  /** The number of additions that were sent and not definitely refused. */
+  most: number;
+}
+
+export class PipelineWorkload implements MixedWorkload {
+  readonly #options: WorkloadOptions;
+  readonly #counters = Array.from({ length: countersCount }, (_, number): Counter => {
+    return { name: `pipelined ${number}`, returned: new Set(), least: 0, most: 0 };
+  });
+
+  constructor(options: WorkloadOptions) {
+    this.#options = options;
+  }
+
+  async step(): Promise<void> {
+    const { asker, random, effects } = this.#options;
+    const counter = this.#counters[random.below(countersCount)] as Counter;
+    const { database, key } = named(counter.name);
+    const add: HandlerRequest = { type: "add", database, bytes: key, start: 0, end: key.length, delta: 1 };
+    const read: HandlerRequest = { type: "readInOrder", operation: { type: "get", database, key } };
+    const requests = Array.from({ length: 1 + random.below(requestsMax) }, () => (random.chance(4, 5) ? add : read));
+    counter.most += requests.filter((request) => request === add).length;
+    let seen = counter.least;
+    for (const [at, answer] of (await asker.pipeline(requests)).entries()) {
+      const isAddition = requests[at] === add;
+      if (answer instanceof QuipuError || answer.type === "error") {
+        if (isAddition && !(answer instanceof QuipuError && answer.outcome === "unknown")) counter.most -= 1;
+        continue;
+      }
+      const value = numberOf(answer);
+      const text = `request ${at} of a pipeline finds ${counter.name} at ${value}, after ${seen}`;
+      if (isAddition) {
+        check(value > seen && !counter.returned.has(value), "reply-differs", () => text);
+        counter.returned.add(value);
+        effects.count("pipelined addition");
+      } else check(value >= seen, "read-stale", () => text);
+      seen = value;
+    }
+    counter.least = Math.max(counter.least, seen);
+  }
+
+  checkState(read: ReadState): void {
+    for (const { name, least, most } of this.#counters) {
+      const value = numberOf(read({ type: "get", ...named(name) }));
+      check(value >= least, "acknowledged-lost", () => `${name} is ${value}, and was ${least}`);
+      check(value <= most, "applied-too-often", () => `${name} is ${value} after ${most} additions`);
+    }
+  }
+}
