@@ -6,7 +6,7 @@ import { createHash } from "node:crypto";
 import { lsn } from "@quipu/core";
 import { keySlot, SlotSet } from "@quipu/routing";
 import { type Command, fieldName, type Operation, type ReadOperation } from "@quipu/state";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { type HandlerRequest, Router } from "../src/mod.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
 import { ForwardingWorld } from "./forwarding/forwarding-world.ts";
@@ -159,6 +159,17 @@ test("reads go on waiting on the new shard after a split, in their order", async
   await finish(1, true, 1);
   expect([alone, pipeline]).toEqual([["0:5"], ["0:5", "1:6", "2:6"]]);
   expect(shards.fatal).toEqual([]);
+});
+
+test("a pipeline that a split sends back leaves no barrier on the old shard", async () => {
+  const { send, shards } = await world();
+  const submit = vi.spyOn(shards.handler(0), "submit");
+  const slot = keySlot(text("a"));
+  shards.split(0, SlotSet.of([[slot, slot]]));
+  const replies = send(write(add("a", 1)), inOrder(get("a")));
+  submit.mockClear();
+  expect(await replies).toEqual(["0:1", "1:1"]);
+  expect(submit).not.toHaveBeenCalled();
 });
 
 test("a read that waits fails when its replica stops", async () => {

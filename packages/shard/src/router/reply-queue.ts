@@ -189,6 +189,11 @@ export class ReplyQueue implements Caller {
 
   // Commands that a split has sent back
 
+  /** Called for each request that has come back. A read needs no barrier until it is sent again. */
+  cameBack(place: number): void {
+    this.#openReads?.end(place);
+  }
+
   /**
    * Sends the command at `place`, or a part of it, when no earlier one is sent alone. For commands that were sent back,
    * and for those that had to wait for their turn.

@@ -54,6 +54,8 @@ export interface Routes {
 
 /** Resends the requests. `slots` are those that the shard had before the split. */
 export function sendAgain(routes: Routes, takenBack: readonly TakenBack[], slots: SlotSet): void {
+  // Do this first, or a resent write would log a barrier for a later read on the shard that no longer has its keys.
+  for (const { caller, tag } of takenBack) if (caller instanceof ReplyQueue) caller.cameBack(tag);
   for (const { caller, tag, request } of takenBack) {
     if (caller.sentBack !== undefined && request.type !== "refused") caller.sentBack(request, slots);
     else if (isOfNode(request)) {
